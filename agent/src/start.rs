@@ -410,17 +410,14 @@ impl WatchRunner {
     /// Replaces the running watches by those of a configuration. They send their requests to this
     /// agent over HTTP.
     pub(crate) fn replace(&self, config: &Config) -> Result<()> {
-        let planned =
-            watch::run::plan(&config.watches).map_err(|error| anyhow::anyhow!("{error}"))?;
+        let planned = watch::run::plan(&config.watches)?;
         let tls = Arc::new(CheckTls::new(TlsSettings::default()));
-        self.0
-            .replace(planned, || own_client(config), &tls)
-            .map_err(|error| anyhow::anyhow!("{error}"))
+        self.0.replace(planned, || own_client(config), &tls)
     }
 }
 
 /// Returns a client for this agent's own API: over HTTP, or else a Unix socket, or else HTTPS.
-fn own_client(config: &Config) -> Result<client::Client, String> {
+fn own_client(config: &Config) -> Result<client::Client> {
     let reachable = |scheme: &str, addresses: Vec<std::net::SocketAddr>| {
         let mut address = *addresses.first()?;
         if address.ip().is_unspecified() {
@@ -436,7 +433,7 @@ fn own_client(config: &Config) -> Result<client::Client, String> {
         .or(socket)
         .or_else(|| reachable("https", config.https_addrs()));
     let address =
-        address.ok_or("watches need the HTTP API of the agent; set ports.http or ports.https")?;
+        address.context("watches need the HTTP API of the agent; set ports.http or ports.https")?;
     let https = &config.tls.https;
     let tls = TlsSettings {
         ca_file: https.ca_file.clone(),
@@ -445,7 +442,7 @@ fn own_client(config: &Config) -> Result<client::Client, String> {
         key_file: https.key_file.clone(),
         ..TlsSettings::default()
     };
-    client::Client::with_tls(&address, &tls).map_err(|error| error.to_string())
+    Ok(client::Client::with_tls(&address, &tls)?)
 }
 
 /// Returns the services and checks in the configuration files.

@@ -133,7 +133,7 @@ fn watch_of(parsed: &Parsed) -> Result<Watch, Failure> {
     if matches!(kind, "connect_roots" | "connect_leaf" | "agent_service") {
         return Err(Failure::new(format!("Type {kind} is not supported in the CLI tool")));
     }
-    let watch = parse(&mut parameters).map_err(Failure::new)?;
+    let watch = parse(&mut parameters).map_err(|error| Failure::new(error.to_string()))?;
     // Flags of other types are a mistake.
     let left: Vec<&str> = parameters.keys().map(String::as_str).collect();
     if !left.is_empty() {

@@ -63,7 +63,7 @@ pub async fn run(args: &[String], timeout: Duration, limit: usize) -> Outcome {
         Ok(ended) => {
             Outcome { status: status_of(ended.code), output: ended.output.into_noted_text() }
         }
-        Err(output) => Outcome { status: Status::Critical, output },
+        Err(error) => Outcome { status: Status::Critical, output: error.to_string() },
     }
 }
 
@@ -86,9 +86,9 @@ pub async fn execute(
     args: &[String],
     timeout: Duration,
     limit: usize,
-) -> Result<ProgramResult, String> {
+) -> Result<ProgramResult, ProgramError> {
     let name = args.first().map_or("", String::as_str);
-    let failed = |error: io::Error| format!("fork/exec {name}: {}", os_error_text(&error));
+    let failed = |error| ProgramError::Io(name.to_owned(), error);
     let (mut child, mut printed) = start(args).map_err(failed)?;
     let mut group = Group::of(&child);
     let mut output = Tail::new(limit);
@@ -98,12 +98,23 @@ pub async fn execute(
         group.kill();
         // The process was killed by the timeout, so this only reaps it.
         let _ = child.wait().await;
-        return Err(format!("Timed out ({}) running check", format_duration(timeout)));
+        return Err(ProgramError::Timeout(timeout));
     };
     // Do not kill processes that the program left running on purpose. The ID of its group may also
     // have been reused.
     group.0 = None;
     Ok(ProgramResult { code: ended.map_err(failed)?.code(), output })
+}
+
+/// Reason why a program has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum ProgramError {
+    /// The program cannot be started, or its output cannot be read.
+    #[error("fork/exec {0}: {cause}", cause = os_error_text(.1))]
+    Io(String, io::Error),
+    /// The program exceeded its timeout and was killed.
+    #[error("Timed out ({}) running check", format_duration(*.0))]
+    Timeout(Duration),
 }
 
 fn start(args: &[String]) -> io::Result<(Child, pipe::Receiver)> {

@@ -40,12 +40,21 @@ pub(super) struct Program {
     wait: u64,
 }
 
+/// Reason why the value of the key cannot be run.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidProgram {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("it contains nothing to run")]
+    Empty,
+}
+
 impl Program {
     /// Parses the value of the key.
-    pub(super) fn parse(json: &[u8]) -> Result<Self, String> {
-        let program: Self = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+    pub(super) fn parse(json: &[u8]) -> Result<Self, InvalidProgram> {
+        let program: Self = serde_json::from_slice(json)?;
         if program.command.is_empty() && program.args.is_empty() && program.script.is_empty() {
-            return Err("it contains nothing to run".to_owned());
+            return Err(InvalidProgram::Empty);
         }
         Ok(program)
     }

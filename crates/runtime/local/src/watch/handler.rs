@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use super::Change;
+use super::{Change, HandlerError, InvalidWatch};
 use crate::{HttpProbe, checks};
 
 /// Timeout of a program, because the next change waits for it.
@@ -78,7 +78,7 @@ pub fn feed(mut command: Command, rows: Bytes) -> std::io::Result<tokio::process
 ///
 /// # Errors
 /// If there is no handler, more than one, or an invalid one.
-pub fn parse(parameters: &mut Map<String, Value>) -> Result<Handler, String> {
+pub fn parse(parameters: &mut Map<String, Value>) -> Result<Handler, InvalidWatch> {
     let kind = parameters
         .remove("handler_type")
         .and_then(|kind| kind.as_str().map(str::to_owned))
@@ -88,9 +88,7 @@ pub fn parse(parameters: &mut Map<String, Value>) -> Result<Handler, String> {
     let request = parameters.remove("http_handler_config");
     match (kind.as_str(), script, args, request) {
         ("http", None, None, Some(request)) => parse_request(&request),
-        ("http", ..) => {
-            Err("Handler type 'http' requires 'http_handler_config' to be set".to_owned())
-        }
+        ("http", ..) => Err(InvalidWatch::MissingHttpConfig),
         ("" | "script", Some(Value::String(line)), None, None) => {
             Ok(Handler::Program(shell(&line)))
         }
@@ -99,16 +97,16 @@ pub fn parse(parameters: &mut Map<String, Value>) -> Result<Handler, String> {
                 args.iter().map(|arg| arg.as_str().map(str::to_owned)).collect();
             match args {
                 Some(args) if !args.is_empty() => Ok(Handler::Program(args)),
-                _ => Err("args must be a list of strings, starting with the program".to_owned()),
+                _ => Err(InvalidWatch::Arguments),
             }
         }
-        ("" | "script", Some(_), Some(_), _) => Err("Only one watch handler allowed".to_owned()),
-        ("" | "script", ..) => Err("Must define a watch handler".to_owned()),
-        (other, ..) => Err(format!("Handler type '{other}' not recognized")),
+        ("" | "script", Some(_), Some(_), _) => Err(InvalidWatch::SeveralHandlers),
+        ("" | "script", ..) => Err(InvalidWatch::MissingHandler),
+        (other, ..) => Err(InvalidWatch::UnknownHandlerType(other.to_owned())),
     }
 }
 
-fn parse_request(request: &Value) -> Result<Handler, String> {
+fn parse_request(request: &Value) -> Result<Handler, InvalidWatch> {
     let request = match request {
         // HCL files may contain a list with one block.
         Value::Array(blocks) if blocks.len() == 1 => &blocks[0],
@@ -117,17 +115,18 @@ fn parse_request(request: &Value) -> Result<Handler, String> {
     let text = |key: &str| request[key].as_str().unwrap_or_default().to_owned();
     let url = text("path");
     if url.is_empty() {
-        return Err("Requires 'path' to be set".to_owned());
+        return Err(InvalidWatch::MissingPath);
     }
     let timeout = match text("timeout").as_str() {
         "" => REQUEST_TIME_DEFAULT,
-        text => model::parse_duration(text)
-            .map_err(|error| format!("Failed to parse timeout: {error}"))?,
+        text => {
+            model::parse_duration(text).map_err(|error| InvalidWatch::Timeout(error.to_string()))?
+        }
     };
     let header = match &request["header"] {
         Value::Null => Map::new(),
         Value::Object(header) => header.clone(),
-        _ => return Err("header must map names to lists of strings".to_owned()),
+        _ => return Err(InvalidWatch::Header),
     };
     let values = |value: &Value| -> Vec<String> {
         let items = value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice);
@@ -155,14 +154,13 @@ impl Handler {
     ///
     /// # Errors
     /// If it cannot be started or fails.
-    pub async fn invoke(&self, change: &Change, tls: &CheckTls) -> Result<String, String> {
+    pub async fn invoke(&self, change: &Change, tls: &CheckTls) -> Result<String, HandlerError> {
         match self {
             Self::Program(args) => {
                 let mut command = command(args, change.index);
-                let failed = |error: std::io::Error| error.to_string();
-                let mut printed = checks::script::capture(&mut command).map_err(failed)?;
+                let mut printed = checks::script::capture(&mut command)?;
                 command.process_group(0);
-                let mut child = feed(command, change.body.clone()).map_err(failed)?;
+                let mut child = feed(command, change.body.clone())?;
                 let (group, mut captured) =
                     (checks::script::Group::of(&child), checks::Tail::new(OUTPUT_MAX));
                 // Processes that the handler has started may still print.
@@ -171,14 +169,13 @@ impl Handler {
                     child.wait().await
                 };
                 let ended = tokio::time::timeout(PROGRAM_TIME_MAX, ended).await;
-                let ended =
-                    ended.map_err(|_| "it took too long and was killed")?.map_err(failed)?;
+                let ended = ended.map_err(|_| HandlerError::Timeout)??;
                 group.release();
                 let captured = captured.into_text();
                 match ended.code() {
                     Some(0) => Ok(captured),
-                    Some(code) => Err(format!("exit status {code}: {captured}")),
-                    None => Err(format!("ended by a signal: {captured}")),
+                    Some(code) => Err(HandlerError::Exit(code, captured)),
+                    None => Err(HandlerError::Signal(captured)),
                 }
             }
             Self::Request { probe, timeout } => {
@@ -193,7 +190,7 @@ impl Handler {
                 if outcome.status == Status::Passing {
                     Ok(outcome.output)
                 } else {
-                    Err(outcome.output)
+                    Err(HandlerError::Request(outcome.output))
                 }
             }
         }
@@ -228,7 +225,10 @@ mod tests {
             (json!({"handler_type": "http", "http_handler_config": {}}), "Requires 'path'"),
             (json!({"handler_type": "pigeon"}), "not recognized"),
         ] {
-            assert!(parsed(parameters).is_err_and(|error| error.contains(part)), "{part}");
+            assert!(
+                parsed(parameters).is_err_and(|error| error.to_string().contains(part)),
+                "{part}"
+            );
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Watches: queries that are repeated, with a handler that is called after every change.
 //! `consul watch` runs a single watch; an agent runs those in its configuration.
 
+mod error;
 pub mod handler;
 pub mod run;
 mod shape;
@@ -8,6 +9,8 @@ mod shape;
 use bytes::Bytes;
 use client::{Client, Error, QueryOptions};
 use serde_json::{Map, Value};
+
+pub use self::error::{HandlerError, InvalidWatch, PlanError};
 
 /// Watched query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,22 +65,18 @@ pub struct Watch {
 ///
 /// # Errors
 /// If a parameter is missing or invalid, in Consul's wording.
-pub fn parse(parameters: &mut Map<String, Value>) -> Result<Watch, String> {
+pub fn parse(parameters: &mut Map<String, Value>) -> Result<Watch, InvalidWatch> {
     let datacenter = take_text(parameters, "datacenter")?;
     let token = take_text(parameters, "token")?;
     let stale = take_bool(parameters, "stale")?;
     let filter = take_text(parameters, "filter")?;
     let kind = take_text(parameters, "type")?;
-    let mut needed = |key: &str, what: &str| {
+    let mut needed = |key, what| {
         let value = take_text(parameters, key)?;
-        if value.is_empty() {
-            Err(format!("Must specify a single {what} to watch"))
-        } else {
-            Ok(value)
-        }
+        if value.is_empty() { Err(InvalidWatch::MissingTarget(what)) } else { Ok(value) }
     };
     let view = match kind.as_str() {
-        "" => return Err("Watch type must be specified".to_owned()),
+        "" => return Err(InvalidWatch::MissingType),
         "key" => View::Key(needed("key", "key")?),
         "keyprefix" => View::KeyPrefix(needed("prefix", "prefix")?),
         "services" => View::Services,
@@ -89,7 +88,7 @@ pub fn parse(parameters: &mut Map<String, Value>) -> Result<Watch, String> {
         },
         "checks" => match (take_text(parameters, "service")?, take_text(parameters, "state")?) {
             (service, state) if !service.is_empty() && !state.is_empty() => {
-                return Err("Cannot specify service and state".to_owned());
+                return Err(InvalidWatch::ServiceAndState);
             }
             (service, _) if !service.is_empty() => View::ChecksOf(service),
             (_, state) if state.is_empty() => View::ChecksIn("any".to_owned()),
@@ -99,29 +98,35 @@ pub fn parse(parameters: &mut Map<String, Value>) -> Result<Watch, String> {
         "connect_roots" => View::ConnectRoots,
         "connect_leaf" => View::ConnectLeaf(needed("service", "service")?),
         "agent_service" => View::AgentService(needed("service_id", "service ID")?),
-        other => return Err(format!("Unsupported watch type: {other}")),
+        other => return Err(InvalidWatch::UnknownType(other.to_owned())),
     };
     Ok(Watch { view, datacenter, token, stale, filter })
 }
 
-fn take_text(parameters: &mut Map<String, Value>, key: &str) -> Result<String, String> {
+fn take_text(
+    parameters: &mut Map<String, Value>,
+    key: &'static str,
+) -> Result<String, InvalidWatch> {
     match parameters.remove(key) {
         None | Some(Value::Null) => Ok(String::new()),
         Some(Value::String(text)) => Ok(text),
-        Some(_) => Err(format!("Expecting {key} to be a string")),
+        Some(_) => Err(InvalidWatch::WrongType(key, "a string")),
     }
 }
 
-fn take_bool(parameters: &mut Map<String, Value>, key: &str) -> Result<bool, String> {
+fn take_bool(parameters: &mut Map<String, Value>, key: &'static str) -> Result<bool, InvalidWatch> {
     match parameters.remove(key) {
         None | Some(Value::Null) => Ok(false),
         Some(Value::Bool(value)) => Ok(value),
-        Some(_) => Err(format!("Expecting {key} to be a boolean")),
+        Some(_) => Err(InvalidWatch::WrongType(key, "a boolean")),
     }
 }
 
-fn take_texts(parameters: &mut Map<String, Value>, key: &str) -> Result<Vec<String>, String> {
-    let wrong = || format!("Expecting {key} to be a string or []string");
+fn take_texts(
+    parameters: &mut Map<String, Value>,
+    key: &'static str,
+) -> Result<Vec<String>, InvalidWatch> {
+    let wrong = || InvalidWatch::WrongType(key, "a string or []string");
     match parameters.remove(key) {
         None | Some(Value::Null) => Ok(Vec::new()),
         Some(Value::String(text)) => Ok(vec![text]),
@@ -274,7 +279,7 @@ mod tests {
 
     fn parsed(parameters: &Value) -> Result<Watch, String> {
         let mut parameters = parameters.as_object().cloned().unwrap_or_default();
-        let watch = parse(&mut parameters)?;
+        let watch = parse(&mut parameters).map_err(|error| error.to_string())?;
         if parameters.is_empty() { Ok(watch) } else { Err(format!("left: {parameters:?}")) }
     }
 

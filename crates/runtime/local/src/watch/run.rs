@@ -3,14 +3,14 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use client::Client;
 use client::dial::CheckTls;
+use client::{AddressError, Client};
 use model::{Json, Token};
 use serde_json::Map;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::handler::{self, Handler};
-use super::{Follower, Watch, parse};
+use super::{Follower, InvalidWatch, PlanError, Watch, parse};
 
 /// Delay after the first failure; it grows with the square of the number of failures.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -42,15 +42,14 @@ pub struct WatchPlan {
 ///
 /// # Errors
 /// Returns the invalid watch and the reason.
-pub fn plan(definitions: &[Json]) -> Result<Vec<WatchPlan>, String> {
+pub fn plan(definitions: &[Json]) -> Result<Vec<WatchPlan>, PlanError> {
     let one = |(number, definition): (usize, &Json)| {
         let mut parameters: Map<String, Json> = definition.as_object().cloned().unwrap_or_default();
-        let with_context =
-            |error: String| format!("Failed to parse watch (watches[{number}]): {error}");
+        let with_context = |cause| PlanError { number, cause };
         let handler = handler::parse(&mut parameters).map_err(with_context)?;
         let watch = parse(&mut parameters).map_err(with_context)?;
         match parameters.keys().next() {
-            Some(key) => Err(with_context(format!("Invalid parameters: [{key}]"))),
+            Some(key) => Err(with_context(InvalidWatch::UnknownParameter(key.clone()))),
             None => Ok(WatchPlan { watch, handler }),
         }
     };
@@ -63,12 +62,12 @@ impl Watches {
     ///
     /// # Errors
     /// If there is no client, or a token is invalid.
-    pub fn replace(
+    pub fn replace<E: From<AddressError>>(
         &self,
         planned: Vec<WatchPlan>,
-        connect: impl FnOnce() -> Result<Client, String>,
+        connect: impl FnOnce() -> Result<Client, E>,
         tls: &Arc<CheckTls>,
-    ) -> Result<(), String> {
+    ) -> Result<(), E> {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         running.clear();
         if planned.is_empty() {
@@ -76,10 +75,7 @@ impl Watches {
         }
         let client = connect()?.with_timeout(RESPONSE_TIMEOUT);
         for WatchPlan { watch, handler } in planned {
-            let client = client
-                .clone()
-                .with_token(&Token::new(&watch.token))
-                .map_err(|error| error.to_string())?;
+            let client = client.clone().with_token(&Token::new(&watch.token))?;
             let task = tokio::spawn(follow(Follower::new(watch, client), handler, tls.clone()));
             running.push(AbortOnDropHandle::new(task));
         }
@@ -98,7 +94,7 @@ async fn follow(mut follower: Follower, handler: Handler, tls: Arc<CheckTls>) {
                         tracing::debug!(target: "agent::watch", output, "watch handler output");
                     }
                     Err(error) => {
-                        tracing::error!(target: "agent::watch", error, "Failed to run watch handler");
+                        tracing::error!(target: "agent::watch", %error, "Failed to run watch handler");
                     }
                 }
             }
