@@ -61,7 +61,7 @@ async fn is_token_refused() -> bool {
         {
             Ok((status, ..)) => return status == UNAUTHORIZED,
             Err(error) => {
-                tracing::debug!(target: "agent::proxy", error, "cannot ask the API server");
+                tracing::debug!(target: "agent::proxy", %error, "cannot ask the API server");
             }
         }
         if Instant::now() >= end {

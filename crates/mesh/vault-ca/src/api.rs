@@ -235,10 +235,9 @@ impl Vault {
             sent,
             RESPONSE_BYTES_MAX,
         ));
-        let response = timeout(REQUEST_TIMEOUT, exchange)
-            .await
-            .unwrap_or_else(|_| Err("timed out".to_owned()));
-        let (status, _, body) = response.map_err(|cause| unavailable(path, cause))?;
+        let response = timeout(REQUEST_TIMEOUT, exchange).await;
+        let response = response.map_err(|_| unavailable(path, "timed out".to_owned()))?;
+        let (status, _, body) = response.map_err(|cause| unavailable(path, cause.to_string()))?;
         if (200..300).contains(&status) {
             return Ok(String::from_utf8_lossy(&body).into_owned());
         }

@@ -75,7 +75,8 @@ pub async fn handle(call: &mut Call<'_>) -> HttpResult {
     let url = metrics_proxy.address(&path, &call.query.to_text_without(&OWN))?;
     let asked = fetch::text(&url, "", Credential::Headers(&metrics_proxy.headers), Sent::Nothing);
     let late = |_| Err(format!("no answer within {} seconds", METRICS_PROXY_TIMEOUT.as_secs()));
-    let found = timeout(METRICS_PROXY_TIMEOUT, asked).await.unwrap_or_else(late);
+    let found = timeout(METRICS_PROXY_TIMEOUT, asked).await;
+    let found = found.map_or_else(late, |found| found.map_err(|error| error.to_string()));
     let is_json = |text: &String| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
     let found = found
         .and_then(|text| Some(text).filter(is_json).ok_or("the response is not JSON".to_owned()))

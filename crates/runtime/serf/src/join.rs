@@ -31,7 +31,7 @@ pub enum JoinError {
     },
     /// Discovery through a provider failed.
     #[error("{0}")]
-    Provider(String),
+    Provider(Box<discover::DiscoverError>),
     /// The name cannot be resolved.
     #[error("Failed to resolve {host}: lookup {host}: {cause}")]
     Unresolved {
@@ -76,7 +76,9 @@ impl Resolver {
         let Some(provider) = Provider::parse(entry) else {
             return self.resolve_address(entry).await;
         };
-        let found = discover::addresses(&provider).await.map_err(JoinError::Provider)?;
+        let found = discover::addresses(&provider)
+            .await
+            .map_err(|error| JoinError::Provider(Box::new(error)))?;
         let mut addresses = Vec::new();
         for entry in found.iter().take(ADDRESSES_PER_ENTRY_MAX) {
             addresses.extend(self.resolve_address(entry).await?);

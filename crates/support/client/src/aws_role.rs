@@ -1,11 +1,63 @@
 //! Credentials of the AWS role that the environment names, with the variables that Amazon's own
 //! programs read.
 
-use crate::aws_signature::Credentials;
-use crate::fetch::{self, Credential, Sent, form};
+use http::header::{ACCEPT, AUTHORIZATION, HeaderValue};
+use serde::Deserialize;
+
+use crate::fetch::{self, Credential, Sent, UrlError, form};
 
 /// Host of the container credentials if only a relative URL is given.
 const CONTAINER_HOST: &str = "http://169.254.170.2";
+
+/// AWS credentials.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct Credentials {
+    /// Access key ID.
+    #[serde(rename = "AccessKeyId")]
+    pub access_key: String,
+    /// Secret access key.
+    #[serde(rename = "SecretAccessKey")]
+    pub secret_key: String,
+    /// Session token of temporary credentials; empty for none.
+    #[serde(rename = "SessionToken", alias = "Token")]
+    pub session_token: String,
+}
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Credentials").field("access_key", &self.access_key).finish_non_exhaustive()
+    }
+}
+
+/// Failure to get the credentials of a role. The message contains no secret.
+#[derive(Debug, thiserror::Error)]
+pub enum RoleError {
+    /// The file with the token cannot be read.
+    #[error("cannot read the token {0}: {1}")]
+    TokenFile(String, std::io::Error),
+    /// The token contains characters that are not allowed in a header.
+    #[error("the token for the credentials of the container is unusable")]
+    Token,
+    /// The request failed or was refused.
+    #[error(transparent)]
+    Request(#[from] Box<UrlError>),
+    /// The response is malformed or incomplete.
+    #[error("no credentials: the response has no AccessKeyId or no SecretAccessKey")]
+    Response,
+}
+
+#[derive(Deserialize)]
+struct AssumeRoleResponse {
+    #[serde(rename = "AssumeRoleWithWebIdentityResult")]
+    result: AssumeRoleResult,
+}
+
+#[derive(Deserialize)]
+struct AssumeRoleResult {
+    #[serde(rename = "Credentials")]
+    credentials: Credentials,
+}
 
 /// Source of temporary credentials.
 #[derive(Clone, Debug)]
@@ -57,10 +109,10 @@ impl Role {
     ///
     /// # Errors
     /// Fails when a token cannot be read, or the role is refused.
-    pub async fn credentials(&self) -> Result<Credentials, String> {
+    pub async fn credentials(&self) -> Result<Credentials, RoleError> {
         let read = |path: &str| {
             std::fs::read_to_string(path)
-                .map_err(|error| format!("cannot read the token {path}: {error}"))
+                .map_err(|error| RoleError::TokenFile(path.to_owned(), error))
         };
         match self {
             Self::WebIdentity { role, session, token_file, endpoint } => {
@@ -72,25 +124,23 @@ impl Role {
                     ("WebIdentityToken", read(token_file)?.trim()),
                 ]);
                 let url = format!("{}/", endpoint.trim_end_matches('/'));
-                let xml = fetch::text(&url, "", Credential::None, Sent::Form(fields)).await?;
-                // The values are base64 or alphanumeric, so they contain no entities.
-                let part = |name: &str| {
-                    Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.to_owned())
-                };
-                complete(part, "SessionToken")
+                let headers = [(ACCEPT, HeaderValue::from_static("text/xml"))];
+                let xml =
+                    fetch::text(&url, "", Credential::Headers(&headers), Sent::Form(fields)).await;
+                let response =
+                    quick_xml::de::from_str::<AssumeRoleResponse>(&xml.map_err(Box::new)?);
+                complete(response.ok().map(|response| response.result.credentials))
             }
             Self::Container { url, token, token_file } => {
                 let token = match token {
                     Some(token) => Some(token.secret().to_owned()),
                     None => token_file.as_deref().map(read).transpose()?,
                 };
-                let value =
-                    token.map(|token| http::HeaderValue::from_str(token.trim())).transpose();
-                let value = value
-                    .map_err(|_| "the token for the credentials of the container is unusable")?;
-                let headers =
-                    Vec::from_iter(value.map(|value| (http::header::AUTHORIZATION, value)));
-                of_json(&fetch::json(url, "", Credential::Headers(&headers), Sent::Nothing).await?)
+                let value = token.map(|token| HeaderValue::from_str(token.trim())).transpose();
+                let value = value.map_err(|_| RoleError::Token)?;
+                let headers = Vec::from_iter(value.map(|value| (AUTHORIZATION, value)));
+                let json = fetch::text(url, "", Credential::Headers(&headers), Sent::Nothing).await;
+                of_json(&json.map_err(Box::new)?)
             }
         }
     }
@@ -100,16 +150,12 @@ impl Role {
 ///
 /// # Errors
 /// Fails when the response has none.
-pub fn of_json(response: &model::Json) -> Result<Credentials, String> {
-    complete(|name| response.get(name)?.as_str().map(str::to_owned), "Token")
+pub fn of_json(response: &str) -> Result<Credentials, RoleError> {
+    complete(serde_json::from_str(response).ok())
 }
 
-fn complete(part: impl Fn(&str) -> Option<String>, token: &str) -> Result<Credentials, String> {
-    let required = |name: &str| {
-        part(name)
-            .filter(|it| !it.is_empty())
-            .ok_or_else(|| format!("no credentials: the response has no {name}"))
-    };
-    let (access_key, secret_key) = (required("AccessKeyId")?, required("SecretAccessKey")?);
-    Ok(Credentials { access_key, secret_key, session_token: part(token).unwrap_or_default() })
+fn complete(found: Option<Credentials>) -> Result<Credentials, RoleError> {
+    found
+        .filter(|it| !it.access_key.is_empty() && !it.secret_key.is_empty())
+        .ok_or(RoleError::Response)
 }

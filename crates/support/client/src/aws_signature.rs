@@ -11,22 +11,7 @@ use model::digest::sha256;
 use model::hex;
 use ring::hmac;
 
-/// AWS credentials.
-#[derive(Clone, Default)]
-pub struct Credentials {
-    /// Access key ID.
-    pub access_key: String,
-    /// Secret access key.
-    pub secret_key: String,
-    /// Session token of temporary credentials; empty for none.
-    pub session_token: String,
-}
-
-impl std::fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credentials").field("access_key", &self.access_key).finish_non_exhaustive()
-    }
-}
+pub use crate::aws_role::Credentials;
 
 /// Time in the two formats used in signatures.
 #[derive(Clone, Debug, PartialEq, Eq)]

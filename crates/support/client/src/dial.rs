@@ -1,24 +1,24 @@
 //! Connections: TCP, optional TLS, and the error messages of Go.
 
-use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use model::agentless::TargetRules;
+use model::agentless::{Forbidden, TargetRules};
 use model::valid::Host;
-use rustls::ClientConfig;
+use rustls::{CertificateError, ClientConfig};
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use crate::error::os_error_text;
-use crate::proxy::{Proxies, Proxy};
-use crate::tls::TlsSettings;
+use crate::proxy::{Proxies, Proxy, ProxyError, TunnelError};
+use crate::tls::{TlsError, TlsSettings};
 
 /// Idle time before the first keepalive probe.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
@@ -26,6 +26,69 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of unanswered keepalive probes after which the connection is closed.
 const KEEPALIVE_RETRIES: u32 = 3;
+
+/// Reason why a target has no usable address.
+#[derive(Debug, thiserror::Error)]
+pub enum TargetError {
+    /// The target has no port.
+    #[error("address {0}: missing port in address")]
+    MissingPort(String),
+    /// The port is not a number up to 65535.
+    #[error("address {0}: invalid port")]
+    InvalidPort(String),
+    /// The name has no address.
+    #[error("lookup {0}: no such host")]
+    NoSuchHost(String),
+    /// The address is outside of [`Reach::Remote`].
+    #[error(
+        "{0} is a loopback or link-local address: use another one, or register with a token that has service:write or node:write"
+    )]
+    Local(SocketAddr),
+    /// The address is outside of [`Reach::Within`].
+    #[error(transparent)]
+    Refused(#[from] Forbidden),
+}
+
+/// Failure to connect.
+#[derive(Debug, thiserror::Error)]
+pub enum DialError {
+    /// The target has no usable address.
+    #[error("dial tcp: {0}")]
+    Target(#[from] TargetError),
+    /// The first address of the target refused the connection, or is unreachable.
+    #[error("dial tcp {0}: connect: {cause}", cause = os_error_text(.1))]
+    Tcp(SocketAddr, io::Error),
+    /// The first address of the target did not respond.
+    #[error("dial tcp {0}: i/o timeout")]
+    Timeout(SocketAddr),
+    /// The Unix socket refused the connection, or does not exist.
+    #[error("dial unix {}: connect: {}", .0.display(), os_error_text(.1))]
+    Unix(PathBuf, io::Error),
+    /// The proxy in the environment is invalid.
+    #[error(transparent)]
+    InvalidProxy(#[from] ProxyError),
+    /// The connection to the proxy failed.
+    #[error("proxyconnect tcp: {0}")]
+    Proxy(Box<Self>),
+    /// The proxy did not open a tunnel.
+    #[error("proxyconnect tcp: {0}")]
+    Tunnel(#[from] TunnelError),
+    /// The TLS settings are invalid.
+    #[error(transparent)]
+    TlsSettings(#[from] TlsError),
+    /// The expected name of the server is invalid.
+    #[error("tls: {0:?} is neither a host name nor an address")]
+    ServerName(String),
+    /// The TLS handshake failed.
+    #[error("tls: {0}")]
+    Tls(io::Error),
+    /// The target of a check does not speak TLS.
+    #[error("tls: first record does not look like a TLS handshake")]
+    NotTls,
+    /// The certificate of the target of a check is not trusted.
+    #[error("x509: the certificate is refused: {0}")]
+    Certificate(CertificateError),
+}
 
 /// TLS options of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +115,7 @@ impl Reach {
     ///
     /// # Errors
     /// If the host has none.
-    pub async fn resolve(self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+    pub async fn resolve(self, host: &str, port: u16) -> Result<Vec<SocketAddr>, TargetError> {
         let found = match self {
             Self::Any => {
                 tokio::net::lookup_host((host, port)).await.into_iter().flatten().collect()
@@ -64,19 +127,17 @@ impl Reach {
         match found.first().and_then(|it| self.refusal(*it)) {
             _ if !allowed.is_empty() => Ok(allowed),
             Some(refusal) => Err(refusal),
-            None => Err(format!("lookup {host}: no such host")),
+            None => Err(TargetError::NoSuchHost(host.to_owned())),
         }
     }
 
-    fn refusal(self, target: SocketAddr) -> Option<String> {
+    fn refusal(self, target: SocketAddr) -> Option<TargetError> {
         match self {
             Self::Any => None,
-            Self::Remote => Host::parse(&target.ip().to_string()).is_none_or(Host::is_local).then(|| {
-                format!(
-                    "{target} is a loopback or link-local address: use another one, or register with a token that has service:write or node:write"
-                )
-            }),
-            Self::Within(rules) => rules.check(target).err().map(|it| it.to_string()),
+            Self::Remote => Host::parse(&target.ip().to_string())
+                .is_none_or(Host::is_local)
+                .then_some(TargetError::Local(target)),
+            Self::Within(rules) => rules.check(target).err().map(TargetError::Refused),
         }
     }
 }
@@ -124,7 +185,7 @@ impl CheckTls {
         self.reach
     }
 
-    fn config(&self, skip_verify: bool, h2: bool) -> Result<Arc<ClientConfig>, String> {
+    fn config(&self, skip_verify: bool, h2: bool) -> Result<Arc<ClientConfig>, TlsError> {
         let mut configs = self.configs.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = &mut configs[usize::from(skip_verify)][usize::from(h2)];
         if let Some(config) = slot {
@@ -132,7 +193,7 @@ impl CheckTls {
         }
         let settings = TlsSettings { skip_verify, ..self.settings.clone() };
         let protocols: &[&str] = if h2 { &["h2"] } else { &[] };
-        let config = settings.client_config(protocols).map_err(|error| error.to_string())?;
+        let config = settings.client_config(protocols)?;
         Ok(Arc::clone(slot.insert(config)))
     }
 
@@ -143,7 +204,7 @@ impl CheckTls {
         port: u16,
         tls: Option<&TlsChoice>,
         h2: bool,
-    ) -> Result<Box<dyn Wire>, String> {
+    ) -> Result<Box<dyn Wire>, DialError> {
         let stream = dial_within(Duration::MAX, self.reach, host, port).await?;
         self.secure(stream, host, tls, h2).await
     }
@@ -155,11 +216,12 @@ impl CheckTls {
         host: &str,
         port: u16,
         tls: Option<&TlsChoice>,
-    ) -> Result<(Box<dyn Wire>, Option<&'static Proxy>), String> {
+    ) -> Result<(Box<dyn Wire>, Option<&'static Proxy>), DialError> {
         if self.reach != Reach::Any {
             return Ok((self.connect(host, port, tls, false).await?, None));
         }
-        let (stream, proxy) = dial_http(self.proxies, host, port, tls.is_some()).await?;
+        let (stream, proxy) =
+            dial_http(Duration::MAX, Some(self.proxies), host, port, tls.is_some()).await?;
         Ok((self.secure(stream, host, tls, false).await?, proxy))
     }
 
@@ -169,45 +231,50 @@ impl CheckTls {
         host: &str,
         tls: Option<&TlsChoice>,
         h2: bool,
-    ) -> Result<Box<dyn Wire>, String> {
+    ) -> Result<Box<dyn Wire>, DialError> {
         let Some(choice) = tls else { return Ok(Box::new(stream)) };
-        let name = if choice.server_name.is_empty() { host } else { &choice.server_name };
-        let name = ServerName::try_from(name.to_owned())
-            .map_err(|_| format!("tls: {name:?} is neither a host name nor an address"))?;
-        let connector = TlsConnector::from(self.config(choice.skip_verify, h2)?);
-        match connector.connect(name, stream).await {
-            Ok(stream) => Ok(Box::new(stream)),
-            Err(error) => Err(tls_reason(&error)),
-        }
+        let config = self.config(choice.skip_verify, h2)?;
+        start_tls(stream, config, host, &choice.server_name).await.map_err(in_gos_wording)
     }
 }
 
-fn tls_reason(error: &io::Error) -> String {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    match inner {
-        Some(rustls::Error::InvalidMessage(_)) => {
-            "tls: first record does not look like a TLS handshake".to_owned()
-        }
-        Some(rustls::Error::InvalidCertificate(reason)) => {
-            format!("x509: the certificate is refused: {reason}")
-        }
-        _ => format!("tls: {error}"),
+/// Replaces the common failures of a TLS handshake with those that Consul's checks report.
+fn in_gos_wording(error: DialError) -> DialError {
+    let DialError::Tls(cause) = &error else { return error };
+    match cause.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidMessage(_)) => DialError::NotTls,
+        Some(rustls::Error::InvalidCertificate(reason)) => DialError::Certificate(reason.clone()),
+        _ => error,
     }
+}
+
+/// Runs the TLS handshake. The certificate must be for `server_name`, or for `host` if that is empty.
+pub(crate) async fn start_tls(
+    stream: TcpStream,
+    config: Arc<ClientConfig>,
+    host: &str,
+    server_name: &str,
+) -> Result<Box<dyn Wire>, DialError> {
+    let name = if server_name.is_empty() { host } else { server_name };
+    let name = ServerName::try_from(name.to_owned())
+        .map_err(|_| DialError::ServerName(name.to_owned()))?;
+    Ok(Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(DialError::Tls)?))
 }
 
 /// Connects for an HTTP request. With TLS the connection leads to the host; otherwise the request
 /// must be addressed to the returned proxy.
-pub async fn dial_http(
-    proxies: &'static Proxies,
+pub(crate) async fn dial_http(
+    limit: Duration,
+    proxies: Option<&'static Proxies>,
     host: &str,
     port: u16,
     is_tls: bool,
-) -> Result<(TcpStream, Option<&'static Proxy>), String> {
-    let Some(proxy) = proxies.find(is_tls, host, port)? else {
-        return Ok((dial(host, port).await?, None));
+) -> Result<(TcpStream, Option<&'static Proxy>), DialError> {
+    let Some(proxy) = proxies.map_or(Ok(None), |it| it.find(is_tls, host, port))? else {
+        return Ok((dial_within(limit, Reach::Any, host, port).await?, None));
     };
-    let stream = dial(&proxy.host, proxy.port).await;
-    let mut stream = stream.map_err(|reason| format!("proxyconnect tcp: {reason}"))?;
+    let stream = dial_within(limit, Reach::Any, &proxy.host, proxy.port).await;
+    let mut stream = stream.map_err(|cause| DialError::Proxy(Box::new(cause)))?;
     if !is_tls {
         return Ok((stream, Some(proxy)));
     }
@@ -215,48 +282,52 @@ pub async fn dial_http(
     Ok((stream, None))
 }
 
+/// Connects to a Unix socket.
+pub async fn dial_unix(path: &Path) -> Result<UnixStream, DialError> {
+    UnixStream::connect(path).await.map_err(|cause| DialError::Unix(path.to_owned(), cause))
+}
+
 /// Connects to a host by name or address, for as long as the system tries. Errors use Go's wording.
-pub async fn dial(host: &str, port: u16) -> Result<TcpStream, String> {
+pub async fn dial(host: &str, port: u16) -> Result<TcpStream, DialError> {
     dial_within(Duration::MAX, Reach::Any, host, port).await
 }
 
 /// Same as [`dial`], with a limit for the TCP handshake with each address of the host.
-pub(crate) async fn dial_within(
+async fn dial_within(
     limit: Duration,
     reach: Reach,
     host: &str,
     port: u16,
-) -> Result<TcpStream, String> {
+) -> Result<TcpStream, DialError> {
     let mut first = None;
-    for address in reach.resolve(host, port).await.map_err(|it| format!("dial tcp: {it}"))? {
-        let cause = match timeout(limit, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => match tune(&stream) {
-                Ok(()) => return Ok(stream),
-                Err(error) => os_error_text(&error),
-            },
-            Ok(Err(error)) => format!("connect: {}", os_error_text(&error)),
-            Err(_) => "i/o timeout".to_owned(),
+    for address in reach.resolve(host, port).await? {
+        let connect = async { TcpStream::connect(address).await.and_then(tune) };
+        let error = match timeout(limit, connect).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(cause)) => DialError::Tcp(address, cause),
+            Err(_) => DialError::Timeout(address),
         };
-        first = first.or(Some(format!("dial tcp {address}: {cause}")));
+        first.get_or_insert(error);
     }
-    Err(first.unwrap_or_default())
+    Err(first.unwrap_or_else(|| TargetError::NoSuchHost(host.to_owned()).into()))
 }
 
 /// Disables Nagle's algorithm, which would delay small requests, and enables keepalive probes.
-fn tune(stream: &TcpStream) -> io::Result<()> {
+fn tune(stream: TcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_IDLE)
         .with_interval(KEEPALIVE_INTERVAL)
         .with_retries(KEEPALIVE_RETRIES);
-    SockRef::from(stream).set_tcp_keepalive(&keepalive)
+    SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+    Ok(stream)
 }
 
 /// Splits `host:port`.
-pub fn split(address: &str) -> Result<(&str, u16), String> {
-    let wrong = |reason: &dyn Display| format!("address {address}: {reason}");
-    let (host, port) = address.rsplit_once(':').ok_or_else(|| wrong(&"missing port in address"))?;
-    let port = port.parse().map_err(|_| wrong(&"invalid port"))?;
+pub fn split(address: &str) -> Result<(&str, u16), TargetError> {
+    let (host, port) =
+        address.rsplit_once(':').ok_or_else(|| TargetError::MissingPort(address.to_owned()))?;
+    let port = port.parse().map_err(|_| TargetError::InvalidPort(address.to_owned()))?;
     Ok((host.trim_matches(['[', ']']), port))
 }
 
@@ -267,7 +338,7 @@ mod tests {
     #[tokio::test]
     async fn local_addresses_are_out_of_reach_in_any_spelling() {
         for host in ["localhost", "127.1", "0", "::1", "::", "::ffff:169.254.169.254", "fe80::1"] {
-            let refusal = Reach::Remote.resolve(host, 80).await.expect_err(host);
+            let refusal = Reach::Remote.resolve(host, 80).await.expect_err(host).to_string();
             assert!(refusal.contains("loopback or link-local"), "{host}: {refusal}");
         }
         assert!(Reach::Remote.resolve("192.0.2.1", 80).await.is_ok());
@@ -292,6 +363,6 @@ mod tests {
                 Err(cause) => break cause,
             }
         };
-        assert_eq!(refused, format!("dial tcp {address}: i/o timeout"));
+        assert_eq!(refused.to_string(), format!("dial tcp {address}: i/o timeout"));
     }
 }

@@ -45,7 +45,7 @@ pub async fn send_once<B>(
     stream: impl Wire + 'static,
     request: Request<B>,
     head_bytes_max: Option<usize>,
-) -> Result<(Response<Incoming>, Driver), String>
+) -> hyper::Result<(Response<Incoming>, Driver)>
 where
     B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
 {
@@ -60,10 +60,9 @@ where
     if let Some(limit) = head_bytes_max {
         builder.max_buf_size(limit);
     }
-    let (mut sender, task) =
-        handshake(stream, &builder).await.map_err(|error| error.to_string())?;
+    let (mut sender, task) = handshake(stream, &builder).await?;
     let driver = AbortOnDropHandle::new(task);
-    let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
+    let response = sender.send_request(request).await?;
     Ok((response, driver))
 }
 
@@ -86,7 +85,7 @@ mod tests {
             };
             let request = Request::new(Empty::<bytes::Bytes>::new());
             let (sent, ()) = tokio::join!(send_once(ours, request, None), server);
-            assert_eq!(sent.map(|(response, _)| response.status().as_u16()), Ok(200), "{headers}");
+            assert_eq!(sent.expect(headers).0.status(), 200, "{headers}");
         }
     }
 }

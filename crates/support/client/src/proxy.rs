@@ -1,16 +1,44 @@
 //! HTTP proxies configured in the environment, with the rules of Go's HTTP client: `HTTP_PROXY`,
 //! `HTTPS_PROXY` and `NO_PROXY`, or their lower-case equivalents.
 
+use std::io;
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use base64::Engine as _;
 use http::header::{HOST, HeaderValue, PROXY_AUTHORIZATION};
 use http::uri::{Authority, PathAndQuery, Scheme};
+use ipnet::IpNet;
+use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// Maximum size of the headers in a proxy's response, in bytes.
 const HEAD_BYTES_MAX: usize = 16 << 10;
+
+/// Invalid proxy in the environment. The message never contains its credentials.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProxyError {
+    /// The scheme is not `http`.
+    #[error("proxies of the kind {0}:// are not supported; use one that is reached by http://")]
+    Scheme(String),
+    /// The address is malformed.
+    #[error("the address of the proxy in the environment is not of the form host:port")]
+    Address,
+}
+
+/// Failure to open a tunnel through a proxy.
+#[derive(Debug, thiserror::Error)]
+pub enum TunnelError {
+    /// The connection to the proxy broke.
+    #[error("{}", crate::os_error_text(.0))]
+    Io(#[from] io::Error),
+    /// The headers of the response exceed the limit.
+    #[error("the proxy's response is too long")]
+    TooLong,
+    /// The proxy responded with this status and reason.
+    #[error("the proxy answers {0}")]
+    Refused(String),
+}
 
 /// HTTP proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,23 +52,18 @@ pub struct Proxy {
 
 impl Proxy {
     /// Parses `http://user:password@host:port`. Only the host is required.
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, ProxyError> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
         if !scheme.eq_ignore_ascii_case("http") {
-            return Err(format!(
-                "proxies of the kind {scheme}:// are not supported; use one that is reached by http://"
-            ));
+            return Err(ProxyError::Scheme(scheme.to_owned()));
         }
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         let (userinfo, address) = match authority.rsplit_once('@') {
             Some((userinfo, address)) => (Some(userinfo), address),
             None => (None, authority),
         };
-        let address: Authority = address.parse().map_err(
-            |_| "the address of the proxy in the environment is not of the form host:port",
-        )?;
-        let authorization =
-            userinfo.map(|userinfo| secret(&basic_authorization(userinfo))).transpose()?;
+        let address: Authority = address.parse().map_err(|_| ProxyError::Address)?;
+        let authorization = userinfo.map(basic_authorization);
         let host = address.host().trim_matches(['[', ']']).to_owned();
         Ok(Self { host, port: address.port_u16().unwrap_or(80), authorization })
     }
@@ -71,12 +94,12 @@ impl Proxy {
     ///
     /// # Errors
     /// Returns the proxy's reason if it rejects the request.
-    pub async fn tunnel(
+    pub(crate) async fn tunnel(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         host: &str,
         port: u16,
-    ) -> Result<(), String> {
+    ) -> Result<(), TunnelError> {
         let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
         let mut request = format!(
             "CONNECT {host}:{port} HTTP/1.1\r\nHost: {host}:{port}\r\nUser-Agent: Consul\r\n"
@@ -88,16 +111,14 @@ impl Proxy {
             request.extend_from_slice(b"\r\n");
         }
         request.extend_from_slice(b"\r\n");
-        let broken =
-            |error: std::io::Error| format!("proxyconnect tcp: {}", crate::os_error_text(&error));
-        stream.write_all(&request).await.map_err(broken)?;
+        stream.write_all(&request).await?;
         let mut head = Vec::new();
         // Read byte by byte, because the data after the headers belongs to the tunneled connection.
         while !head.ends_with(b"\r\n\r\n") {
             if head.len() == HEAD_BYTES_MAX {
-                return Err("proxyconnect tcp: the proxy's response is too long".to_owned());
+                return Err(TunnelError::TooLong);
             }
-            head.push(stream.read_u8().await.map_err(broken)?);
+            head.push(stream.read_u8().await?);
         }
         let head = String::from_utf8_lossy(&head);
         let status = head
@@ -108,7 +129,7 @@ impl Proxy {
         if status.starts_with("200") {
             Ok(())
         } else {
-            Err(format!("proxyconnect tcp: the proxy answers {status}"))
+            Err(TunnelError::Refused(status.to_owned()))
         }
     }
 }
@@ -116,36 +137,20 @@ impl Proxy {
 /// Returns the `Authorization` header for the `user:password` of a URL, which may be
 /// percent-encoded.
 #[must_use]
-pub fn basic_authorization(userinfo: &str) -> String {
+pub fn basic_authorization(userinfo: &str) -> HeaderValue {
     let (user, password) = userinfo.split_once(':').unwrap_or((userinfo, ""));
-    let both = [&*decoded(user), b":", &*decoded(password)].concat();
-    format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(both))
-}
-
-fn decoded(text: &str) -> Vec<u8> {
-    let mut out = Vec::new();
-    let mut rest = text.as_bytes();
-    while let [first, tail @ ..] = rest {
-        let hex = tail.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        let escaped =
-            hex.filter(|_| *first == b'%').and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        out.push(escaped.unwrap_or(*first));
-        rest = if escaped.is_some() { &tail[2..] } else { tail };
-    }
-    out
-}
-
-fn secret(text: &str) -> Result<HeaderValue, String> {
-    let mut value = HeaderValue::from_str(text).map_err(|error| error.to_string())?;
+    let both = Vec::from_iter(percent_decode_str(&format!("{user}:{password}")));
+    let text = format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(both));
+    let mut value = HeaderValue::try_from(text).expect("base64 is valid in a header");
     value.set_sensitive(true);
-    Ok(value)
+    value
 }
 
 /// Proxies in the environment, and the hosts that bypass them.
 #[derive(Clone, Debug, Default)]
 pub struct Proxies {
-    http: Option<Result<Proxy, String>>,
-    https: Option<Result<Proxy, String>>,
+    http: Option<Result<Proxy, ProxyError>>,
+    https: Option<Result<Proxy, ProxyError>>,
     exempt: Vec<NoProxyRule>,
 }
 
@@ -180,7 +185,7 @@ impl Proxies {
     ///
     /// # Errors
     /// If the configured proxy is invalid.
-    pub fn find(&self, is_tls: bool, host: &str, port: u16) -> Result<Option<&Proxy>, String> {
+    pub fn find(&self, is_tls: bool, host: &str, port: u16) -> Result<Option<&Proxy>, ProxyError> {
         let Some(proxy) = (if is_tls { &self.https } else { &self.http }) else { return Ok(None) };
         let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
         let ip: Option<IpAddr> = host.parse().ok();
@@ -196,7 +201,7 @@ impl Proxies {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum NoProxyRule {
     All,
-    Network(IpAddr, u32),
+    Network(IpNet),
     Ip(IpAddr, Option<u16>),
     /// Domain with a leading dot, whether the domain itself matches as well, and an optional port.
     Domain(String, bool, Option<u16>),
@@ -208,8 +213,8 @@ impl NoProxyRule {
         if entry == "*" {
             return Some(Self::All);
         }
-        if let Some((ip, bits)) = entry.split_once('/') {
-            return Some(Self::Network(ip.parse().ok()?, bits.parse().ok()?));
+        if entry.contains('/') {
+            return entry.parse().ok().map(Self::Network);
         }
         let (host, port) = match entry.parse::<IpAddr>() {
             Ok(_) => (entry.as_str(), None),
@@ -234,25 +239,13 @@ impl NoProxyRule {
         let is_port = |wanted: &Option<u16>| wanted.is_none_or(|wanted| wanted == port);
         match self {
             Self::All => true,
-            Self::Network(network, bits) => ip.is_some_and(|ip| is_within(ip, *network, *bits)),
+            Self::Network(network) => ip.is_some_and(|ip| network.contains(&ip)),
             Self::Ip(wanted, on) => ip == Some(*wanted) && is_port(on),
             Self::Domain(domain, with_itself, on) => {
                 (host.ends_with(domain.as_str()) || (*with_itself && *host == domain[1..]))
                     && is_port(on)
             }
         }
-    }
-}
-
-fn is_within(ip: IpAddr, network: IpAddr, bits: u32) -> bool {
-    match (ip, network) {
-        (IpAddr::V4(ip), IpAddr::V4(network)) if bits <= 32 => {
-            (ip.to_bits() ^ network.to_bits()).checked_shr(32 - bits).unwrap_or_default() == 0
-        }
-        (IpAddr::V6(ip), IpAddr::V6(network)) if bits <= 128 => {
-            (ip.to_bits() ^ network.to_bits()).checked_shr(128 - bits).unwrap_or_default() == 0
-        }
-        _ => false,
     }
 }
 
@@ -280,7 +273,7 @@ mod tests {
         let none = proxies(&[("HTTP_PROXY", "http://one"), ("REQUEST_METHOD", "GET")]);
         assert_eq!(none.find(false, "example.com", 80), Ok(None));
         let socks = proxies(&[("HTTP_PROXY", "socks5://one")]);
-        assert!(socks.find(false, "example.com", 80).unwrap_err().contains("socks5"));
+        assert_eq!(socks.find(false, "example.com", 80), Err(ProxyError::Scheme("socks5".into())));
         assert_eq!(socks.find(false, "127.0.0.1", 80), Ok(None));
     }
 
@@ -334,14 +327,14 @@ mod tests {
             ("HTTP/1.1 200 Connection established\r\nVia: x\r\n\r\nhello", Ok(())),
             (
                 "HTTP/1.1 407 Proxy Authentication Required\r\n\r\n",
-                Err("proxyconnect tcp: the proxy answers 407 Proxy Authentication Required"
-                    .to_owned()),
+                Err("the proxy answers 407 Proxy Authentication Required".to_owned()),
             ),
         ] {
             let (mut ours, mut theirs) = tokio::io::duplex(4096);
             theirs.write_all(response.as_bytes()).await.unwrap();
             let proxy = Proxy::parse("u:p@proxy").unwrap();
-            assert_eq!(proxy.tunnel(&mut ours, "fd12::1", 443).await, wanted);
+            let opened = proxy.tunnel(&mut ours, "fd12::1", 443).await;
+            assert_eq!(opened.map_err(|error| error.to_string()), wanted);
             drop(ours);
             let mut sent = String::new();
             theirs.read_to_string(&mut sent).await.unwrap();

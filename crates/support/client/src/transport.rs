@@ -12,14 +12,11 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use model::{Token, format_duration};
 use rustls::ClientConfig;
-use rustls_pki_types::ServerName;
 use serde::de::DeserializeOwned;
-use tokio::net::UnixStream;
-use tokio_rustls::TlsConnector;
 
-use crate::dial::{Reach, Wire, dial_within};
-use crate::error::{AddressError, Error, LARGER_THAN, connection_error_text, os_error_text};
-use crate::proxy::{Proxies, Proxy};
+use crate::dial::{DialError, Wire, dial_http, dial_unix, start_tls};
+use crate::error::{AddressError, Error, LARGER_THAN, connection_error_text};
+use crate::proxy::{Proxies, Proxy, ProxyError};
 use crate::query::{QueryOptions, QueryResponse, Target};
 use crate::shared_token::SharedToken;
 use crate::tls::TlsSettings;
@@ -531,7 +528,7 @@ impl<'a> Call<'a> {
     }
 
     /// Returns the proxy for connections to the agent.
-    fn proxy(&self) -> Result<Option<&'static Proxy>, String> {
+    fn proxy(&self) -> Result<Option<&'static Proxy>, ProxyError> {
         let is_tls = matches!(self.client.shared.way, Connector::Tls(..));
         let (host, port) = self.client.shared.endpoint();
         self.client.proxies.map_or(Ok(None), |proxies| proxies.find(is_tls, host, port))
@@ -548,7 +545,7 @@ impl<'a> Call<'a> {
         let wire = self.wire().await.map_err(|cause| Error::Connect {
             verb: self.method.verb(),
             url: self.url(),
-            cause,
+            cause: cause.to_string(),
         })?;
         let connected = crate::http1::handshake(wire, &Builder::new()).await;
         let (sender, _task) =
@@ -556,36 +553,22 @@ impl<'a> Call<'a> {
         Ok(sender)
     }
 
-    async fn wire(&self) -> Result<Box<dyn Wire>, String> {
+    async fn wire(&self) -> Result<Box<dyn Wire>, DialError> {
         let shared = &self.client.shared;
         if let Connector::Unix(path) = &shared.way {
-            let connected = UnixStream::connect(path).await;
-            let failed =
-                |error| format!("dial unix {}: connect: {}", path.display(), os_error_text(&error));
-            return Ok(Box::new(connected.map_err(failed)?));
+            return Ok(Box::new(dial_unix(path).await?));
         }
         let (host, port) = shared.endpoint();
-        let proxy = self.proxy()?;
-        let mut stream = match proxy {
-            Some(proxy) => dial_within(CONNECT_TIMEOUT, Reach::Any, &proxy.host, proxy.port)
-                .await
-                .map_err(|cause| format!("proxyconnect tcp: {cause}"))?,
-            None => dial_within(CONNECT_TIMEOUT, Reach::Any, host, port).await?,
-        };
+        let is_tls = matches!(shared.way, Connector::Tls(..));
+        let (stream, _) =
+            dial_http(CONNECT_TIMEOUT, self.client.proxies, host, port, is_tls).await?;
         let Connector::Tls(first, tls) = &shared.way else { return Ok(Box::new(stream)) };
-        if let Some(proxy) = proxy {
-            proxy.tunnel(&mut stream, host, port).await?;
-        }
         // Proxies and watches outlive a CA. A pipe can only be read once.
         let can_change = tls.ca_file.as_ref().is_some_and(|file| file.is_file())
             && [&tls.cert_file, &tls.key_file].into_iter().flatten().all(|file| file.is_file());
         let current = can_change.then(|| tls.client_config(&[]).ok()).flatten();
-        let config = current.as_ref().unwrap_or(first);
-        let name = if tls.server_name.is_empty() { host } else { &tls.server_name };
-        let name = ServerName::try_from(name.to_owned())
-            .map_err(|_| format!("tls: {name:?} is neither a host name nor an address"))?;
-        let connected = TlsConnector::from(Arc::clone(config)).connect(name, stream).await;
-        Ok(Box::new(connected.map_err(|error| format!("tls: {error}"))?))
+        let config = current.unwrap_or_else(|| Arc::clone(first));
+        start_tls(stream, config, host, &tls.server_name).await
     }
 
     fn receiving(

@@ -59,7 +59,7 @@ impl Provider {
         if let Some((_, known)) = fetched.as_ref().filter(|(since, _)| since.elapsed() < REFRESH) {
             return Ok(known.clone());
         }
-        let new = role.credentials().await?;
+        let new = role.credentials().await.map_err(|error| error.to_string())?;
         *fetched = Some((Instant::now(), new.clone()));
         Ok(new)
     }
@@ -103,8 +103,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_service_account_has_the_role_of_its_token() {
-        let xml = "<Credentials><AccessKeyId>a</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
-                   <SessionToken>t</SessionToken></Credentials>";
+        let xml = "<R><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>a</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
+                   <SessionToken>t</SessionToken></Credentials></AssumeRoleWithWebIdentityResult></R>";
         let ((endpoint, asked), file) = (serve(xml), token());
         let path = file.path().display().to_string();
         let variable = |name: &str| match name {

@@ -347,8 +347,8 @@ impl Bucket {
 }
 
 /// Creates an error that can be retried.
-fn retryable(text: String) -> S3Error {
-    S3Error { text, is_passing: true }
+fn retryable(cause: impl std::fmt::Display) -> S3Error {
+    S3Error { text: cause.to_string(), is_passing: true }
 }
 
 /// Returns the response body, or the error of the store.

@@ -5,17 +5,18 @@
 //! response is its output), and inspect its exit status.
 
 use bytes::Bytes;
-use client::dial::{Wire, dial, split};
+use client::dial::{DialError, TargetError, Wire, dial, dial_unix, split};
+use client::fetch::{self, FetchError};
 use client::http1::{Driver, send_once};
-use client::os_error_text;
 use http::header::{CONTENT_TYPE, HOST};
 use http::{Method, Request, Response};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use model::{Json, Status};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::net::UnixStream;
 
 use super::outcome::Outcome;
 use super::output::Tail;
@@ -28,47 +29,72 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Header size of a chunk of output: stream, three zeros, length.
 const PIECE_HEAD_BYTES: usize = 8;
 
+/// Failure of one of the three requests of a check.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    #[error(transparent)]
+    Invalid(#[from] http::Error),
+    #[error(transparent)]
+    Http(#[from] hyper::Error),
+    #[error(transparent)]
+    Body(#[from] FetchError),
+    #[error("status code {0}: {1}")]
+    Status(u16, String),
+    #[error("unexpected response: {0}")]
+    Json(#[from] serde_json::Error),
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Created {
+    id: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Ended {
+    exit_code: i64,
+}
+
 /// Runs the program once.
 pub async fn run(host: &str, container: &str, args: &[String], limit: usize) -> Outcome {
     match execute(host, container, args, limit).await {
         Ok(outcome) => outcome,
-        Err(output) => Outcome { status: Status::Critical, output },
+        Err((step, error)) => {
+            let output = format!("{step} exec failed for container {container}: {error}");
+            Outcome { status: Status::Critical, output }
+        }
     }
 }
 
+/// Sends the three requests. An error comes with the name of its step.
 async fn execute(
     host: &str,
     container: &str,
     args: &[String],
     limit: usize,
-) -> Result<Outcome, String> {
+) -> Result<Outcome, (&'static str, RequestError)> {
     let daemon = Daemon { host };
     let create = json!({ "AttachStdin": false, "AttachStdout": true, "AttachStderr": true, "Tty": false, "Cmd": args });
-    let failed = |reason: String| format!("create exec failed for container {container}: {reason}");
     let path = format!("/containers/{}/exec", escaped(container));
-    let created = daemon.send_request(Method::POST, &path, create).await.map_err(failed)?;
-    let id = created["Id"]
-        .as_str()
-        .map(str::to_owned)
-        .ok_or_else(|| failed("the answer has no Id".to_owned()))?;
+    let created = daemon.send_request(Method::POST, &path, create).await;
+    let Created { id } = created.map_err(|error| ("create", error))?;
 
-    let failed = |reason: String| format!("start exec failed for container {container}: {reason}");
     let start = json!({ "Detach": false, "Tty": false });
-    let output = daemon
-        .output(&format!("/exec/{}/start", escaped(&id)), start, limit)
-        .await
-        .map_err(failed)?;
+    let output = daemon.output(&format!("/exec/{}/start", escaped(&id)), start, limit).await;
+    let output = output.map_err(|error| ("start", error))?;
 
-    let failed =
-        |reason: String| format!("inspect exec failed for container {container}: {reason}");
-    let ended = daemon
-        .send_request(Method::GET, &format!("/exec/{}/json", escaped(&id)), Json::Null)
-        .await
-        .map_err(failed)?;
-    let code = ended["ExitCode"]
-        .as_i64()
-        .ok_or_else(|| failed("the response has no ExitCode".to_owned()))?;
-    Ok(Outcome { status: status_of(i32::try_from(code).ok()), output: output.into_noted_text() })
+    let path = format!("/exec/{}/json", escaped(&id));
+    let ended = daemon.send_request(Method::GET, &path, Json::Null).await;
+    let Ended { exit_code } = ended.map_err(|error| ("inspect", error))?;
+    Ok(Outcome {
+        status: status_of(i32::try_from(exit_code).ok()),
+        output: output.into_noted_text(),
+    })
 }
 
 /// Percent-encodes a container name for use in a URL path. Valid container IDs and names do not
@@ -83,12 +109,9 @@ struct Daemon<'a> {
 }
 
 impl Daemon<'_> {
-    async fn connect(&self) -> Result<Box<dyn Wire>, String> {
+    async fn connect(&self) -> Result<Box<dyn Wire>, RequestError> {
         if let Some(path) = self.host.strip_prefix("unix://") {
-            let stream = UnixStream::connect(path).await;
-            return Ok(Box::new(stream.map_err(|error| {
-                format!("dial unix {path}: connect: {}", os_error_text(&error))
-            })?));
+            return Ok(Box::new(dial_unix(path.as_ref()).await?));
         }
         let address = self.host.split_once("://").map_or(self.host, |(_, address)| address);
         let (host, port) = split(address.trim_end_matches('/'))?;
@@ -101,7 +124,7 @@ impl Daemon<'_> {
         method: Method,
         path: &str,
         body: &Json,
-    ) -> Result<(Response<Incoming>, Driver), String> {
+    ) -> Result<(Response<Incoming>, Driver), RequestError> {
         let stream = self.connect().await?;
         let bytes = if body.is_null() { Bytes::new() } else { Bytes::from(body.to_string()) };
         let request = Request::builder()
@@ -109,32 +132,33 @@ impl Daemon<'_> {
             .uri(path)
             .header(HOST, "docker")
             .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(bytes))
-            .map_err(|error| error.to_string())?;
+            .body(Full::new(bytes))?;
         let (response, driver) = send_once(stream, request, None).await?;
         if response.status().is_success() {
             return Ok((response, driver));
         }
         let status = response.status().as_u16();
-        let reply = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let text = reply.map(|body| String::from_utf8_lossy(&body.to_bytes()).trim().to_owned());
-        Err(format!("status code {status}: {}", text.unwrap_or_default()))
+        let body = fetch::read(response.into_body(), RESPONSE_BYTES_MAX).await.unwrap_or_default();
+        Err(RequestError::Status(status, String::from_utf8_lossy(&body).trim().to_owned()))
     }
 
-    async fn send_request(&self, method: Method, path: &str, body: Json) -> Result<Json, String> {
+    async fn send_request<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Json,
+    ) -> Result<T, RequestError> {
         let (response, _driver) = self.send(method, path, &body).await?;
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| error.to_string())?;
-        serde_json::from_slice(&body.to_bytes()).map_err(|error| error.to_string())
+        Ok(serde_json::from_slice(&fetch::read(response.into_body(), RESPONSE_BYTES_MAX).await?)?)
     }
 
-    async fn output(&self, path: &str, body: Json, limit: usize) -> Result<Tail, String> {
+    async fn output(&self, path: &str, body: Json, limit: usize) -> Result<Tail, RequestError> {
         let (response, _driver) = self.send(Method::POST, path, &body).await?;
         let mut body = response.into_body();
         let mut pieces = ChunkDecoder::default();
         let mut tail = Tail::new(limit);
         while let Some(frame) = body.frame().await {
-            if let Ok(data) = frame.map_err(|error| error.to_string())?.into_data() {
+            if let Ok(data) = frame?.into_data() {
                 pieces.take(&data, &mut tail);
             }
         }

@@ -7,15 +7,16 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::dial::CheckTls;
+use client::dial::{CheckTls, DialError};
 use client::http1::{Driver, send_once};
 use client::proxy::basic_authorization;
 use flate2::write::GzDecoder;
 use http::header::{
     ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, COOKIE,
-    HOST, HeaderName, HeaderValue, LOCATION, RANGE, REFERER, TRAILER, TRANSFER_ENCODING,
-    USER_AGENT, WWW_AUTHENTICATE,
+    HOST, HeaderName, HeaderValue, InvalidHeaderName, InvalidHeaderValue, LOCATION, RANGE, REFERER,
+    TRAILER, TRANSFER_ENCODING, USER_AGENT, WWW_AUTHENTICATE,
 };
+use http::method::InvalidMethod;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
@@ -37,15 +38,41 @@ const OWN_HEADERS: [HeaderName; 4] = [HOST, CONTENT_LENGTH, TRANSFER_ENCODING, T
 /// Headers that are removed when a redirect leads to another host.
 const SECRET_HEADERS: [HeaderName; 3] = [AUTHORIZATION, COOKIE, WWW_AUTHENTICATE];
 
+/// Reason why a check has no response, in the wording of Go's client.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("parse {0:?}: {1}")]
+    Url(String, url::ParseError),
+    #[error("unsupported protocol scheme {0:?}")]
+    Scheme(String),
+    #[error("no Host in request URL")]
+    NoHost,
+    #[error("header {0:?}: {1}")]
+    HeaderName(String, InvalidHeaderName),
+    #[error("header {0}: {1}")]
+    HeaderValue(HeaderName, InvalidHeaderValue),
+    #[error(transparent)]
+    Method(#[from] InvalidMethod),
+    #[error(transparent)]
+    Invalid(#[from] http::Error),
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    #[error(transparent)]
+    Http(#[from] hyper::Error),
+    #[error("failed to parse Location header {0:?}: {1}")]
+    Location(String, url::ParseError),
+    #[error("stopped after {REQUESTS_MAX} redirects")]
+    TooManyRedirects,
+    #[error("context deadline exceeded (Client.Timeout exceeded while awaiting headers)")]
+    Timeout,
+}
+
 /// Runs the check once.
 pub async fn run(probe: &HttpProbe, tls: &CheckTls, timeout: Duration, limit: usize) -> Outcome {
     let deadline = Instant::now() + timeout;
     let fetched = timeout_at(deadline, fetch(probe, tls)).await;
-    let timed_out = || {
-        Err("context deadline exceeded (Client.Timeout exceeded while awaiting headers)".to_owned())
-    };
     let (method, url) = (&probe.method, without_password(&probe.url));
-    match fetched.unwrap_or_else(|_| timed_out()) {
+    match fetched.unwrap_or(Err(RequestError::Timeout)) {
         Ok(fetched) => {
             let code = fetched.response.status();
             let status = match code {
@@ -144,7 +171,7 @@ impl Output {
     }
 }
 
-async fn fetch(probe: &HttpProbe, tls: &CheckTls) -> Result<Fetched, String> {
+async fn fetch(probe: &HttpProbe, tls: &CheckTls) -> Result<Fetched, RequestError> {
     let mut call = Call::first(probe)?;
     for _ in 0..REQUESTS_MAX {
         let fetched = call.send(probe, tls).await?;
@@ -153,7 +180,7 @@ async fn fetch(probe: &HttpProbe, tls: &CheckTls) -> Result<Fetched, String> {
             None => return Ok(fetched),
         }
     }
-    Err(format!("stopped after {REQUESTS_MAX} redirects"))
+    Err(RequestError::TooManyRedirects)
 }
 
 /// Single request: the first one or a redirect.
@@ -170,17 +197,17 @@ struct Call {
 }
 
 impl Call {
-    fn first(probe: &HttpProbe) -> Result<Self, String> {
+    fn first(probe: &HttpProbe) -> Result<Self, RequestError> {
         let url = Url::parse(&probe.url)
-            .map_err(|error| format!("parse {:?}: {error}", without_password(&probe.url)))?;
+            .map_err(|error| RequestError::Url(without_password(&probe.url), error))?;
         let mut headers = HeaderMap::new();
         let mut host = None;
         for (name, values) in &probe.header {
             let name = HeaderName::from_bytes(name.as_bytes())
-                .map_err(|error| format!("header {name:?}: {error}"))?;
+                .map_err(|error| RequestError::HeaderName(name.clone(), error))?;
             for value in values {
                 let value = HeaderValue::from_str(value)
-                    .map_err(|error| format!("header {name}: {error}"))?;
+                    .map_err(|error| RequestError::HeaderValue(name.clone(), error))?;
                 match OWN_HEADERS.contains(&name) {
                     true if name == HOST && !value.is_empty() => host = Some(value),
                     true => {}
@@ -190,20 +217,19 @@ impl Call {
         }
         headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("Consul Health Check"));
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("text/plain, text/*, */*"));
-        let method =
-            Method::from_bytes(probe.method.as_bytes()).map_err(|error| error.to_string())?;
+        let method = Method::from_bytes(probe.method.as_bytes())?;
         let first_host = url.host_str().unwrap_or_default().to_owned();
         Ok(Self { url, method, headers, host, body: Bytes::from(probe.body.clone()), first_host })
     }
 
-    async fn send(&self, probe: &HttpProbe, tls: &CheckTls) -> Result<Fetched, String> {
+    async fn send(&self, probe: &HttpProbe, tls: &CheckTls) -> Result<Fetched, RequestError> {
         let choice = match self.url.scheme() {
             "http" => None,
             "https" => Some(&probe.tls),
-            other => return Err(format!("unsupported protocol scheme {other:?}")),
+            other => return Err(RequestError::Scheme(other.to_owned())),
         };
         let host =
-            self.url.host_str().filter(|host| !host.is_empty()).ok_or("no Host in request URL")?;
+            self.url.host_str().filter(|host| !host.is_empty()).ok_or(RequestError::NoHost)?;
         let port = self.url.port_or_known_default().unwrap_or_default();
         let (mut request, decompresses) = self.request()?;
         let (stream, proxy) = tls.connect_http(host.trim_matches(['[', ']']), port, choice).await?;
@@ -215,19 +241,18 @@ impl Call {
     }
 
     /// Returns the request, and whether compression was requested by default.
-    fn request(&self) -> Result<(Request<Full<Bytes>>, bool), String> {
+    fn request(&self) -> Result<(Request<Full<Bytes>>, bool), RequestError> {
         let target = &self.url[Position::BeforePath..Position::AfterQuery];
-        let request =
-            Request::builder().method(&self.method).uri(target).body(Full::new(self.body.clone()));
-        let mut request = request.map_err(|error| error.to_string())?;
-        let value = |text: &str| HeaderValue::from_str(text).map_err(|error| error.to_string());
-        let own_host = value(&self.url[Position::BeforeHost..Position::AfterPort])?;
+        let body = Full::new(self.body.clone());
+        let mut request = Request::builder().method(&self.method).uri(target).body(body)?;
+        let own_host = HeaderValue::from_str(&self.url[Position::BeforeHost..Position::AfterPort])
+            .map_err(http::Error::from)?;
         let headers = request.headers_mut();
         headers.insert(HOST, self.host.clone().unwrap_or(own_host));
         headers.extend(self.headers.clone());
         let userinfo = &self.url[Position::BeforeUsername..Position::AfterPassword];
         if !userinfo.is_empty() && !headers.contains_key(AUTHORIZATION) {
-            headers.insert(AUTHORIZATION, value(&basic_authorization(userinfo))?);
+            headers.insert(AUTHORIZATION, basic_authorization(userinfo));
         }
         let decompresses = !headers.contains_key(ACCEPT_ENCODING)
             && !headers.contains_key(RANGE)
@@ -244,7 +269,7 @@ impl Call {
     }
 
     /// Returns the request for a redirect, if the response is one.
-    fn redirected(&self, response: &Response<Incoming>) -> Option<Result<Self, String>> {
+    fn redirected(&self, response: &Response<Incoming>) -> Option<Result<Self, RequestError>> {
         let keeps_method = match response.status().as_u16() {
             301..=303 => false,
             307 | 308 => true,
@@ -253,12 +278,12 @@ impl Call {
         Some(self.to(response.headers().get(LOCATION)?, keeps_method))
     }
 
-    fn to(&self, location: &HeaderValue, keeps_method: bool) -> Result<Self, String> {
+    fn to(&self, location: &HeaderValue, keeps_method: bool) -> Result<Self, RequestError> {
         let text = String::from_utf8_lossy(location.as_bytes());
         let url = self
             .url
             .join(&text)
-            .map_err(|error| format!("failed to parse Location header {text:?}: {error}"))?;
+            .map_err(|error| RequestError::Location(text.to_string(), error))?;
         let mut next = Self { url, ..self.clone() };
         if !keeps_method && next.method != Method::HEAD {
             next.method = Method::GET;
@@ -277,10 +302,8 @@ impl Call {
             from.set_fragment(None);
             // Both calls fail only for URLs that cannot have credentials.
             let _ = (from.set_username(""), from.set_password(None));
-            next.headers.insert(
-                REFERER,
-                HeaderValue::from_str(from.as_str()).map_err(|error| error.to_string())?,
-            );
+            next.headers
+                .insert(REFERER, HeaderValue::from_str(from.as_str()).map_err(http::Error::from)?);
         }
         Ok(next)
     }

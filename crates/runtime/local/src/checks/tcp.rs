@@ -9,12 +9,12 @@ use super::outcome::Outcome;
 pub async fn run(address: &str, choice: Option<&TlsChoice>, tls: &CheckTls) -> Outcome {
     let result = match split(address) {
         Ok((host, port)) => tls.connect(host, port, choice, false).await.map(drop),
-        Err(reason) => Err(format!("dial tcp: {reason}")),
+        Err(reason) => Err(reason.into()),
     };
     match result {
         Ok(()) => {
             Outcome { status: Status::Passing, output: format!("TCP connect {address}: Success") }
         }
-        Err(output) => Outcome { status: Status::Critical, output },
+        Err(error) => Outcome { status: Status::Critical, output: error.to_string() },
     }
 }

@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use client::dial::{Reach, split};
+use client::dial::{Reach, TargetError, split};
 use client::os_error_text;
 use model::Status;
 use tokio::net::UdpSocket;
@@ -12,24 +12,32 @@ use tokio::net::UdpSocket;
 use super::outcome::Outcome;
 use crate::limits::UDP_SILENCE;
 
+#[derive(Debug, thiserror::Error)]
+enum UdpError {
+    #[error("dial udp: {0}")]
+    Target(#[from] TargetError),
+    #[error("udp {0}: {cause}", cause = os_error_text(.1))]
+    Io(SocketAddr, std::io::Error),
+}
+
 /// Sends one datagram and waits briefly for a rejection, well within the timeout of the check.
 pub async fn run(address: &str, reach: Reach, timeout: Duration) -> Outcome {
     match send_request(address, reach, UDP_SILENCE.min(timeout / 2)).await {
         Ok(()) => {
             Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") }
         }
-        Err(output) => Outcome { status: Status::Critical, output },
+        Err(error) => Outcome { status: Status::Critical, output: error.to_string() },
     }
 }
 
-async fn send_request(address: &str, reach: Reach, wait: Duration) -> Result<(), String> {
-    let (host, port) = split(address).map_err(|reason| format!("dial udp: {reason}"))?;
-    let target = reach.resolve(host, port).await.map_err(|it| format!("dial udp: {it}"))?[0];
+async fn send_request(address: &str, reach: Reach, wait: Duration) -> Result<(), UdpError> {
+    let (host, port) = split(address)?;
+    let target = reach.resolve(host, port).await?[0];
     let any = match target {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
         SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
     };
-    let failed = |error: std::io::Error| format!("udp {target}: {}", os_error_text(&error));
+    let failed = |error| UdpError::Io(target, error);
     let socket = UdpSocket::bind(any).await.map_err(failed)?;
     socket.connect(target).await.map_err(failed)?;
     socket.send(&[]).await.map_err(failed)?;

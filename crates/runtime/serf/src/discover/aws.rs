@@ -1,110 +1,213 @@
 //! Amazon Web Services: addresses of EC2 instances or ECS tasks with a tag.
 
-use std::collections::BTreeMap;
-use std::time::SystemTime;
-
-use client::aws_signature::{Credentials, Signed, Stamp, authorization};
-use client::fetch::{Sent, form};
-use model::digest::sha256;
-use model::{Json, hex};
+use client::fetch::{Authorities, Sent, form};
+use http::Request;
+use http::header::CONTENT_TYPE;
+use model::Json;
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::json;
+use url::Url;
 
 use super::aws_credentials::{credentials, instance_metadata};
-use super::cloud::{Cloud, PAGES_MAX, Response, items, metadata, owned, send};
+use super::cloud::{Cloud, PAGES_MAX, Response, metadata, non_empty, send_with};
+use super::error::ProviderError;
 
 /// Maximum number of tasks in one `DescribeTasks` request.
 const TASKS_PER_REQUEST: usize = 100;
 
-pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> {
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct TaskMetadata {
+    #[serde(rename = "TaskARN")]
+    arn: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct InstanceIdentity {
+    region: String,
+}
+
+/// List in a response of EC2.
+#[derive(Default, Deserialize)]
+struct Set<T> {
+    #[serde(default = "Vec::new", rename = "item")]
+    items: Vec<T>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Reservations {
+    reservation_set: Set<Reservation>,
+    next_token: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Reservation {
+    instances_set: Set<Instance>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Instance {
+    private_ip_address: String,
+    ip_address: String,
+    network_interface_set: Set<Interface>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Interface {
+    ipv6_addresses_set: Set<Ipv6>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Ipv6 {
+    ipv6_address: String,
+}
+
+/// Page of the clusters or tasks of ECS.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Arns {
+    cluster_arns: Vec<String>,
+    task_arns: Vec<String>,
+    next_token: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Tasks {
+    tasks: Vec<Task>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Task {
+    desired_status: String,
+    tags: Vec<Tag>,
+    attachments: Vec<Attachment>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Tag {
+    key: String,
+    value: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Attachment {
+    details: Vec<Detail>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Detail {
+    name: String,
+    value: String,
+}
+
+pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, ProviderError> {
     let region = region(cloud).await?;
-    let credentials = credentials(cloud, &region).await?;
+    let keys = credentials(cloud, &region).await?;
+    let credentials = AwsCredential {
+        key_id: keys.access_key,
+        secret_key: keys.secret_key,
+        token: non_empty(keys.session_token),
+    };
     let service = if cloud.get("service") == "ecs" { "ecs" } else { "ec2" };
     let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
     let endpoint = cloud.endpoint(&format!("https://{service}.{region}.{domain}"));
+    // The signature covers the normal form of the host.
+    let endpoint = Url::parse(&format!("{endpoint}/")).map_err(invalid_endpoint)?;
     let api = Api { endpoint, service, region, credentials };
     if service == "ecs" { tasks(cloud, &api).await } else { instances(cloud, &api).await }
 }
 
+fn invalid_endpoint(error: impl std::fmt::Display) -> ProviderError {
+    ProviderError::Arguments(format!("invalid endpoint: {error}"))
+}
+
 /// Returns the configured region, or the region of the task or instance that this agent runs on.
-async fn region(cloud: &Cloud<'_>) -> Result<String, String> {
+async fn region(cloud: &Cloud<'_>) -> Result<String, ProviderError> {
     if !cloud.get("region").is_empty() {
         return Ok(cloud.get("region").to_owned());
     }
-    let hint = |cause| format!("{cause}; set region=...");
+    let hint = |cause: ProviderError| cause.with_hint("set region=...");
     if let Some(url) = cloud.variable("ECS_CONTAINER_METADATA_URI_V4") {
-        let task =
+        let task: TaskMetadata =
             metadata(&format!("{url}/task"), &[], Sent::Nothing).await.map_err(hint)?.json()?;
         // arn:aws:ecs:REGION:ACCOUNT:task/CLUSTER/ID
-        let region =
-            task["TaskARN"].as_str().and_then(|arn| arn.split(':').nth(3)).map(str::to_owned);
-        return region.ok_or_else(|| hint("the metadata of this task has no TaskARN".to_owned()));
+        let region = task.arn.split(':').nth(3).map(str::to_owned);
+        return region.ok_or_else(|| hint(ProviderError::Missing("TaskARN")));
     }
     let document =
         instance_metadata(cloud, "dynamic/instance-identity/document").await.map_err(hint)?;
-    owned(&document.json()?["region"])
-        .ok_or_else(|| hint("the metadata of this instance has no region".to_owned()))
+    non_empty(document.json::<InstanceIdentity>()?.region)
+        .ok_or_else(|| hint(ProviderError::Missing("region")))
 }
 
 /// AWS API of one service in one region.
 struct Api {
-    endpoint: String,
+    endpoint: Url,
     service: &'static str,
     region: String,
-    credentials: Credentials,
+    credentials: AwsCredential,
 }
 
 impl Api {
     /// Sends a signed request. `target` is the action for services with a JSON API.
-    async fn call(&self, body: String, target: Option<&str>) -> Result<Response, String> {
-        let time = Stamp::of(SystemTime::now());
-        let authority = self.endpoint.split_once("://").map_or(&*self.endpoint, |(_, rest)| rest);
-        let sum = hex(sha256(&body));
-        let mut headers =
-            BTreeMap::from([("host", authority.to_owned()), ("x-amz-date", time.full.clone())]);
-        if !self.credentials.session_token.is_empty() {
-            headers.insert("x-amz-security-token", self.credentials.session_token.clone());
-        }
+    async fn call(&self, body: String, target: Option<&str>) -> Result<Response, ProviderError> {
+        let mut request = Request::post(self.endpoint.as_str());
         if let Some(target) = target {
-            headers.insert("content-type", "application/x-amz-json-1.1".to_owned());
-            headers.insert("x-amz-target", target.to_owned());
+            request = request
+                .header(CONTENT_TYPE, "application/x-amz-json-1.1")
+                .header("x-amz-target", target);
         }
-        let request = Signed { method: "POST", path: "/", query: "", headers: &headers, sum: &sum };
-        let proof = authorization(&request, &self.credentials, &self.region, self.service, &time);
-        headers.insert("authorization", proof);
-        let headers: Vec<(&'static str, &str)> =
-            headers.iter().map(|(name, value)| (*name, &**value)).collect();
+        let mut request = request.body(body.clone().into()).map_err(invalid_endpoint)?;
+        AwsAuthorizer::new(&self.credentials, self.service, &self.region)
+            .try_authorize(&mut request, None)
+            .map_err(|error| ProviderError::Signature(Box::new(error)))?;
+        let headers = Vec::from_iter(
+            request.headers().iter().map(|(name, value)| (name.clone(), value.clone())),
+        );
         let sent = if target.is_some() { Sent::Json(body) } else { Sent::Form(body) };
-        send(&format!("{}/", self.endpoint), &headers, sent).await
+        send_with(Authorities::System, self.endpoint.as_str(), &headers, sent).await
     }
 
-    async fn json(&self, action: &str, body: &Json) -> Result<Json, String> {
+    async fn json<T: DeserializeOwned>(
+        &self,
+        action: &str,
+        body: &Json,
+    ) -> Result<T, ProviderError> {
         let target = format!("AmazonEC2ContainerServiceV20141113.{action}");
         self.call(body.to_string(), Some(&target)).await?.json()
     }
 
-    /// Returns the named list of all pages.
-    async fn list(&self, action: &str, mut body: Json, name: &str) -> Result<Vec<Json>, String> {
-        let mut pages = Vec::new();
+    /// Returns the lists of all pages.
+    async fn list(&self, action: &str, mut body: Json) -> Result<Arns, ProviderError> {
+        let mut all = Arns::default();
         for _ in 0..PAGES_MAX {
-            let page = self.json(action, &body).await?;
-            let next = owned(&page["nextToken"]);
-            pages.push(page);
-            match next {
-                Some(next) => body["nextToken"] = next.into(),
-                None => break,
+            let page: Arns = self.json(action, &body).await?;
+            all.cluster_arns.extend(page.cluster_arns);
+            all.task_arns.extend(page.task_arns);
+            if page.next_token.is_empty() {
+                break;
             }
+            body["nextToken"] = page.next_token.into();
         }
-        Ok(items(&pages, name).cloned().collect())
+        Ok(all)
     }
 }
 
-async fn instances(cloud: &Cloud<'_>, api: &Api) -> Result<Vec<String>, String> {
+async fn instances(cloud: &Cloud<'_>, api: &Api) -> Result<Vec<String>, ProviderError> {
     let (tag, value) = (format!("tag:{}", cloud.get("tag_key")), cloud.get("tag_value"));
-    let wanted = match cloud.get("addr_type") {
-        "public_v4" => "/instancesSet/item/ipAddress",
-        "public_v6" => "/ipv6AddressesSet/item/ipv6Address",
-        _ => "/instancesSet/item/privateIpAddress",
-    };
     let (mut found, mut next) = (Vec::new(), String::new());
     for _ in 0..PAGES_MAX {
         let mut fields = vec![
@@ -118,44 +221,34 @@ async fn instances(cloud: &Cloud<'_>, api: &Api) -> Result<Vec<String>, String> 
         if !next.is_empty() {
             fields.push(("NextToken", &next));
         }
-        let leaves = leaves(&api.call(form(&fields), None).await?.text());
-        found.extend(
-            leaves.iter().filter(|(path, _)| path.ends_with(wanted)).map(|(_, text)| text.clone()),
-        );
-        match leaves
-            .into_iter()
-            .find(|(path, text)| path.ends_with("Response/nextToken") && !text.is_empty())
+        let page: Reservations =
+            quick_xml::de::from_str(&api.call(form(&fields), None).await?.text())?;
+        for instance in page.reservation_set.items.into_iter().flat_map(|it| it.instances_set.items)
         {
-            Some((_, token)) => next = token,
-            None => break,
+            match cloud.get("addr_type") {
+                "public_v4" => found.push(instance.ip_address),
+                "public_v6" => {
+                    let interfaces = instance.network_interface_set.items.into_iter();
+                    found.extend(
+                        interfaces
+                            .flat_map(|it| it.ipv6_addresses_set.items)
+                            .map(|it| it.ipv6_address),
+                    );
+                }
+                _ => found.push(instance.private_ip_address),
+            }
+        }
+        next = page.next_token;
+        if next.is_empty() {
+            break;
         }
     }
     Ok(found)
 }
 
-/// Returns the texts of an XML document with the path of their elements. Attributes are ignored.
-pub(super) fn leaves(xml: &str) -> Vec<(String, String)> {
-    let (mut path, mut found) = (Vec::new(), Vec::new());
-    for piece in xml.split('<').skip(1) {
-        let Some((tag, text)) = piece.split_once('>') else { continue };
-        if tag.starts_with(['?', '!']) || tag.ends_with('/') {
-            continue;
-        }
-        if tag.starts_with('/') {
-            path.pop();
-            continue;
-        }
-        path.push(tag.split_whitespace().next().unwrap_or_default());
-        if !text.trim().is_empty() {
-            found.push((format!("/{}", path.join("/")), text.trim().to_owned()));
-        }
-    }
-    found
-}
-
-async fn tasks(cloud: &Cloud<'_>, api: &Api) -> Result<Vec<String>, String> {
+async fn tasks(cloud: &Cloud<'_>, api: &Api) -> Result<Vec<String>, ProviderError> {
     let clusters = match cloud.get("ecs_cluster") {
-        "" => api.list("ListClusters", json!({}), "clusterArns").await?,
+        "" => api.list("ListClusters", json!({})).await?.cluster_arns,
         cluster => vec![cluster.into()],
     };
     let (key, value) = (cloud.get("tag_key"), cloud.get("tag_value"));
@@ -165,30 +258,20 @@ async fn tasks(cloud: &Cloud<'_>, api: &Api) -> Result<Vec<String>, String> {
         if !cloud.get("ecs_family").is_empty() {
             wanted["family"] = cloud.get("ecs_family").into();
         }
-        for some in api.list("ListTasks", wanted, "taskArns").await?.chunks(TASKS_PER_REQUEST) {
-            let tasks = api
-                .json(
-                    "DescribeTasks",
-                    &json!({"cluster": cluster, "include": ["TAGS"], "tasks": some}),
-                )
-                .await?;
-            let is_tagged = |task: &&Json| {
-                let tags = task["tags"].as_array();
-                tags.is_some_and(|tags| {
-                    tags.iter().any(|tag| tag["key"] == key && tag["value"] == value)
-                })
+        for some in api.list("ListTasks", wanted).await?.task_arns.chunks(TASKS_PER_REQUEST) {
+            let request = json!({"cluster": cluster, "include": ["TAGS"], "tasks": some});
+            let Tasks { tasks } = api.json("DescribeTasks", &request).await?;
+            let is_wanted = |task: &Task| {
+                task.desired_status == "RUNNING"
+                    && task.tags.iter().any(|tag| tag.key == key && tag.value == value)
             };
-            let tasks = tasks["tasks"].as_array().into_iter().flatten().filter(is_tagged);
-            found.extend(
-                tasks.filter(|task| task["desiredStatus"] == "RUNNING").filter_map(address),
-            );
+            found.extend(tasks.into_iter().filter(is_wanted).filter_map(address));
         }
     }
     Ok(found)
 }
 
-fn address(task: &Json) -> Option<String> {
-    let details =
-        task["attachments"].as_array()?.iter().filter_map(|it| it["details"].as_array()).flatten();
-    owned(&details.into_iter().find(|detail| detail["name"] == "privateIPv4Address")?["value"])
+fn address(task: Task) -> Option<String> {
+    let mut details = task.attachments.into_iter().flat_map(|attachment| attachment.details);
+    Some(details.find(|detail| detail.name == "privateIPv4Address")?.value)
 }

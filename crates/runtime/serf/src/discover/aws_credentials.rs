@@ -1,16 +1,19 @@
 //! AWS credentials from the standard sources: environment variables, the shared credentials file, a
 //! web identity, the container and the instance role.
 
-use client::aws_role::{Role, of_json};
-use client::aws_signature::Credentials;
+use client::aws_role::{Credentials, Role, of_json};
 use client::fetch::Sent;
 
 use super::cloud::{Cloud, Response, metadata};
+use super::error::ProviderError;
 
 /// Metadata path of the instance roles.
 const ROLES: &str = "meta-data/iam/security-credentials/";
 
-pub(super) async fn credentials(cloud: &Cloud<'_>, region: &str) -> Result<Credentials, String> {
+pub(super) async fn credentials(
+    cloud: &Cloud<'_>,
+    region: &str,
+) -> Result<Credentials, ProviderError> {
     let given = |name: &str| cloud.get(name).to_owned();
     if !cloud.get("access_key_id").is_empty() && !cloud.get("secret_access_key").is_empty() {
         return Ok(Credentials {
@@ -28,21 +31,23 @@ pub(super) async fn credentials(cloud: &Cloud<'_>, region: &str) -> Result<Crede
     // As in Amazon's programs, the file comes after a web identity and before the container.
     match (Role::of_environment(|name| cloud.variable(name), region), of_file(cloud)) {
         (None | Some(Role::Container { .. }), Some(found)) => return Ok(found),
-        (Some(role), _) => return role.credentials().await,
+        (Some(role), _) => return Ok(role.credentials().await?),
         (None, None) => {}
     }
     let hint = |cause| {
-        format!(
-            "no credentials: {cause}; set access_key_id and secret_access_key, or assign a role to the instance"
-        )
+        ProviderError::NoCredentials(Box::new(cause))
+            .with_hint("set access_key_id and secret_access_key, or assign a role to the instance")
     };
     let role = instance_metadata(cloud, ROLES).await.map_err(hint)?.text();
     let role = role.lines().next().unwrap_or_default();
-    of_json(&instance_metadata(cloud, &format!("{ROLES}{role}")).await.map_err(hint)?.json()?)
+    Ok(of_json(&instance_metadata(cloud, &format!("{ROLES}{role}")).await.map_err(hint)?.text())?)
 }
 
 /// Sends a request to the instance metadata service, with a session token if supported.
-pub(super) async fn instance_metadata(cloud: &Cloud<'_>, path: &str) -> Result<Response, String> {
+pub(super) async fn instance_metadata(
+    cloud: &Cloud<'_>,
+    path: &str,
+) -> Result<Response, ProviderError> {
     let host = cloud.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
     let host = host.unwrap_or_else(|| "http://169.254.169.254".to_owned());
     let base = format!("{}/latest", host.trim_end_matches('/'));

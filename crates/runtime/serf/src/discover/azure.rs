@@ -1,14 +1,50 @@
 //! Microsoft Azure: private addresses of network interfaces with a tag, or of a scale set.
 
-use client::fetch::{Sent, encoded, form};
-use model::Json;
+use std::collections::BTreeMap;
 
-use super::cloud::{Cloud, items, metadata, owned, pages, send};
+use client::fetch::{Sent, encoded, form};
+use serde::Deserialize;
+
+use super::cloud::{Cloud, metadata, pages, send};
+use super::error::ProviderError;
 
 const API: &str = "https://management.azure.com";
 const API_VERSION: &str = "2015-06-15";
 
-pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> {
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Page {
+    value: Vec<Interface>,
+    next_link: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Interface {
+    tags: BTreeMap<String, String>,
+    properties: InterfaceProperties,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct InterfaceProperties {
+    ip_configurations: Vec<Configuration>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Configuration {
+    properties: ConfigurationProperties,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ConfigurationProperties {
+    #[serde(rename = "privateIPAddress")]
+    private_address: String,
+}
+
+pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, ProviderError> {
     let subscription = encoded(&cloud.required("subscription_id", "ARM_SUBSCRIPTION_ID")?);
     let (name, value) = (cloud.get("tag_name"), cloud.get("tag_value"));
     let (group, set) = (cloud.get("resource_group"), cloud.get("vm_scale_set"));
@@ -20,9 +56,9 @@ pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> 
             encoded(set)
         ),
         _ => {
-            return Err(
-                "set either tag_name and tag_value, or resource_group and vm_scale_set".to_owned()
-            );
+            return Err(ProviderError::Arguments(
+                "set either tag_name and tag_value, or resource_group and vm_scale_set".to_owned(),
+            ));
         }
     };
     let token = format!("Bearer {}", token(cloud).await?);
@@ -31,19 +67,20 @@ pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> 
         "{endpoint}/subscriptions/{subscription}/{path}/networkInterfaces?api-version={API_VERSION}"
     );
     // Do not send the token to another host.
-    let next = |page: &Json, _| {
-        owned(&page["nextLink"]).filter(|link| link.starts_with(&format!("{endpoint}/")))
+    let next = |page: &Page, _| {
+        page.next_link.clone().filter(|link| link.starts_with(&format!("{endpoint}/")))
     };
     let pages = pages(url, &[("authorization", &token)], next).await?;
-    let interfaces = items(&pages, "value")
-        .filter(|interface| name.is_empty() || interface["tags"][name] == value);
-    let configurations =
-        interfaces.filter_map(|it| it["properties"]["ipConfigurations"].as_array()).flatten();
-    Ok(configurations.filter_map(|it| owned(&it["properties"]["privateIPAddress"])).collect())
+    let interfaces = pages
+        .into_iter()
+        .flat_map(|page| page.value)
+        .filter(|it| name.is_empty() || it.tags.get(name).is_some_and(|tag| tag == value));
+    let configurations = interfaces.flat_map(|it| it.properties.ip_configurations);
+    Ok(configurations.map(|it| it.properties.private_address).collect())
 }
 
 /// Returns an API token for the client secret, or for the managed identity of this instance.
-async fn token(cloud: &Cloud<'_>) -> Result<String, String> {
+async fn token(cloud: &Cloud<'_>) -> Result<String, ProviderError> {
     let get = |argument, names: [&str; 2]| {
         cloud.get_or(argument, names[0]).or_else(|| cloud.variable(names[1])).unwrap_or_default()
     };
@@ -63,9 +100,9 @@ async fn token(cloud: &Cloud<'_>) -> Result<String, String> {
             host.trim_end_matches('/'),
             form(&query)
         );
-        let hint = |cause| {
-            format!(
-                "{cause}; without a managed identity, set tenant_id, client_id and secret_access_key"
+        let hint = |cause: ProviderError| {
+            cause.with_hint(
+                "without a managed identity, set tenant_id, client_id and secret_access_key",
             )
         };
         metadata(&url, &[("metadata", "true")], Sent::Nothing).await.map_err(hint)?
@@ -81,6 +118,5 @@ async fn token(cloud: &Cloud<'_>) -> Result<String, String> {
         ];
         send(&url, &[], Sent::Form(form(&fields))).await?
     };
-    owned(&response.json()?["access_token"])
-        .ok_or_else(|| "the response has no access_token".to_owned())
+    response.access_token()
 }

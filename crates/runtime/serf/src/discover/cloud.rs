@@ -7,6 +7,10 @@ use client::fetch::{Authorities, Credential, Sent, exchange};
 use config::Provider;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use model::Json;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::error::ProviderError;
 
 /// Timeout for the instance metadata service, which does not respond outside of its cloud.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,14 +50,15 @@ impl Cloud<'_> {
             .or_else(|| self.variable(variable))
     }
 
-    pub(super) fn required(&self, argument: &str, variable: &str) -> Result<String, String> {
+    pub(super) fn required(&self, argument: &str, variable: &str) -> Result<String, ProviderError> {
         let or = if variable.is_empty() {
             String::new()
         } else {
             format!(" or {variable} in the environment")
         };
-        self.get_or(argument, variable)
-            .ok_or_else(|| format!("{argument} is not set; give {argument}=...{or}"))
+        self.get_or(argument, variable).ok_or_else(|| {
+            ProviderError::Arguments(format!("{argument} is not set; give {argument}=...{or}"))
+        })
     }
 
     /// Returns the base URL of the API without a trailing slash.
@@ -70,13 +75,42 @@ pub(super) struct Response {
 }
 
 impl Response {
-    pub(super) fn json(&self) -> Result<Json, String> {
-        serde_json::from_slice(&self.body)
-            .map_err(|error| format!("the response is not JSON: {error}"))
+    pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ProviderError> {
+        Ok(decode(&self.body)?)
+    }
+
+    /// Returns the token in the response of an OAuth 2.0 server.
+    pub(super) fn access_token(&self) -> Result<String, ProviderError> {
+        #[derive(Deserialize)]
+        struct Grant {
+            access_token: Option<String>,
+        }
+        self.json::<Grant>()?
+            .access_token
+            .and_then(non_empty)
+            .ok_or(ProviderError::Missing("access_token"))
     }
 
     pub(super) fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).trim().to_owned()
+    }
+}
+
+/// Decodes JSON. Providers write `null` for absent fields of any type, so such fields count as missing.
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
+    let mut json = serde_json::from_slice(bytes)?;
+    remove_null_fields(&mut json);
+    serde_json::from_value(json)
+}
+
+fn remove_null_fields(json: &mut Json) {
+    match json {
+        Json::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(remove_null_fields);
+        }
+        Json::Array(items) => items.iter_mut().for_each(remove_null_fields),
+        _ => {}
     }
 }
 
@@ -85,7 +119,7 @@ pub(super) async fn send(
     url: &str,
     headers: &[(&'static str, &str)],
     sent: Sent,
-) -> Result<Response, String> {
+) -> Result<Response, ProviderError> {
     send_to(Authorities::System, url, headers, sent).await
 }
 
@@ -94,24 +128,36 @@ pub(super) async fn send_to(
     url: &str,
     headers: &[(&'static str, &str)],
     sent: Sent,
-) -> Result<Response, String> {
+) -> Result<Response, ProviderError> {
     let header = |(name, value): &(&'static str, &str)| {
-        let value = HeaderValue::from_str(value)
-            .map_err(|_| format!("the value of {name} contains a line break"))?;
+        let value = HeaderValue::from_str(value).map_err(|_| ProviderError::Header(name))?;
         Ok((HeaderName::from_static(name), value))
     };
-    let headers = headers.iter().map(header).collect::<Result<Vec<_>, String>>()?;
-    // The query string may contain a token.
-    let rendered = url.split('?').next().unwrap_or_default();
-    let credential = Credential::Headers(&headers);
-    let response = exchange(url, authorities, credential, sent, RESPONSE_BYTES_MAX).await;
-    let (status, headers, body) = response.map_err(|cause| format!("{rendered}: {cause}"))?;
+    let headers = headers.iter().map(header).collect::<Result<Vec<_>, ProviderError>>()?;
+    send_with(authorities, url, &headers, sent).await
+}
+
+pub(super) async fn send_with(
+    authorities: Authorities<'_>,
+    url: &str,
+    headers: &[(HeaderName, HeaderValue)],
+    sent: Sent,
+) -> Result<Response, ProviderError> {
+    let response =
+        exchange(url, authorities, Credential::Headers(headers), sent, RESPONSE_BYTES_MAX).await;
+    let (status, headers, body) = response
+        .map_err(|cause| ProviderError::Request { url: shown(url), cause: Box::new(cause) })?;
     if !(200..300).contains(&status) {
         let text: String =
             String::from_utf8_lossy(&body).trim().chars().take(ERROR_CHARACTERS_MAX).collect();
-        return Err(format!("{rendered}: status {status}: {text}"));
+        return Err(ProviderError::Status { url: shown(url), status, text });
     }
     Ok(Response { headers, body })
+}
+
+/// Returns a URL without its query, which may contain a token.
+fn shown(url: &str) -> String {
+    url.split('?').next().unwrap_or_default().to_owned()
 }
 
 /// Sends a request to the metadata service of the instance that this agent runs on.
@@ -119,19 +165,17 @@ pub(super) async fn metadata(
     url: &str,
     headers: &[(&'static str, &str)],
     sent: Sent,
-) -> Result<Response, String> {
+) -> Result<Response, ProviderError> {
     let response = tokio::time::timeout(METADATA_TIMEOUT, send(url, headers, sent)).await;
-    response.unwrap_or_else(|_| {
-        Err(format!("{url}: no response from the metadata service of this instance"))
-    })
+    response.unwrap_or_else(|_| Err(ProviderError::NoMetadata(shown(url))))
 }
 
 /// Reads all pages of a list. `next` returns the URL of the next page, based on the current one.
-pub(super) async fn pages(
+pub(super) async fn pages<T: DeserializeOwned>(
     first: String,
     headers: &[(&'static str, &str)],
-    next: impl Fn(&Json, usize) -> Option<String>,
-) -> Result<Vec<Json>, String> {
+    next: impl Fn(&T, usize) -> Option<String>,
+) -> Result<Vec<T>, ProviderError> {
     let (mut url, mut read) = (first, Vec::new());
     for number in 1..=PAGES_MAX {
         let page = send(&url, headers, Sent::Nothing).await?.json()?;
@@ -142,18 +186,9 @@ pub(super) async fn pages(
             None => return Ok(read),
         }
     }
-    Err(format!("{url}: the list has more than {PAGES_MAX} pages; narrow it with a tag"))
+    Err(ProviderError::TooManyPages(shown(&url)))
 }
 
-/// Returns the objects in the named list of all pages.
-pub(super) fn items<'a>(pages: &'a [Json], list: &'a str) -> impl Iterator<Item = &'a Json> {
-    pages.iter().filter_map(move |page| page[list].as_array()).flatten()
-}
-
-pub(super) fn has_tag(tags: &Json, wanted: &str) -> bool {
-    tags.as_array().is_some_and(|tags| tags.iter().any(|tag| tag == wanted))
-}
-
-pub(super) fn owned(text: &Json) -> Option<String> {
-    text.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
+pub(super) fn non_empty(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
 }

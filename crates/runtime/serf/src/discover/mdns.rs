@@ -10,6 +10,7 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
 use super::cloud::Cloud;
+use super::error::ProviderError;
 
 const GROUP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(224, 0, 0, 251)), 5353);
 /// Default time to collect responses; `timeout` overrides it.
@@ -19,22 +20,22 @@ const DATAGRAM_MAX: usize = 65_535;
 /// Maximum number of records from all responses.
 const RECORDS_MAX: usize = 1024;
 
-pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> {
+pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, ProviderError> {
     let is_on = |argument| config::parse_bool(cloud.get(argument)) != Some(false);
     let domain = if cloud.get("domain").is_empty() { "local" } else { cloud.get("domain") };
     let wait = match cloud.get("timeout") {
         "" => WAIT,
-        text => model::parse_duration(text).map_err(|error| format!("timeout={text}: {error}"))?,
+        text => model::parse_duration(text)
+            .map_err(|error| ProviderError::Arguments(format!("timeout={text}: {error}")))?,
     };
     let name = format!(
         "{}.{}.",
         cloud.required("service", "")?.trim_matches('.'),
         domain.trim_matches('.')
     );
-    let name =
-        Name::from_ascii(&name).map_err(|error| format!("{name} is not a DNS name: {error}"))?;
-    let records =
-        send_query(GROUP, &name, wait).await.map_err(|error| format!("multicast DNS: {error}"))?;
+    let name = Name::from_ascii(&name)
+        .map_err(|error| ProviderError::Arguments(format!("{name} is not a DNS name: {error}")))?;
+    let records = send_query(GROUP, &name, wait).await.map_err(ProviderError::Multicast)?;
     let found =
         instances(&records).into_iter().filter(|it| is_on(if it.is_ipv4() { "v4" } else { "v6" }));
     Ok(found.map(|address| address.to_string()).collect())

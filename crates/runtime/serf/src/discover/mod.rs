@@ -6,8 +6,9 @@ mod aws;
 mod aws_credentials;
 mod azure;
 mod cloud;
+mod error;
 mod gce;
-pub mod kubernetes;
+mod kubernetes;
 mod mdns;
 mod openstack;
 mod signing_providers;
@@ -18,20 +19,24 @@ use std::time::Duration;
 use config::Provider;
 
 use self::cloud::{Cloud, Variable};
+pub use self::error::DiscoverError;
+use self::error::ProviderError;
 
 /// Timeout for all requests of one entry.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Returns the addresses found by a provider, each with an optional port.
 ///
 /// # Errors
 /// If the request fails or is denied, or if no instance matches. The message contains the cause.
-pub async fn addresses(provider: &Provider) -> Result<Vec<String>, String> {
+pub async fn addresses(provider: &Provider) -> Result<Vec<String>, DiscoverError> {
     find(provider, &|name| std::env::var(name).ok()).await
 }
 
-async fn find(provider: &Provider, variable: &Variable) -> Result<Vec<String>, String> {
+async fn find(provider: &Provider, variable: &Variable) -> Result<Vec<String>, DiscoverError> {
+    let failed = |cause| DiscoverError { provider: provider.name.clone(), cause };
     if let Some(problem) = provider.problem() {
-        return Err(problem);
+        return Err(failed(ProviderError::Arguments(problem)));
     }
     let cloud = Cloud { provider, variable };
     let search = async {
@@ -48,20 +53,16 @@ async fn find(provider: &Provider, variable: &Variable) -> Result<Vec<String>, S
             "packet" => token_providers::packet(&cloud).await,
             "scaleway" => token_providers::scaleway(&cloud).await,
             "tencentcloud" => signing_providers::tencentcloud(&cloud).await,
-            _ => return kubernetes::addresses(&provider.clone().into()).await,
+            _ => return Ok(kubernetes::addresses(&provider.clone().into()).await?),
         }
-        .and_then(|found| {
-            if found.is_empty() {
-                Err("no matching instance has an address".to_owned())
-            } else {
-                Ok(found)
-            }
+        .and_then(|mut found| {
+            // Instances without an address of the wanted kind.
+            found.retain(|address| !address.is_empty());
+            if found.is_empty() { Err(ProviderError::NoInstance) } else { Ok(found) }
         })
     };
     let found = tokio::time::timeout(TIMEOUT, search).await;
-    let found =
-        found.unwrap_or_else(|_| Err(format!("no response within {} s", TIMEOUT.as_secs())));
-    found.map_err(|cause| format!("provider={}: {cause}", provider.name))
+    found.unwrap_or(Err(ProviderError::Timeout)).map_err(failed)
 }
 
 #[cfg(test)]

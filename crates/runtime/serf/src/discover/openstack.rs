@@ -1,21 +1,82 @@
 //! OpenStack: fixed addresses of active servers with a metadata value. The first request returns a
 //! token and the URL of the compute API, the second one lists the servers.
 
+use std::collections::BTreeMap;
+
 use client::fetch::{Authorities, Sent, form};
 use model::Json;
+use serde::Deserialize;
 use serde_json::json;
 
-use super::cloud::{Cloud, Response, metadata, owned, send_to};
+use super::cloud::{Cloud, Response, metadata, non_empty, send_to};
+use super::error::ProviderError;
 
 const METADATA_URL: &str = "http://169.254.169.254/openstack/latest/meta_data.json";
 
-pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> {
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Metadata {
+    project_id: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Login {
+    token: Token,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Token {
+    catalog: Vec<Service>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Service {
+    #[serde(rename = "type")]
+    kind: String,
+    endpoints: Vec<Endpoint>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Endpoint {
+    interface: String,
+    region: String,
+    url: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Servers {
+    servers: Vec<Server>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Server {
+    metadata: BTreeMap<String, String>,
+    addresses: BTreeMap<String, Vec<Address>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Address {
+    #[serde(rename = "OS-EXT-IPS:type")]
+    kind: String,
+    addr: String,
+}
+
+pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, ProviderError> {
     let insecure = cloud.get_or("insecure", "OS_INSECURE").is_some();
     let authorities = if insecure { Authorities::Any } else { Authorities::System };
     let project = match cloud.get_or("project_id", "OS_PROJECT_ID") {
         Some(project) => project,
-        None => owned(&metadata(METADATA_URL, &[], Sent::Nothing).await?.json()?["project_id"])
-            .ok_or("the metadata of this instance has no project_id; set it")?,
+        None => non_empty(
+            metadata(METADATA_URL, &[], Sent::Nothing).await?.json::<Metadata>()?.project_id,
+        )
+        .ok_or_else(|| ProviderError::Missing("project_id").with_hint("set project_id=..."))?,
     };
     let url = cloud.required("auth_url", "OS_AUTH_URL")?;
     let url = url.trim_end_matches('/');
@@ -24,28 +85,21 @@ pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> 
     let response =
         send_to(authorities, &url, &[], Sent::Json(login(cloud, &project)?.to_string())).await?;
     let token = response.headers.get("x-subject-token").and_then(|token| token.to_str().ok());
-    let token = token.ok_or_else(|| format!("{url}: the response has no X-Subject-Token"))?;
+    let token = token.ok_or(ProviderError::Missing("X-Subject-Token"))?;
     let compute = compute(cloud, &response)?;
     let query = form(&[("status", "ACTIVE"), ("project_id", &project)]);
     let url = format!("{}/servers/detail?{query}", compute.trim_end_matches('/'));
-    let servers =
+    let Servers { servers } =
         send_to(authorities, &url, &[("x-auth-token", token)], Sent::Nothing).await?.json()?;
     let (key, value) = (cloud.get("tag_key"), cloud.get("tag_value"));
-    let wanted = servers["servers"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|it| it["metadata"][key] == value);
-    let networks = wanted.filter_map(|server| server["addresses"].as_object()).flatten();
-    let addresses = networks.filter_map(|(_, addresses)| addresses.as_array()).flatten();
-    Ok(addresses
-        .filter(|it| it["OS-EXT-IPS:type"] == "fixed")
-        .filter_map(|it| owned(&it["addr"]))
-        .collect())
+    let wanted =
+        servers.into_iter().filter(|it| it.metadata.get(key).is_some_and(|tag| tag == value));
+    let addresses = wanted.flat_map(|server| server.addresses.into_values()).flatten();
+    Ok(addresses.filter(|it| it.kind == "fixed").map(|it| it.addr).collect())
 }
 
 /// Returns the body of the token request.
-fn login(cloud: &Cloud<'_>, project: &str) -> Result<Json, String> {
+fn login(cloud: &Cloud<'_>, project: &str) -> Result<Json, ProviderError> {
     let identity = match cloud.get_or("token", "OS_AUTH_TOKEN") {
         Some(token) => json!({"methods": ["token"], "token": {"id": token}}),
         None => {
@@ -67,17 +121,11 @@ fn login(cloud: &Cloud<'_>, project: &str) -> Result<Json, String> {
 }
 
 /// Returns the URL of the region's compute API.
-fn compute(cloud: &Cloud<'_>, response: &Response) -> Result<String, String> {
+fn compute(cloud: &Cloud<'_>, response: &Response) -> Result<String, ProviderError> {
     let region = cloud.get_or("region", "OS_REGION_NAME").unwrap_or_else(|| "RegionOne".to_owned());
-    let body = response.json()?;
-    let services = body["token"]["catalog"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|it| it["type"] == "compute");
-    let mut endpoints = services.filter_map(|service| service["endpoints"].as_array()).flatten();
-    let endpoint = endpoints.find(|it| it["interface"] == "public" && it["region"] == *region);
-    endpoint
-        .and_then(|endpoint| owned(&endpoint["url"]))
-        .ok_or_else(|| format!("no compute API in region {region:?}"))
+    let Login { token } = response.json()?;
+    let services = token.catalog.into_iter().filter(|it| it.kind == "compute");
+    let mut endpoints = services.flat_map(|service| service.endpoints);
+    let endpoint = endpoints.find(|it| it.interface == "public" && it.region == region);
+    endpoint.and_then(|endpoint| non_empty(endpoint.url)).ok_or(ProviderError::NoComputeApi(region))
 }

@@ -3,20 +3,54 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
-use client::aws_signature::escape;
-use client::fetch::Sent;
+use client::fetch::{Sent, encoded, form};
 use model::digest::sha256;
-use model::{Json, hex};
+use model::hex;
 use ring::hmac;
+use serde::Deserialize;
 use serde_json::json;
 
-use super::cloud::{Cloud, PAGES_MAX, items, owned, pages, send};
+use super::cloud::{Cloud, PAGES_MAX, pages, send};
+use super::error::ProviderError;
 
 /// Number of instances per page, the maximum of both APIs.
 const PER_PAGE: usize = 100;
 
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct AliyunPage {
+    total_count: usize,
+    instances: AliyunInstances,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct AliyunInstances {
+    instance: Vec<AliyunInstance>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct AliyunInstance {
+    instance_network_type: String,
+    inner_ip_address: AliyunAddresses,
+    vpc_attributes: AliyunVpc,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct AliyunVpc {
+    private_ip_address: AliyunAddresses,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct AliyunAddresses {
+    ip_address: Vec<String>,
+}
+
 /// Alibaba Cloud: private addresses of running instances with a tag.
-pub(super) async fn aliyun(cloud: &Cloud<'_>) -> Result<Vec<String>, String> {
+pub(super) async fn aliyun(cloud: &Cloud<'_>) -> Result<Vec<String>, ProviderError> {
     let region = cloud.required("region", "")?;
     let key = cloud.required("access_key_id", "")?;
     let secret = cloud.required("access_key_secret", "")?;
@@ -46,42 +80,64 @@ pub(super) async fn aliyun(cloud: &Cloud<'_>) -> Result<Vec<String>, String> {
         );
         format!("{endpoint}/?{query}")
     };
-    let next = |found: &Json, number: usize| {
-        (found["TotalCount"].as_u64()? > (number * PER_PAGE) as u64).then(|| page(number + 1))
+    let next = |found: &AliyunPage, number: usize| {
+        (found.total_count > number * PER_PAGE).then(|| page(number + 1))
     };
     let pages = pages(page(1), &[], next).await?;
-    let instances =
-        pages.iter().filter_map(|page| page["Instances"]["Instance"].as_array()).flatten();
-    let addresses = instances.map(|instance| match instance["InstanceNetworkType"].as_str() {
-        Some("classic") => &instance["InnerIpAddress"]["IpAddress"],
-        _ => &instance["VpcAttributes"]["PrivateIpAddress"]["IpAddress"],
+    let instances = pages.into_iter().flat_map(|page| page.instances.instance);
+    let addresses = instances.flat_map(|instance| match &*instance.instance_network_type {
+        "classic" => instance.inner_ip_address.ip_address,
+        _ => instance.vpc_attributes.private_ip_address.ip_address,
     });
-    Ok(addresses.filter_map(Json::as_array).flatten().filter_map(owned).collect())
+    Ok(addresses.collect())
 }
 
 /// Returns a signed query string. The pairs must be sorted by name.
 fn aliyun_query(pairs: &[(&str, &str)], secret: &str) -> String {
-    let pairs = pairs
-        .iter()
-        .map(|(name, value)| format!("{}={}", escape(name, false), escape(value, false)));
-    let query = pairs.collect::<Vec<_>>().join("&");
+    let query = form(pairs);
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, format!("{secret}&").as_bytes());
-    let signature = hmac::sign(&key, format!("GET&%2F&{}", escape(&query, false)).as_bytes());
+    let signature = hmac::sign(&key, format!("GET&%2F&{}", encoded(&query)).as_bytes());
     let signature = base64::engine::general_purpose::STANDARD.encode(signature);
-    format!("{query}&Signature={}", escape(&signature, false))
+    format!("{query}&Signature={}", encoded(&signature))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TencentResponse {
+    response: TencentPage,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TencentPage {
+    error: Option<TencentRefusal>,
+    total_count: usize,
+    instance_set: Vec<TencentInstance>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TencentRefusal {
+    message: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TencentInstance {
+    private_ip_addresses: Vec<String>,
+    public_ip_addresses: Vec<String>,
 }
 
 /// Tencent Cloud: the first private or public IPv4 address of running instances with a tag.
-pub(super) async fn tencentcloud(cloud: &Cloud<'_>) -> Result<Vec<String>, String> {
+pub(super) async fn tencentcloud(cloud: &Cloud<'_>) -> Result<Vec<String>, ProviderError> {
     let region = cloud.required("region", "")?;
     let key = cloud.required("access_key_id", "")?;
     let secret = cloud.required("access_key_secret", "")?;
     let endpoint = cloud.endpoint("https://cvm.tencentcloudapi.com");
     let host = endpoint.split_once("://").map_or(&*endpoint, |(_, rest)| rest);
-    let list = if cloud.get("address_type") == "public_v4" {
-        "PublicIpAddresses"
-    } else {
-        "PrivateIpAddresses"
+    let address = |instance: TencentInstance| match cloud.get("address_type") {
+        "public_v4" => instance.public_ip_addresses.into_iter().next(),
+        _ => instance.private_ip_addresses.into_iter().next(),
     };
     let tag = format!("tag:{}", cloud.get("tag_key"));
     let mut found = Vec::new();
@@ -105,19 +161,18 @@ pub(super) async fn tencentcloud(cloud: &Cloud<'_>) -> Result<Vec<String>, Strin
             ("x-tc-timestamp", &*time),
             ("x-tc-version", "2017-03-12"),
         ];
-        let response = send(&format!("{endpoint}/"), &headers, Sent::Json(body)).await?.json()?;
-        let response = &response["Response"];
+        let TencentResponse { response } =
+            send(&format!("{endpoint}/"), &headers, Sent::Json(body)).await?.json()?;
         // Errors have status 200.
-        if let Some(message) = response["Error"]["Message"].as_str() {
-            return Err(format!("{endpoint}: {message}"));
+        if let Some(TencentRefusal { message }) = response.error {
+            return Err(ProviderError::Refused { url: endpoint, message });
         }
-        let instances = items(std::slice::from_ref(response), "InstanceSet");
-        found.extend(instances.filter_map(|instance| owned(&instance[list][0])));
-        if response["TotalCount"].as_u64().unwrap_or_default() <= ((page + 1) * PER_PAGE) as u64 {
+        found.extend(response.instance_set.into_iter().filter_map(address));
+        if response.total_count <= (page + 1) * PER_PAGE {
             return Ok(found);
         }
     }
-    Err(format!("{endpoint}: the list has more than {PAGES_MAX} pages; narrow it with a tag"))
+    Err(ProviderError::TooManyPages(endpoint))
 }
 
 const JSON: &str = "application/json; charset=utf-8";

@@ -40,7 +40,8 @@ impl Server {
         let environment: BTreeMap<String, String> =
             environment.iter().map(|(name, value)| ((*name).to_owned(), placed(value))).collect();
         let provider = Provider::parse(&placed(entry)).expect("an entry with a provider");
-        find(&provider, &move |name| environment.get(name).cloned()).await
+        let found = find(&provider, &move |name| environment.get(name).cloned()).await;
+        found.map_err(|error| error.to_string())
     }
 
     /// Returns the number of requests that contain all these parts.
@@ -140,6 +141,7 @@ async fn tasks_of_amazon_are_found_by_their_tag() {
     ];
     let entry = "provider=aws service=ecs tag_key=role tag_value=consul endpoint=http://HOST";
     assert_eq!(server.find(entry, &environment).await.unwrap(), ["10.0.0.7"]);
+    assert_eq!(server.count(&["content-type: application/json"]), 0);
     assert_eq!(server.count(&["GET /role", "authorization: secret"]), 1);
     assert_eq!(
         server.count(&["20141113.DescribeTasks", "application/x-amz-json-1.1", "/us-east-2/ecs/"]),
@@ -330,7 +332,7 @@ async fn instances_are_found_by_signed_requests() {
         ok(
             "POST /",
             json!({"Response": {"TotalCount": 2, "InstanceSet": [
-                {"PrivateIpAddresses": ["10.0.0.3"], "PublicIpAddresses": ["8.8.8.3"]}, {"PrivateIpAddresses": ["10.0.0.4"]},
+                {"PrivateIpAddresses": ["10.0.0.3"], "PublicIpAddresses": ["8.8.8.3"]}, {"PrivateIpAddresses": ["10.0.0.4"], "PublicIpAddresses": null},
             ]}}),
         ),
     ])

@@ -142,13 +142,17 @@ impl Issuers {
 }
 
 async fn key_set(url: &str, ca: &str) -> Result<Keys, String> {
-    let set = fetch::json(url, ca, Credential::None, Sent::Nothing).await?;
+    let set = fetch::json(url, ca, Credential::None, Sent::Nothing)
+        .await
+        .map_err(|error| error.to_string())?;
     Keys::from_jwks(set.to_string().as_bytes()).map_err(|error| error.to_string())
 }
 
 async fn discover(issuer: &str, ca: &str) -> Result<IssuerMetadata, String> {
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-    let document = fetch::json(&url, ca, Credential::None, Sent::Nothing).await?;
+    let document = fetch::json(&url, ca, Credential::None, Sent::Nothing)
+        .await
+        .map_err(|error| error.to_string())?;
     let text = |name: &str| document[name].as_str().unwrap_or_default().to_owned();
     let says = text("issuer");
     if says != issuer {

@@ -25,11 +25,14 @@ pub async fn review(method: &KubernetesMethod, bearer: &Token) -> Result<Identit
         "kind": "TokenReview",
         "spec": {"token": bearer.secret()},
     });
-    let response =
-        fetch::json(&url, &method.ca, credential(), Sent::Json(body.to_string())).await?;
+    let response = fetch::json(&url, &method.ca, credential(), Sent::Json(body.to_string()))
+        .await
+        .map_err(|error| error.to_string())?;
     let (namespace, name, uid) = account(&response["status"])?;
     let url = format!("{}/api/v1/namespaces/{namespace}/serviceaccounts/{name}", method.host);
-    let object = fetch::json(&url, &method.ca, credential(), Sent::Nothing).await?;
+    let object = fetch::json(&url, &method.ca, credential(), Sent::Nothing)
+        .await
+        .map_err(|error| error.to_string())?;
     let annotated =
         object["metadata"]["annotations"][SERVICE_NAME].as_str().filter(|name| !name.is_empty());
     Ok(Identity::service_account(namespace, annotated.unwrap_or(name), uid))

@@ -2,24 +2,21 @@
 //! lists the pods over HTTPS with the service account of this agent's pod or with a kubeconfig in
 //! JSON format. It neither changes nor watches resources.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use client::dial::dial_http;
-use client::http1::send_once;
-use client::proxy::Proxies;
+use client::fetch::{Authorities, Credential, FetchError, Sent, encoded, exchange};
 use client::tls::provider;
 use config::Provider;
-use http::{Request, StatusCode, Uri};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use model::Json;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::TlsConnector;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use serde::Deserialize;
+
+use super::cloud::decode;
 
 /// Timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,7 +33,7 @@ const PORT_ANNOTATION: &str = "consul.hashicorp.com/auto-join-port";
 
 /// Selection of the pods to join.
 #[derive(Clone, Debug, Default)]
-pub struct KubernetesPods {
+pub(super) struct KubernetesPods {
     /// Namespace of the pods; empty for all.
     pub namespace: String,
     /// Label selector in the syntax of Kubernetes.
@@ -62,9 +59,171 @@ impl From<Provider> for KubernetesPods {
     }
 }
 
+/// Failure to list the pods.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KubernetesError {
+    #[error("cannot read {}: {}", .0.display(), .1)]
+    Read(PathBuf, std::io::Error),
+    #[error("{0} is not set: this agent does not run in a pod; set kubeconfig=FILE (JSON) as well")]
+    NotInPod(&'static str),
+    #[error("kubeconfig {}: {}", .0.display(), .1)]
+    Kubeconfig(PathBuf, KubeconfigError),
+    #[error("the Kubernetes API at {0}: {1}")]
+    Api(String, Box<ApiError>),
+}
+
+/// Reason why a kubeconfig cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KubeconfigError {
+    #[error("it must be JSON: write it with `kubectl config view --raw -o json`")]
+    Format,
+    #[error("there is no {0} {1:?}")]
+    NoEntry(&'static str, String),
+    #[error("{0}-data is not base64")]
+    Base64(&'static str),
+    #[error("the user has neither a token nor a client certificate")]
+    NoCredentials,
+}
+
+/// Failure of a request to the Kubernetes API.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ApiError {
+    #[error("it must be https")]
+    NotHttps,
+    #[error(transparent)]
+    Pem(#[from] rustls_pki_types::pem::Error),
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+    #[error(transparent)]
+    Request(#[from] FetchError),
+    #[error("status {status}: {message}{hint}")]
+    Status { status: u16, message: String, hint: &'static str },
+    #[error("the response is not a list of pods: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("timed out")]
+    Timeout,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PodList {
+    items: Vec<Pod>,
+    metadata: ListMetadata,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ListMetadata {
+    #[serde(rename = "continue")]
+    next: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Pod {
+    metadata: PodMetadata,
+    spec: PodSpec,
+    status: PodStatus,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PodMetadata {
+    annotations: BTreeMap<String, String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PodSpec {
+    containers: Vec<Container>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Container {
+    ports: Vec<Port>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Port {
+    name: String,
+    container_port: Option<u16>,
+    host_port: Option<u16>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PodStatus {
+    phase: String,
+    conditions: Vec<Condition>,
+    #[serde(rename = "podIP")]
+    pod_ip: String,
+    #[serde(rename = "hostIP")]
+    host_ip: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Condition {
+    #[serde(rename = "type")]
+    kind: String,
+    status: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Refusal {
+    message: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Kubeconfig {
+    current_context: String,
+    contexts: Vec<Entry<Context>>,
+    clusters: Vec<Entry<Cluster>>,
+    users: Vec<Entry<User>>,
+}
+
+/// Named entry in a list of a kubeconfig.
+#[derive(Deserialize)]
+struct Entry<T> {
+    name: String,
+    #[serde(alias = "context", alias = "cluster", alias = "user")]
+    value: Option<T>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Context {
+    cluster: String,
+    user: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Cluster {
+    server: String,
+    certificate_authority: Option<String>,
+    certificate_authority_data: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct User {
+    token: Option<String>,
+    #[serde(rename = "tokenFile")]
+    token_file: Option<PathBuf>,
+    client_certificate: Option<String>,
+    client_certificate_data: Option<String>,
+    client_key: Option<String>,
+    client_key_data: Option<String>,
+}
+
 /// Address and credentials of the Kubernetes API.
 struct Api {
-    server: Uri,
+    server: String,
     authorities: Vec<u8>,
     token: String,
     /// Client certificate and key in PEM format.
@@ -75,7 +234,7 @@ struct Api {
 ///
 /// # Errors
 /// If the request fails or is denied. The message contains the cause and what to check.
-pub async fn addresses(pods: &KubernetesPods) -> Result<Vec<String>, String> {
+pub(super) async fn addresses(pods: &KubernetesPods) -> Result<Vec<String>, KubernetesError> {
     let api = if pods.kubeconfig.is_empty() {
         in_cluster()?
     } else {
@@ -86,15 +245,10 @@ pub async fn addresses(pods: &KubernetesPods) -> Result<Vec<String>, String> {
         let path = path(pods, &more);
         let response = tokio::time::timeout(TIMEOUT, send_query(&api, &path)).await;
         let list = response
-            .map_err(|_| format!("timed out waiting for the Kubernetes API at {}", api.server))??;
-        found.extend(
-            list["items"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|pod| address(pod, pods.host_network)),
-        );
-        list["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut more);
+            .unwrap_or(Err(ApiError::Timeout))
+            .map_err(|cause| KubernetesError::Api(api.server.clone(), Box::new(cause)))?;
+        found.extend(list.items.iter().filter_map(|pod| address(pod, pods.host_network)));
+        more = list.metadata.next;
         if more.is_empty() {
             break;
         }
@@ -120,168 +274,121 @@ fn path(pods: &KubernetesPods, more: &str) -> String {
     path
 }
 
-fn encoded(text: &str) -> String {
-    let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(byte);
-    text.bytes()
-        .map(
-            |byte| if plain(&byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") },
-        )
-        .collect()
-}
-
 /// Returns `ip` or `ip:port` of a pod if it is running and ready.
-fn address(pod: &Json, host_network: bool) -> Option<String> {
-    let status = &pod["status"];
-    let is_ready = |condition: &Json| condition["type"] == "Ready" && condition["status"] == "True";
-    if status["phase"] != "Running" || !status["conditions"].as_array()?.iter().any(is_ready) {
+fn address(pod: &Pod, host_network: bool) -> Option<String> {
+    let status = &pod.status;
+    let is_ready = |condition: &Condition| condition.kind == "Ready" && condition.status == "True";
+    if status.phase != "Running" || !status.conditions.iter().any(is_ready) {
         return None;
     }
-    let ip: IpAddr =
-        status[if host_network { "hostIP" } else { "podIP" }].as_str()?.parse().ok()?;
-    let Some(wanted) = pod["metadata"]["annotations"][PORT_ANNOTATION].as_str() else {
+    let ip: IpAddr = if host_network { &status.host_ip } else { &status.pod_ip }.parse().ok()?;
+    let Some(wanted) = pod.metadata.annotations.get(PORT_ANNOTATION) else {
         return Some(ip.to_string());
     };
     let port = wanted.parse::<u16>().ok().or_else(|| named_port(pod, wanted, host_network))?;
     Some(std::net::SocketAddr::new(ip, port).to_string())
 }
 
-fn named_port(pod: &Json, wanted: &str, host_network: bool) -> Option<u16> {
-    let containers = pod["spec"]["containers"].as_array()?;
-    let port = containers
-        .iter()
-        .filter_map(|found| found["ports"].as_array())
-        .flatten()
-        .find(|port| port["name"] == wanted)?;
-    u16::try_from(port[if host_network { "hostPort" } else { "containerPort" }].as_u64()?).ok()
+fn named_port(pod: &Pod, wanted: &str, host_network: bool) -> Option<u16> {
+    let port =
+        pod.spec.containers.iter().flat_map(|it| &it.ports).find(|port| port.name == wanted)?;
+    if host_network { port.host_port } else { port.container_port }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+fn read(path: &Path) -> Result<Vec<u8>, KubernetesError> {
+    std::fs::read(path).map_err(|error| KubernetesError::Read(path.to_owned(), error))
 }
 
 /// Returns the API access of the service account of this agent's pod.
-fn in_cluster() -> Result<Api, String> {
-    let setting = |name: &str| {
-        std::env::var(name).map_err(|_| {
-            format!("{name} is not set: this agent does not run in a pod; set kubeconfig=FILE (JSON) as well")
-        })
-    };
+fn in_cluster() -> Result<Api, KubernetesError> {
+    let setting = |name| std::env::var(name).map_err(|_| KubernetesError::NotInPod(name));
     let (host, port) = (setting("KUBERNETES_SERVICE_HOST")?, setting("KUBERNETES_SERVICE_PORT")?);
     let host = if host.contains(':') { format!("[{host}]") } else { host };
     let account = PathBuf::from(ACCOUNT);
     let token = String::from_utf8_lossy(&read(&account.join("token"))?).trim().to_owned();
     let server = format!("https://{host}:{port}");
-    let server = server.parse().map_err(|_| format!("{server} is no address"))?;
     Ok(Api { server, authorities: read(&account.join("ca.crt"))?, token, identity: None })
 }
 
+/// Returns the entry of a kubeconfig with this name.
+fn entry<T>(list: Vec<Entry<T>>, kind: &'static str, name: String) -> Result<T, KubeconfigError> {
+    let found = list.into_iter().find(|entry| entry.name == name);
+    found.and_then(|entry| entry.value).ok_or(KubeconfigError::NoEntry(kind, name))
+}
+
 /// Parses the current context of a kubeconfig.
-fn of_file(path: &Path) -> Result<Api, String> {
-    let wrong = |what: &str| format!("kubeconfig {}: {what}", path.display());
-    let file: Json = serde_json::from_slice(&read(path)?)
-        .map_err(|_| wrong("it must be JSON: write it with `kubectl config view --raw -o json`"))?;
-    let entry = |list: &str, name: &Json, inner: &str| {
-        let found =
-            file[list].as_array().into_iter().flatten().find(|entry| entry["name"] == *name);
-        found
-            .map(|entry| entry[inner].clone())
-            .ok_or_else(|| wrong(&format!("there is no {inner} {name}")))
-    };
-    let context = entry("contexts", &file["current-context"], "context")?;
-    let (cluster, user) = (
-        entry("clusters", &context["cluster"], "cluster")?,
-        entry("users", &context["user"], "user")?,
-    );
+fn of_file(path: &Path) -> Result<Api, KubernetesError> {
+    let wrong = |cause| KubernetesError::Kubeconfig(path.to_owned(), cause);
+    let file: Kubeconfig = decode(&read(path)?).map_err(|_| wrong(KubeconfigError::Format))?;
+    let context = entry(file.contexts, "context", file.current_context).map_err(wrong)?;
+    let cluster = entry(file.clusters, "cluster", context.cluster).map_err(wrong)?;
+    let user = entry(file.users, "user", context.user).map_err(wrong)?;
     // The value is either inline (`...-data`) or the path of a file.
-    let bytes = |section: &Json, name: &str| -> Result<Option<Vec<u8>>, String> {
-        if let Some(data) = section[format!("{name}-data")].as_str() {
-            return model::decode_base64(data)
+    let bytes = |name, data: Option<String>, file: Option<String>| {
+        if let Some(data) = data {
+            return model::decode_base64(&data)
                 .map(Some)
-                .map_err(|_| wrong(&format!("{name}-data is not base64")));
+                .map_err(|_| wrong(KubeconfigError::Base64(name)));
         }
         let dir = path.parent().unwrap_or(Path::new("."));
-        section[name].as_str().map(|file| read(&dir.join(file))).transpose()
+        file.map(|file| read(&dir.join(file))).transpose()
     };
-    let server = cluster["server"].as_str().unwrap_or_default();
-    let token = match (user["token"].as_str(), user["tokenFile"].as_str()) {
-        (Some(token), _) => token.to_owned(),
-        (None, Some(file)) => String::from_utf8_lossy(&read(Path::new(file))?).trim().to_owned(),
+    let token = match (user.token, user.token_file) {
+        (Some(token), _) => token,
+        (None, Some(file)) => String::from_utf8_lossy(&read(&file)?).trim().to_owned(),
         _ => String::new(),
     };
-    let identity = bytes(&user, "client-certificate")?.zip(bytes(&user, "client-key")?);
+    let certificate =
+        bytes("client-certificate", user.client_certificate_data, user.client_certificate)?;
+    let identity = certificate.zip(bytes("client-key", user.client_key_data, user.client_key)?);
     if token.is_empty() && identity.is_none() {
-        return Err(wrong("the user has neither a token nor a client certificate"));
+        return Err(wrong(KubeconfigError::NoCredentials));
     }
+    let authorities = bytes(
+        "certificate-authority",
+        cluster.certificate_authority_data,
+        cluster.certificate_authority,
+    )?;
     Ok(Api {
-        server: server.parse().map_err(|_| wrong(&format!("{server:?} is no address")))?,
-        authorities: bytes(&cluster, "certificate-authority")?.unwrap_or_default(),
+        server: cluster.server,
+        authorities: authorities.unwrap_or_default(),
         token,
         identity,
     })
 }
 
-fn tls(api: &Api) -> Result<ClientConfig, String> {
-    let refused =
-        |error: &dyn std::fmt::Display| format!("the Kubernetes API at {}: {error}", api.server);
+fn tls(api: &Api) -> Result<ClientConfig, ApiError> {
     let mut authorities = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(&api.authorities) {
-        authorities
-            .add(certificate.map_err(|error| refused(&error))?)
-            .map_err(|error| refused(&error))?;
+        authorities.add(certificate?)?;
     }
-    let builder =
-        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| refused(&error))?.with_root_certificates(authorities);
-    match &api.identity {
-        None => Ok(builder.with_no_client_auth()),
-        Some((certificate, key)) => {
-            let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate).collect();
-            let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| refused(&error))?;
-            let chain = chain.map_err(|error| refused(&error))?;
-            builder.with_client_auth_cert(chain, key).map_err(|error| refused(&error))
-        }
-    }
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(authorities);
+    let Some((certificate, key)) = &api.identity else { return Ok(builder.with_no_client_auth()) };
+    let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>()?;
+    Ok(builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(key)?)?)
 }
 
-async fn send_query(api: &Api, path: &str) -> Result<Json, String> {
-    let failed =
-        |error: &dyn std::fmt::Display| format!("the Kubernetes API at {}: {error}", api.server);
-    let host = api.server.host().ok_or_else(|| failed(&"it has no host name"))?.to_owned();
-    if api.server.scheme_str() != Some("https") {
-        return Err(failed(&"it must be https"));
+async fn send_query(api: &Api, path: &str) -> Result<PodList, ApiError> {
+    if !api.server.starts_with("https://") {
+        return Err(ApiError::NotHttps);
     }
-    let bare = host.trim_matches(['[', ']']).to_owned();
-    let dialed =
-        dial_http(Proxies::from_env(), &bare, api.server.port_u16().unwrap_or(443), true).await;
-    let (stream, _) = dialed.map_err(|error| failed(&error))?;
-    let name = ServerName::try_from(bare).map_err(|error| failed(&error))?;
-    let stream = TlsConnector::from(Arc::new(tls(api)?))
-        .connect(name, stream)
-        .await
-        .map_err(|error| failed(&error))?;
-    let mut request = Request::get(path).header("host", host).header("accept", "application/json");
-    if !api.token.is_empty() {
-        request = request.header("authorization", format!("Bearer {}", api.token));
-    }
-    let request = request.body(Empty::<Bytes>::new()).map_err(|error| failed(&error))?;
-    let (response, _driver) =
-        send_once(stream, request, None).await.map_err(|error| failed(&error))?;
-    let status = response.status();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-        .collect()
-        .await
-        .map_err(|error| failed(&error))?;
-    let json: Json = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
-    if status == StatusCode::OK {
-        return Ok(json);
-    }
-    let reason = json["message"].as_str().unwrap_or_default();
+    let url = format!("{}{path}", api.server.trim_end_matches('/'));
+    let credential =
+        if api.token.is_empty() { Credential::None } else { Credential::Bearer(&api.token) };
+    let config = Arc::new(tls(api)?);
+    let (status, _, body) =
+        exchange(&url, Authorities::Config(&config), credential, Sent::Nothing, RESPONSE_BYTES_MAX)
+            .await?;
     let hint = match status {
-        StatusCode::FORBIDDEN => "; the account needs a role that may list pods",
-        StatusCode::UNAUTHORIZED => "; the token is not valid there",
+        200 => return Ok(decode(&body)?),
+        403 => "; the account needs a role that may list pods",
+        401 => "; the token is not valid there",
         _ => "",
     };
-    Err(failed(&format!("{status}: {reason}{hint}")))
+    let Refusal { message } = decode(&body).unwrap_or_default();
+    Err(ApiError::Status { status, message, hint })
 }
 
 #[cfg(test)]

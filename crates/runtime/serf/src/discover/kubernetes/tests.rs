@@ -1,6 +1,7 @@
 //! Discovery with a test server that implements the Kubernetes API with TLS, a token and several
 //! pages.
 
+use model::Json;
 use rustls::ServerConfig;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -72,7 +73,7 @@ async fn outcome(
     std::fs::write(&kubeconfig, file.to_string()).unwrap();
     let serving = tokio::spawn(serve(listener, TlsAcceptor::from(Arc::new(server)), responses));
     let pods = KubernetesPods { kubeconfig: kubeconfig.display().to_string(), ..pods };
-    let found = addresses(&pods).await;
+    let found = addresses(&pods).await.map_err(|error| error.to_string());
     (found, serving.await.unwrap())
 }
 
@@ -126,5 +127,11 @@ async fn a_kubeconfig_must_be_json() {
     std::fs::write(file.path(), "apiVersion: v1").unwrap();
     let pods =
         KubernetesPods { kubeconfig: file.path().display().to_string(), ..Default::default() };
-    assert!(addresses(&pods).await.unwrap_err().contains("kubectl config view --raw -o json"));
+    assert!(
+        addresses(&pods)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("kubectl config view --raw -o json")
+    );
 }
