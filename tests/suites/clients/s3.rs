@@ -154,6 +154,35 @@ fn snapshots_go_to_a_bucket_and_the_oldest_go() {
 }
 
 #[test]
+fn a_large_snapshot_is_stored_in_parts_and_restored() {
+    let gateway = Gateway::start();
+    let server = Agent::server(&Program::ours(), &["-node=n1"]);
+    server.wait_until_registered("n1");
+    // Random values cannot be compressed.
+    let mut value = vec![0; 500 << 10];
+    for number in 0..20 {
+        rand::fill(&mut value[..]);
+        server.request("PUT", &format!("/v1/kv/large/{number}"), &value).expect("an answer");
+    }
+    let (is_ok, text) = printed(gateway.command(&server, SECRET).arg("-interval=0"));
+    assert!(is_ok, "{text}");
+    let own = gateway.bucket().join("consul-snapshot");
+    let name = snapshots(&own).remove(0);
+    assert!(fs::metadata(own.join(&name)).expect("it is stored").len() > 8 << 20);
+    let restored = server.output_of(&[
+        "snapshot",
+        "restore",
+        "-aws-s3-bucket=backups",
+        "-aws-s3-region=eu-west-1",
+        &format!("-aws-s3-endpoint=http://{}", gateway.address),
+        &format!("-aws-access-key-id={KEY}"),
+        &format!("-aws-secret-access-key={SECRET}"),
+        &name,
+    ]);
+    assert_eq!(restored, "Restored snapshot\n");
+}
+
+#[test]
 fn errors_of_the_store_are_reported() {
     let gateway = Gateway::start();
     let server = Agent::server(&Program::ours(), &["-node=n1"]);
@@ -169,5 +198,5 @@ fn errors_of_the_store_are_reported() {
     let region = refused(SECRET, &["-aws-s3-region=us-east-1"]);
     assert!(region.contains("400") || region.contains("403"), "{region}");
     let gone = refused(SECRET, &["-aws-s3-endpoint=http://127.0.0.1:1"]);
-    assert!(gone.contains("connection refused") && gone.contains("4 tries"), "{gone}");
+    assert!(gone.contains("connection refused") && gone.contains("after 3 retries"), "{gone}");
 }

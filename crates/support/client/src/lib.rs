@@ -7,7 +7,6 @@
 mod acl;
 mod agent;
 pub mod aws_role;
-pub mod aws_signature;
 mod catalog;
 mod coordinate;
 pub mod dial;

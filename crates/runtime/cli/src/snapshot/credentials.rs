@@ -4,8 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use client::aws_role::Role;
-use client::aws_signature::Credentials;
+use client::aws_role::{Credentials, Role, RoleError};
 use tokio::sync::Mutex;
 
 /// Interval between renewals of a role's credentials, which are valid for an hour or more.
@@ -50,7 +49,7 @@ impl Provider {
     ///
     /// # Errors
     /// Fails when a token cannot be read, or the role is refused.
-    pub async fn get(&self) -> Result<Credentials, String> {
+    pub async fn get(&self) -> Result<Credentials, RoleError> {
         let role = match &self.source {
             Source::Keys(keys) => return Ok(keys.clone()),
             Source::Role(role) => role,
@@ -59,7 +58,7 @@ impl Provider {
         if let Some((_, known)) = fetched.as_ref().filter(|(since, _)| since.elapsed() < REFRESH) {
             return Ok(known.clone());
         }
-        let new = role.credentials().await.map_err(|error| error.to_string())?;
+        let new = role.credentials().await?;
         *fetched = Some((Instant::now(), new.clone()));
         Ok(new)
     }
@@ -103,8 +102,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_service_account_has_the_role_of_its_token() {
-        let xml = "<R><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>a</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
-                   <SessionToken>t</SessionToken></Credentials></AssumeRoleWithWebIdentityResult></R>";
+        let xml = "<AssumeRoleWithWebIdentityResponse xmlns=\"x\"><AssumeRoleWithWebIdentityResult>\
+                   <Credentials><AccessKeyId>a</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
+                   <SessionToken>t</SessionToken></Credentials>\
+                   </AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>";
         let ((endpoint, asked), file) = (serve(xml), token());
         let path = file.path().display().to_string();
         let variable = |name: &str| match name {

@@ -39,7 +39,7 @@ fn run(parsed: &Parsed) -> Outcome {
         let mut path = Path::new(name);
         if let (Some((bucket, _)), Some(file)) = (&source, &fetched) {
             path = &file.0;
-            bucket.get(name, path).await.map_err(Failure::new)?;
+            bucket.get(name, path).await.map_err(|error| Failure::new(error.to_string()))?;
         }
         let datacenter = parsed.value("datacenter").unwrap_or_default();
         let restored =

@@ -1,43 +1,54 @@
-//! A bucket of a store that speaks S3: put, get, list and remove, signed, and tried again while the
-//! store is out of order.
+//! A bucket of a store that speaks S3. `object_store` implements the protocol and the retries. Its
+//! requests go through [`Transport`], which adds our credentials, TLS settings, proxies and limits.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use client::aws_signature::{Credentials, Signed, Stamp, authorization, escape};
-use client::dial::{CheckTls, TlsChoice};
-use client::http1::{Driver, send_once};
+use client::fetch::{self, Authorities};
 use client::tls::TlsSettings;
-use http::response::Parts;
-use http::{Method, Request, StatusCode, Uri};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
-use hyper::body::{Frame, Incoming};
-use model::digest::sha256;
+use futures::TryStreamExt as _;
+use http::{Method, Request, Response};
+use http_body_util::BodyExt as _;
 use model::hex;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsAuthorizer, AwsCredential};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
+};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
+use object_store::{BackoffConfig, ClientOptions, ObjectStoreExt as _, RetryConfig};
 use ring::digest::{Context, SHA256};
+use serde::Deserialize;
+use tokio::fs::File;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
+use url::{Position, Url};
 
 use super::credentials::{Provider, Source};
 
-type Body = UnsyncBoxBody<Bytes, std::io::Error>;
-
-/// Timeout for small requests.
+/// Timeout of a request that uploads nothing.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout for the transfer of a snapshot.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Pauses before the tries after the first.
-const PAUSES: [Duration; 3] =
-    [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
+/// Timeout for the download of a snapshot, and for the upload of one part.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Retries of a request while the store is unavailable.
+const RETRIES: RetryConfig = RetryConfig {
+    backoff: BackoffConfig {
+        init_backoff: Duration::from_secs(2),
+        max_backoff: Duration::from_secs(9),
+        base: 3.0,
+    },
+    max_retries: 3,
+    retry_timeout: TRANSFER_TIMEOUT.saturating_mul(4),
+};
 /// Maximum size of a response, in bytes. A list has at most 1000 names.
 const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Lists that are followed at most, of a thousand names each.
 const LISTS_MAX: usize = 1000;
-/// Largest object that can be put at once, bytes; Amazon's limit.
-const OBJECT_BYTES_MAX: u64 = 5 << 30;
-/// Bytes of a file that are read and sent at once.
+/// Size of the parts of an upload, in bytes. One part is in memory at a time.
+const PART_BYTES: usize = 8 << 20;
+/// Bytes of a file that are read at once for its digest.
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// Location of a bucket, and the credentials for it.
@@ -55,26 +66,41 @@ pub struct BucketSettings {
     pub host_style: bool,
     /// Enables server-side encryption.
     pub encrypt: bool,
-    /// Certificate authority that signs.
+    /// Source of the credentials that sign requests.
     pub credentials: Source,
+}
+
+/// Failure of an operation on a bucket.
+#[derive(Debug, thiserror::Error)]
+pub enum S3Error {
+    /// The endpoint is not a valid address.
+    #[error("the S3 endpoint {0:?} is not of the form https://host:port")]
+    Endpoint(String),
+    /// The prefix or the name has an empty segment, `.`, `..` or a control character.
+    #[error(transparent)]
+    Name(#[from] object_store::path::Error),
+    /// A request failed or was refused.
+    #[error(transparent)]
+    Store(#[from] object_store::Error),
+    /// The file to upload cannot be read.
+    #[error("cannot read {}: {}", .0.display(), .1)]
+    Read(PathBuf, std::io::Error),
+    /// The downloaded file cannot be written.
+    #[error("cannot write {}: {}", .0.display(), .1)]
+    Write(PathBuf, std::io::Error),
+    /// The download took too long.
+    #[error("the download of {0} timed out")]
+    Timeout(String),
+    /// The list has too many pages.
+    #[error("{0} holds too many objects to list; use a separate prefix")]
+    TooManyObjects(String),
 }
 
 /// One bucket.
 pub struct Bucket {
-    settings: BucketSettings,
-    is_tls: bool,
-    host: String,
-    port: u16,
-    /// Value of the `Host` header.
-    authority: String,
-    tls: CheckTls,
-    credentials: Provider,
-}
-
-/// Why a request failed.
-struct S3Error {
-    text: String,
-    is_passing: bool,
+    name: String,
+    prefix: String,
+    store: AmazonS3,
 }
 
 impl Bucket {
@@ -82,312 +108,225 @@ impl Bucket {
     ///
     /// # Errors
     /// Fails when the endpoint is not a valid address.
-    pub fn new(mut settings: BucketSettings) -> Result<Self, String> {
-        if settings.endpoint.is_empty() {
-            settings.endpoint = format!("https://s3.{}.amazonaws.com", settings.region);
+    pub fn new(settings: BucketSettings) -> Result<Self, S3Error> {
+        let mut builder = AmazonS3Builder::new()
+            .with_endpoint(endpoint(&settings)?)
+            .with_virtual_hosted_style_request(settings.host_style)
+            .with_bucket_name(&settings.bucket)
+            .with_retry(RETRIES)
+            // Some compatible stores cannot delete in bulk.
+            .with_disable_bulk_delete(true)
+            // The transport signs each attempt.
+            .with_skip_signature(true);
+        if settings.encrypt {
+            builder = builder.with_config("aws_server_side_encryption".parse()?, "AES256");
         }
-        let wrong = || {
-            format!("the S3 endpoint {:?} is not of the form https://host:port", settings.endpoint)
-        };
-        let uri: Uri = settings.endpoint.trim_end_matches('/').parse().map_err(|_| wrong())?;
-        let (is_tls, port) = match uri.scheme_str() {
-            Some("https") => (true, 443),
-            Some("http") => (false, 80),
-            _ => return Err(wrong()),
-        };
-        let (Some(host), Some(authority)) = (uri.host(), uri.authority()) else {
-            return Err(wrong());
-        };
-        let front =
-            if settings.host_style { format!("{}.", settings.bucket) } else { String::new() };
-        let (host, authority) =
-            (format!("{front}{}", host.trim_matches(['[', ']'])), format!("{front}{authority}"));
-        let port = uri.port_u16().unwrap_or(port);
-        // As other programs for S3: an authority of one's own besides those of the system.
         let ca_file = std::env::var_os("AWS_CA_BUNDLE").map(Into::into);
-        let tls = CheckTls::new(TlsSettings { ca_file, ..TlsSettings::default() });
-        let credentials = Provider::new(settings.credentials.clone());
-        Ok(Self { settings, is_tls, host, port, authority, tls, credentials })
+        let transport = Transport {
+            region: settings.region,
+            tls: TlsSettings { ca_file, ..TlsSettings::default() },
+            credentials: Arc::new(Provider::new(settings.credentials)),
+        };
+        let store = builder.with_http_connector(transport).build()?;
+        Ok(Self { name: settings.bucket, prefix: settings.prefix, store })
     }
 
     /// Returns the location for messages.
     pub fn location(&self) -> String {
-        format!("s3://{}/{}", self.settings.bucket, self.settings.prefix)
+        format!("s3://{}/{}", self.name, self.prefix)
     }
 
-    /// Stores a file under a name.
+    /// Stores a file under a name, in parts if it is large.
     ///
     /// # Errors
     /// Returns the error of the store or the file system.
-    pub async fn put(&self, name: &str, file: &Path) -> Result<(), String> {
-        let reading = |error: std::io::Error| format!("cannot read {}: {error}", file.display());
-        let (sum, length) = sum_file(file).await.map_err(reading)?;
-        if length > OBJECT_BYTES_MAX {
-            return Err(format!(
-                "the snapshot has {length} bytes; a store takes {OBJECT_BYTES_MAX} at once at most"
-            ));
+    pub async fn put(&self, name: &str, file: &Path) -> Result<(), S3Error> {
+        let key = self.key(name)?;
+        let reading = |error| S3Error::Read(file.to_owned(), error);
+        let mut source = File::open(file).await.map_err(reading)?;
+        let mut part = read_part(&mut source).await.map_err(reading)?;
+        if part.len() < PART_BYTES {
+            self.store.put(&key, part.into()).await?;
+            return Ok(());
         }
-        let call = Call {
-            method: Method::PUT,
-            key: &self.key(name),
-            query: &[],
-            sum: &sum,
-            length: Some(length),
+        let mut upload = self.store.put_multipart(&key).await?;
+        let send = async {
+            while !part.is_empty() {
+                upload.put_part(part.into()).await?;
+                part = read_part(&mut source).await.map_err(reading)?;
+            }
+            Ok(upload.complete().await.map(drop)?)
         };
-        let body = async || {
-            let opened = tokio::fs::File::open(file).await.map_err(reading)?;
-            let pieces = futures::stream::try_unfold(opened, |mut file| async move {
-                let mut bytes = vec![0; PIECE_BYTES];
-                let count = file.read(&mut bytes).await?;
-                bytes.truncate(count);
-                Ok::<_, std::io::Error>(
-                    (count > 0).then(|| (Frame::data(Bytes::from(bytes)), file)),
-                )
-            });
-            Ok(StreamBody::new(pieces).boxed_unsync())
-        };
-        self.send(&call, body, UPLOAD_TIMEOUT).await.map(drop)
+        let sent = send.await;
+        if sent.is_err() {
+            // The first error is the one to report.
+            let _ = upload.abort().await;
+        }
+        sent
     }
 
     /// Downloads an object to a file.
     ///
     /// # Errors
     /// Returns the error of the store or the file system.
-    pub async fn get(&self, name: &str, file: &Path) -> Result<(), String> {
-        let sum = sum_of(b"");
-        let call =
-            Call { method: Method::GET, key: &self.key(name), query: &[], sum: &sum, length: None };
-        self.retry(&call, UPLOAD_TIMEOUT, async || {
-            let writing = |error: std::io::Error| S3Error {
-                text: format!("cannot write {}: {error}", file.display()),
-                is_passing: false,
-            };
-            let (head, mut body, _driver) = self.open(&call, empty()).await?;
-            if head.status != StatusCode::OK {
-                return read_body(head.status, body).await.map(drop);
-            }
-            let mut target = tokio::fs::File::options()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(file)
-                .await
-                .map_err(writing)?;
-            while let Some(frame) = body.frame().await {
-                let frame = frame.map_err(|error| retryable(error.to_string()))?;
-                if let Some(bytes) = frame.data_ref() {
-                    target.write_all(bytes).await.map_err(writing)?;
-                }
+    pub async fn get(&self, name: &str, file: &Path) -> Result<(), S3Error> {
+        let writing = |error| S3Error::Write(file.to_owned(), error);
+        let download = async {
+            let mut chunks = self.store.get(&self.key(name)?).await?.into_stream();
+            let mut options = File::options();
+            options.write(true).create(true).truncate(true).mode(0o600);
+            let mut target = options.open(file).await.map_err(writing)?;
+            while let Some(chunk) = chunks.try_next().await? {
+                target.write_all(&chunk).await.map_err(writing)?;
             }
             target.flush().await.map_err(writing)
-        })
-        .await
+        };
+        timeout(TRANSFER_TIMEOUT, download).await.map_err(|_| S3Error::Timeout(name.to_owned()))?
     }
 
-    /// Names with our prefix, without it.
+    /// Returns the names of the objects directly below the prefix, without it.
     ///
     /// # Errors
     /// Returns the error of the store.
-    pub async fn list(&self) -> Result<Vec<String>, String> {
+    pub async fn list(&self) -> Result<Vec<String>, S3Error> {
         let mut names = Vec::new();
-        let mut token = String::new();
+        let mut options =
+            PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
         for _ in 0..LISTS_MAX {
-            let mut query = vec![("list-type", "2"), ("prefix", &*self.settings.prefix)];
-            if !token.is_empty() {
-                query.push(("continuation-token", &token));
+            let page = self.store.list_paginated(Some(&self.prefix), options.clone()).await?;
+            let keys = page.result.objects.iter().map(|object| object.location.as_ref());
+            names.extend(
+                keys.filter_map(|key: &str| Some(key.strip_prefix(&self.prefix)?.to_owned())),
+            );
+            let next = page.page_token.filter(|token| !token.is_empty());
+            if next.is_none() || next == options.page_token {
+                return Ok(names);
             }
-            query.sort_unstable();
-            let call = Call {
-                method: Method::GET,
-                key: "",
-                query: &query,
-                sum: &sum_of(b""),
-                length: None,
-            };
-            let response = self.send(&call, async || Ok(empty()), TIMEOUT).await?;
-            let text = String::from_utf8_lossy(&response);
-            let own = |key: String| Some(key.strip_prefix(&self.settings.prefix)?.to_owned());
-            names.extend(elements(&text, "Key").filter_map(own));
-            match elements(&text, "NextContinuationToken").next() {
-                Some(next) if next != token => token = next,
-                _ => return Ok(names),
-            }
+            options.page_token = next;
         }
-        Err(format!("{} holds too many objects to list; use a separate prefix", self.location()))
+        Err(S3Error::TooManyObjects(self.location()))
     }
 
     /// Deletes an object.
     ///
     /// # Errors
     /// Returns the error of the store.
-    pub async fn remove(&self, name: &str) -> Result<(), String> {
-        let sum = sum_of(b"");
-        let call = Call {
-            method: Method::DELETE,
-            key: &self.key(name),
-            query: &[],
-            sum: &sum,
-            length: None,
+    pub async fn remove(&self, name: &str) -> Result<(), S3Error> {
+        Ok(self.store.delete(&self.key(name)?).await?)
+    }
+
+    fn key(&self, name: &str) -> Result<object_store::path::Path, object_store::path::Error> {
+        object_store::path::Path::parse(format!("{}{name}", self.prefix))
+    }
+}
+
+/// Returns the scheme, host and port of the requests, in the normal form that is signed.
+fn endpoint(settings: &BucketSettings) -> Result<String, S3Error> {
+    let given = match &*settings.endpoint {
+        "" => format!("https://s3.{}.amazonaws.com", settings.region),
+        endpoint => endpoint.to_owned(),
+    };
+    let wrong = || S3Error::Endpoint(given.clone());
+    let url = Url::parse(&given).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let mut url = url.ok_or_else(wrong)?;
+    if settings.host_style {
+        let host =
+            format!("{}.{}", settings.bucket, &url[Position::BeforeHost..Position::AfterHost]);
+        url.set_host(Some(&host)).map_err(|_| wrong())?;
+    }
+    Ok(url.origin().ascii_serialization())
+}
+
+/// Returns the next part of a file, which is empty at its end.
+async fn read_part(file: &mut File) -> std::io::Result<Vec<u8>> {
+    let mut part = Vec::with_capacity(PART_BYTES);
+    file.take(PART_BYTES as u64).read_to_end(&mut part).await?;
+    Ok(part)
+}
+
+/// HTTP client of a bucket.
+#[derive(Clone, Debug)]
+struct Transport {
+    region: String,
+    tls: TlsSettings,
+    credentials: Arc<Provider>,
+}
+
+/// Error response of a store. Its other fields can repeat the session token.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Refusal {
+    code: String,
+    message: String,
+}
+
+impl Transport {
+    /// Signs a request with the SHA-256 digest of its body, which the store verifies.
+    async fn sign(&self, request: HttpRequest) -> Result<HttpRequest, HttpError> {
+        let keys = self.credentials.get().await.map_err(retryable)?;
+        let keys = AwsCredential {
+            key_id: keys.access_key,
+            secret_key: keys.secret_key,
+            token: Some(keys.session_token).filter(|token| !token.is_empty()),
         };
-        self.send(&call, async || Ok(empty()), TIMEOUT).await.map(drop)
-    }
-
-    fn key(&self, name: &str) -> String {
-        format!("{}{name}", self.settings.prefix)
-    }
-
-    /// Sends a request until it succeeds, or fails for a reason that does not pass.
-    async fn send(
-        &self,
-        call: &Call<'_>,
-        body: impl AsyncFn() -> Result<Body, String>,
-        limit: Duration,
-    ) -> Result<Bytes, String> {
-        self.retry(call, limit, async || {
-            let body = body().await.map_err(|text| S3Error { text, is_passing: false })?;
-            let (head, body, _driver) = self.open(call, body).await?;
-            read_body(head.status, body).await
-        })
-        .await
-    }
-
-    /// Tries until it succeeds, or fails for a reason that does not pass.
-    async fn retry<T>(
-        &self,
-        call: &Call<'_>,
-        limit: Duration,
-        attempt: impl AsyncFn() -> Result<T, S3Error>,
-    ) -> Result<T, String> {
-        let mut pauses = PAUSES.iter();
-        loop {
-            let tried = tokio::time::timeout(limit, attempt());
-            let late = || Err(retryable(format!("no answer within {} s", limit.as_secs())));
-            let S3Error { text, is_passing } = match tried.await.unwrap_or_else(|_| late()) {
-                Ok(done) => return Ok(done),
-                Err(failed) => failed,
-            };
-            let Some(pause) = pauses.next().filter(|_| is_passing) else {
-                let tries = if is_passing {
-                    format!(" ({} tries)", PAUSES.len() + 1)
-                } else {
-                    String::new()
-                };
-                return Err(format!(
-                    "{} s3://{}/{}: {text}{tries}",
-                    call.method, self.settings.bucket, call.key
-                ));
-            };
-            tokio::time::sleep(*pause).await;
-        }
-    }
-
-    /// Sends a request without retries and returns before the body is read. Dropping the last value
-    /// closes the connection.
-    async fn open(
-        &self,
-        call: &Call<'_>,
-        body: Body,
-    ) -> Result<(Parts, Incoming, Driver), S3Error> {
-        let choice = TlsChoice { server_name: String::new(), skip_verify: false };
-        let tls = self.is_tls.then_some(&choice);
-        let (stream, proxy) =
-            self.tls.connect_http(&self.host, self.port, tls).await.map_err(retryable)?;
-        let credentials = self.credentials.get().await.map_err(retryable)?;
-        let mut request = self
-            .build(call, body, &credentials)
-            .map_err(|text| S3Error { text, is_passing: false })?;
-        if let Some(proxy) = proxy {
-            proxy.address(&mut request);
-        }
-        let (response, driver) = send_once(stream, request, None).await.map_err(retryable)?;
-        let (head, body) = response.into_parts();
-        Ok((head, body, driver))
-    }
-
-    fn build(
-        &self,
-        call: &Call<'_>,
-        body: Body,
-        credentials: &Credentials,
-    ) -> Result<Request<Body>, String> {
-        let time = Stamp::of(SystemTime::now());
-        let Call { method, key, query, sum, length } = call;
-        let bucket = if self.settings.host_style { "" } else { &*self.settings.bucket };
-        let path = if bucket.is_empty() { (*key).to_owned() } else { format!("{bucket}/{key}") };
-        let path = format!("/{}", escape(path.trim_end_matches('/'), true));
-        let parts = query
-            .iter()
-            .map(|(name, value)| format!("{}={}", escape(name, false), escape(value, false)));
-        let query = parts.collect::<Vec<_>>().join("&");
-        let mut headers = BTreeMap::from([
-            ("host", self.authority.clone()),
-            ("x-amz-content-sha256", (*sum).to_owned()),
-            ("x-amz-date", time.full.clone()),
-        ]);
-        if !credentials.session_token.is_empty() {
-            headers.insert("x-amz-security-token", credentials.session_token.clone());
-        }
-        if self.settings.encrypt && *method == Method::PUT {
-            headers.insert("x-amz-server-side-encryption", "AES256".to_owned());
-        }
+        let (head, body) = request.into_parts();
+        let mut request = Request::from_parts(head, body.collect().await?.to_bytes().into());
         let signed =
-            Signed { method: method.as_str(), path: &path, query: &query, headers: &headers, sum };
-        let proof = authorization(&signed, credentials, &self.settings.region, "s3", &time);
-        let mark = if query.is_empty() { "" } else { "?" };
-        let mut request = Request::builder().method(method).uri(format!("{path}{mark}{query}"));
-        for (name, value) in &headers {
-            request = request.header(*name, value);
+            AwsAuthorizer::new(&keys, "s3", &self.region).try_authorize(&mut request, None);
+        signed.map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
+        Ok(request)
+    }
+
+    /// Sends a request. Only the body of a snapshot is streamed and has no limit.
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_download = request.method() == Method::GET && request.uri().query().is_none();
+        let sent = fetch::send(self.sign(request).await?, Authorities::Files(&self.tls)).await;
+        let (response, driver) = sent.map_err(retryable)?;
+        let (head, body) = response.into_parts();
+        if is_download && head.status.is_success() {
+            let body = body.map_err(move |error| {
+                let _open_connection = &driver;
+                retryable(error)
+            });
+            return Ok(Response::from_parts(head, HttpResponseBody::new(body)));
         }
-        if let Some(length) = length {
-            request = request.header("content-length", *length);
+        let mut body = fetch::read(body, RESPONSE_BYTES_MAX).await.map_err(retryable)?;
+        if !head.status.is_success() {
+            body = explanation(&body);
         }
-        request.header("authorization", proof).body(body).map_err(|error| error.to_string())
+        Ok(Response::from_parts(head, body.into()))
     }
 }
 
-/// Creates an error that can be retried.
-fn retryable(cause: impl std::fmt::Display) -> S3Error {
-    S3Error { text: cause.to_string(), is_passing: true }
-}
-
-/// Returns the response body, or the error of the store.
-async fn read_body(status: StatusCode, body: Incoming) -> Result<Bytes, S3Error> {
-    let response = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-    let response = response.map_err(|error| retryable(error.to_string()))?.to_bytes();
-    if matches!(status, StatusCode::OK | StatusCode::NO_CONTENT) {
-        return Ok(response);
+#[async_trait::async_trait]
+impl HttpService for Transport {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_upload = [Method::PUT, Method::POST].contains(request.method());
+        let limit = if is_upload { TRANSFER_TIMEOUT } else { TIMEOUT };
+        timeout(limit, self.send(request)).await.map_err(retryable)?
     }
-    let xml = String::from_utf8_lossy(&response);
-    let part = |name| elements(&xml, name).next().unwrap_or_default();
-    let text = format!("{status}: {} {}", part("Code"), part("Message")).trim_end().to_owned();
-    let is_passing = status.is_server_error() || matches!(status.as_u16(), 408 | 429);
-    Err(S3Error { text, is_passing })
 }
 
-/// One request before it is signed.
-struct Call<'a> {
-    method: Method,
-    key: &'a str,
-    /// Sorted.
-    query: &'a [(&'a str, &'a str)],
-    /// SHA-256 of the body.
-    sum: &'a str,
-    /// Length of the body in bytes, if any.
-    length: Option<u64>,
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
 }
 
-fn empty() -> Body {
-    Full::new(Bytes::new()).map_err(|never| match never {}).boxed_unsync()
+/// Creates an error after which `object_store` repeats the request.
+fn retryable(error: impl std::error::Error + Send + Sync + 'static) -> HttpError {
+    HttpError::new(HttpErrorKind::Request, error)
 }
 
-fn sum_of(bytes: &[u8]) -> String {
-    hex(sha256(bytes))
+/// Returns the code and message of an error response.
+fn explanation(xml: &[u8]) -> Bytes {
+    let Refusal { code, message } = quick_xml::de::from_reader(xml).unwrap_or_default();
+    format!("{code} {message}").into()
 }
 
 /// Returns the SHA-256 digest and the length of a file.
 pub(super) async fn sum_file(path: &Path) -> std::io::Result<(String, u64)> {
-    let mut file = tokio::fs::File::open(path).await?;
+    let mut file = File::open(path).await?;
     let mut sum = Context::new(&SHA256);
     let mut buffer = vec![0; PIECE_BYTES];
     let mut length = 0;
@@ -401,75 +340,34 @@ pub(super) async fn sum_file(path: &Path) -> std::io::Result<(String, u64)> {
     }
 }
 
-/// Returns the texts of all XML elements with this name, in order. S3 never nests elements with the
-/// same name.
-pub(super) fn elements<'a>(xml: &'a str, name: &'a str) -> impl Iterator<Item = String> + 'a {
-    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
-    let mut rest = xml;
-    std::iter::from_fn(move || {
-        let (_, after) = rest.split_once(&open)?;
-        let (text, after) = after.split_once(&close)?;
-        rest = after;
-        let text = text
-            .replace("&lt;", "<")
-            .replace("&gt;", ">")
-            .replace("&quot;", "\"")
-            .replace("&apos;", "'");
-        Some(text.replace("&#34;", "\"").replace("&#39;", "'").replace("&amp;", "&"))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn bucket(endpoint: &str, host_style: bool) -> Result<Bucket, String> {
-        let settings = BucketSettings {
-            endpoint: endpoint.to_owned(),
-            region: "eu-west-1".to_owned(),
-            bucket: "b1".to_owned(),
-            prefix: "a/".to_owned(),
-            host_style,
-            ..BucketSettings::default()
-        };
-        Bucket::new(settings)
-    }
-
-    fn target(bucket: &Bucket, key: &str) -> (String, String) {
-        let call = Call {
-            method: Method::PUT,
-            key,
-            query: &[("prefix", "a/")],
-            sum: "x",
-            length: Some(1),
-        };
-        let request = bucket.build(&call, empty(), &Credentials::default()).unwrap();
-        (request.headers()["host"].to_str().unwrap().to_owned(), request.uri().to_string())
-    }
-
     #[test]
     fn buckets_are_in_the_path_or_in_the_host() {
-        let own = |key: &str, style| target(&bucket("http://127.0.0.1:9000/", style).unwrap(), key);
-        assert_eq!(
-            own("a/x y", false),
-            ("127.0.0.1:9000".to_owned(), "/b1/a/x%20y?prefix=a%2F".to_owned())
-        );
-        assert_eq!(own("", false).1, "/b1?prefix=a%2F");
-        assert_eq!(
-            own("a/x", true),
-            ("b1.127.0.0.1:9000".to_owned(), "/a/x?prefix=a%2F".to_owned())
-        );
-        assert_eq!(own("", true).1, "/?prefix=a%2F");
-        let amazon = bucket("", true).unwrap();
-        assert_eq!((&*amazon.host, amazon.port), ("b1.s3.eu-west-1.amazonaws.com", 443));
+        let of = |given: &str, host_style| {
+            let settings = BucketSettings {
+                endpoint: given.to_owned(),
+                region: "eu-west-1".to_owned(),
+                bucket: "b1".to_owned(),
+                host_style,
+                ..BucketSettings::default()
+            };
+            endpoint(&settings)
+        };
+        assert_eq!(of("http://127.0.0.1:9000/", false).unwrap(), "http://127.0.0.1:9000");
+        assert_eq!(of("https://Store:443", true).unwrap(), "https://b1.store");
+        assert_eq!(of("", true).unwrap(), "https://b1.s3.eu-west-1.amazonaws.com");
         for wrong in ["nonsense", "ftp://x", "http://"] {
-            assert!(bucket(wrong, false).is_err(), "{wrong}");
+            assert!(of(wrong, false).is_err(), "{wrong}");
         }
     }
 
     #[test]
-    fn answers_are_taken_apart() {
-        let xml = "<a><Key>x&amp;y</Key><Key>&#34;z</Key><Key>cut";
-        assert_eq!(elements(xml, "Key").collect::<Vec<_>>(), ["x&y", "\"z"]);
+    fn errors_do_not_repeat_the_session_token() {
+        let xml = "<?xml version=\"1.0\"?>\n<Error><Code>InvalidToken</Code><Message>x&amp;y</Message>\
+                   <Token-0>secret</Token-0></Error>";
+        assert_eq!(explanation(xml.as_bytes()), "InvalidToken x&y");
     }
 }

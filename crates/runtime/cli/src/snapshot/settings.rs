@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::aws_signature::Credentials;
+use client::aws_role::Credentials;
 use model::{Json, parse_duration};
 use serde::Deserialize;
 
@@ -199,7 +199,10 @@ pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Resul
     let bucket = bucket(parsed, aws_storage, variable)?;
     let store = match (dir, bucket) {
         (Some(dir), None) => Store::Folder(PathBuf::from(dir)),
-        (None, Some(settings)) => Store::Bucket(Box::new(Bucket::new(settings)?), scratch),
+        (None, Some(settings)) => Store::Bucket(
+            Box::new(Bucket::new(settings).map_err(|error| error.to_string())?),
+            scratch,
+        ),
         (None, None) => {
             return Err(
                 "Give -local-path or -aws-s3-bucket: where are snapshots to be kept?".to_owned()
@@ -228,7 +231,8 @@ pub fn source(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<(Bucket, PathBuf)>, String> {
     let scratch = parsed.text("local-scratch-path").map_or_else(std::env::temp_dir, PathBuf::from);
-    let bucket = bucket(parsed, FileBucket::default(), variable)?.map(Bucket::new).transpose()?;
+    let bucket = bucket(parsed, FileBucket::default(), variable)?.map(Bucket::new).transpose();
+    let bucket = bucket.map_err(|error| error.to_string())?;
     Ok(bucket.map(|bucket| (bucket, scratch)))
 }
 

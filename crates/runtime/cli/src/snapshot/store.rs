@@ -56,7 +56,7 @@ impl Store {
             Self::Bucket(bucket, scratch) => {
                 let file = Scratch(scratch.join(format!("{name}.{:08x}", rand::random::<u32>())));
                 let saved = save_and_sum(client, options, &file.0).await?;
-                bucket.put(&name, &file.0).await?;
+                bucket.put(&name, &file.0).await.map_err(|error| error.to_string())?;
                 saved
             }
         };
@@ -78,7 +78,7 @@ impl Store {
     async fn list(&self) -> Result<Vec<String>, String> {
         match self {
             Self::Folder(dir) => list_dir(dir),
-            Self::Bucket(bucket, _) => bucket.list().await,
+            Self::Bucket(bucket, _) => bucket.list().await.map_err(|error| error.to_string()),
         }
     }
 
@@ -87,7 +87,7 @@ impl Store {
             Self::Folder(dir) => {
                 std::fs::remove_file(dir.join(name)).map_err(|error| error.to_string())
             }
-            Self::Bucket(bucket, _) => bucket.remove(name).await,
+            Self::Bucket(bucket, _) => bucket.remove(name).await.map_err(|error| error.to_string()),
         }
     }
 }
