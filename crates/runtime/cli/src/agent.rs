@@ -20,30 +20,31 @@ pub const COMMAND: Command = Command {
     run: Run::Agent,
 };
 
+pub(super) const CONFIG_DIR: Flag = Flag::new(
+    "config-dir",
+    ValueKind::Text("value"),
+    "Directory with .json and .hcl files, read in alphabetical order. May be repeated.",
+);
+const CONFIG_FILE: Flag = Flag::new(
+    "config-file",
+    ValueKind::Text("value"),
+    "Configuration file, .json or .hcl. May be repeated.",
+);
+const CONFIG_FORMAT: Flag = Flag::new(
+    "config-format",
+    ValueKind::Text("string"),
+    "Format of all configuration files: hcl or json.",
+);
+const DEV: Flag =
+    Flag::new("dev", ValueKind::Bool, "Run a development server that stores nothing on disk.");
+const HCL: Flag = Flag::new(
+    "hcl",
+    ValueKind::Text("value"),
+    "HCL fragment that takes precedence over files and flags. May be repeated.",
+);
+
 /// Flags that set no key.
-const OWN_FLAGS: &[Flag] = &[
-    Flag::new(
-        "config-dir",
-        ValueKind::Text("value"),
-        "Directory with .json and .hcl files, read in alphabetical order. May be repeated.",
-    ),
-    Flag::new(
-        "config-file",
-        ValueKind::Text("value"),
-        "Configuration file, .json or .hcl. May be repeated.",
-    ),
-    Flag::new(
-        "config-format",
-        ValueKind::Text("string"),
-        "Format of all configuration files: hcl or json.",
-    ),
-    Flag::new("dev", ValueKind::Bool, "Run a development server that stores nothing on disk."),
-    Flag::new(
-        "hcl",
-        ValueKind::Text("value"),
-        "HCL fragment that takes precedence over files and flags. May be repeated.",
-    ),
-];
+const OWN_FLAGS: &[Flag] = &[CONFIG_DIR, CONFIG_FILE, CONFIG_FORMAT, DEV, HCL];
 
 /// Returns all flags of `consul agent`, by name.
 #[must_use]
@@ -92,19 +93,19 @@ pub fn parse_with(
 }
 
 fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Result<Loaded, String> {
-    let format = config_format(parsed.text("config-format"))?;
+    let format = config_format(parsed.text(CONFIG_FORMAT))?;
     let files = from_environment().chain(from_servers.iter().cloned()).collect();
-    let mut inputs = Inputs { dev: parsed.is_set("dev"), files, ..Inputs::default() };
+    let mut inputs = Inputs { dev: parsed.is_set(DEV), files, ..Inputs::default() };
     let mut skipped = Vec::new();
     for (flag, value) in &parsed.flags {
         match *flag {
-            "config-dir" | "config-file" => {
+            flag if flag == CONFIG_DIR.name || flag == CONFIG_FILE.name => {
                 let found = read(value, format)?.with_file(value, file);
                 inputs.files.extend(found.sources);
                 skipped.extend(found.skipped);
             }
-            "hcl" => inputs.fragments.push(value.clone()),
-            "dev" | "config-format" => {}
+            flag if flag == HCL.name => inputs.fragments.push(value.clone()),
+            flag if flag == DEV.name || flag == CONFIG_FORMAT.name => {}
             flag => inputs.flags.push((flag.to_owned(), value.clone())),
         }
     }

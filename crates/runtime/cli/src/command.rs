@@ -121,70 +121,72 @@ impl Failure {
     }
 }
 
-/// Flags for the connection to the agent.
-const HTTP_FLAGS: &[Flag] = &[
-    Flag::new(
-        "ca-file",
-        ValueKind::Text("value"),
-        "PEM file with CA certificates for TLS. Also CONSUL_CACERT.",
-    ),
-    Flag::new(
-        "ca-path",
-        ValueKind::Text("value"),
-        "Directory with CA certificates for TLS. Also CONSUL_CAPATH.",
-    ),
-    Flag::new(
-        "client-cert",
-        ValueKind::Text("value"),
-        "Client certificate for TLS. Also CONSUL_CLIENT_CERT.",
-    ),
-    Flag::new(
-        "client-key",
-        ValueKind::Text("value"),
-        "Private key of the client certificate. Also CONSUL_CLIENT_KEY.",
-    ),
-    Flag::new(
-        "http-addr",
-        ValueKind::Text("address"),
-        "Address of the agent's HTTP API: host:port, https://host:port or unix:///path. Also CONSUL_HTTP_ADDR. Defaults \
+pub(crate) const CA_FILE: Flag = Flag::new(
+    "ca-file",
+    ValueKind::Text("value"),
+    "PEM file with CA certificates for TLS. Also CONSUL_CACERT.",
+);
+pub(crate) const CA_PATH: Flag = Flag::new(
+    "ca-path",
+    ValueKind::Text("value"),
+    "Directory with CA certificates for TLS. Also CONSUL_CAPATH.",
+);
+pub(crate) const CLIENT_CERT: Flag = Flag::new(
+    "client-cert",
+    ValueKind::Text("value"),
+    "Client certificate for TLS. Also CONSUL_CLIENT_CERT.",
+);
+pub(crate) const CLIENT_KEY: Flag = Flag::new(
+    "client-key",
+    ValueKind::Text("value"),
+    "Private key of the client certificate. Also CONSUL_CLIENT_KEY.",
+);
+pub(crate) const HTTP_ADDR: Flag = Flag::new(
+    "http-addr",
+    ValueKind::Text("address"),
+    "Address of the agent's HTTP API: host:port, https://host:port or unix:///path. Also CONSUL_HTTP_ADDR. Defaults \
         to http://127.0.0.1:8500.",
-    ),
-    Flag::new(
-        "tls-server-name",
-        ValueKind::Text("value"),
-        "Server name to expect in the agent's certificate. Also CONSUL_TLS_SERVER_NAME.",
-    ),
-    Flag::new(
-        "token",
-        ValueKind::Text("value"),
-        "ACL token for the request. Also CONSUL_HTTP_TOKEN.",
-    ),
-    Flag::new(
-        "token-file",
-        ValueKind::Text("value"),
-        "File with the ACL token. Also CONSUL_HTTP_TOKEN_FILE.",
-    ),
-];
+);
+pub(crate) const TLS_SERVER_NAME: Flag = Flag::new(
+    "tls-server-name",
+    ValueKind::Text("value"),
+    "Server name to expect in the agent's certificate. Also CONSUL_TLS_SERVER_NAME.",
+);
+pub(crate) const TOKEN: Flag = Flag::new(
+    "token",
+    ValueKind::Text("value"),
+    "ACL token for the request. Also CONSUL_HTTP_TOKEN.",
+);
+pub(crate) const TOKEN_FILE: Flag = Flag::new(
+    "token-file",
+    ValueKind::Text("value"),
+    "File with the ACL token. Also CONSUL_HTTP_TOKEN_FILE.",
+);
+
+/// Flags for the connection to the agent.
+const HTTP_FLAGS: &[Flag] =
+    &[CA_FILE, CA_PATH, CLIENT_CERT, CLIENT_KEY, HTTP_ADDR, TLS_SERVER_NAME, TOKEN, TOKEN_FILE];
+
+pub(crate) const DATACENTER: Flag = Flag::new(
+    "datacenter",
+    ValueKind::Text("value"),
+    "Datacenter to query. Defaults to the agent's datacenter.",
+);
+pub(crate) const NAMESPACE: Flag = Flag::new(
+    "namespace",
+    ValueKind::Text("value"),
+    "Accepted for compatibility. Only the namespace default exists.",
+);
+pub(crate) const PARTITION: Flag = Flag::new(
+    "partition",
+    ValueKind::Text("value"),
+    "Accepted for compatibility. Only the partition default exists.",
+);
+pub(crate) const STALE: Flag =
+    Flag::new("stale", ValueKind::Bool, "Allow any server to answer, not only the leader.");
 
 /// Flags for the datacenter and the consistency mode.
-const SERVER_FLAGS: &[Flag] = &[
-    Flag::new(
-        "datacenter",
-        ValueKind::Text("value"),
-        "Datacenter to query. Defaults to the agent's datacenter.",
-    ),
-    Flag::new(
-        "namespace",
-        ValueKind::Text("value"),
-        "Accepted for compatibility. Only the namespace default exists.",
-    ),
-    Flag::new(
-        "partition",
-        ValueKind::Text("value"),
-        "Accepted for compatibility. Only the partition default exists.",
-    ),
-    Flag::new("stale", ValueKind::Bool, "Allow any server to answer, not only the leader."),
-];
+const SERVER_FLAGS: &[Flag] = &[DATACENTER, NAMESPACE, PARTITION, STALE];
 
 impl Command {
     /// Returns all flags of the command.

@@ -10,8 +10,11 @@ use client::tls::TlsSettings;
 use client::{Client, QueryOptions};
 use model::Token;
 
-use super::command::{Failure, Outcome};
-use super::flags::Parsed;
+use super::command::{
+    CA_FILE, CA_PATH, CLIENT_CERT, CLIENT_KEY, DATACENTER, Failure, HTTP_ADDR, NAMESPACE, Outcome,
+    PARTITION, STALE, TLS_SERVER_NAME, TOKEN, TOKEN_FILE,
+};
+use super::flags::{Flag, Parsed};
 
 /// Default address of an agent.
 const ADDRESS_DEFAULT: &str = "127.0.0.1:8500";
@@ -45,15 +48,15 @@ fn wait_for(calls: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
 #[must_use]
 pub fn query_options(parsed: &Parsed) -> QueryOptions {
     QueryOptions {
-        datacenter: parsed.value("datacenter").unwrap_or_default().to_owned(),
-        stale: parsed.is_set("stale"),
+        datacenter: parsed.value(DATACENTER).unwrap_or_default().to_owned(),
+        stale: parsed.is_set(STALE),
         ..QueryOptions::default()
     }
 }
 
 /// Returns the address of the agent, with a scheme if TLS is enabled.
 fn address(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
-    let address = parsed.text("http-addr").map(str::to_owned).or_else(|| set("CONSUL_HTTP_ADDR"));
+    let address = parsed.text(HTTP_ADDR).map(str::to_owned).or_else(|| set("CONSUL_HTTP_ADDR"));
     let address = address.unwrap_or_else(|| ADDRESS_DEFAULT.to_owned());
     let Some(text) = set("CONSUL_HTTP_SSL") else { return Ok(address) };
     let is_tls = config::parse_bool(&text)
@@ -73,8 +76,8 @@ pub fn token(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<St
             Err(format!("Error loading token file: open {path}: {}", client::os_error_text(&error)))
         }
     };
-    let flag = parsed.text("token").map(str::to_owned);
-    let token = match (parsed.text("token-file"), flag, set("CONSUL_HTTP_TOKEN_FILE")) {
+    let flag = parsed.text(TOKEN).map(str::to_owned);
+    let token = match (parsed.text(TOKEN_FILE), flag, set("CONSUL_HTTP_TOKEN_FILE")) {
         (Some(path), flag, _) => from_file(path)?.or(flag),
         (None, Some(token), _) => Some(token),
         (None, None, Some(path)) => from_file(&path)?,
@@ -85,7 +88,7 @@ pub fn token(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<St
 
 fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Client, String> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty());
-    for unit in ["namespace", "partition"] {
+    for unit in [NAMESPACE, PARTITION] {
         if parsed.text(unit).is_some_and(|name| name != "default") {
             return Err(format!(
                 "there are no {unit}s, which are a feature of Consul Enterprise; leave -{unit} out"
@@ -94,14 +97,14 @@ fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result
     }
     let is_on = |name: &str| set(name).as_deref().and_then(config::parse_bool);
     let address = address(parsed, &set)?;
-    let given = |flag: &str, name: &str| parsed.text(flag).map(str::to_owned).or_else(|| set(name));
+    let given = |flag: Flag, name: &str| parsed.text(flag).map(str::to_owned).or_else(|| set(name));
     let tls = TlsSettings {
         ca_pem: None,
-        ca_file: given("ca-file", "CONSUL_CACERT").map(PathBuf::from),
-        ca_path: given("ca-path", "CONSUL_CAPATH").map(PathBuf::from),
-        cert_file: given("client-cert", "CONSUL_CLIENT_CERT").map(PathBuf::from),
-        key_file: given("client-key", "CONSUL_CLIENT_KEY").map(PathBuf::from),
-        server_name: given("tls-server-name", "CONSUL_TLS_SERVER_NAME").unwrap_or_default(),
+        ca_file: given(CA_FILE, "CONSUL_CACERT").map(PathBuf::from),
+        ca_path: given(CA_PATH, "CONSUL_CAPATH").map(PathBuf::from),
+        cert_file: given(CLIENT_CERT, "CONSUL_CLIENT_CERT").map(PathBuf::from),
+        key_file: given(CLIENT_KEY, "CONSUL_CLIENT_KEY").map(PathBuf::from),
+        server_name: given(TLS_SERVER_NAME, "CONSUL_TLS_SERVER_NAME").unwrap_or_default(),
         skip_verify: is_on("CONSUL_HTTP_SSL_VERIFY") == Some(false),
     };
     let client = Client::with_tls(&address, &tls).map_err(|error| error.to_string())?;

@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 
 use config::{Format, Interface, Source};
 
-use super::agent::flags;
+use super::agent::{CONFIG_DIR, flags};
 use super::command::{self, Failure, StartAgent};
 use super::flags::parse;
 use super::{COMMANDS, sources};
@@ -108,7 +108,7 @@ impl Environment {
         let mut all = vec![format!("-data-dir={}", self.data_dir.display())];
         // A folder that is read twice would configure each service twice.
         let is_named = parse(&flags(), words).is_ok_and(|parsed| {
-            parsed.values("config-dir").any(|dir| Path::new(dir) == self.config_dir)
+            parsed.values(CONFIG_DIR).any(|dir| Path::new(dir) == self.config_dir)
         });
         if !is_named {
             all.push(format!("-config-dir={}", self.config_dir.display()));

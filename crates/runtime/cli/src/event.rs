@@ -3,9 +3,23 @@
 use client::EventToFire;
 use filter::pattern;
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
+
+const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the event. Required.");
+const NODE: Flag =
+    Flag::new("node", ValueKind::Text("string"), "Regular expression for node names.");
+const SERVICE: Flag = Flag::new(
+    "service",
+    ValueKind::Text("string"),
+    "Regular expression for service names on a node.",
+);
+const TAG: Flag = Flag::new(
+    "tag",
+    ValueKind::Text("string"),
+    "Regular expression for service tags. Requires -service.",
+);
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -14,37 +28,24 @@ pub const COMMAND: Command = Command {
     usage: "[options] [payload]",
     about: "Sends a user event to all agents in a datacenter. It has a name and a payload of up to about 400 \
             bytes. Filters are regular expressions that select the agents.",
-    flags: &[
-        Flag::new("name", ValueKind::Text("string"), "Name of the event. Required."),
-        Flag::new("node", ValueKind::Text("string"), "Regular expression for node names."),
-        Flag::new(
-            "service",
-            ValueKind::Text("string"),
-            "Regular expression for service names on a node.",
-        ),
-        Flag::new(
-            "tag",
-            ValueKind::Text("string"),
-            "Regular expression for service tags. Requires -service.",
-        ),
-    ],
+    flags: &[NAME, NODE, SERVICE, TAG],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let text = |name: &str| parsed.value(name).unwrap_or_default().to_owned();
+    let text = |flag| parsed.value(flag).unwrap_or_default().to_owned();
     let payload = match parsed.args.as_slice() {
         [] => Vec::new(),
         [payload] => payload.clone().into_bytes(),
         _ => return Err(Failure::usage_error("Too many command line arguments.")),
     };
     let event = EventToFire {
-        name: text("name"),
+        name: text(NAME),
         payload,
-        node: text("node"),
-        service: text("service"),
-        tag: text("tag"),
+        node: text(NODE),
+        service: text(SERVICE),
+        tag: text(TAG),
     };
     if event.name.is_empty() {
         return Err(Failure::usage_error("Event name must be specified"));
@@ -59,7 +60,7 @@ fn run(parsed: &Parsed) -> Outcome {
         return Err(Failure::new("Cannot provide tag filter without service filter."));
     }
     with_agent(parsed, async |client| {
-        let fired = client.fire_event(&event, &text("datacenter")).await;
+        let fired = client.fire_event(&event, &text(DATACENTER)).await;
         let id = fired.map_err(|error| Failure::new(format!("Error firing event: {error}")))?;
         Ok(Report::line(format!("Event ID: {id}")))
     })

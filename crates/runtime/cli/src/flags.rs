@@ -4,6 +4,8 @@
 //! The parser is pure: it takes a table of flags and the arguments, and returns the values or an
 //! error message.
 
+use std::fmt;
+
 /// Type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueKind {
@@ -17,7 +19,8 @@ pub enum ValueKind {
     Uint,
 }
 
-/// One flag of a command.
+/// One flag of a command. It is a constant that both the table of the command and the lookup in
+/// [`Parsed`] use, so that a misspelled name does not compile.
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
     /// Name without the dash.
@@ -36,6 +39,13 @@ impl Flag {
     }
 }
 
+impl fmt::Display for Flag {
+    /// Writes the name without the dash.
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.name)
+    }
+}
+
 /// Parsed command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parsed {
@@ -48,31 +58,38 @@ pub struct Parsed {
 impl Parsed {
     /// Returns the last value of a flag.
     #[must_use]
-    pub fn value(&self, name: &str) -> Option<&str> {
-        self.flags.iter().rev().find(|(flag, _)| *flag == name).map(|(_, value)| value.as_str())
+    pub fn value(&self, flag: Flag) -> Option<&str> {
+        self.flags
+            .iter()
+            .rev()
+            .find(|(name, _)| *name == flag.name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// Returns all values of a flag.
-    pub fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.flags.iter().filter(move |(flag, _)| *flag == name).map(|(_, value)| value.as_str())
+    pub fn values(&self, flag: Flag) -> impl Iterator<Item = &str> {
+        self.flags
+            .iter()
+            .filter(move |(name, _)| *name == flag.name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// Returns whether a flag without a value was given (and not as `=false`).
     #[must_use]
-    pub fn is_set(&self, name: &str) -> bool {
-        self.value(name).and_then(config::parse_bool).unwrap_or_default()
+    pub fn is_set(&self, flag: Flag) -> bool {
+        self.value(flag).and_then(config::parse_bool).unwrap_or_default()
     }
 
     /// Returns the last value of a whole-number flag; `None` where it was not given.
     #[must_use]
-    pub fn uint(&self, name: &str) -> Option<u64> {
-        self.value(name).and_then(parse_uint)
+    pub fn uint(&self, flag: Flag) -> Option<u64> {
+        self.value(flag).and_then(parse_uint)
     }
 
     /// Returns the last value of a text flag that is not empty.
     #[must_use]
-    pub fn text(&self, name: &str) -> Option<&str> {
-        self.value(name).filter(|value| !value.is_empty())
+    pub fn text(&self, flag: Flag) -> Option<&str> {
+        self.value(flag).filter(|value| !value.is_empty())
     }
 }
 
@@ -155,12 +172,11 @@ fn parse_uint(text: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    const TABLE: &[Flag] = &[
-        Flag::new("bool", ValueKind::Bool, "b"),
-        Flag::new("text", ValueKind::Text("value"), "t"),
-        Flag::new("count", ValueKind::Uint, "c"),
-        Flag::new("port", ValueKind::Int, "p"),
-    ];
+    const BOOL: Flag = Flag::new("bool", ValueKind::Bool, "b");
+    const TEXT: Flag = Flag::new("text", ValueKind::Text("value"), "t");
+    const COUNT: Flag = Flag::new("count", ValueKind::Uint, "c");
+    const PORT: Flag = Flag::new("port", ValueKind::Int, "p");
+    const TABLE: &[Flag] = &[BOOL, TEXT, COUNT, PORT];
 
     fn words(line: &str) -> Vec<String> {
         line.split_whitespace().map(str::to_owned).collect()
@@ -170,11 +186,11 @@ mod tests {
     fn reads_what_go_reads() {
         let parsed =
             parse(TABLE, &words("-bool --text=a -text b -count 3 -port=-1 x -bool")).unwrap();
-        assert!(parsed.is_set("bool"));
-        assert_eq!(parsed.values("text").collect::<Vec<_>>(), ["a", "b"]);
-        assert_eq!((parsed.uint("count"), parsed.value("port")), (Some(3), Some("-1")));
+        assert!(parsed.is_set(BOOL));
+        assert_eq!(parsed.values(TEXT).collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!((parsed.uint(COUNT), parsed.value(PORT)), (Some(3), Some("-1")));
         assert_eq!(parsed.args, ["x", "-bool"]);
-        assert!(!parse(TABLE, &words("-bool=false")).unwrap().is_set("bool"));
+        assert!(!parse(TABLE, &words("-bool=false")).unwrap().is_set(BOOL));
         assert_eq!(parse(TABLE, &words("-bool -- -text")).unwrap().args, ["-text"]);
         assert_eq!(parse(TABLE, &words("-bool - -text")).unwrap().args, ["-", "-text"]);
     }
@@ -205,7 +221,7 @@ mod tests {
         fn values_come_through_whole(value in "\\PC{0,20}", text in "\\PC{0,20}") {
             let line = vec![format!("--text={value}"), "-text".to_owned(), text.clone(), "end".to_owned()];
             let parsed = parse(TABLE, &line).unwrap();
-            proptest::prop_assert_eq!(parsed.values("text").collect::<Vec<_>>(), [&value, &text]);
+            proptest::prop_assert_eq!(parsed.values(TEXT).collect::<Vec<_>>(), [&value, &text]);
             proptest::prop_assert_eq!(parsed.args, ["end"]);
         }
     }

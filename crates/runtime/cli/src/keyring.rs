@@ -11,6 +11,33 @@ use super::flags::{Flag, Parsed, ValueKind};
 /// Maximum number of relayed copies of a response.
 const RELAY_FACTOR_MAX: u64 = 5;
 
+const INSTALL: Flag = Flag::new(
+    "install",
+    ValueKind::Text("string"),
+    "Install this key on all members, for decryption.",
+);
+const LIST: Flag =
+    Flag::new("list", ValueKind::Bool, "List all keys and the number of members that have each.");
+const LIST_PRIMARY: Flag = Flag::new(
+    "list-primary",
+    ValueKind::Bool,
+    "List the primary keys, which members use for encryption.",
+);
+const LOCAL_ONLY: Flag =
+    Flag::new("local-only", ValueKind::Bool, "List the keys of the LAN pool only.");
+const RELAY_FACTOR: Flag = Flag::new(
+    "relay-factor",
+    ValueKind::Int,
+    "Number of additional members that relay each response, 0 to 5.",
+);
+const REMOVE: Flag = Flag::new(
+    "remove",
+    ValueKind::Text("string"),
+    "Remove this key from all members. The primary key cannot be removed.",
+);
+const USE: Flag =
+    Flag::new("use", ValueKind::Text("string"), "Make this installed key the primary key.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "keyring",
@@ -18,52 +45,23 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Lists and changes the gossip encryption keys on all members of the LAN and WAN pools. To rotate the \
             key, -install the new one, -use it, then -remove the old one. The agent must be a server.",
-    flags: &[
-        Flag::new(
-            "install",
-            ValueKind::Text("string"),
-            "Install this key on all members, for decryption.",
-        ),
-        Flag::new(
-            "list",
-            ValueKind::Bool,
-            "List all keys and the number of members that have each.",
-        ),
-        Flag::new(
-            "list-primary",
-            ValueKind::Bool,
-            "List the primary keys, which members use for encryption.",
-        ),
-        Flag::new("local-only", ValueKind::Bool, "List the keys of the LAN pool only."),
-        Flag::new(
-            "relay-factor",
-            ValueKind::Int,
-            "Number of additional members that relay each response, 0 to 5.",
-        ),
-        Flag::new(
-            "remove",
-            ValueKind::Text("string"),
-            "Remove this key from all members. The primary key cannot be removed.",
-        ),
-        Flag::new("use", ValueKind::Text("string"), "Make this installed key the primary key."),
-    ],
+    flags: &[INSTALL, LIST, LIST_PRIMARY, LOCAL_ONLY, RELAY_FACTOR, REMOVE, USE],
     shared: Shared::Http,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let change =
-        |name: &str, change: KeyChange| parsed.text(name).map(|key| (change, key.to_owned()));
+    let change = |flag, change: KeyChange| parsed.text(flag).map(|key| (change, key.to_owned()));
     let changes: Vec<(KeyChange, String)> = [
-        change("install", KeyChange::Install),
-        change("use", KeyChange::Use),
-        change("remove", KeyChange::Remove),
+        change(INSTALL, KeyChange::Install),
+        change(USE, KeyChange::Use),
+        change(REMOVE, KeyChange::Remove),
     ]
     .into_iter()
     .flatten()
     .filter(|(_, key)| !key.is_empty())
     .collect();
-    let (list, primary) = (parsed.is_set("list"), parsed.is_set("list-primary"));
+    let (list, primary) = (parsed.is_set(LIST), parsed.is_set(LIST_PRIMARY));
     let actions = changes.len() + usize::from(list) + usize::from(primary);
     if actions == 0 {
         return Err(Failure::usage_error(
@@ -73,7 +71,7 @@ fn run(parsed: &Parsed) -> Outcome {
     if actions > 1 {
         return Err(Failure::new("Only a single action is allowed"));
     }
-    let relay_factor = match parsed.text("relay-factor") {
+    let relay_factor = match parsed.text(RELAY_FACTOR) {
         None => 0,
         Some(text) => {
             text.parse().ok().filter(|factor| *factor <= RELAY_FACTOR_MAX).ok_or_else(|| {
@@ -81,7 +79,7 @@ fn run(parsed: &Parsed) -> Outcome {
             })?
         }
     };
-    let local_only = parsed.is_set("local-only");
+    let local_only = parsed.is_set(LOCAL_ONLY);
     if local_only && !(list || primary) {
         return Err(Failure::new(
             "Error validating local-only: local-only can only be set for list requests",

@@ -336,7 +336,7 @@ mod tests {
             };
             for line in [vec![format!("--{}={value}", flag.name)], vec![format!("-{}={value}", flag.name), "x".to_owned()]] {
                 let parsed = flags::parse(&flags, &line).unwrap();
-                proptest::prop_assert_eq!(parsed.value(flag.name), Some(value.as_str()));
+                proptest::prop_assert_eq!(parsed.value(*flag), Some(value.as_str()));
             }
         }
     }

@@ -15,7 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::descendants::Descendants;
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -35,6 +35,30 @@ const MONITOR_PAUSE: Duration = Duration::from_secs(1);
 /// Exit code for a failed program, with `-child-exit-code`.
 const EXIT_CHILD_FAILED: u8 = 2;
 
+const CHILD_EXIT_CODE: Flag =
+    Flag::new("child-exit-code", ValueKind::Bool, "Exit with status 2 if CHILD fails.");
+const MONITOR_RETRY: Flag = Flag::new(
+    "monitor-retry",
+    ValueKind::Uint,
+    "Number of retries if the lock cannot be monitored. Defaults to 3.",
+);
+const HOLDERS: Flag = Flag::new("n", ValueKind::Int, "Maximum number of holders. Defaults to 1.");
+const NAME: Flag = Flag::new(
+    "name",
+    ValueKind::Text("string"),
+    "Name of the session. Defaults to a name with PREFIX and CHILD.",
+);
+const PASS_STDIN: Flag = Flag::new("pass-stdin", ValueKind::Bool, "Pass stdin to CHILD.");
+const SHELL: Flag =
+    Flag::new("shell", ValueKind::Bool, "Run CHILD in a shell: SHELL, or /bin/sh (default).");
+const TIMEOUT: Flag = Flag::new(
+    "timeout",
+    ValueKind::Text("duration"),
+    "Maximum time to wait for the lock, such as 10s. Defaults to no limit.",
+);
+const TRY: Flag = Flag::new("try", ValueKind::Text("duration"), "Old name of -timeout.");
+const VERBOSE: Flag = Flag::new("verbose", ValueKind::Bool, "Show progress.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "lock",
@@ -45,27 +69,15 @@ pub const COMMAND: Command = Command {
             CHILD receives SIGTERM and has five seconds to exit. CONSUL_LOCK_HELD=true is set in the environment \
             of CHILD.",
     flags: &[
-        Flag::new("child-exit-code", ValueKind::Bool, "Exit with status 2 if CHILD fails."),
-        Flag::new(
-            "monitor-retry",
-            ValueKind::Uint,
-            "Number of retries if the lock cannot be monitored. Defaults to 3.",
-        ),
-        Flag::new("n", ValueKind::Int, "Maximum number of holders. Defaults to 1."),
-        Flag::new(
-            "name",
-            ValueKind::Text("string"),
-            "Name of the session. Defaults to a name with PREFIX and CHILD.",
-        ),
-        Flag::new("pass-stdin", ValueKind::Bool, "Pass stdin to CHILD."),
-        Flag::new("shell", ValueKind::Bool, "Run CHILD in a shell: SHELL, or /bin/sh (default)."),
-        Flag::new(
-            "timeout",
-            ValueKind::Text("duration"),
-            "Maximum time to wait for the lock, such as 10s. Defaults to no limit.",
-        ),
-        Flag::new("try", ValueKind::Text("duration"), "Old name of -timeout."),
-        Flag::new("verbose", ValueKind::Bool, "Show progress."),
+        CHILD_EXIT_CODE,
+        MONITOR_RETRY,
+        HOLDERS,
+        NAME,
+        PASS_STDIN,
+        SHELL,
+        TIMEOUT,
+        TRY,
+        VERBOSE,
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
@@ -101,23 +113,23 @@ impl Job {
             _ => return Err(Failure::new("Key prefix and child command must be specified")),
         };
         let limit = parsed
-            .value("n")
+            .value(HOLDERS)
             .map_or(Ok(1), str::parse::<i64>)
             .ok()
             .and_then(|n| u64::try_from(n).ok());
         let Some(limit) = limit.filter(|limit| *limit > 0) else {
             return Err(Failure::new("Lock holder limit must be positive"));
         };
-        let timeout = match parsed.text("timeout").or_else(|| parsed.text("try")) {
+        let timeout = match parsed.text(TIMEOUT).or_else(|| parsed.text(TRY)) {
             Some(text) => Some(timeout(text)?),
             None => None,
         };
-        let name = parsed.text("name").map_or_else(
+        let name = parsed.text(NAME).map_or_else(
             || format!("Consul lock for '{}' at '{prefix}'", child.join(" ")),
             str::to_owned,
         );
         let retries = parsed
-            .uint("monitor-retry")
+            .uint(MONITOR_RETRY)
             .map_or(3, |retries| u32::try_from(retries).unwrap_or(u32::MAX));
         Ok(Self {
             options: LockOptions {
@@ -126,14 +138,14 @@ impl Job {
                 session_name: name,
                 monitor_retries: retries,
                 monitor_pause: MONITOR_PAUSE,
-                datacenter: parsed.value("datacenter").unwrap_or_default().to_owned(),
+                datacenter: parsed.value(DATACENTER).unwrap_or_default().to_owned(),
             },
             child,
             timeout,
-            is_shell: parsed.value("shell").is_none() || parsed.is_set("shell"),
-            passes_stdin: parsed.is_set("pass-stdin"),
-            forwards_exit_code: parsed.is_set("child-exit-code"),
-            is_verbose: parsed.is_set("verbose"),
+            is_shell: parsed.value(SHELL).is_none() || parsed.is_set(SHELL),
+            passes_stdin: parsed.is_set(PASS_STDIN),
+            forwards_exit_code: parsed.is_set(CHILD_EXIT_CODE),
+            is_verbose: parsed.is_set(VERBOSE),
         })
     }
 

@@ -24,6 +24,33 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for the request of the browser.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
 
+const METHOD: Flag = Flag::new("method", ValueKind::Text("string"), "Name of the auth method.");
+const TYPE: Flag = Flag::new(
+    "type",
+    ValueKind::Text("string"),
+    "Type of the auth method: oidc logs in with the browser.",
+);
+const BEARER_TOKEN_FILE: Flag = Flag::new(
+    "bearer-token-file",
+    ValueKind::Text("string"),
+    "File with the credential, such as a JWT.",
+);
+const TOKEN_SINK_FILE: Flag = Flag::new(
+    "token-sink-file",
+    ValueKind::Text("string"),
+    "File for the secret ID of the new token.",
+);
+const META: Flag = Flag::new(
+    "meta",
+    ValueKind::Text("value"),
+    "Metadata for the token description, as key=value. May be repeated.",
+);
+const OIDC_CALLBACK_LISTEN_ADDR: Flag = Flag::new(
+    "oidc-callback-listen-addr",
+    ValueKind::Text("string"),
+    "Address for the redirect from the browser. Defaults to localhost:8550.",
+);
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "login",
@@ -31,52 +58,25 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Exchanges a credential for an ACL token and writes its secret ID to a file. With -type=oidc, it \
             prints a URL and waits for the login in the browser.",
-    flags: &[
-        Flag::new("method", ValueKind::Text("string"), "Name of the auth method."),
-        Flag::new(
-            "type",
-            ValueKind::Text("string"),
-            "Type of the auth method: oidc logs in with the browser.",
-        ),
-        Flag::new(
-            "bearer-token-file",
-            ValueKind::Text("string"),
-            "File with the credential, such as a JWT.",
-        ),
-        Flag::new(
-            "token-sink-file",
-            ValueKind::Text("string"),
-            "File for the secret ID of the new token.",
-        ),
-        Flag::new(
-            "meta",
-            ValueKind::Text("value"),
-            "Metadata for the token description, as key=value. May be repeated.",
-        ),
-        Flag::new(
-            "oidc-callback-listen-addr",
-            ValueKind::Text("string"),
-            "Address for the redirect from the browser. Defaults to localhost:8550.",
-        ),
-    ],
+    flags: &[METHOD, TYPE, BEARER_TOKEN_FILE, TOKEN_SINK_FILE, META, OIDC_CALLBACK_LISTEN_ADDR],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
 
-fn required<'a>(parsed: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
+fn required(parsed: &Parsed, flag: Flag) -> Result<&str, Failure> {
     parsed
-        .text(name)
-        .ok_or_else(|| Failure::usage_error(format!("Missing required '-{name}' flag")))
+        .text(flag)
+        .ok_or_else(|| Failure::usage_error(format!("Missing required '-{flag}' flag")))
 }
 
 fn run(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
         return Err(Failure::new("Should have no non-flag arguments."));
     }
-    let method = required(parsed, "method")?;
-    let sink = Path::new(required(parsed, "token-sink-file")?);
+    let method = required(parsed, METHOD)?;
+    let sink = Path::new(required(parsed, TOKEN_SINK_FILE)?);
     let meta = meta(parsed)?;
-    let is_oidc = parsed.text("type") == Some("oidc");
+    let is_oidc = parsed.text(TYPE) == Some("oidc");
     let bearer = if is_oidc { String::new() } else { credential(parsed)? };
     with_agent(parsed, async |client| {
         let token = if is_oidc {
@@ -94,13 +94,12 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 fn credential(parsed: &Parsed) -> Result<String, Failure> {
-    bearer(Path::new(required(parsed, "bearer-token-file")?))
-        .map_err(|error| Failure::new(error.to_string()))
+    bearer(Path::new(required(parsed, BEARER_TOKEN_FILE)?)).map_err(Failure::new)
 }
 
 fn meta(parsed: &Parsed) -> Result<Json, Failure> {
     let mut meta = serde_json::Map::new();
-    for text in parsed.values("meta") {
+    for text in parsed.values(META) {
         let Some((key, value)) = text.split_once('=') else {
             let reason = format!(
                 "invalid value {text:?} for flag -meta: Missing \"=\" value in argument: {text}"
@@ -133,7 +132,7 @@ async fn by_browser(
     method: &str,
     meta: &Json,
 ) -> Result<Json, Failure> {
-    let address = parsed.text("oidc-callback-listen-addr").unwrap_or("localhost:8550");
+    let address = parsed.text(OIDC_CALLBACK_LISTEN_ADDR).unwrap_or("localhost:8550");
     let listener = TcpListener::bind(address).await;
     let listener = listener
         .map_err(|error| Failure::new(format!("listen {address}: {}", os_error_text(&error))))?;

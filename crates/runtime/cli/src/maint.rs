@@ -11,6 +11,16 @@ const NODE_CHECK: &str = "_node_maintenance";
 /// Start of the checks that mark services in maintenance.
 const SERVICE_CHECK: &str = "_service_maintenance:";
 
+const DISABLE: Flag = Flag::new("disable", ValueKind::Bool, "Disable maintenance mode.");
+const ENABLE: Flag = Flag::new("enable", ValueKind::Bool, "Enable maintenance mode.");
+const REASON: Flag =
+    Flag::new("reason", ValueKind::Text("string"), "Reason to display, with -enable.");
+const SERVICE: Flag = Flag::new(
+    "service",
+    ValueKind::Text("string"),
+    "ID of a service on this agent, instead of the whole node.",
+);
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "maint",
@@ -18,23 +28,14 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Removes the node, or one of its services, from DNS and health results, and adds it again. Without \
             -enable or -disable, it lists what is in maintenance mode.",
-    flags: &[
-        Flag::new("disable", ValueKind::Bool, "Disable maintenance mode."),
-        Flag::new("enable", ValueKind::Bool, "Enable maintenance mode."),
-        Flag::new("reason", ValueKind::Text("string"), "Reason to display, with -enable."),
-        Flag::new(
-            "service",
-            ValueKind::Text("string"),
-            "ID of a service on this agent, instead of the whole node.",
-        ),
-    ],
+    flags: &[DISABLE, ENABLE, REASON, SERVICE],
     shared: Shared::Http,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let (enable, disable) = (parsed.is_set("enable"), parsed.is_set("disable"));
-    let (reason, service) = (parsed.value("reason").unwrap_or_default(), parsed.text("service"));
+    let (enable, disable) = (parsed.is_set(ENABLE), parsed.is_set(DISABLE));
+    let (reason, service) = (parsed.value(REASON).unwrap_or_default(), parsed.text(SERVICE));
     if enable && disable {
         return Err(Failure::new("Only one of -enable or -disable may be provided"));
     }

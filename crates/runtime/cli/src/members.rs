@@ -12,51 +12,52 @@ use super::output::table;
 /// Exit code where no member matches.
 const EXIT_NO_MEMBERS: u8 = 2;
 
+const DETAILED: Flag = Flag::new("detailed", ValueKind::Bool, "Show all tags.");
+const FILTER: Flag = Flag::new(
+    "filter",
+    ValueKind::Text("string"),
+    "Filter expression, such as Tags.role == consul.",
+);
+const PARTITION: Flag = Flag::new(
+    "partition",
+    ValueKind::Text("value"),
+    "Accepted for compatibility. Only the partition default exists.",
+);
+const SEGMENT: Flag = Flag::new(
+    "segment",
+    ValueKind::Text("string"),
+    "Accepted for compatibility. There are no network segments.",
+);
+const STATUS: Flag =
+    Flag::new("status", ValueKind::Text("string"), "Regular expression for the status.");
+const WAN: Flag = Flag::new("wan", ValueKind::Bool, "List the members of the WAN pool.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "members",
     synopsis: "Lists the members of a Consul cluster",
     usage: "[options]",
     about: "Lists the members of the agent's gossip pool.",
-    flags: &[
-        Flag::new("detailed", ValueKind::Bool, "Show all tags."),
-        Flag::new(
-            "filter",
-            ValueKind::Text("string"),
-            "Filter expression, such as Tags.role == consul.",
-        ),
-        Flag::new(
-            "partition",
-            ValueKind::Text("value"),
-            "Accepted for compatibility. Only the partition default exists.",
-        ),
-        Flag::new(
-            "segment",
-            ValueKind::Text("string"),
-            "Accepted for compatibility. There are no network segments.",
-        ),
-        Flag::new("status", ValueKind::Text("string"), "Regular expression for the status."),
-        Flag::new("wan", ValueKind::Bool, "List the members of the WAN pool."),
-    ],
+    flags: &[DETAILED, FILTER, PARTITION, SEGMENT, STATUS, WAN],
     shared: Shared::Http,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let pattern = parsed.value("status").unwrap_or(".*");
+    let pattern = parsed.value(STATUS).unwrap_or(".*");
     let failed = |error: String| Failure::new(format!("Failed to compile status regexp: {error}"));
     filter::pattern::compile(pattern).map_err(failed)?;
     let pattern = filter::pattern::compile(&format!("^{pattern}$")).map_err(failed)?;
     with_agent(parsed, async |client| {
-        let segment = parsed.text("segment").unwrap_or("_all");
+        let segment = parsed.text(SEGMENT).unwrap_or("_all");
         let found = client
-            .members_in(parsed.is_set("wan"), segment, parsed.value("filter").unwrap_or_default())
+            .members_in(parsed.is_set(WAN), segment, parsed.value(FILTER).unwrap_or_default())
             .await;
         let mut members =
             found.map_err(|error| Failure::new(format!("Error retrieving members: {error}")))?;
         members.retain(|member| pattern.is_match(status(member)));
         if members.is_empty() {
-            let err = match parsed.text("status").or_else(|| parsed.text("filter")) {
+            let err = match parsed.text(STATUS).or_else(|| parsed.text(FILTER)) {
                 Some(_) => String::new(),
                 None => {
                     "No members are visible: the token may lack node:read permission\n".to_owned()
@@ -68,11 +69,7 @@ fn run(parsed: &Parsed) -> Outcome {
             name_segment(member);
         }
         members.sort_by(|a, b| (&a.tags["segment"], &a.name).cmp(&(&b.tags["segment"], &b.name)));
-        Ok(Report::line(if parsed.is_set("detailed") {
-            detailed(&members)
-        } else {
-            short(&members)
-        }))
+        Ok(Report::line(if parsed.is_set(DETAILED) { detailed(&members) } else { short(&members) }))
     })
 }
 

@@ -4,17 +4,19 @@ use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
+const WAN: Flag = Flag::new(
+    "wan",
+    ValueKind::Bool,
+    "Join the WAN pool, which connects the servers of all datacenters.",
+);
+
 /// The row of `join`.
 pub const JOIN: Command = Command {
     name: "join",
     synopsis: "Tell Consul agent to join cluster",
     usage: "[options] address ...",
     about: "Joins the agent to a cluster through the address of any member.",
-    flags: &[Flag::new(
-        "wan",
-        ValueKind::Bool,
-        "Join the WAN pool, which connects the servers of all datacenters.",
-    )],
+    flags: &[WAN],
     shared: Shared::Http,
     run: Run::Once(join),
 };
@@ -30,20 +32,21 @@ pub const LEAVE: Command = Command {
     run: Run::Once(leave),
 };
 
+const PRUNE: Flag =
+    Flag::new("prune", ValueKind::Bool, "Remove the member from the list of members.");
+const FORCE_LEAVE_WAN: Flag = Flag::new(
+    "wan",
+    ValueKind::Bool,
+    "Use the WAN pool, in which members are named NODE.DATACENTER.",
+);
+
 /// The row of `force-leave`.
 pub const FORCE_LEAVE: Command = Command {
     name: "force-leave",
     synopsis: "Forces a member of the cluster to enter the \"left\" state",
     usage: "[options] name",
     about: "Marks a failed member as left. If the member is alive, it rejoins automatically.",
-    flags: &[
-        Flag::new("prune", ValueKind::Bool, "Remove the member from the list of members."),
-        Flag::new(
-            "wan",
-            ValueKind::Bool,
-            "Use the WAN pool, in which members are named NODE.DATACENTER.",
-        ),
-    ],
+    flags: &[PRUNE, FORCE_LEAVE_WAN],
     shared: Shared::Http,
     run: Run::Once(force_leave),
 };
@@ -59,7 +62,7 @@ fn join(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let (mut joined, mut err) = (0, String::new());
         for address in &parsed.args {
-            match client.join(address, parsed.is_set("wan")).await {
+            match client.join(address, parsed.is_set(WAN)).await {
                 Ok(()) => joined += 1,
                 Err(error) => {
                     err.push_str(&format!("Error joining address '{address}': {error}\n"));
@@ -95,7 +98,8 @@ fn force_leave(parsed: &Parsed) -> Outcome {
         return Err(Failure::usage_error("A single node name must be specified to force leave."));
     };
     with_agent(parsed, async |client| {
-        let left = client.force_leave_in(parsed.is_set("wan"), node, parsed.is_set("prune")).await;
+        let left =
+            client.force_leave_in(parsed.is_set(FORCE_LEAVE_WAN), node, parsed.is_set(PRUNE)).await;
         left.map(|()| Report::silent())
             .map_err(|error| Failure::new(format!("Error force leaving: {error}")))
     })

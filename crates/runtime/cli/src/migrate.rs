@@ -43,13 +43,15 @@ pub const PLAN: Command = Command {
     run: Run::Once(plan),
 };
 
+const FORMAT: Flag = Flag::new("format", ValueKind::Text("pretty|json"), "Output format.");
+
 /// The row of `status`.
 pub const STATUS: Command = Command {
     name: "migrate status",
     synopsis: "Shows the phase and the lag of the migration",
     usage: "[options]",
     about: "Shows the phase of the migration, the age of the copy, and the agents that still run Consul.",
-    flags: &[Flag::new("format", ValueKind::Text("pretty|json"), "Output format.")],
+    flags: &[FORMAT],
     shared: Shared::Http,
     run: Run::Once(status),
 };
@@ -64,24 +66,21 @@ pub const FOLLOW: Command = Command {
     ..STATUS
 };
 
+const MAX_PAUSE: Flag = Flag::new(
+    "max-pause",
+    ValueKind::Text("duration"),
+    "Longest time to hold requests, up to 15s. Defaults to 5s.",
+);
+const PARTIAL: Flag =
+    Flag::new("partial", ValueKind::Bool, "Also switch if Consul has data that cannot be copied.");
+
 /// The row of `switch`.
 pub const SWITCH: Command = Command {
     name: "migrate switch",
     synopsis: "Makes the new servers the owners of the data",
     about: "Holds requests, copies the last changes, verifies the copy and takes it over. All client agents must run \
             Concord. If it fails, Consul still owns the data. It can be repeated.",
-    flags: &[
-        Flag::new(
-            "max-pause",
-            ValueKind::Text("duration"),
-            "Longest time to hold requests, up to 15s. Defaults to 5s.",
-        ),
-        Flag::new(
-            "partial",
-            ValueKind::Bool,
-            "Also switch if Consul has data that cannot be copied.",
-        ),
-    ],
+    flags: &[MAX_PAUSE, PARTIAL],
     run: Run::Once(switch),
     ..STATUS
 };
@@ -96,6 +95,17 @@ pub const ABORT: Command = Command {
     ..STATUS
 };
 
+const EXPORT_PARTIAL: Flag = Flag::new(
+    "partial",
+    ValueKind::Bool,
+    "Leave out the data that Consul cannot hold, instead of failing.",
+);
+const TO: Flag = Flag::new(
+    "to",
+    ValueKind::Text("version"),
+    "Version of the Consul that restores it, such as 1.8.7. Required.",
+);
+
 /// The row of `export`.
 pub const EXPORT: Command = Command {
     name: "migrate export",
@@ -103,18 +113,7 @@ pub const EXPORT: Command = Command {
     usage: "[options] SNAPSHOT OUTPUT",
     about: "Converts a snapshot of Concord to one that Consul can restore, as the way back after the switch. It does \
             not need an agent.",
-    flags: &[
-        Flag::new(
-            "partial",
-            ValueKind::Bool,
-            "Leave out the data that Consul cannot hold, instead of failing.",
-        ),
-        Flag::new(
-            "to",
-            ValueKind::Text("version"),
-            "Version of the Consul that restores it, such as 1.8.7. Required.",
-        ),
-    ],
+    flags: &[EXPORT_PARTIAL, TO],
     shared: Shared::None,
     run: Run::Once(export),
 };
@@ -175,7 +174,7 @@ fn status(parsed: &Parsed) -> Outcome {
     without_arguments(parsed)?;
     with_agent(parsed, async |client| {
         let status = send(&client, MigrationAction::Status).await?;
-        match parsed.text("format") {
+        match parsed.text(FORMAT) {
             None | Some("pretty") => Ok(describe(&status)),
             Some("json") => Ok(Report::line(pretty_json(
                 &serde_json::to_value(status).map_err(failure)?,
@@ -220,8 +219,8 @@ fn follow(parsed: &Parsed) -> Outcome {
 
 fn switch(parsed: &Parsed) -> Outcome {
     without_arguments(parsed)?;
-    let max_pause = parsed.text("max-pause").unwrap_or_default();
-    let action = MigrationAction::Switch { is_partial: parsed.is_set("partial"), max_pause };
+    let max_pause = parsed.text(MAX_PAUSE).unwrap_or_default();
+    let action = MigrationAction::Switch { is_partial: parsed.is_set(PARTIAL), max_pause };
     with_agent(parsed, async |client| Ok(describe(&send(&client, action).await?)))
 }
 
@@ -277,7 +276,7 @@ fn export(parsed: &Parsed) -> Outcome {
         return Err(Failure::usage_error("Expected two arguments: the snapshot and the new file"));
     };
     let mut numbers =
-        parsed.text("to").unwrap_or_default().split('.').map(|number| number.parse().ok());
+        parsed.text(TO).unwrap_or_default().split('.').map(|number| number.parse().ok());
     let Some(version) =
         numbers.next().flatten().zip(numbers.next().flatten()).filter(|it| *it >= (1, 8))
     else {
@@ -288,7 +287,7 @@ fn export(parsed: &Parsed) -> Outcome {
         archive::read(BufReader::new(File::open(input).map_err(|error| at(input, error))?))
             .map_err(failure)?;
     let losses = opened.state.losses_in_consul(version);
-    if !losses.is_empty() && !parsed.is_set("partial") {
+    if !losses.is_empty() && !parsed.is_set(EXPORT_PARTIAL) {
         return Err(failure(format!(
             "Consul cannot hold {}; use -partial to leave that out",
             losses.join("; ")

@@ -9,6 +9,13 @@ use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
+const LOG_JSON: Flag = Flag::new("log-json", ValueKind::Bool, "Print JSON.");
+const LOG_LEVEL: Flag = Flag::new(
+    "log-level",
+    ValueKind::Text("string"),
+    "Minimum level: trace, debug, info, warn or err. Defaults to info.",
+);
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "monitor",
@@ -16,20 +23,13 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Streams the log of a running agent until you interrupt it or the agent exits. The level can be lower \
             than that of the agent's own log.",
-    flags: &[
-        Flag::new("log-json", ValueKind::Bool, "Print JSON."),
-        Flag::new(
-            "log-level",
-            ValueKind::Text("string"),
-            "Minimum level: trace, debug, info, warn or err. Defaults to info.",
-        ),
-    ],
+    flags: &[LOG_JSON, LOG_LEVEL],
     shared: Shared::Http,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let level = parsed.text("log-level").unwrap_or("INFO");
+    let level = parsed.text(LOG_LEVEL).unwrap_or("INFO");
     with_agent(parsed, async |client| {
         let failed = |error: &dyn std::fmt::Display| {
             Failure::new(format!("Error starting monitor: {error}"))
@@ -37,7 +37,7 @@ fn run(parsed: &Parsed) -> Outcome {
         let mut interrupted = signal(SignalKind::interrupt()).map_err(|error| failed(&error))?;
         let mut terminated = signal(SignalKind::terminate()).map_err(|error| failed(&error))?;
         let mut out = std::io::stdout();
-        let followed = client.monitor(level, parsed.is_set("log-json"), move |bytes| {
+        let followed = client.monitor(level, parsed.is_set(LOG_JSON), move |bytes| {
             out.write_all(bytes)?;
             out.flush()
         });

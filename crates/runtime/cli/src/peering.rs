@@ -4,7 +4,7 @@ use client::Method;
 use model::{Json, TextMap};
 use serde_json::json;
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 use super::output::table;
@@ -39,35 +39,30 @@ const fn row(
     Command { name, synopsis, usage, about: synopsis, flags, shared, run: Run::Once(run) }
 }
 
+const SERVER_EXTERNAL_ADDRESSES: Flag = Flag::new(
+    "server-external-addresses",
+    ValueKind::Text("addresses"),
+    "Addresses for the other cluster, as host:port separated by commas, instead of those of the servers.",
+);
+
 /// The row of `generate-token`.
 pub const GENERATE_TOKEN: Command = row(
     "peering generate-token",
     "Generate a peering token",
-    &[
-        NAME,
-        Flag::new(
-            "server-external-addresses",
-            ValueKind::Text("addresses"),
-            "Addresses for the other cluster, as host:port separated by commas, instead of those of the servers.",
-        ),
-        META,
-        FORMAT,
-    ],
+    &[NAME, SERVER_EXTERNAL_ADDRESSES, META, FORMAT],
     generate_token,
 );
+const PEERING_TOKEN: Flag = Flag::new(
+    "peering-token",
+    ValueKind::Text("string"),
+    "Token that the other cluster has generated (required).",
+);
+
 /// The row of `establish`.
 pub const ESTABLISH: Command = row(
     "peering establish",
     "Establish a peering connection",
-    &[
-        NAME,
-        Flag::new(
-            "peering-token",
-            ValueKind::Text("string"),
-            "Token that the other cluster has generated (required).",
-        ),
-        META,
-    ],
+    &[NAME, PEERING_TOKEN, META],
     establish,
 );
 /// The row of `read`.
@@ -84,13 +79,13 @@ pub const LIST: Command = row("peering list", "List peering connections", &[FORM
 /// The row of `delete`.
 pub const DELETE: Command = row("peering delete", "Delete a peering connection", &[NAME], delete);
 
-fn required_flag<'p>(parsed: &'p Parsed, name: &str) -> Result<&'p str, Failure> {
-    parsed.text(name).ok_or_else(|| Failure::new(format!("Missing the required -{name} flag")))
+fn required_flag(parsed: &Parsed, flag: Flag) -> Result<&str, Failure> {
+    parsed.text(flag).ok_or_else(|| Failure::new(format!("Missing the required -{flag} flag")))
 }
 
 /// Returns whether the output format is JSON.
 fn wants_json(parsed: &Parsed) -> Result<bool, Failure> {
-    match parsed.text("format") {
+    match parsed.text(FORMAT) {
         None | Some("pretty") => Ok(false),
         Some("json") => Ok(true),
         Some(_) => Err(Failure::new("Invalid format, valid formats are {pretty|json}")),
@@ -102,20 +97,19 @@ fn meta(parsed: &Parsed) -> Result<TextMap, Failure> {
         let (key, value) = text.split_once('=')?;
         Some((key.to_owned(), value.to_owned()))
     };
-    let pairs = parsed.values("meta").map(|text| pair(text).ok_or(text)).collect::<Result<_, _>>();
+    let pairs = parsed.values(META).map(|text| pair(text).ok_or(text)).collect::<Result<_, _>>();
     pairs
         .map_err(|text: &str| Failure::new(format!("Invalid -meta {text:?}: it must be key=value")))
 }
 
 fn datacenter(parsed: &Parsed) -> Vec<(&'static str, &str)> {
-    parsed.text("datacenter").map(|datacenter| ("dc", datacenter)).into_iter().collect()
+    parsed.text(DATACENTER).map(|datacenter| ("dc", datacenter)).into_iter().collect()
 }
 
 fn generate_token(parsed: &Parsed) -> Outcome {
-    let (name, is_json) = (required_flag(parsed, "name")?, wants_json(parsed)?);
-    let addresses = parsed
-        .text("server-external-addresses")
-        .map(|text| text.split(',').map(str::trim).collect());
+    let (name, is_json) = (required_flag(parsed, NAME)?, wants_json(parsed)?);
+    let addresses =
+        parsed.text(SERVER_EXTERNAL_ADDRESSES).map(|text| text.split(',').map(str::trim).collect());
     let addresses: Vec<&str> = addresses.unwrap_or_default();
     let body =
         json!({"PeerName": name, "Meta": meta(parsed)?, "ServerExternalAddresses": addresses});
@@ -134,7 +128,7 @@ fn generate_token(parsed: &Parsed) -> Outcome {
 }
 
 fn establish(parsed: &Parsed) -> Outcome {
-    let (name, token) = (required_flag(parsed, "name")?, required_flag(parsed, "peering-token")?);
+    let (name, token) = (required_flag(parsed, NAME)?, required_flag(parsed, PEERING_TOKEN)?);
     let body = json!({"PeerName": name, "PeeringToken": token, "Meta": meta(parsed)?});
     with_agent(parsed, async |client| {
         let done = client
@@ -148,7 +142,7 @@ fn establish(parsed: &Parsed) -> Outcome {
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
-    let name = required_flag(parsed, "name")?;
+    let name = required_flag(parsed, NAME)?;
     with_agent(parsed, async |client| {
         let done = client
             .write_document(Method::Delete, &["peering", name], &datacenter(parsed), &Json::Null)
@@ -160,7 +154,7 @@ fn delete(parsed: &Parsed) -> Outcome {
 
 /// Reads the peering of `-name` and prints it.
 fn print_peering(parsed: &Parsed, print: impl Fn(&Json) -> String) -> Outcome {
-    let name = required_flag(parsed, "name")?;
+    let name = required_flag(parsed, NAME)?;
     with_agent(parsed, async |client| {
         let found = client.document(&["peering", name], &[], &query_options(parsed)).await;
         let found = found.map_err(|error| match error.status() {

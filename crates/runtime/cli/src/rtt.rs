@@ -7,6 +7,12 @@ use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 
+const WAN: Flag = Flag::new(
+    "wan",
+    ValueKind::Bool,
+    "Measure between servers, including those of other datacenters.",
+);
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "rtt",
@@ -14,11 +20,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] node1 [node2]",
     about: "Estimates the round-trip time between two nodes from their network coordinates. The second node \
             defaults to the agent's own. With -wan, the nodes are servers of any datacenter, as NAME.DATACENTER.",
-    flags: &[Flag::new(
-        "wan",
-        ValueKind::Bool,
-        "Measure between servers, including those of other datacenters.",
-    )],
+    flags: &[WAN],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -29,7 +31,7 @@ fn run(parsed: &Parsed) -> Outcome {
         [from, to] => (from.clone(), Some(to.clone())),
         _ => return Err(Failure::usage_error("One or two node names must be specified")),
     };
-    let wan = parsed.is_set("wan");
+    let wan = parsed.is_set(WAN);
     let names = std::iter::once(&from).chain(&to);
     if wan && names.into_iter().any(|name| !name.contains('.')) {
         return Err(Failure::new(

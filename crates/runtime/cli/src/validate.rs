@@ -7,6 +7,14 @@ use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::flags::{Flag, Parsed, ValueKind};
 use super::sources::{check_data_dir, host, read};
 
+const CONFIG_FORMAT: Flag = Flag::new(
+    "config-format",
+    ValueKind::Text("string"),
+    "Format of all files: hcl or json. Defaults to their extensions.",
+);
+const QUIET: Flag =
+    Flag::new("quiet", ValueKind::Bool, "Print nothing if the configuration is valid.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "validate",
@@ -14,14 +22,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] FILE_OR_DIRECTORY...",
     about: "Validates configuration files without starting an agent and prints all errors. In a directory, it \
             reads the .json and .hcl files in alphabetical order.",
-    flags: &[
-        Flag::new(
-            "config-format",
-            ValueKind::Text("string"),
-            "Format of all files: hcl or json. Defaults to their extensions.",
-        ),
-        Flag::new("quiet", ValueKind::Bool, "Print nothing if the configuration is valid."),
-    ],
+    flags: &[CONFIG_FORMAT, QUIET],
     shared: Shared::None,
     run: Run::Once(run),
 };
@@ -31,7 +32,7 @@ fn run(parsed: &Parsed) -> Outcome {
         return Err(Failure::new("Must specify at least one config file or directory"));
     }
     let failed = |text: String| Failure::new(format!("Config validation failed: {text}"));
-    let format = config_format(parsed.text("config-format")).map_err(failed)?;
+    let format = config_format(parsed.text(CONFIG_FORMAT)).map_err(failed)?;
     let (mut inputs, mut warnings) = (Inputs::default(), Vec::new());
     for path in &parsed.args {
         let found = read(path, format).map_err(failed)?;
@@ -43,7 +44,7 @@ fn run(parsed: &Parsed) -> Outcome {
         check_data_dir(data_dir).map_err(failed)?;
     }
     warnings.extend(loaded.warnings);
-    let report = if parsed.is_set("quiet") {
+    let report = if parsed.is_set(QUIET) {
         Report::silent()
     } else {
         Report::line("Configuration is valid!")

@@ -6,23 +6,22 @@ use serde_json::json;
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::flags::{Flag, Parsed, ValueKind};
 
+const FORMAT: Flag =
+    Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "version",
     synopsis: "Prints the version",
     usage: "[options]",
     about: "Prints the version of the Consul API, the version of Concord, and the supported protocol versions.",
-    flags: &[Flag::new(
-        "format",
-        ValueKind::Text("string"),
-        "Output format: pretty (default) or json.",
-    )],
+    flags: &[FORMAT],
     shared: Shared::None,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    match parsed.value("format").unwrap_or("pretty") {
+    match parsed.value(FORMAT).unwrap_or("pretty") {
         "pretty" => Ok(Report::line(format!(
             "Consul v{CONSUL_API_VERSION}\nConcord v{CONCORD_VERSION}\nProtocol 2 spoken by default, understands 2 to 3 (agent will \
              automatically use protocol >2 when speaking to compatible agents)\n"

@@ -7,10 +7,37 @@ use serde_json::{Map, Value};
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, DATACENTER, Failure, Outcome, Report, Run, STALE, Shared};
 use super::connect::with_agent;
 use super::descendants::Descendants;
 use super::flags::{Flag, Parsed, ValueKind};
+
+const FILTER: Flag =
+    Flag::new("filter", ValueKind::Text("string"), "Filter expression for results.");
+const KEY: Flag = Flag::new("key", ValueKind::Text("string"), "Key to watch, for type key.");
+const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of events, for type event.");
+const PASSINGONLY: Flag = Flag::new(
+    "passingonly",
+    ValueKind::Text("[true|false]"),
+    "Only passing instances, for type service.",
+);
+const PREFIX: Flag =
+    Flag::new("prefix", ValueKind::Text("string"), "Prefix of keys, for type keyprefix.");
+const SERVICE: Flag =
+    Flag::new("service", ValueKind::Text("string"), "Service, for types service and checks.");
+const SHELL: Flag = Flag::new("shell", ValueKind::Bool, "Run the child in a shell (default).");
+const STATE: Flag =
+    Flag::new("state", ValueKind::Text("string"), "State of checks, for type checks.");
+const TAG: Flag = Flag::new(
+    "tag",
+    ValueKind::Text("value"),
+    "Tag of instances, for type service. May be repeated.",
+);
+const TYPE: Flag = Flag::new(
+    "type",
+    ValueKind::Text("string"),
+    "key, keyprefix, services, nodes, service, checks or event.",
+);
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -19,37 +46,14 @@ pub const COMMAND: Command = Command {
     usage: "[options] [child...]",
     about: "Watches a query and runs a child process for each change, with the new result as JSON on stdin and \
             its index in CONSUL_INDEX. Without a child process, it prints the result once.",
-    flags: &[
-        Flag::new("filter", ValueKind::Text("string"), "Filter expression for results."),
-        Flag::new("key", ValueKind::Text("string"), "Key to watch, for type key."),
-        Flag::new("name", ValueKind::Text("string"), "Name of events, for type event."),
-        Flag::new(
-            "passingonly",
-            ValueKind::Text("[true|false]"),
-            "Only passing instances, for type service.",
-        ),
-        Flag::new("prefix", ValueKind::Text("string"), "Prefix of keys, for type keyprefix."),
-        Flag::new("service", ValueKind::Text("string"), "Service, for types service and checks."),
-        Flag::new("shell", ValueKind::Bool, "Run the child in a shell (default)."),
-        Flag::new("state", ValueKind::Text("string"), "State of checks, for type checks."),
-        Flag::new(
-            "tag",
-            ValueKind::Text("value"),
-            "Tag of instances, for type service. May be repeated.",
-        ),
-        Flag::new(
-            "type",
-            ValueKind::Text("string"),
-            "key, keyprefix, services, nodes, service, checks or event.",
-        ),
-    ],
+    flags: &[FILTER, KEY, NAME, PASSINGONLY, PREFIX, SERVICE, SHELL, STATE, TAG, TYPE],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
     let watch = watch_of(parsed)?;
-    let with_shell = parsed.text("shell").and_then(config::parse_bool) != Some(false);
+    let with_shell = parsed.text(SHELL).and_then(config::parse_bool) != Some(false);
     let child = match parsed.args.as_slice() {
         [] => None,
         args if with_shell => Some(handler::shell(&args.join(" "))),
@@ -102,29 +106,24 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 fn watch_of(parsed: &Parsed) -> Result<Watch, Failure> {
-    let kind = parsed.value("type").unwrap_or_default();
+    let kind = parsed.value(TYPE).unwrap_or_default();
     if kind.is_empty() {
         return Err(Failure::usage_error("Watch type must be specified"));
     }
     let mut parameters: Map<String, Value> = Map::new();
-    for name in ["type", "key", "prefix", "service", "state", "name", "datacenter", "filter"] {
-        if let Some(text) = parsed.value(name).filter(|text| !text.is_empty()) {
-            parameters.insert(name.to_owned(), text.into());
+    for flag in [TYPE, KEY, PREFIX, SERVICE, STATE, NAME, DATACENTER, FILTER] {
+        if let Some(text) = parsed.text(flag) {
+            parameters.insert(flag.name.to_owned(), text.into());
         }
     }
-    let tags: Vec<Value> = parsed
-        .flags
-        .iter()
-        .filter(|(name, _)| *name == "tag")
-        .map(|(_, tag)| tag.as_str().into())
-        .collect();
+    let tags: Vec<Value> = parsed.values(TAG).map(Value::from).collect();
     if !tags.is_empty() {
         parameters.insert("tag".to_owned(), Value::Array(tags));
     }
-    if parsed.is_set("stale") {
+    if parsed.is_set(STALE) {
         parameters.insert("stale".to_owned(), true.into());
     }
-    if let Some(text) = parsed.value("passingonly").filter(|text| !text.is_empty()) {
+    if let Some(text) = parsed.value(PASSINGONLY).filter(|text| !text.is_empty()) {
         let value = config::parse_bool(text).ok_or_else(|| {
             Failure::new(format!("Failed to parse passingonly flag: {text:?} is not true or false"))
         })?;

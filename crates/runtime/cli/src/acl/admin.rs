@@ -31,24 +31,24 @@ pub const SET_AGENT_TOKEN: Command = Command {
     run: Run::Once(set_agent_token),
 };
 
+const TOKEN_ACCESSOR: Flag = Flag::new(
+    "token-accessor",
+    ValueKind::Text("string"),
+    "Accessor ID of a legacy token. Not supported: there are no legacy tokens.",
+);
+const TOKEN_SECRET: Flag = Flag::new(
+    "token-secret",
+    ValueKind::Text("string"),
+    "Secret ID of a legacy token. Not supported: there are no legacy tokens.",
+);
+
 /// The row of `translate-rules`.
 pub const TRANSLATE: Command = Command {
     name: "acl translate-rules",
     synopsis: "Translate the legacy rule syntax into the current syntax",
     usage: "[options] RULES",
     about: "Converts rules from the legacy syntax. RULES is a text, @FILE, or - for stdin.",
-    flags: &[
-        Flag::new(
-            "token-accessor",
-            ValueKind::Text("string"),
-            "Accessor ID of a legacy token. Not supported: there are no legacy tokens.",
-        ),
-        Flag::new(
-            "token-secret",
-            ValueKind::Text("string"),
-            "Secret ID of a legacy token. Not supported: there are no legacy tokens.",
-        ),
-    ],
+    flags: &[TOKEN_ACCESSOR, TOKEN_SECRET],
     shared: Shared::HttpAndServer,
     run: Run::Once(translate),
 };
@@ -104,7 +104,7 @@ fn set_agent_token(parsed: &Parsed) -> Outcome {
 }
 
 fn translate(parsed: &Parsed) -> Outcome {
-    if parsed.text("token-accessor").or(parsed.text("token-secret")).is_some() {
+    if parsed.text(TOKEN_ACCESSOR).or(parsed.text(TOKEN_SECRET)).is_some() {
         return Err(Failure::new(
             "There are no legacy tokens, so there are no rules to take from one; give the rules.",
         ));

@@ -54,28 +54,24 @@ commands! { "acl auth-method";
 }
 
 /// Returns a value, or the contents of the file that it names.
-fn value_of(parsed: &Parsed, flag: &str) -> Result<Option<String>, Failure> {
+fn value_of(parsed: &Parsed, flag: Flag) -> Result<Option<String>, Failure> {
     let read =
         |argument: &str| data(argument).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     parsed.text(flag).map(read).transpose().map_err(Failure::new)
 }
 
 fn fill(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
-    set(body, "Description", parsed.value("description"));
-    set(body, "DisplayName", parsed.value("display-name"));
-    set(body, "MaxTokenTTL", parsed.text("max-token-ttl"));
-    set(body, "TokenLocality", parsed.text("token-locality"));
-    if let Some(config) = value_of(parsed, "config")? {
+    set(body, "Description", parsed.value(DESCRIPTION));
+    set(body, "DisplayName", parsed.value(DISPLAY_NAME));
+    set(body, "MaxTokenTTL", parsed.text(MAX_TTL));
+    set(body, "TokenLocality", parsed.text(LOCALITY));
+    if let Some(config) = value_of(parsed, CONFIG)? {
         body["Config"] = serde_json::from_str(&config).map_err(|error| {
             Failure::new(format!("Error parsing JSON for auth method config: {error}"))
         })?;
     }
     if body["Type"] == "kubernetes" {
-        for (flag, key) in [
-            ("kubernetes-host", "Host"),
-            ("kubernetes-ca-cert", "CACert"),
-            ("kubernetes-service-account-jwt", "ServiceAccountJWT"),
-        ] {
+        for (flag, key) in [(HOST, "Host"), (CA, "CACert"), (JWT, "ServiceAccountJWT")] {
             if let Some(value) = value_of(parsed, flag)? {
                 body["Config"][key] = Json::String(value);
             }
@@ -85,10 +81,10 @@ fn fill(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let kind = required(parsed, "type")?;
-    let name = required(parsed, "name")?;
-    if kind == "kubernetes" && parsed.text("config").is_none() {
-        for flag in ["kubernetes-host", "kubernetes-ca-cert", "kubernetes-service-account-jwt"] {
+    let kind = required(parsed, TYPE)?;
+    let name = required(parsed, NAME)?;
+    if kind == "kubernetes" && parsed.text(CONFIG).is_none() {
+        for flag in [HOST, CA, JWT] {
             required(parsed, flag)?;
         }
     }
@@ -110,7 +106,7 @@ fn missing(name: &str) -> String {
 }
 
 fn read(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else {
+    let Some(name) = parsed.text(NAME) else {
         return Err(Failure::new("Must specify the -name parameter"));
     };
     with_agent(parsed, async |client| {
@@ -121,7 +117,7 @@ fn read(parsed: &Parsed) -> Outcome {
 }
 
 fn update(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else {
+    let Some(name) = parsed.text(NAME) else {
         return Err(Failure::new(
             "Cannot update an auth method without specifying the -name parameter",
         ));
@@ -129,11 +125,8 @@ fn update(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let read = client.acl_read(&["auth-method", name], &[], &query_options(parsed)).await;
         let old = found(read, missing(name), "Error when retrieving current auth method")?;
-        let mut body = if parsed.is_set("no-merge") {
-            json!({"Name": name, "Type": old["Type"]})
-        } else {
-            old
-        };
+        let mut body =
+            if parsed.is_set(NO_MERGE) { json!({"Name": name, "Type": old["Type"]}) } else { old };
         fill(&mut body, parsed)?;
         let saved =
             client.acl_put(&["auth-method", name], &body, &query_options(parsed).datacenter).await;
@@ -143,7 +136,7 @@ fn update(parsed: &Parsed) -> Outcome {
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else {
+    let Some(name) = parsed.text(NAME) else {
         return Err(Failure::new("Must specify the -name parameter"));
     };
     with_agent(parsed, async |client| {

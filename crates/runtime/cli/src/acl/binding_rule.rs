@@ -60,7 +60,7 @@ async fn id_of(client: &Client, parsed: &Parsed, id: &str) -> Result<String, Fai
 }
 
 fn fill(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
-    for text in parsed.values("bind-vars") {
+    for text in parsed.values(BIND_VARS) {
         let wrong =
             || Failure::new(format!("invalid value {text:?} for flag -bind-vars: use name=VALUE"));
         let (name, value) = text.split_once('=').ok_or_else(wrong)?;
@@ -71,16 +71,16 @@ fn fill(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
         }
         body["BindVars"] = json!({"Name": value});
     }
-    set(body, "Description", parsed.value("description"));
-    set(body, "BindType", parsed.text("bind-type"));
-    set(body, "BindName", parsed.text("bind-name"));
-    set(body, "Selector", parsed.value("selector"));
+    set(body, "Description", parsed.value(DESCRIPTION));
+    set(body, "BindType", parsed.text(BIND_TYPE));
+    set(body, "BindName", parsed.text(BIND_NAME));
+    set(body, "Selector", parsed.value(SELECTOR));
     Ok(())
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let method = required(parsed, "method")?;
-    required(parsed, "bind-name")?;
+    let method = required(parsed, METHOD)?;
+    required(parsed, BIND_NAME)?;
     let mut body = json!({"AuthMethod": method, "BindType": "service"});
     fill(&mut body, parsed)?;
     with_agent(parsed, async |client| {
@@ -99,7 +99,7 @@ fn missing(id: &str) -> String {
 }
 
 fn read(parsed: &Parsed) -> Outcome {
-    let Some(id) = parsed.text("id") else {
+    let Some(id) = parsed.text(ID) else {
         return Err(Failure::new("Must specify the -id parameter."));
     };
     with_agent(parsed, async |client| {
@@ -111,7 +111,7 @@ fn read(parsed: &Parsed) -> Outcome {
 }
 
 fn update(parsed: &Parsed) -> Outcome {
-    let Some(id) = parsed.text("id") else {
+    let Some(id) = parsed.text(ID) else {
         return Err(Failure::new(
             "Cannot update a binding rule without specifying the -id parameter",
         ));
@@ -121,8 +121,8 @@ fn update(parsed: &Parsed) -> Outcome {
         let read = client.acl_read(&["binding-rule", &id], &[], &query_options(parsed)).await;
         let old = found(read, missing(&id), "Error when retrieving current binding rule")?;
         let mut body = old;
-        if parsed.is_set("no-merge") {
-            required(parsed, "bind-name")?;
+        if parsed.is_set(NO_MERGE) {
+            required(parsed, BIND_NAME)?;
             body = json!({"ID": id, "AuthMethod": body["AuthMethod"], "BindType": "service"});
         }
         fill(&mut body, parsed)?;
@@ -134,7 +134,7 @@ fn update(parsed: &Parsed) -> Outcome {
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
-    let Some(id) = parsed.text("id") else {
+    let Some(id) = parsed.text(ID) else {
         return Err(Failure::new("Must specify the -id parameter"));
     };
     with_agent(parsed, async |client| {
@@ -147,7 +147,7 @@ fn delete(parsed: &Parsed) -> Outcome {
 }
 
 fn list(parsed: &Parsed) -> Outcome {
-    let method = parsed.text("method").unwrap_or_default();
+    let method = parsed.text(METHOD).unwrap_or_default();
     with_agent(parsed, async |client| {
         let all = client
             .acl_read(&["binding-rules"], &[("authmethod", method)], &query_options(parsed))

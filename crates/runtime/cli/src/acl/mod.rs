@@ -107,7 +107,7 @@ async fn put(
     pretty: impl FnOnce(&Json, bool) -> String,
 ) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
-    if parsed.is_set("dry-run") {
+    if parsed.is_set(DRY_RUN) {
         let effect =
             client.acl_dry_run(below, Some(body), &datacenter).await.map_err(failed(wrong))?;
         return Ok(render(parsed, &effect, |effect, _| show::effect(effect)));
@@ -125,7 +125,7 @@ async fn delete(
     done: String,
 ) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
-    if parsed.is_set("dry-run") {
+    if parsed.is_set(DRY_RUN) {
         let effect = client.acl_dry_run(below, None, &datacenter).await.map_err(failed(wrong))?;
         return Ok(render(parsed, &effect, |effect, _| show::effect(effect)));
     }
@@ -136,7 +136,7 @@ async fn delete(
 /// Returns the variables from `-var`.
 fn variables(parsed: &Parsed) -> Result<Json, Failure> {
     let mut variables = json!({});
-    for text in parsed.values("var") {
+    for text in parsed.values(VARIABLE) {
         let wrong = || {
             Failure::new(format!(
                 "Malformed -var argument: {text:?}: it must be NAME:VALUE, as name:web"
@@ -155,14 +155,14 @@ fn variables(parsed: &Parsed) -> Result<Json, Failure> {
 
 /// Returns the templated policies from the flags.
 fn templated_policies(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
-    templated_policies_of(parsed, "templated-policy", "templated-policy-file")
+    templated_policies_of(parsed, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE)
 }
 
 /// Returns the templated policies from a name flag with `-var`, or from a file flag.
 fn templated_policies_of(
     parsed: &Parsed,
-    name_flag: &str,
-    file_flag: &str,
+    name_flag: Flag,
+    file_flag: Flag,
 ) -> Result<Vec<Json>, Failure> {
     let variables = variables(parsed)?;
     match (parsed.text(name_flag), parsed.text(file_flag)) {
@@ -251,7 +251,7 @@ async fn full_id(
 async fn id_of(client: &Client, parsed: &Parsed, kind: ObjectKind) -> Result<String, Failure> {
     let ObjectKind { list, noun, .. } = kind;
     let wrong = |reason: String| Failure::new(format!("Error determining {noun} ID: {reason}"));
-    match (parsed.text("id"), parsed.text("name")) {
+    match (parsed.text(ID), parsed.text(NAME)) {
         (Some(id), _) => full_id(client, parsed, kind, id).await.map_err(wrong),
         (None, Some(name)) => {
             let rows = client.acl_read(&[list], &[], &query_options(parsed)).await;
@@ -267,7 +267,7 @@ async fn id_of(client: &Client, parsed: &Parsed, kind: ObjectKind) -> Result<Str
 }
 
 /// Links by the flags of ids and names.
-fn links(parsed: &Parsed, ids: &str, names: &str) -> Vec<Json> {
+fn links(parsed: &Parsed, ids: Flag, names: Flag) -> Vec<Json> {
     let by_name = parsed.values(names).map(|name| json!({"Name": name}));
     by_name.chain(parsed.values(ids).map(|id| json!({"ID": id}))).collect()
 }
@@ -278,7 +278,7 @@ fn service_identities(parsed: &Parsed) -> Vec<Json> {
         let datacenters: Vec<&str> = datacenters.split(',').filter(|dc| !dc.is_empty()).collect();
         json!({"ServiceName": name, "Datacenters": datacenters})
     };
-    parsed.values("service-identity").map(identity).collect()
+    parsed.values(SERVICE_IDENTITY).map(identity).collect()
 }
 
 fn node_identities(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
@@ -288,7 +288,7 @@ fn node_identities(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
             "Malformed -node-identity argument: {text:?}: it must be NODE:DC"
         ))),
     };
-    parsed.values("node-identity").map(identity).collect()
+    parsed.values(NODE_IDENTITY).map(identity).collect()
 }
 
 /// Appends rows to those of a field, without duplicates.
@@ -308,9 +308,9 @@ fn joined(old: &Json, key: &str, more: Vec<Json>) -> Json {
 
 /// Formats an object according to `-format`.
 fn render(parsed: &Parsed, value: &Json, pretty: impl FnOnce(&Json, bool) -> String) -> Report {
-    match parsed.text("format") {
+    match parsed.text(FORMAT) {
         Some("json") => Report::line(pretty_json(value, b"    ")),
-        _ => Report { out: pretty(value, parsed.is_set("meta")).into_bytes(), ..Report::default() },
+        _ => Report { out: pretty(value, parsed.is_set(META)).into_bytes(), ..Report::default() },
     }
 }
 
@@ -325,10 +325,10 @@ fn failed(what: &str) -> impl Fn(Error) -> Failure + use<> {
 }
 
 /// Returns the value of a required flag.
-fn required<'a>(parsed: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
+fn required(parsed: &Parsed, flag: Flag) -> Result<&str, Failure> {
     parsed
-        .text(name)
-        .ok_or_else(|| Failure::usage_error(format!("Missing required '-{name}' flag")))
+        .text(flag)
+        .ok_or_else(|| Failure::usage_error(format!("Missing required '-{flag}' flag")))
 }
 
 /// Returns an object, or an error if it does not exist.

@@ -42,24 +42,24 @@ commands! { "acl policy";
 }
 
 fn rules(parsed: &Parsed) -> Result<Option<String>, Failure> {
-    let Some(argument) = parsed.value("rules") else { return Ok(None) };
+    let Some(argument) = parsed.value(RULES) else { return Ok(None) };
     let bytes =
         data(argument).map_err(|reason| Failure::new(format!("Error loading rules: {reason}")))?;
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else {
+    let Some(name) = parsed.text(NAME) else {
         return Err(Failure::usage_error("Missing require '-name' flag"));
     };
-    if parsed.text("from-token").is_some() {
+    if parsed.text(FROM_TOKEN).is_some() {
         return Err(Failure::new(
             "There are no legacy tokens, so there are no rules to take from one; give -rules.",
         ));
     }
-    let datacenters: Vec<&str> = parsed.values("valid-datacenter").collect();
+    let datacenters: Vec<&str> = parsed.values(DATACENTER).collect();
     let mut body = json!({"Name": name, "Datacenters": datacenters});
-    set(&mut body, "Description", parsed.value("description"));
+    set(&mut body, "Description", parsed.value(DESCRIPTION));
     set(&mut body, "Rules", rules(parsed)?.as_deref());
     with_agent(parsed, async |client| {
         put(&client, parsed, &["policy"], &body, "Failed to create new policy", show::policy).await
@@ -81,8 +81,8 @@ fn read(parsed: &Parsed) -> Outcome {
 fn update(parsed: &Parsed) -> Outcome {
     let rules = rules(parsed)?;
     with_agent(parsed, async |client| {
-        let id = match parsed.text("id") {
-            None if parsed.is_set("no-merge") => {
+        let id = match parsed.text(ID) {
+            None if parsed.is_set(NO_MERGE) => {
                 return Err(Failure::new(
                     "Cannot update a policy without specifying the -id parameter",
                 ));
@@ -90,15 +90,15 @@ fn update(parsed: &Parsed) -> Outcome {
             _ => id_of(&client, parsed, KIND).await?,
         };
         let mut body = json!({"ID": id});
-        if !parsed.is_set("no-merge") {
+        if !parsed.is_set(NO_MERGE) {
             let old = client.acl_read(&["policy", &id], &[], &query_options(parsed)).await;
             body = old.map_err(failed("Error when retrieving current policy"))?;
         }
         // With -id the name is a new one.
-        set(&mut body, "Name", parsed.text("name"));
-        set(&mut body, "Description", parsed.value("description"));
+        set(&mut body, "Name", parsed.text(NAME));
+        set(&mut body, "Description", parsed.value(DESCRIPTION));
         set(&mut body, "Rules", rules.as_deref());
-        let datacenters: Vec<&str> = parsed.values("valid-datacenter").collect();
+        let datacenters: Vec<&str> = parsed.values(DATACENTER).collect();
         if !datacenters.is_empty() {
             body["Datacenters"] = json!(datacenters);
         }

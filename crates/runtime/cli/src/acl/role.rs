@@ -32,7 +32,7 @@ commands! { "acl role";
 }
 
 fn add_links(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
-    body["Policies"] = joined(body, "Policies", links(parsed, "policy-id", "policy-name"));
+    body["Policies"] = joined(body, "Policies", links(parsed, POLICY_ID, POLICY_NAME));
     body["ServiceIdentities"] = joined(body, "ServiceIdentities", service_identities(parsed));
     body["NodeIdentities"] = joined(body, "NodeIdentities", node_identities(parsed)?);
     body["TemplatedPolicies"] = joined(body, "TemplatedPolicies", templated_policies(parsed)?);
@@ -40,11 +40,11 @@ fn add_links(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else {
+    let Some(name) = parsed.text(NAME) else {
         return Err(Failure::usage_error("Missing require '-name' flag"));
     };
     let mut body = json!({"Name": name});
-    set(&mut body, "Description", parsed.value("description"));
+    set(&mut body, "Description", parsed.value(DESCRIPTION));
     add_links(&mut body, parsed)?;
     let link_fields = ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"];
     if link_fields.iter().all(|key| body[*key] == json!([])) {
@@ -71,18 +71,18 @@ fn read(parsed: &Parsed) -> Outcome {
 }
 
 fn update(parsed: &Parsed) -> Outcome {
-    if parsed.text("id").is_none() {
+    if parsed.text(ID).is_none() {
         return Err(Failure::new("Cannot update a role without specifying the -id parameter"));
     }
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
         let mut body = json!({"ID": id});
-        if !parsed.is_set("no-merge") {
+        if !parsed.is_set(NO_MERGE) {
             let old = client.acl_read(&["role", &id], &[], &query_options(parsed)).await;
             body = old.map_err(failed("Error when retrieving current role"))?;
         }
-        set(&mut body, "Name", parsed.text("name"));
-        set(&mut body, "Description", parsed.value("description"));
+        set(&mut body, "Name", parsed.text(NAME));
+        set(&mut body, "Description", parsed.value(DESCRIPTION));
         add_links(&mut body, parsed)?;
         put(
             &client,

@@ -46,7 +46,7 @@ fn list(parsed: &Parsed) -> Outcome {
 }
 
 fn read(parsed: &Parsed) -> Outcome {
-    let name = required(parsed, "name")?;
+    let name = required(parsed, NAME)?;
     with_agent(parsed, async |client| {
         let read =
             client.acl_read(&["templated-policy", "name", name], &[], &query_options(parsed)).await;
@@ -60,7 +60,7 @@ fn read(parsed: &Parsed) -> Outcome {
 }
 
 fn preview(parsed: &Parsed) -> Outcome {
-    let policies = templated_policies_of(parsed, "name", "file")?;
+    let policies = templated_policies_of(parsed, NAME, FILE)?;
     let policy = match policies.as_slice() {
         [policy] => policy,
         [] => {

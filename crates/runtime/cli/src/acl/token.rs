@@ -34,16 +34,14 @@ const EXPANDED: Flag = Flag::new(
 const TOKEN_NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the new token.");
 const ACCESSOR_ID: Flag =
     Flag::new("accessor-id", ValueKind::Text("string"), "Accessor ID, or a unique prefix of it.");
-const APPEND: [Flag; 8] = [
-    append("append-policy-id"),
-    append("append-policy-name"),
-    append("append-role-id"),
-    append("append-role-name"),
-    append("append-service-identity"),
-    append("append-node-identity"),
-    append("append-templated-policy"),
-    append("append-templated-policy-file"),
-];
+const APPEND_POLICY_ID: Flag = append("append-policy-id");
+const APPEND_POLICY_NAME: Flag = append("append-policy-name");
+const APPEND_ROLE_ID: Flag = append("append-role-id");
+const APPEND_ROLE_NAME: Flag = append("append-role-name");
+const APPEND_SERVICE_IDENTITY: Flag = append("append-service-identity");
+const APPEND_NODE_IDENTITY: Flag = append("append-node-identity");
+const APPEND_TEMPLATED_POLICY: Flag = append("append-templated-policy");
+const APPEND_TEMPLATED_POLICY_FILE: Flag = append("append-templated-policy-file");
 
 const fn append(name: &'static str) -> Flag {
     Flag::new(
@@ -53,32 +51,38 @@ const fn append(name: &'static str) -> Flag {
     )
 }
 
+const MERGE_POLICIES: Flag = Flag::new(
+    "merge-policies",
+    ValueKind::Bool,
+    "Add to the existing policies instead of replacing them.",
+);
+const MERGE_ROLES: Flag = Flag::new(
+    "merge-roles",
+    ValueKind::Bool,
+    "Add to the existing roles instead of replacing them.",
+);
+const MERGE_SERVICE_IDENTITIES: Flag = Flag::new(
+    "merge-service-identities",
+    ValueKind::Bool,
+    "Add to the existing service identities instead of replacing them.",
+);
+const MERGE_NODE_IDENTITIES: Flag = Flag::new(
+    "merge-node-identities",
+    ValueKind::Bool,
+    "Add to the existing node identities instead of replacing them.",
+);
+const MERGE_TEMPLATED_POLICIES: Flag = Flag::new(
+    "merge-templated-policies",
+    ValueKind::Bool,
+    "Add to the existing templated policies instead of replacing them.",
+);
+
 const MERGE: [Flag; 5] = [
-    Flag::new(
-        "merge-policies",
-        ValueKind::Bool,
-        "Add to the existing policies instead of replacing them.",
-    ),
-    Flag::new(
-        "merge-roles",
-        ValueKind::Bool,
-        "Add to the existing roles instead of replacing them.",
-    ),
-    Flag::new(
-        "merge-service-identities",
-        ValueKind::Bool,
-        "Add to the existing service identities instead of replacing them.",
-    ),
-    Flag::new(
-        "merge-node-identities",
-        ValueKind::Bool,
-        "Add to the existing node identities instead of replacing them.",
-    ),
-    Flag::new(
-        "merge-templated-policies",
-        ValueKind::Bool,
-        "Add to the existing templated policies instead of replacing them.",
-    ),
+    MERGE_POLICIES,
+    MERGE_ROLES,
+    MERGE_SERVICE_IDENTITIES,
+    MERGE_NODE_IDENTITIES,
+    MERGE_TEMPLATED_POLICIES,
 ];
 
 const UPGRADE: Flag = Flag::new(
@@ -98,15 +102,17 @@ commands! { "acl token";
     READ "read" "Read an ACL token" &[ACCESSOR_ID, ID, SELF, EXPANDED, FORMAT, META], read;
     UPDATE "update" "Update an ACL token"
         &[ACCESSOR_ID, ID, DESCRIPTION, POLICY_ID, POLICY_NAME, ROLE_ID, ROLE_NAME, SERVICE_IDENTITY, NODE_IDENTITY, TEMPLATED_POLICY,
-          TEMPLATED_POLICY_FILE, VARIABLE, MERGE[0], MERGE[1], MERGE[2], MERGE[3], MERGE[4], APPEND[0], APPEND[1],
-          APPEND[2], APPEND[3], APPEND[4], APPEND[5], APPEND[6], APPEND[7], UPGRADE, DRY_RUN, FORMAT, META], update;
+          TEMPLATED_POLICY_FILE, VARIABLE, MERGE_POLICIES, MERGE_ROLES,
+          MERGE_SERVICE_IDENTITIES, MERGE_NODE_IDENTITIES, MERGE_TEMPLATED_POLICIES, APPEND_POLICY_ID,
+          APPEND_POLICY_NAME, APPEND_ROLE_ID, APPEND_ROLE_NAME, APPEND_SERVICE_IDENTITY, APPEND_NODE_IDENTITY,
+          APPEND_TEMPLATED_POLICY, APPEND_TEMPLATED_POLICY_FILE, UPGRADE, DRY_RUN, FORMAT, META], update;
     CLONE "clone" "Clone an ACL token" &[ACCESSOR_ID, ID, DESCRIPTION, FORMAT, META], clone;
     DELETE "delete" "Delete an ACL token" &[ACCESSOR_ID, ID, DRY_RUN, FORMAT], delete;
     LIST "list" "Lists ACL tokens" &[FORMAT, META], list;
 }
 
 async fn accessor(client: &Client, parsed: &Parsed) -> Result<String, Failure> {
-    let Some(id) = parsed.text("accessor-id").or_else(|| parsed.text("id")) else {
+    let Some(id) = parsed.text(ACCESSOR_ID).or_else(|| parsed.text(ID)) else {
         return Err(Failure::new("Must specify the -accessor-id parameter"));
     };
     let found = full_id(
@@ -120,15 +126,15 @@ async fn accessor(client: &Client, parsed: &Parsed) -> Result<String, Failure> {
 }
 
 /// Field name, the flag that preserves its existing rows, and the new rows.
-type LinkUpdate = (&'static str, &'static str, Vec<Json>);
+type LinkUpdate = (&'static str, Flag, Vec<Json>);
 
 fn link_updates(parsed: &Parsed) -> Result<[LinkUpdate; 5], Failure> {
     Ok([
-        ("Policies", "merge-policies", links(parsed, "policy-id", "policy-name")),
-        ("Roles", "merge-roles", links(parsed, "role-id", "role-name")),
-        ("ServiceIdentities", "merge-service-identities", service_identities(parsed)),
-        ("NodeIdentities", "merge-node-identities", node_identities(parsed)?),
-        ("TemplatedPolicies", "merge-templated-policies", templated_policies(parsed)?),
+        ("Policies", MERGE_POLICIES, links(parsed, POLICY_ID, POLICY_NAME)),
+        ("Roles", MERGE_ROLES, links(parsed, ROLE_ID, ROLE_NAME)),
+        ("ServiceIdentities", MERGE_SERVICE_IDENTITIES, service_identities(parsed)),
+        ("NodeIdentities", MERGE_NODE_IDENTITIES, node_identities(parsed)?),
+        ("TemplatedPolicies", MERGE_TEMPLATED_POLICIES, templated_policies(parsed)?),
     ])
 }
 
@@ -162,12 +168,12 @@ fn create(parsed: &Parsed) -> Outcome {
              -node-identity, -templated-policy or -templated-policy-file at least once",
         ));
     }
-    let mut body = json!({"Local": parsed.is_set("local")});
-    set(&mut body, "Name", parsed.text("name"));
-    set(&mut body, "AccessorID", parsed.text("accessor"));
-    set(&mut body, "SecretID", parsed.text("secret"));
-    set(&mut body, "Description", parsed.value("description"));
-    set(&mut body, "ExpirationTTL", parsed.text("expires-ttl"));
+    let mut body = json!({"Local": parsed.is_set(LOCAL)});
+    set(&mut body, "Name", parsed.text(TOKEN_NAME));
+    set(&mut body, "AccessorID", parsed.text(ACCESSOR));
+    set(&mut body, "SecretID", parsed.text(SECRET));
+    set(&mut body, "Description", parsed.value(DESCRIPTION));
+    set(&mut body, "ExpirationTTL", parsed.text(TTL));
     for (key, _, rows) in link_updates {
         body[key] = Json::Array(rows);
     }
@@ -178,15 +184,12 @@ fn create(parsed: &Parsed) -> Outcome {
 
 fn read(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
-        let id = if parsed.is_set("self") {
-            "self".to_owned()
-        } else {
-            accessor(&client, parsed).await?
-        };
+        let id =
+            if parsed.is_set(SELF) { "self".to_owned() } else { accessor(&client, parsed).await? };
         let wrong = failed(&format!("Error reading token {id:?}"));
         let found =
             client.acl_read(&["token", &id], &[], &query_options(parsed)).await.map_err(&wrong)?;
-        if !parsed.is_set("expanded") {
+        if !parsed.is_set(EXPANDED) {
             return Ok(render(parsed, &found, show::token));
         }
         let accessor = found["AccessorID"].as_str().unwrap_or_default();
@@ -206,7 +209,7 @@ fn update(parsed: &Parsed) -> Outcome {
         let id = accessor(&client, parsed).await?;
         let old = client.acl_read(&["token", &id], &[], &query_options(parsed)).await;
         let mut body = old.map_err(failed("Error when retrieving current token"))?;
-        set(&mut body, "Description", parsed.value("description"));
+        set(&mut body, "Description", parsed.value(DESCRIPTION));
         for (key, merge, rows) in link_updates.into_iter().filter(|(_, _, rows)| !rows.is_empty()) {
             body[key] =
                 if parsed.is_set(merge) { joined(&body, key, rows) } else { Json::Array(rows) };
@@ -226,7 +229,7 @@ fn update(parsed: &Parsed) -> Outcome {
 fn clone(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
-        let body = json!({"Description": parsed.value("description").unwrap_or_default()});
+        let body = json!({"Description": parsed.value(DESCRIPTION).unwrap_or_default()});
         let created = client
             .acl_put(&["token", &id, "clone"], &body, &query_options(parsed).datacenter)
             .await;

@@ -11,16 +11,16 @@ use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 use crate::output::table;
 
+const NODE: Flag = Flag::new("node", ValueKind::Text("name"), "Only checks of this node.");
+const SERVICE: Flag = Flag::new("service", ValueKind::Text("name"), "Only checks of this service.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "catalog checks",
     synopsis: "Lists the checks that the cluster runs",
     usage: "[options]",
     about: "Lists the checks of shared registrations and of external nodes, with the server that has run each one last, and when.",
-    flags: &[
-        Flag::new("node", ValueKind::Text("name"), "Only checks of this node."),
-        Flag::new("service", ValueKind::Text("name"), "Only checks of this service."),
-    ],
+    flags: &[NODE, SERVICE],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -31,7 +31,7 @@ fn run(parsed: &Parsed) -> Outcome {
     }
     let failed =
         |error: &dyn std::fmt::Display| Failure::new(format!("Error listing checks: {error}"));
-    let given = ["node", "service"].map(|name| Some((name, parsed.text(name)?)));
+    let given = [NODE, SERVICE].map(|flag| Some((flag.name, parsed.text(flag)?)));
     let (pairs, options) = (Vec::from_iter(given.into_iter().flatten()), query_options(parsed));
     with_agent(parsed, async |client| {
         let found = client.document(&["health", "runs"], &pairs, &options).await;

@@ -12,23 +12,27 @@ use crate::output::table;
 /// Characters of a node id that the short table shows.
 const ID_SHORT: usize = 8;
 
+const DETAILED: Flag =
+    Flag::new("detailed", ValueKind::Bool, "Show full IDs, tagged addresses and metadata.");
+const FILTER: Flag =
+    Flag::new("filter", ValueKind::Text("expression"), "Filter expression for nodes.");
+const NEAR: Flag =
+    Flag::new("near", ValueKind::Text("node"), "Sort by round-trip time to this node.");
+const NODE_META: Flag = Flag::new(
+    "node-meta",
+    ValueKind::Text("key=value"),
+    "Only nodes with this metadata. May be repeated.",
+);
+const SERVICE: Flag =
+    Flag::new("service", ValueKind::Text("id or name"), "Only nodes that run this service.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "catalog nodes",
     synopsis: "Lists all nodes in the given datacenter",
     usage: "[options]",
     about: "Lists the nodes in the catalog, optionally filtered by metadata, service or expression.",
-    flags: &[
-        Flag::new("detailed", ValueKind::Bool, "Show full IDs, tagged addresses and metadata."),
-        Flag::new("filter", ValueKind::Text("expression"), "Filter expression for nodes."),
-        Flag::new("near", ValueKind::Text("node"), "Sort by round-trip time to this node."),
-        Flag::new(
-            "node-meta",
-            ValueKind::Text("key=value"),
-            "Only nodes with this metadata. May be repeated.",
-        ),
-        Flag::new("service", ValueKind::Text("id or name"), "Only nodes that run this service."),
-    ],
+    flags: &[DETAILED, FILTER, NEAR, NODE_META, SERVICE],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -38,13 +42,13 @@ fn run(parsed: &Parsed) -> Outcome {
         return Err(Failure::new(too_many("0", parsed.args.len())));
     }
     let options = QueryOptions {
-        filter: parsed.value("filter").unwrap_or_default().to_owned(),
-        near: parsed.value("near").unwrap_or_default().to_owned(),
-        node_meta: parsed.values("node-meta").map(|pair| pair.replacen('=', ":", 1)).collect(),
+        filter: parsed.value(FILTER).unwrap_or_default().to_owned(),
+        near: parsed.value(NEAR).unwrap_or_default().to_owned(),
+        node_meta: parsed.values(NODE_META).map(|pair| pair.replacen('=', ":", 1)).collect(),
         ..query_options(parsed)
     };
     with_agent(parsed, async |client| {
-        let found = match parsed.text("service") {
+        let found = match parsed.text(SERVICE) {
             Some(service) => {
                 client.service(service, None, &options).await.map(|found| nodes_of(found.rows))
             }
@@ -56,7 +60,7 @@ fn run(parsed: &Parsed) -> Outcome {
             let err = "No nodes match the given query - try expanding your search.\n".to_owned();
             return Ok(Report { err, ..Report::default() });
         }
-        Ok(Report::line(show(&nodes, parsed.is_set("detailed"))))
+        Ok(Report::line(show(&nodes, parsed.is_set(DETAILED))))
     })
 }
 

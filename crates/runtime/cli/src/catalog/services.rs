@@ -12,21 +12,21 @@ use crate::input::too_many;
 /// Spaces between the longest name and the tags.
 const GAP: usize = 6;
 
+const NODE: Flag = Flag::new("node", ValueKind::Text("id or name"), "Only services of this node.");
+const NODE_META: Flag = Flag::new(
+    "node-meta",
+    ValueKind::Text("key=value"),
+    "Only nodes with this metadata. May be repeated.",
+);
+const TAGS: Flag = Flag::new("tags", ValueKind::Bool, "Also show tags.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "catalog services",
     synopsis: "Lists all registered services in a datacenter",
     usage: "[options]",
     about: "Lists the service names in the catalog, optionally filtered by node or node metadata.",
-    flags: &[
-        Flag::new("node", ValueKind::Text("id or name"), "Only services of this node."),
-        Flag::new(
-            "node-meta",
-            ValueKind::Text("key=value"),
-            "Only nodes with this metadata. May be repeated.",
-        ),
-        Flag::new("tags", ValueKind::Bool, "Also show tags."),
-    ],
+    flags: &[NODE, NODE_META, TAGS],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -36,11 +36,11 @@ fn run(parsed: &Parsed) -> Outcome {
         return Err(Failure::new(too_many("0", parsed.args.len())));
     }
     let options = QueryOptions {
-        node_meta: parsed.values("node-meta").map(|pair| pair.replacen('=', ":", 1)).collect(),
+        node_meta: parsed.values(NODE_META).map(|pair| pair.replacen('=', ":", 1)).collect(),
         ..query_options(parsed)
     };
     with_agent(parsed, async |client| {
-        let found = match parsed.text("node") {
+        let found = match parsed.text(NODE) {
             Some(node) => of_node(&client, node, &options).await,
             None => client.services(&options).await.map(|found| found.rows),
         };
@@ -50,7 +50,7 @@ fn run(parsed: &Parsed) -> Outcome {
             let err = "No services match the given query - try expanding your search.\n".to_owned();
             return Ok(Report { err, ..Report::default() });
         }
-        if !parsed.is_set("tags") || services.values().all(Vec::is_empty) {
+        if !parsed.is_set(TAGS) || services.values().all(Vec::is_empty) {
             return Ok(Report::lines(services.keys()));
         }
         let width =

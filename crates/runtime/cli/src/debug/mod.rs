@@ -25,6 +25,32 @@ const DURATION_DEFAULT: Duration = Duration::from_secs(120);
 /// Default capture interval.
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
 
+const ARCHIVE: Flag = Flag::new(
+    "archive",
+    ValueKind::Bool,
+    "Create one archive file (default) instead of a directory.",
+);
+const CAPTURE: Flag = Flag::new(
+    "capture",
+    ValueKind::Text("value"),
+    "Data to capture: metrics, logs, pprof, host, agent or members. May be repeated. Defaults to all.",
+);
+const DURATION: Flag = Flag::new(
+    "duration",
+    ValueKind::Text("duration"),
+    "Duration of the capture, at least 10s. Defaults to 2m.",
+);
+const INTERVAL: Flag = Flag::new(
+    "interval",
+    ValueKind::Text("duration"),
+    "Interval between captures, at least 5s. Defaults to 30s.",
+);
+const OUTPUT: Flag = Flag::new(
+    "output",
+    ValueKind::Text("string"),
+    "Name of the archive, without .tar.gz, or of the directory.",
+);
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "debug",
@@ -35,33 +61,7 @@ pub const COMMAND: Command = Command {
             captured so far. With ACLs, the token needs operator:read and agent:read.\n\n\
             The agent omits tokens and keys, but the archive contains names, addresses and metadata. Review it \
             before you share it. index.json lists data that could not be captured, with the reason.",
-    flags: &[
-        Flag::new(
-            "archive",
-            ValueKind::Bool,
-            "Create one archive file (default) instead of a directory.",
-        ),
-        Flag::new(
-            "capture",
-            ValueKind::Text("value"),
-            "Data to capture: metrics, logs, pprof, host, agent or members. May be repeated. Defaults to all.",
-        ),
-        Flag::new(
-            "duration",
-            ValueKind::Text("duration"),
-            "Duration of the capture, at least 10s. Defaults to 2m.",
-        ),
-        Flag::new(
-            "interval",
-            ValueKind::Text("duration"),
-            "Interval between captures, at least 5s. Defaults to 30s.",
-        ),
-        Flag::new(
-            "output",
-            ValueKind::Text("string"),
-            "Name of the archive, without .tar.gz, or of the directory.",
-        ),
-    ],
+    flags: &[ARCHIVE, CAPTURE, DURATION, INTERVAL, OUTPUT],
     shared: Shared::Http,
     run: Run::Once(run),
 };
@@ -78,7 +78,7 @@ pub(super) struct Job {
 impl Job {
     fn read(parsed: &Parsed) -> Result<Self, Failure> {
         let refused = |text: String| Failure::new(format!("==> Capture validation failed: {text}"));
-        let time = |flag: &str, default: Duration, least: Duration| match parsed.text(flag) {
+        let time = |flag: Flag, default: Duration, least: Duration| match parsed.text(flag) {
             None => Ok(default),
             Some(text) => {
                 let time = parse_duration(text).map_err(|_| {
@@ -93,14 +93,14 @@ impl Job {
                 Ok(time)
             }
         };
-        let duration = time("duration", DURATION_DEFAULT, DURATION_MIN)?;
-        let interval = time("interval", INTERVAL_DEFAULT, INTERVAL_MIN)?;
+        let duration = time(DURATION, DURATION_DEFAULT, DURATION_MIN)?;
+        let interval = time(INTERVAL, INTERVAL_DEFAULT, INTERVAL_MIN)?;
         let stamp =
             SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
         // Older versions called the members so.
         let target = |name| if name == "cluster" { "members" } else { name };
         let mut targets: Vec<String> =
-            parsed.values("capture").map(|name| target(name).to_owned()).collect();
+            parsed.values(CAPTURE).map(|name| target(name).to_owned()).collect();
         if let Some(unknown) = targets.iter().find(|target| !TARGETS.contains(&target.as_str())) {
             return Err(refused(format!("target not found: {unknown}")));
         }
@@ -108,8 +108,8 @@ impl Job {
             targets = TARGETS.map(str::to_owned).to_vec();
         }
         let output =
-            parsed.text("output").map_or_else(|| format!("consul-debug-{stamp}"), str::to_owned);
-        let is_archived = parsed.value("archive").is_none() || parsed.is_set("archive");
+            parsed.text(OUTPUT).map_or_else(|| format!("consul-debug-{stamp}"), str::to_owned);
+        let is_archived = parsed.value(ARCHIVE).is_none() || parsed.is_set(ARCHIVE);
         Ok(Self { duration, interval, output, targets, is_archived })
     }
 

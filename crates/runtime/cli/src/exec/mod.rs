@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -29,6 +29,36 @@ const REPLICATION_WAIT_DEFAULT: Duration = Duration::from_millis(200);
 /// Default prefix of the keys.
 const PREFIX_DEFAULT: &str = "_rexec";
 
+const NODE: Flag =
+    Flag::new("node", ValueKind::Text("string"), "Regular expression for node names.");
+const PREFIX: Flag = Flag::new(
+    "prefix",
+    ValueKind::Text("string"),
+    "Prefix of the keys for this command. Defaults to _rexec.",
+);
+const SERVICE: Flag = Flag::new(
+    "service",
+    ValueKind::Text("string"),
+    "Regular expression for service names on a node.",
+);
+const SHELL: Flag = Flag::new("shell", ValueKind::Bool, "Run the command in a shell (default).");
+const TAG: Flag = Flag::new(
+    "tag",
+    ValueKind::Text("string"),
+    "Regular expression for service tags. Requires -service.",
+);
+const VERBOSE: Flag = Flag::new("verbose", ValueKind::Bool, "Show more details.");
+const WAIT: Flag = Flag::new(
+    "wait",
+    ValueKind::Text("duration"),
+    "Time without output after which the command ends. Defaults to 2s.",
+);
+const WAIT_REPL: Flag = Flag::new(
+    "wait-repl",
+    ValueKind::Text("duration"),
+    "Time for replication before the agents are notified. Defaults to 200ms.",
+);
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "exec",
@@ -37,36 +67,7 @@ pub const COMMAND: Command = Command {
     about: "Runs a command on all agents whose node, services and tags match the regular expressions, and prints \
             its output. If the command is -, it reads a script from stdin. Agents only participate with \
             disable_remote_exec = false. The exit status is 2 if the command failed on any agent.",
-    flags: &[
-        Flag::new("node", ValueKind::Text("string"), "Regular expression for node names."),
-        Flag::new(
-            "prefix",
-            ValueKind::Text("string"),
-            "Prefix of the keys for this command. Defaults to _rexec.",
-        ),
-        Flag::new(
-            "service",
-            ValueKind::Text("string"),
-            "Regular expression for service names on a node.",
-        ),
-        Flag::new("shell", ValueKind::Bool, "Run the command in a shell (default)."),
-        Flag::new(
-            "tag",
-            ValueKind::Text("string"),
-            "Regular expression for service tags. Requires -service.",
-        ),
-        Flag::new("verbose", ValueKind::Bool, "Show more details."),
-        Flag::new(
-            "wait",
-            ValueKind::Text("duration"),
-            "Time without output after which the command ends. Defaults to 2s.",
-        ),
-        Flag::new(
-            "wait-repl",
-            ValueKind::Text("duration"),
-            "Time for replication before the agents are notified. Defaults to 200ms.",
-        ),
-    ],
+    flags: &[NODE, PREFIX, SERVICE, SHELL, TAG, VERBOSE, WAIT, WAIT_REPL],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -85,24 +86,24 @@ pub(super) struct Job {
 
 impl Job {
     fn read(parsed: &Parsed) -> Result<Self, Failure> {
-        let text = |name: &str| parsed.value(name).unwrap_or_default().to_owned();
-        let time = |name: &str, default: Duration| match parsed.value(name) {
+        let text = |flag| parsed.value(flag).unwrap_or_default().to_owned();
+        let time = |flag: Flag, default: Duration| match parsed.value(flag) {
             None => Ok(default),
             Some(value) => parse_duration(value).map_err(|_| {
                 Failure::usage_error(format!(
-                    "invalid value {value:?} for flag -{name}: parse error"
+                    "invalid value {value:?} for flag -{flag}: parse error"
                 ))
             }),
         };
         let (wait, replication_wait) =
-            (time("wait", WAIT_DEFAULT)?, time("wait-repl", REPLICATION_WAIT_DEFAULT)?);
+            (time(WAIT, WAIT_DEFAULT)?, time(WAIT_REPL, REPLICATION_WAIT_DEFAULT)?);
         let spec = spec(parsed, wait)?;
         let event = EventToFire {
             name: EVENT_NAME.to_owned(),
             payload: Vec::new(),
-            node: text("node"),
-            service: text("service"),
-            tag: text("tag"),
+            node: text(NODE),
+            service: text(SERVICE),
+            tag: text(TAG),
         };
         if !event.tag.is_empty() && event.service.is_empty() {
             return Err(Failure::new("Cannot provide tag filter without service filter."));
@@ -117,11 +118,11 @@ impl Job {
         Ok(Self {
             spec,
             event,
-            prefix: parsed.value("prefix").unwrap_or(PREFIX_DEFAULT).trim_matches('/').to_owned(),
+            prefix: parsed.value(PREFIX).unwrap_or(PREFIX_DEFAULT).trim_matches('/').to_owned(),
             wait,
             replication_wait,
-            datacenter: text("datacenter"),
-            is_verbose: parsed.is_set("verbose"),
+            datacenter: text(DATACENTER),
+            is_verbose: parsed.is_set(VERBOSE),
         })
     }
 
@@ -154,7 +155,7 @@ fn spec(parsed: &Parsed, wait: Duration) -> Result<Value, Failure> {
             let text = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, script);
             spec.insert("Script".to_owned(), json!(text));
         }
-        words if parsed.value("shell").is_some() && !parsed.is_set("shell") => {
+        words if parsed.value(SHELL).is_some() && !parsed.is_set(SHELL) => {
             spec.insert("Args".to_owned(), json!(words));
         }
         words => {

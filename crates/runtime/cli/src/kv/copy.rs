@@ -1,6 +1,6 @@
 //! `consul kv copy` and `consul kv move`: everything under a prefix, as one change.
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
 use crate::input::too_many;
@@ -40,7 +40,7 @@ fn run(parsed: &Parsed, is_move: bool) -> Outcome {
     let (verb, done) = if is_move { ("move", "Moved") } else { ("copy", "Copied") };
     let to = super::key_to_write(to)
         .map_err(|cause| Failure::new(format!("Error! Did not {verb} keys: {cause}")))?;
-    let datacenter = parsed.value("datacenter").unwrap_or_default();
+    let datacenter = parsed.value(DATACENTER).unwrap_or_default();
     with_agent(parsed, async |client| {
         let result = match is_move {
             true => client.kv_move(&from, &to, datacenter).await,

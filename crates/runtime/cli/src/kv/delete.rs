@@ -1,9 +1,18 @@
 //! `consul kv delete`.
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
+
+const CAS: Flag = Flag::new(
+    "cas",
+    ValueKind::Bool,
+    "Delete the key only if its ModifyIndex equals -modify-index.",
+);
+const MODIFY_INDEX: Flag = Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas.");
+const RECURSE: Flag =
+    Flag::new("recurse", ValueKind::Bool, "Delete all keys with the given prefix.");
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -11,15 +20,7 @@ pub const COMMAND: Command = Command {
     synopsis: "Removes data from the KV store",
     usage: "[options] KEY_OR_PREFIX",
     about: "Deletes a key, or with -recurse all keys with the given prefix.",
-    flags: &[
-        Flag::new(
-            "cas",
-            ValueKind::Bool,
-            "Delete the key only if its ModifyIndex equals -modify-index.",
-        ),
-        Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas."),
-        Flag::new("recurse", ValueKind::Bool, "Delete all keys with the given prefix."),
-    ],
+    flags: &[CAS, MODIFY_INDEX, RECURSE],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -30,12 +31,12 @@ fn run(parsed: &Parsed) -> Outcome {
         [argument] => argument,
         more => return Err(Failure::new(too_many("1", more.len()))),
     };
-    let (recurse, cas) = (parsed.is_set("recurse"), parsed.is_set("cas"));
+    let (recurse, cas) = (parsed.is_set(RECURSE), parsed.is_set(CAS));
     if argument.is_empty() && !recurse {
         return Err(Failure::new("Error! Missing KEY argument"));
     }
     let key = super::key(argument);
-    let index = match (cas, parsed.uint("modify-index")) {
+    let index = match (cas, parsed.uint(MODIFY_INDEX)) {
         (true, None | Some(0)) => {
             return Err(Failure::new("Must specify -modify-index with -cas!"));
         }
@@ -46,7 +47,7 @@ fn run(parsed: &Parsed) -> Outcome {
     if recurse && cas {
         return Err(Failure::new("Cannot specify both -cas and -recurse!"));
     }
-    let datacenter = parsed.value("datacenter").unwrap_or_default();
+    let datacenter = parsed.value(DATACENTER).unwrap_or_default();
     with_agent(parsed, async |client| {
         if recurse {
             let done = client.kv_delete_tree(&key, datacenter).await;

@@ -9,6 +9,19 @@ use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 
+const AT_INDEX: Flag = Flag::new(
+    "at-index",
+    ValueKind::Uint,
+    "Print the value at this Raft index, if the key history contains it.",
+);
+const BASE64: Flag = Flag::new("base64", ValueKind::Bool, "Print values in base64.");
+const DETAILED: Flag = Flag::new("detailed", ValueKind::Bool, "Print all fields of the entry.");
+const KEYS: Flag = Flag::new("keys", ValueKind::Bool, "List keys up to the next separator.");
+const RECURSE: Flag =
+    Flag::new("recurse", ValueKind::Bool, "List all entries with the given prefix.");
+const SEPARATOR: Flag =
+    Flag::new("separator", ValueKind::Text("string"), "Separator for -keys. Defaults to /.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "kv get",
@@ -16,18 +29,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] [KEY_OR_PREFIX]",
     about: "Prints the value of a key. With -recurse or -keys, it lists all entries or keys with the given \
             prefix (default: all).",
-    flags: &[
-        Flag::new(
-            "at-index",
-            ValueKind::Uint,
-            "Print the value at this Raft index, if the key history contains it.",
-        ),
-        Flag::new("base64", ValueKind::Bool, "Print values in base64."),
-        Flag::new("detailed", ValueKind::Bool, "Print all fields of the entry."),
-        Flag::new("keys", ValueKind::Bool, "List keys up to the next separator."),
-        Flag::new("recurse", ValueKind::Bool, "List all entries with the given prefix."),
-        Flag::new("separator", ValueKind::Text("string"), "Separator for -keys. Defaults to /."),
-    ],
+    flags: &[AT_INDEX, BASE64, DETAILED, KEYS, RECURSE, SEPARATOR],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -38,14 +40,14 @@ fn run(parsed: &Parsed) -> Outcome {
         [argument] => argument,
         more => return Err(Failure::new(too_many("1", more.len()))),
     };
-    let is_list = parsed.is_set("recurse") || parsed.is_set("keys");
+    let is_list = parsed.is_set(RECURSE) || parsed.is_set(KEYS);
     if argument.is_empty() && !is_list {
         return Err(Failure::new("Error! Missing KEY argument"));
     }
-    if parsed.is_set("keys") && parsed.uint("at-index").is_some() {
+    if parsed.is_set(KEYS) && parsed.uint(AT_INDEX).is_some() {
         return Err(Failure::new("Error! -at-index does not go together with -keys"));
     }
-    with_agent(parsed, async |client| match (parsed.is_set("keys"), parsed.is_set("recurse")) {
+    with_agent(parsed, async |client| match (parsed.is_set(KEYS), parsed.is_set(RECURSE)) {
         (true, _) => keys(&client, parsed, argument).await,
         (false, true) => recurse(&client, parsed, argument).await,
         (false, false) => one(&client, parsed, argument).await,
@@ -53,7 +55,7 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 async fn keys(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
-    let separator = parsed.value("separator").unwrap_or("/");
+    let separator = parsed.value(SEPARATOR).unwrap_or("/");
     let found = client
         .kv_scan_keys(&super::key(prefix), separator, &query_options(parsed))
         .await
@@ -63,11 +65,11 @@ async fn keys(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
 
 async fn recurse(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
     let (prefix, options) = (super::key(prefix), query_options(parsed));
-    let found = client.kv_scan(&prefix, parsed.uint("at-index"), &options).await;
+    let found = client.kv_scan(&prefix, parsed.uint(AT_INDEX), &options).await;
     let found = found.map_err(|error| failed(&error))?;
     let mut out = Vec::new();
     for (index, row) in found.rows.iter().enumerate() {
-        if parsed.is_set("detailed") {
+        if parsed.is_set(DETAILED) {
             if index > 0 {
                 out.push(b'\n');
             }
@@ -84,7 +86,7 @@ async fn recurse(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
 
 async fn one(client: &Client, parsed: &Parsed, argument: &str) -> Outcome {
     let (key, options) = (super::key(argument), query_options(parsed));
-    let found = match parsed.uint("at-index") {
+    let found = match parsed.uint(AT_INDEX) {
         Some(index) => client.kv_get_at(&key, index, &options).await,
         None => client.kv_get(&key, &options).await,
     };
@@ -93,7 +95,7 @@ async fn one(client: &Client, parsed: &Parsed, argument: &str) -> Outcome {
         return Err(Failure::new(format!("Error! No key exists at: {key}")));
     };
     let mut out = value(parsed, &row);
-    if parsed.is_set("detailed") {
+    if parsed.is_set(DETAILED) {
         out = detailed(&row, &out);
     } else {
         out.push(b'\n');
@@ -106,7 +108,7 @@ fn failed(error: &client::Error) -> Failure {
 }
 
 fn value(parsed: &Parsed, row: &KvEntry) -> Vec<u8> {
-    match parsed.is_set("base64") {
+    match parsed.is_set(BASE64) {
         true => base64::engine::general_purpose::STANDARD.encode(&row.value.0).into_bytes(),
         false => row.value.0.to_vec(),
     }

@@ -9,6 +9,8 @@ use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 use crate::output::table;
 
+const BASE64: Flag = Flag::new("base64", ValueKind::Bool, "Print values in base64.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "kv history",
@@ -16,7 +18,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] KEY",
     about: "Lists the current and past versions of a key, newest first. Servers only keep past versions if \
             limits.kv_history_versions is set.",
-    flags: &[Flag::new("base64", ValueKind::Bool, "Print values in base64.")],
+    flags: &[BASE64],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -35,7 +37,7 @@ fn run(parsed: &Parsed) -> Outcome {
             return Err(Failure::new(format!("Error! Nothing is known of the key: {key}")));
         }
         let rows: Vec<Vec<String>> =
-            found.rows.iter().map(|past| row(past, parsed.is_set("base64"))).collect();
+            found.rows.iter().map(|past| row(past, parsed.is_set(BASE64))).collect();
         Ok(Report::line(table(&["ModifyIndex", "ModifyTime", "Session", "Value"], &rows)))
     })
 }

@@ -4,10 +4,12 @@ use client::PutOptions;
 use lenient::Node;
 use serde::Deserialize;
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::{data, too_many};
+
+const PREFIX: Flag = Flag::new("prefix", ValueKind::Text("string"), "Prefix to add to each key.");
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -15,7 +17,7 @@ pub const COMMAND: Command = Command {
     synopsis: "Imports a tree stored as JSON to the KV store",
     usage: "[options] DATA",
     about: "Writes the entries printed by `consul kv export` or returned by `GET /v1/kv/?recurse`. DATA is JSON, @FILE, or - for stdin.",
-    flags: &[Flag::new("prefix", ValueKind::Text("string"), "Prefix to add to each key.")],
+    flags: &[PREFIX],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -40,8 +42,8 @@ fn run(parsed: &Parsed) -> Outcome {
     let entries: Vec<Entry> = Node::parse(&bytes)
         .and_then(|node| lenient::decode(&node, &|_| Ok(())))
         .map_err(|error| Failure::new(format!("Cannot unmarshal data: {error}")))?;
-    let prefix = parsed.value("prefix").unwrap_or_default();
-    let datacenter = parsed.value("datacenter").unwrap_or_default();
+    let prefix = parsed.value(PREFIX).unwrap_or_default();
+    let datacenter = parsed.value(DATACENTER).unwrap_or_default();
     with_agent(parsed, async |client| {
         let mut done = String::new();
         for Entry { key, flags, value } in entries {

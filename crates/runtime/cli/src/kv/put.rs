@@ -3,10 +3,28 @@
 use client::{Condition, PutOptions};
 use model::SessionId;
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::{data, too_many};
+
+const ACQUIRE: Flag =
+    Flag::new("acquire", ValueKind::Bool, "Acquire the lock of the key for -session.");
+const BASE64: Flag = Flag::new("base64", ValueKind::Bool, "Decode DATA from base64.");
+const CAS: Flag =
+    Flag::new("cas", ValueKind::Bool, "Write only if the key's ModifyIndex equals -modify-index.");
+const FLAGS: Flag = Flag::new("flags", ValueKind::Uint, "Integer to store with the value.");
+const MODIFY_INDEX: Flag = Flag::new(
+    "modify-index",
+    ValueKind::Uint,
+    "ModifyIndex for -cas. 0 means that the key must not exist.",
+);
+const RELEASE: Flag =
+    Flag::new("release", ValueKind::Bool, "Release the lock of the key held by -session.");
+const TTL: Flag =
+    Flag::new("ttl", ValueKind::Text("duration"), "Delete the key after this time, such as 30s.");
+const SESSION: Flag =
+    Flag::new("session", ValueKind::Text("string"), "Session for -acquire and -release.");
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -14,28 +32,7 @@ pub const COMMAND: Command = Command {
     synopsis: "Sets or updates data in the KV store",
     usage: "[options] KEY [DATA]",
     about: "Writes a key. DATA is the value, @FILE, or - for stdin. Without DATA, the value is empty.",
-    flags: &[
-        Flag::new("acquire", ValueKind::Bool, "Acquire the lock of the key for -session."),
-        Flag::new("base64", ValueKind::Bool, "Decode DATA from base64."),
-        Flag::new(
-            "cas",
-            ValueKind::Bool,
-            "Write only if the key's ModifyIndex equals -modify-index.",
-        ),
-        Flag::new("flags", ValueKind::Uint, "Integer to store with the value."),
-        Flag::new(
-            "modify-index",
-            ValueKind::Uint,
-            "ModifyIndex for -cas. 0 means that the key must not exist.",
-        ),
-        Flag::new("release", ValueKind::Bool, "Release the lock of the key held by -session."),
-        Flag::new(
-            "ttl",
-            ValueKind::Text("duration"),
-            "Delete the key after this time, such as 30s.",
-        ),
-        Flag::new("session", ValueKind::Text("string"), "Session for -acquire and -release."),
-    ],
+    flags: &[ACQUIRE, BASE64, CAS, FLAGS, MODIFY_INDEX, RELEASE, TTL, SESSION],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -53,15 +50,15 @@ fn run(parsed: &Parsed) -> Outcome {
     let key = super::key_to_write(argument)
         .map_err(|cause| Failure::new(format!("Error! Failed writing data: {cause}")))?;
     let mut value = data(value).map_err(|cause| Failure::new(format!("Error! {cause}")))?;
-    if parsed.is_set("base64") {
+    if parsed.is_set(BASE64) {
         value = model::decode_base64(&value)
             .map_err(|error| Failure::new(format!("Error! Cannot base 64 decode data: {error}")))?;
     }
     let options = PutOptions {
         condition: condition(parsed)?,
-        ttl: parsed.value("ttl").unwrap_or_default().to_owned(),
-        flags: parsed.uint("flags").unwrap_or_default(),
-        datacenter: parsed.value("datacenter").unwrap_or_default().to_owned(),
+        ttl: parsed.value(TTL).unwrap_or_default().to_owned(),
+        flags: parsed.uint(FLAGS).unwrap_or_default(),
+        datacenter: parsed.value(DATACENTER).unwrap_or_default().to_owned(),
     };
     with_agent(parsed, async |client| {
         let done = client.kv_put(&key, value, &options).await;
@@ -83,13 +80,13 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 fn condition(parsed: &Parsed) -> Result<Condition, Failure> {
-    let (acquire, release) = (parsed.is_set("acquire"), parsed.is_set("release"));
-    let session = || match parsed.text("session") {
+    let (acquire, release) = (parsed.is_set(ACQUIRE), parsed.is_set(RELEASE));
+    let session = || match parsed.text(SESSION) {
         Some(session) => Ok(SessionId::from(session)),
         None => Err(Failure::new("Error! Missing -session (required with -acquire and -release)")),
     };
-    match (parsed.is_set("cas"), acquire, release) {
-        (true, false, false) => match parsed.uint("modify-index") {
+    match (parsed.is_set(CAS), acquire, release) {
+        (true, false, false) => match parsed.uint(MODIFY_INDEX) {
             Some(index) => Ok(Condition::Index(index)),
             None => Err(Failure::new("Must specify -modify-index with -cas!")),
         },

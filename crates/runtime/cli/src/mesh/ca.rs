@@ -33,6 +33,17 @@ pub const GET_CONFIG: Command = Command {
     run: Run::Once(get_config),
 };
 
+const CONFIG_FILE: Flag = Flag::new(
+    "config-file",
+    ValueKind::Text("string"),
+    "JSON file with the settings: Provider and Config.",
+);
+const FORCE_WITHOUT_CROSS_SIGNING: Flag = Flag::new(
+    "force-without-cross-signing",
+    ValueKind::Bool,
+    "Do not cross-sign the new root with the old one.",
+);
+
 /// The row of `set-config`.
 pub const SET_CONFIG: Command = Command {
     name: "connect ca set-config",
@@ -40,18 +51,7 @@ pub const SET_CONFIG: Command = Command {
     usage: "[options]",
     about: "Replaces the settings of the certificate authority. A new PrivateKey or RootCert starts a rotation \
             of the root certificate.",
-    flags: &[
-        Flag::new(
-            "config-file",
-            ValueKind::Text("string"),
-            "JSON file with the settings: Provider and Config.",
-        ),
-        Flag::new(
-            "force-without-cross-signing",
-            ValueKind::Bool,
-            "Do not cross-sign the new root with the old one.",
-        ),
-    ],
+    flags: &[CONFIG_FILE, FORCE_WITHOUT_CROSS_SIGNING],
     shared: Shared::HttpAndServer,
     run: Run::Once(set_config),
 };
@@ -71,7 +71,7 @@ fn get_config(parsed: &Parsed) -> Outcome {
 }
 
 fn set_config(parsed: &Parsed) -> Outcome {
-    let Some(path) = parsed.text("config-file") else {
+    let Some(path) = parsed.text(CONFIG_FILE) else {
         return Err(Failure::new("The -config-file flag is required"));
     };
     let text = std::fs::read_to_string(path).map_err(|error| {
@@ -97,7 +97,7 @@ fn set_config(parsed: &Parsed) -> Outcome {
     let body = json!({
         "Provider": field("Provider").unwrap_or_else(|| "".into()),
         "Config": field("Config"),
-        "ForceWithoutCrossSigning": force || parsed.is_set("force-without-cross-signing"),
+        "ForceWithoutCrossSigning": force || parsed.is_set(FORCE_WITHOUT_CROSS_SIGNING),
     });
     with_agent(parsed, async |client| {
         let below = ["connect", "ca", "configuration"];

@@ -32,24 +32,24 @@ const fn row(
     Command { name, synopsis, usage, about: synopsis, flags, shared, run: Run::Once(run) }
 }
 
+const CAS: Flag = Flag::new(
+    "cas",
+    ValueKind::Bool,
+    "Write only if the entry's ModifyIndex equals -modify-index.",
+);
+const MODIFY_INDEX: Flag = Flag::new(
+    "modify-index",
+    ValueKind::Uint,
+    "ModifyIndex for -cas. 0 means that the entry must not exist.",
+);
+
 /// The row of `write`.
 pub const WRITE: Command = Command {
     name: "config write",
     synopsis: "Create or update a centralized config entry",
     usage: "[options] <configuration>",
     about: "Writes a config entry from a file in HCL or JSON, or from stdin if the file is -.",
-    flags: &[
-        Flag::new(
-            "cas",
-            ValueKind::Bool,
-            "Write only if the entry's ModifyIndex equals -modify-index.",
-        ),
-        Flag::new(
-            "modify-index",
-            ValueKind::Uint,
-            "ModifyIndex for -cas. 0 means that the entry must not exist.",
-        ),
-    ],
+    flags: &[CAS, MODIFY_INDEX],
     shared: Shared::HttpAndServer,
     run: Run::Once(write),
 };
@@ -59,25 +59,24 @@ pub const READ: Command =
 /// The row of `list`.
 pub const LIST: Command =
     row("config list", "List centralized config entries of a given kind", &[KIND, FILTER], list);
+const FILENAME: Flag = Flag::new(
+    "filename",
+    ValueKind::Text("string"),
+    "File with the entry, instead of -kind and -name.",
+);
+const DELETE_CAS: Flag = Flag::new(
+    "cas",
+    ValueKind::Bool,
+    "Delete only if the entry's ModifyIndex equals -modify-index.",
+);
+const DELETE_MODIFY_INDEX: Flag =
+    Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas.");
+
 /// The row of `delete`.
 pub const DELETE: Command = row(
     "config delete",
     "Delete a centralized config entry",
-    &[
-        KIND,
-        NAME,
-        Flag::new(
-            "filename",
-            ValueKind::Text("string"),
-            "File with the entry, instead of -kind and -name.",
-        ),
-        Flag::new(
-            "cas",
-            ValueKind::Bool,
-            "Delete only if the entry's ModifyIndex equals -modify-index.",
-        ),
-        Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas."),
-    ],
+    &[KIND, NAME, FILENAME, DELETE_CAS, DELETE_MODIFY_INDEX],
     delete,
 );
 
@@ -101,9 +100,9 @@ fn write(parsed: &Parsed) -> Outcome {
     let rendered = format!("{}/{}", entry.kind(), entry.name);
     let body = serde_json::to_value(&entry)
         .map_err(|error| Failure::new(format!("Failed to encode the config entry: {error}")))?;
-    let index = parsed.uint("modify-index").unwrap_or_default().to_string();
+    let index = parsed.uint(MODIFY_INDEX).unwrap_or_default().to_string();
     let mut pairs = datacenter(parsed);
-    if parsed.is_set("cas") {
+    if parsed.is_set(CAS) {
         pairs.push(("cas", &index));
     }
     with_agent(parsed, async |client| {
@@ -121,12 +120,12 @@ fn write(parsed: &Parsed) -> Outcome {
 }
 
 /// Returns the value of the required flag `-kind` or `-name`.
-fn required_flag<'p>(parsed: &'p Parsed, name: &str) -> Result<&'p str, Failure> {
-    parsed.text(name).ok_or_else(|| Failure::new(format!("Must specify the -{name} parameter")))
+fn required_flag(parsed: &Parsed, flag: Flag) -> Result<&str, Failure> {
+    parsed.text(flag).ok_or_else(|| Failure::new(format!("Must specify the -{flag} parameter")))
 }
 
 fn read(parsed: &Parsed) -> Outcome {
-    let (kind, name) = (required_flag(parsed, "kind")?, required_flag(parsed, "name")?);
+    let (kind, name) = (required_flag(parsed, KIND)?, required_flag(parsed, NAME)?);
     let wrong = |reason: String| {
         Failure::new(format!("Error reading config entry {kind}/{name}: {reason}"))
     };
@@ -138,10 +137,10 @@ fn read(parsed: &Parsed) -> Outcome {
 }
 
 fn list(parsed: &Parsed) -> Outcome {
-    let kind = required_flag(parsed, "kind")?;
+    let kind = required_flag(parsed, KIND)?;
     with_agent(parsed, async |client| {
         let filter: Vec<_> =
-            parsed.text("filter").map(|filter| ("filter", filter)).into_iter().collect();
+            parsed.text(FILTER).map(|filter| ("filter", filter)).into_iter().collect();
         let found = client.document(&["config", kind], &filter, &query_options(parsed)).await;
         let wrong = |error| {
             Failure::new(format!("Error listing config entries for kind {kind:?}: {error}"))
@@ -154,7 +153,7 @@ fn list(parsed: &Parsed) -> Outcome {
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
-    let (kind, name) = match parsed.text("filename") {
+    let (kind, name) = match parsed.text(FILENAME) {
         Some(path) => {
             let bytes = data(&format!("@{path}"))
                 .map_err(|reason| Failure::new(format!("Failed to load data: {reason}")))?;
@@ -166,20 +165,19 @@ fn delete(parsed: &Parsed) -> Outcome {
                 .entry;
             (entry.kind().to_string(), entry.name)
         }
-        None => {
-            (required_flag(parsed, "kind")?.to_owned(), required_flag(parsed, "name")?.to_owned())
-        }
+        None => (required_flag(parsed, KIND)?.to_owned(), required_flag(parsed, NAME)?.to_owned()),
     };
-    let index = match (parsed.is_set("cas"), parsed.uint("modify-index").unwrap_or_default()) {
-        (true, 0) => {
-            return Err(Failure::new("Must specify a -modify-index greater than 0 with -cas"));
-        }
-        (false, 1..) => return Err(Failure::new("Cannot specify -modify-index without -cas")),
-        (_, index) => index.to_string(),
-    };
+    let index =
+        match (parsed.is_set(DELETE_CAS), parsed.uint(DELETE_MODIFY_INDEX).unwrap_or_default()) {
+            (true, 0) => {
+                return Err(Failure::new("Must specify a -modify-index greater than 0 with -cas"));
+            }
+            (false, 1..) => return Err(Failure::new("Cannot specify -modify-index without -cas")),
+            (_, index) => index.to_string(),
+        };
     with_agent(parsed, async |client| {
         let (below, mut pairs) = (["config", kind.as_str(), name.as_str()], datacenter(parsed));
-        if parsed.is_set("cas") {
+        if parsed.is_set(DELETE_CAS) {
             pairs.push(("cas", index.as_str()));
         }
         let gone = client.write_document(Method::Delete, &below, &pairs, &Json::Null).await;

@@ -16,13 +16,130 @@ use xds::bootstrap::{Bootstrap, Prometheus, PrometheusTls, bind_address};
 use super::grpc_address::GrpcPorts;
 use super::redirect_traffic::port;
 use super::{catalog_proxy, gateway};
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{CA_FILE, CA_PATH, Command, Failure, HTTP_ADDR, Outcome, Report, Run, Shared};
 use crate::connect::{token, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::login::write_secret;
 
 /// Help of the flags that have no effect.
 const COMPATIBLE: &str = "Accepted for compatibility.";
+
+const ADMIN_ACCESS_LOG_PATH: Flag = Flag::new(
+    "admin-access-log-path",
+    ValueKind::Text("string"),
+    "File for the access log of Envoy's admin interface.",
+);
+const ADMIN_BIND: Flag = Flag::new(
+    "admin-bind",
+    ValueKind::Text("address"),
+    "Address of Envoy's admin interface. Defaults to localhost:19000.",
+);
+pub(super) const BIND_ADDRESS: Flag = Flag::new(
+    "bind-address",
+    ValueKind::Text("name=address"),
+    "With -register: address on which the gateway listens instead of -address. Repeatable.",
+);
+const BOOTSTRAP: Flag = Flag::new(
+    "bootstrap",
+    ValueKind::Bool,
+    "Print the configuration that Envoy starts with, and exit.",
+);
+const ENABLE_CONFIG_GEN_LOGGING: Flag =
+    Flag::new("enable-config-gen-logging", ValueKind::Bool, COMPATIBLE);
+const ENVOY_BINARY: Flag = Flag::new(
+    "envoy-binary",
+    ValueKind::Text("string"),
+    "Path of Envoy. Defaults to envoy in $PATH.",
+);
+const ENVOY_READY_BIND_ADDRESS: Flag = Flag::new(
+    "envoy-ready-bind-address",
+    ValueKind::Text("address"),
+    "Address where a sidecar answers /ready once it has its configuration. Needs -envoy-ready-bind-port.",
+);
+const ENVOY_READY_BIND_PORT: Flag =
+    Flag::new("envoy-ready-bind-port", ValueKind::Uint, "Port for -envoy-ready-bind-address.");
+const ENVOY_VERSION: Flag = Flag::new("envoy-version", ValueKind::Text("string"), COMPATIBLE);
+const EXPOSE_SERVERS: Flag = Flag::new(
+    "expose-servers",
+    ValueKind::Bool,
+    "Has no effect: servers do not connect through mesh gateways.",
+);
+const GRPC_ADDR: Flag = Flag::new(
+    "grpc-addr",
+    ValueKind::Text("address"),
+    "Address of the agent's gRPC port; with https:// for port 8503. Also CONSUL_GRPC_ADDR. Defaults to the port that the agent reports, or 8502.",
+);
+const GRPC_CA_FILE: Flag = Flag::new(
+    "grpc-ca-file",
+    ValueKind::Text("string"),
+    "CA certificates for gRPC with TLS. Also CONSUL_GRPC_CACERT.",
+);
+const GRPC_CA_PATH: Flag = Flag::new(
+    "grpc-ca-path",
+    ValueKind::Text("string"),
+    "Directory with CA certificates for gRPC with TLS. Also CONSUL_GRPC_CAPATH.",
+);
+const IGNORE_ENVOY_COMPATIBILITY: Flag =
+    Flag::new("ignore-envoy-compatibility", ValueKind::Bool, COMPATIBLE);
+const MESH_GATEWAY: Flag = Flag::new("mesh-gateway", ValueKind::Bool, "The same as -gateway mesh.");
+const NO_CENTRAL_CONFIG: Flag = Flag::new(
+    "no-central-config",
+    ValueKind::Bool,
+    "Ignore config entries in the bootstrap configuration.",
+);
+const NODE_NAME: Flag = Flag::new(
+    "node-name",
+    ValueKind::Text("string"),
+    "Node in the catalog with the registration of -proxy-id, for a proxy that is not registered with an agent.",
+);
+const OMIT_DEPRECATED_TAGS: Flag = Flag::new("omit-deprecated-tags", ValueKind::Bool, COMPATIBLE);
+const OUTPUT: Flag = Flag::new(
+    "output",
+    ValueKind::Text("path"),
+    "With -bootstrap: write the configuration to this file instead.",
+);
+const PROMETHEUS_BACKEND_PORT: Flag = Flag::new(
+    "prometheus-backend-port",
+    ValueKind::Text("port"),
+    "Local port that serves the metrics for envoy_prometheus_bind_addr instead of Envoy.",
+);
+const PROMETHEUS_CA_FILE: Flag = Flag::new(
+    "prometheus-ca-file",
+    ValueKind::Text("path"),
+    "CA certificates for TLS on envoy_prometheus_bind_addr.",
+);
+const PROMETHEUS_CA_PATH: Flag = Flag::new(
+    "prometheus-ca-path",
+    ValueKind::Text("path"),
+    "Directory instead of -prometheus-ca-file.",
+);
+const PROMETHEUS_CERT_FILE: Flag = Flag::new(
+    "prometheus-cert-file",
+    ValueKind::Text("path"),
+    "Certificate for TLS on envoy_prometheus_bind_addr.",
+);
+const PROMETHEUS_KEY_FILE: Flag =
+    Flag::new("prometheus-key-file", ValueKind::Text("path"), "Key of -prometheus-cert-file.");
+const PROMETHEUS_SCRAPE_PATH: Flag = Flag::new(
+    "prometheus-scrape-path",
+    ValueKind::Text("path"),
+    "Path of the metrics. Defaults to /metrics.",
+);
+pub(super) const PROXY_ID: Flag = Flag::new(
+    "proxy-id",
+    ValueKind::Text("string"),
+    "ID of the proxy's registration. Also CONNECT_PROXY_ID.",
+);
+const SIDECAR_FOR: Flag = Flag::new(
+    "sidecar-for",
+    ValueKind::Text("string"),
+    "ID of the service instance whose sidecar this proxy is. Also CONNECT_SIDECAR_FOR.",
+);
+const WAIT: Flag = Flag::new(
+    "wait",
+    ValueKind::Text("duration"),
+    "With -node-name: longest wait for the registration. Defaults to 0s.",
+);
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -36,122 +153,38 @@ pub const COMMAND: Command = Command {
             Envoy:\n\n    $ consul connect envoy -sidecar-for web -- -l debug",
     flags: &[
         gateway::ADDRESS,
-        Flag::new(
-            "admin-access-log-path",
-            ValueKind::Text("string"),
-            "File for the access log of Envoy's admin interface.",
-        ),
-        Flag::new(
-            "admin-bind",
-            ValueKind::Text("address"),
-            "Address of Envoy's admin interface. Defaults to localhost:19000.",
-        ),
-        Flag::new(
-            "bind-address",
-            ValueKind::Text("name=address"),
-            "With -register: address on which the gateway listens instead of -address. Repeatable.",
-        ),
-        Flag::new(
-            "bootstrap",
-            ValueKind::Bool,
-            "Print the configuration that Envoy starts with, and exit.",
-        ),
+        ADMIN_ACCESS_LOG_PATH,
+        ADMIN_BIND,
+        BIND_ADDRESS,
+        BOOTSTRAP,
         gateway::DEREGISTER,
-        Flag::new("enable-config-gen-logging", ValueKind::Bool, COMPATIBLE),
-        Flag::new(
-            "envoy-binary",
-            ValueKind::Text("string"),
-            "Path of Envoy. Defaults to envoy in $PATH.",
-        ),
-        Flag::new(
-            "envoy-ready-bind-address",
-            ValueKind::Text("address"),
-            "Address where a sidecar answers /ready once it has its configuration. Needs -envoy-ready-bind-port.",
-        ),
-        Flag::new("envoy-ready-bind-port", ValueKind::Uint, "Port for -envoy-ready-bind-address."),
-        Flag::new("envoy-version", ValueKind::Text("string"), COMPATIBLE),
-        Flag::new(
-            "expose-servers",
-            ValueKind::Bool,
-            "Has no effect: servers do not connect through mesh gateways.",
-        ),
+        ENABLE_CONFIG_GEN_LOGGING,
+        ENVOY_BINARY,
+        ENVOY_READY_BIND_ADDRESS,
+        ENVOY_READY_BIND_PORT,
+        ENVOY_VERSION,
+        EXPOSE_SERVERS,
         gateway::GATEWAY,
-        Flag::new(
-            "grpc-addr",
-            ValueKind::Text("address"),
-            "Address of the agent's gRPC port; with https:// for port 8503. Also CONSUL_GRPC_ADDR. Defaults to the port that the agent reports, or 8502.",
-        ),
-        Flag::new(
-            "grpc-ca-file",
-            ValueKind::Text("string"),
-            "CA certificates for gRPC with TLS. Also CONSUL_GRPC_CACERT.",
-        ),
-        Flag::new(
-            "grpc-ca-path",
-            ValueKind::Text("string"),
-            "Directory with CA certificates for gRPC with TLS. Also CONSUL_GRPC_CAPATH.",
-        ),
-        Flag::new("ignore-envoy-compatibility", ValueKind::Bool, COMPATIBLE),
-        Flag::new("mesh-gateway", ValueKind::Bool, "The same as -gateway mesh."),
-        Flag::new(
-            "no-central-config",
-            ValueKind::Bool,
-            "Ignore config entries in the bootstrap configuration.",
-        ),
-        Flag::new(
-            "node-name",
-            ValueKind::Text("string"),
-            "Node in the catalog with the registration of -proxy-id, for a proxy that is not registered with an agent.",
-        ),
-        Flag::new("omit-deprecated-tags", ValueKind::Bool, COMPATIBLE),
-        Flag::new(
-            "output",
-            ValueKind::Text("path"),
-            "With -bootstrap: write the configuration to this file instead.",
-        ),
-        Flag::new(
-            "prometheus-backend-port",
-            ValueKind::Text("port"),
-            "Local port that serves the metrics for envoy_prometheus_bind_addr instead of Envoy.",
-        ),
-        Flag::new(
-            "prometheus-ca-file",
-            ValueKind::Text("path"),
-            "CA certificates for TLS on envoy_prometheus_bind_addr.",
-        ),
-        Flag::new(
-            "prometheus-ca-path",
-            ValueKind::Text("path"),
-            "Directory instead of -prometheus-ca-file.",
-        ),
-        Flag::new(
-            "prometheus-cert-file",
-            ValueKind::Text("path"),
-            "Certificate for TLS on envoy_prometheus_bind_addr.",
-        ),
-        Flag::new("prometheus-key-file", ValueKind::Text("path"), "Key of -prometheus-cert-file."),
-        Flag::new(
-            "prometheus-scrape-path",
-            ValueKind::Text("path"),
-            "Path of the metrics. Defaults to /metrics.",
-        ),
-        Flag::new(
-            "proxy-id",
-            ValueKind::Text("string"),
-            "ID of the proxy's registration. Also CONNECT_PROXY_ID.",
-        ),
+        GRPC_ADDR,
+        GRPC_CA_FILE,
+        GRPC_CA_PATH,
+        IGNORE_ENVOY_COMPATIBILITY,
+        MESH_GATEWAY,
+        NO_CENTRAL_CONFIG,
+        NODE_NAME,
+        OMIT_DEPRECATED_TAGS,
+        OUTPUT,
+        PROMETHEUS_BACKEND_PORT,
+        PROMETHEUS_CA_FILE,
+        PROMETHEUS_CA_PATH,
+        PROMETHEUS_CERT_FILE,
+        PROMETHEUS_KEY_FILE,
+        PROMETHEUS_SCRAPE_PATH,
+        PROXY_ID,
         gateway::REGISTER,
         gateway::SERVICE,
-        Flag::new(
-            "sidecar-for",
-            ValueKind::Text("string"),
-            "ID of the service instance whose sidecar this proxy is. Also CONNECT_SIDECAR_FOR.",
-        ),
-        Flag::new(
-            "wait",
-            ValueKind::Text("duration"),
-            "With -node-name: longest wait for the registration. Defaults to 0s.",
-        ),
+        SIDECAR_FOR,
+        WAIT,
         gateway::WAN_ADDRESS,
     ],
     shared: Shared::HttpAndServer,
@@ -159,7 +192,7 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    if parsed.is_set("expose-servers") {
+    if parsed.is_set(EXPOSE_SERVERS) {
         eprintln!(
             "warning: -expose-servers has no effect; the servers of all datacenters must reach each other directly"
         );
@@ -170,8 +203,8 @@ fn run(parsed: &Parsed) -> Outcome {
             bootstrap.document(&variable).map_err(|error| Failure::new(error.to_string()))?;
         Ok(Report::line(serde_json::to_string_pretty(&document).unwrap_or_default()))
     })?;
-    if parsed.is_set("bootstrap") {
-        let Some(path) = parsed.text("output") else { return Ok(found) };
+    if parsed.is_set(BOOTSTRAP) {
+        let Some(path) = parsed.text(OUTPUT) else { return Ok(found) };
         // It contains the token.
         let written = write_secret(Path::new(path), &String::from_utf8_lossy(&found.out));
         written.map_err(|error| Failure::new(format!("cannot write {path}: {error}")))?;
@@ -182,7 +215,7 @@ fn run(parsed: &Parsed) -> Outcome {
 
 /// Replaces this process by Envoy. Returns why that is not possible.
 fn start(parsed: &Parsed, configuration: &[u8]) -> String {
-    let binary = parsed.text("envoy-binary").unwrap_or("envoy");
+    let binary = parsed.text(ENVOY_BINARY).unwrap_or("envoy");
     // The file is in memory, because it contains the token, and stays open in Envoy.
     let file = memfd_create(c"envoy-bootstrap.json", MFdFlags::empty());
     let mut file = match file.map(std::fs::File::from) {
@@ -212,23 +245,21 @@ fn variable(name: &str) -> Option<String> {
 }
 
 /// Returns the value of a flag, or else of an environment variable.
-fn given(parsed: &Parsed, flag: &str, name: &str) -> Option<String> {
+fn given(parsed: &Parsed, flag: Flag, name: &str) -> Option<String> {
     parsed.text(flag).map(str::to_owned).or_else(|| variable(name))
 }
 
 /// Returns the ID of the proxy, after registering a gateway if requested.
 async fn proxy_id(parsed: &Parsed, client: &Client) -> Result<String, String> {
     let gateway =
-        parsed.text("gateway").or_else(|| parsed.is_set("mesh-gateway").then_some("mesh"));
-    match (gateway, given(parsed, "proxy-id", "CONNECT_PROXY_ID")) {
-        (Some(kind), id) if id.is_none() || parsed.is_set("register") => {
+        parsed.text(gateway::GATEWAY).or_else(|| parsed.is_set(MESH_GATEWAY).then_some("mesh"));
+    match (gateway, given(parsed, PROXY_ID, "CONNECT_PROXY_ID")) {
+        (Some(kind), id) if id.is_none() || parsed.is_set(gateway::REGISTER) => {
             gateway::find(client, parsed, kind).await
         }
         (_, Some(id)) => Ok(id),
-        (_, None) => match given(parsed, "sidecar-for", "CONNECT_SIDECAR_FOR") {
-            Some(instance) => {
-                sidecar_of(client, &instance).await.map_err(|error| error.to_string())
-            }
+        (_, None) => match given(parsed, SIDECAR_FOR, "CONNECT_SIDECAR_FOR") {
+            Some(instance) => sidecar_of(client, &instance).await,
             None => Err("name the proxy with -sidecar-for, -proxy-id or -gateway".to_owned()),
         },
     }
@@ -240,8 +271,8 @@ pub(super) async fn registration(
     client: &Client,
     id: &str,
 ) -> Result<Json, String> {
-    if let Some(node) = parsed.text("node-name") {
-        return catalog_proxy::find(client, node, id, parsed.text("wait")).await;
+    if let Some(node) = parsed.text(NODE_NAME) {
+        return catalog_proxy::find(client, node, id, parsed.text(WAIT)).await;
     }
     read(client, "/v1/agent/service", id)
         .await?
@@ -251,9 +282,8 @@ pub(super) async fn registration(
 async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String> {
     let proxy_id = proxy_id(parsed, client).await?;
     let mut registration = registration(parsed, client, &proxy_id).await?;
-    if !parsed.is_set("no-central-config") {
-        registration =
-            with_defaults(client, registration).await.map_err(|error| error.to_string())?;
+    if !parsed.is_set(NO_CENTRAL_CONFIG) {
+        registration = with_defaults(client, registration).await?;
     }
     let is_gateway = registration["Kind"] != model::ServiceKind::ConnectProxy.as_str();
     let service = if is_gateway {
@@ -261,14 +291,14 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
     } else {
         &registration["Proxy"]["DestinationServiceName"]
     };
-    let admin = parsed.text("admin-bind").unwrap_or("localhost:19000");
+    let admin = parsed.text(ADMIN_BIND).unwrap_or("localhost:19000");
     // Without a host, the interface must not be open to the network.
     let local = admin.strip_prefix(':').map(|port| format!("localhost:{port}"));
     let admin = bind_address(local.as_deref().unwrap_or(admin))
         .ok_or_else(|| format!("-admin-bind {admin:?} is not of the form IP:port"))?;
-    let address = given(parsed, "grpc-addr", "CONSUL_GRPC_ADDR");
-    let ca_file = given(parsed, "grpc-ca-file", "CONSUL_GRPC_CACERT");
-    let ca = certificates(ca_file, given(parsed, "grpc-ca-path", "CONSUL_GRPC_CAPATH"))?;
+    let address = given(parsed, GRPC_ADDR, "CONSUL_GRPC_ADDR");
+    let ca_file = given(parsed, GRPC_CA_FILE, "CONSUL_GRPC_CACERT");
+    let ca = certificates(ca_file, given(parsed, GRPC_CA_PATH, "CONSUL_GRPC_CAPATH"))?;
     let is_plain =
         ca.is_none() && address.as_ref().is_some_and(|address| !address.starts_with("https"));
     let this_agent = if is_plain && registration["Datacenter"].is_string() {
@@ -276,7 +306,7 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
     } else {
         this_agent(client).await?
     };
-    let http = given(parsed, "http-addr", "CONSUL_HTTP_ADDR").unwrap_or_default();
+    let http = given(parsed, HTTP_ADDR, "CONSUL_HTTP_ADDR").unwrap_or_default();
     let ports = GrpcPorts {
         given: address.as_deref(),
         http: &http,
@@ -301,10 +331,10 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
         agent_node: this_agent["Config"]["NodeName"].as_str().map(str::to_owned),
         ready: ready_address(parsed, &registration)?,
         admin,
-        admin_access_log: parsed.text("admin-access-log-path").unwrap_or("/dev/null").to_owned(),
+        admin_access_log: parsed.text(ADMIN_ACCESS_LOG_PATH).unwrap_or("/dev/null").to_owned(),
         token: token(parsed, &variable)?,
         proxy_id,
-        node_name: parsed.text("node-name").unwrap_or_default().to_owned(),
+        node_name: parsed.text(NODE_NAME).unwrap_or_default().to_owned(),
         service: service.as_str().unwrap_or_default().to_owned(),
         config: registration["Proxy"]["Config"].clone(),
         prometheus: prometheus(parsed)?,
@@ -329,8 +359,8 @@ async fn default_ca(
 ) -> Result<(String, Option<String>), String> {
     if this_agent["Config"]["Server"] == false
         && let Some(ca) = certificates(
-            given(parsed, "ca-file", "CONSUL_CACERT"),
-            given(parsed, "ca-path", "CONSUL_CAPATH"),
+            given(parsed, CA_FILE, "CONSUL_CACERT"),
+            given(parsed, CA_PATH, "CONSUL_CAPATH"),
         )?
     {
         return Ok((ca, None));
@@ -371,9 +401,9 @@ fn certificates(file: Option<String>, directory: Option<String>) -> Result<Optio
 }
 
 fn prometheus(parsed: &Parsed) -> Result<Prometheus, String> {
-    let text = |flag: &str| parsed.text(flag).map(str::to_owned);
-    let ca = certificates(text("prometheus-ca-file"), text("prometheus-ca-path"))?;
-    let tls = match (ca, text("prometheus-cert-file"), text("prometheus-key-file")) {
+    let text = |flag: Flag| parsed.text(flag).map(str::to_owned);
+    let ca = certificates(text(PROMETHEUS_CA_FILE), text(PROMETHEUS_CA_PATH))?;
+    let tls = match (ca, text(PROMETHEUS_CERT_FILE), text(PROMETHEUS_KEY_FILE)) {
         (Some(ca), Some(cert_file), Some(key_file)) => {
             Some(PrometheusTls { ca, cert_file, key_file })
         }
@@ -385,8 +415,8 @@ fn prometheus(parsed: &Parsed) -> Result<Prometheus, String> {
         }
     };
     Ok(Prometheus {
-        path: text("prometheus-scrape-path"),
-        backend_port: port(parsed, "prometheus-backend-port")?,
+        path: text(PROMETHEUS_SCRAPE_PATH),
+        backend_port: port(parsed, PROMETHEUS_BACKEND_PORT)?,
         tls,
     })
 }
@@ -398,12 +428,12 @@ fn ready_address(parsed: &Parsed, registration: &Json) -> Result<Option<SocketAd
         [model::ServiceKind::IngressGateway.as_str(), model::ServiceKind::ApiGateway.as_str()]
             .iter()
             .any(|kind| registration["Kind"] == *kind);
-    let (host, port) = match (port(parsed, "envoy-ready-bind-port")?, parsed.text("address")) {
+    let (host, port) = match (port(parsed, ENVOY_READY_BIND_PORT)?, parsed.text(gateway::ADDRESS)) {
         (Some(port), _) => {
-            (parsed.text("envoy-ready-bind-address").unwrap_or("127.0.0.1").to_owned(), port)
+            (parsed.text(ENVOY_READY_BIND_ADDRESS).unwrap_or("127.0.0.1").to_owned(), port)
         }
         (None, Some(address)) if is_edge => gateway::split(address)?,
-        (None, None) if is_edge && parsed.is_set("register") => {
+        (None, None) if is_edge && parsed.is_set(gateway::REGISTER) => {
             let port = registration["Port"].as_u64().and_then(|port| u16::try_from(port).ok());
             (
                 registration["Address"].as_str().unwrap_or_default().to_owned(),

@@ -11,6 +11,16 @@ use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
+const HOST: Flag =
+    Flag::new("host", ValueKind::Text("value"), "Host name of the service. May be repeated.");
+const INGRESS_GATEWAY: Flag =
+    Flag::new("ingress-gateway", ValueKind::Text("string"), "Name of the gateway. Required.");
+const PORT: Flag = Flag::new("port", ValueKind::Int, "Port of the gateway. Required.");
+const PROTOCOL: Flag =
+    Flag::new("protocol", ValueKind::Text("string"), "Protocol of the port. Defaults to tcp.");
+const SERVICE: Flag =
+    Flag::new("service", ValueKind::Text("string"), "Name of the service. Required.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "connect expose",
@@ -18,13 +28,7 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Exposes a service of the mesh on a port of an ingress gateway and allows the gateway to connect to \
             it.",
-    flags: &[
-        Flag::new("host", ValueKind::Text("value"), "Host name of the service. May be repeated."),
-        Flag::new("ingress-gateway", ValueKind::Text("string"), "Name of the gateway. Required."),
-        Flag::new("port", ValueKind::Int, "Port of the gateway. Required."),
-        Flag::new("protocol", ValueKind::Text("string"), "Protocol of the port. Defaults to tcp."),
-        Flag::new("service", ValueKind::Text("string"), "Name of the service. Required."),
-    ],
+    flags: &[HOST, INGRESS_GATEWAY, PORT, PROTOCOL, SERVICE],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -32,17 +36,17 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let missing = |text: &str| Failure::new(text);
     let service = parsed
-        .text("service")
+        .text(SERVICE)
         .ok_or_else(|| missing("A service name must be given via the -service flag."))?;
-    let gateway = parsed.text("ingress-gateway");
+    let gateway = parsed.text(INGRESS_GATEWAY);
     let gateway = gateway.ok_or_else(|| {
         missing("An ingress gateway service must be given via the -ingress-gateway flag.")
     })?;
     let port =
-        parsed.value("port").and_then(|text| text.parse::<i64>().ok()).filter(|port| *port != 0);
+        parsed.value(PORT).and_then(|text| text.parse::<i64>().ok()).filter(|port| *port != 0);
     let port = port.ok_or_else(|| missing("A port must be provided via the -port flag."))?;
-    let hosts: Vec<&str> = parsed.values("host").collect();
-    let protocol = parsed.text("protocol").unwrap_or("tcp");
+    let hosts: Vec<&str> = parsed.values(HOST).collect();
+    let protocol = parsed.text(PROTOCOL).unwrap_or("tcp");
     with_agent(parsed, async |client| {
         let mut entry = entry_of(&client, parsed, gateway).await?;
         let cas = entry["ModifyIndex"].as_u64().unwrap_or(0).to_string();

@@ -7,6 +7,7 @@ use proxy::join;
 use proxy::registration::services;
 use serde_json::json;
 
+use super::envoy::{BIND_ADDRESS, PROXY_ID};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::sources;
 
@@ -58,18 +59,18 @@ fn kind_of(name: &str) -> Result<ServiceKind, String> {
 /// Returns the ID of the gateway from the flags, after registering it if requested.
 pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result<String, String> {
     let kind = kind_of(name)?;
-    if !parsed.is_set("register") {
+    if !parsed.is_set(REGISTER) {
         return registered(client, kind.as_str()).await;
     }
-    let service = parsed.text("service").unwrap_or(kind.as_str());
-    let id = parsed.text("proxy-id").unwrap_or(service);
-    let (host, port) = match parsed.text("address") {
+    let service = parsed.text(SERVICE).unwrap_or(kind.as_str());
+    let id = parsed.text(PROXY_ID).unwrap_or(service);
+    let (host, port) = match parsed.text(ADDRESS) {
         Some(address) => split(address)?,
         None => (String::new(), PORT),
     };
     let host = if host.is_empty() { agent_address(client).await? } else { host };
     let mut addresses = Json::Null;
-    for given in parsed.values("bind-address") {
+    for given in parsed.values(BIND_ADDRESS) {
         let named = given
             .split_once('=')
             .ok_or_else(|| format!("-bind-address {given:?} is not of the form NAME=IP:port"))?;
@@ -92,7 +93,7 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
         None => join(&host, port.into()),
     };
     let mut tagged = json!({"lan": {"Address": host, "Port": port}});
-    if let Some(address) = parsed.text("wan-address") {
+    if let Some(address) = parsed.text(WAN_ADDRESS) {
         let (host, port) = split(address)?;
         tagged["wan"] = json!({"Address": host, "Port": port});
     }
@@ -101,7 +102,7 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
         "Proxy": settings,
         "Check": {
             "Name": format!("{kind} listening"), "TCP": checked, "Interval": "10s",
-            "DeregisterCriticalServiceAfter": parsed.text("deregister-after-critical").unwrap_or(DEREGISTER_AFTER),
+            "DeregisterCriticalServiceAfter": parsed.text(DEREGISTER).unwrap_or(DEREGISTER_AFTER),
         },
     });
     let written = client

@@ -40,31 +40,34 @@ const fn row(
     }
 }
 
+const ALLOW: Flag = Flag::new(
+    "allow",
+    ValueKind::Bool,
+    "Allow connections from the source to the destination (default).",
+);
+const DENY: Flag =
+    Flag::new("deny", ValueKind::Bool, "Deny connections from the source to the destination.");
+const DRY_RUN: Flag = Flag::new(
+    "dry-run",
+    ValueKind::Bool,
+    "Only count and log what the intention would deny. Needs Envoy.",
+);
+const FILE: Flag =
+    Flag::new("file", ValueKind::Bool, "Read the intentions from JSON files, one per file.");
+const META: Flag =
+    Flag::new("meta", ValueKind::Text("value"), "Metadata as key=value. May be repeated.");
+const REPLACE: Flag = Flag::new(
+    "replace",
+    ValueKind::Bool,
+    "Replace an existing intention between the same services.",
+);
+
 /// The row of `create`.
 pub const CREATE: Command = row(
     "intention create",
     "Create intentions for service connections.",
     "[options] SRC DST",
-    &[
-        Flag::new(
-            "allow",
-            ValueKind::Bool,
-            "Allow connections from the source to the destination (default).",
-        ),
-        Flag::new("deny", ValueKind::Bool, "Deny connections from the source to the destination."),
-        Flag::new(
-            "dry-run",
-            ValueKind::Bool,
-            "Only count and log what the intention would deny. Needs Envoy.",
-        ),
-        Flag::new("file", ValueKind::Bool, "Read the intentions from JSON files, one per file."),
-        Flag::new("meta", ValueKind::Text("value"), "Metadata as key=value. May be repeated."),
-        Flag::new(
-            "replace",
-            ValueKind::Bool,
-            "Replace an existing intention between the same services.",
-        ),
-    ],
+    &[ALLOW, DENY, DRY_RUN, FILE, META, REPLACE],
     create,
 );
 /// The row of `check`.
@@ -80,19 +83,16 @@ pub const GET: Command =
     row("intention get", "Show information about an intention.", "[options] SRC DST|ID", &[], get);
 /// The row of `list`.
 pub const LIST: Command = row("intention list", "List all intentions.", "[options]", &[], list);
+const DESTINATION: Flag =
+    Flag::new("destination", ValueKind::Bool, "Match the argument with the destination (default).");
+const SOURCE: Flag = Flag::new("source", ValueKind::Bool, "Match the argument with the source.");
+
 /// The row of `match`.
 pub const MATCH: Command = row(
     "intention match",
     "Show intentions that match a source or destination.",
     "[options] SRC|DST",
-    &[
-        Flag::new(
-            "destination",
-            ValueKind::Bool,
-            "Match the argument with the destination (default).",
-        ),
-        Flag::new("source", ValueKind::Bool, "Match the argument with the source."),
-    ],
+    &[DESTINATION, SOURCE],
     matching,
 );
 /// The row of `delete`.
@@ -189,7 +189,7 @@ fn plain(error: &dyn std::fmt::Display) -> Failure {
 
 /// Returns the intentions to create, from the arguments.
 fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
-    if parsed.is_set("file") {
+    if parsed.is_set(FILE) {
         let read = |path: &String| {
             let text = std::fs::read_to_string(path)
                 .map_err(|error| plain(&format!("open {path}: {}", os_error_text(&error))))?;
@@ -204,7 +204,7 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
         return Err(plain(&"Must specify two arguments: source and destination"));
     };
     let (source, destination) = (split(source), split(destination));
-    let meta = parsed.values("meta").map(|pair| {
+    let meta = parsed.values(META).map(|pair| {
         let parts = pair.split_once('=').map(|(key, value)| (key.to_owned(), value.into()));
         let reason = format!(
             "invalid value {pair:?} for flag -meta: Missing \"=\" value in argument: {pair}"
@@ -217,17 +217,17 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
         "DestinationNS": destination.0,
         "DestinationName": destination.1,
         "SourceType": "consul",
-        "Action": if parsed.is_set("deny") { "deny" } else { "allow" },
+        "Action": if parsed.is_set(DENY) { "deny" } else { "allow" },
         "Meta": meta.collect::<Result<serde_json::Map<String, Json>, Failure>>()?,
     });
-    if parsed.is_set("dry-run") {
+    if parsed.is_set(DRY_RUN) {
         intention["DryRun"] = true.into();
     }
     Ok(vec![intention])
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    if parsed.is_set("allow") && parsed.is_set("deny") {
+    if parsed.is_set(ALLOW) && parsed.is_set(DENY) {
         return Err(Failure::new("Only one of -allow or -deny may be specified."));
     }
     let wanted = from_arguments(parsed)?;
@@ -239,7 +239,7 @@ fn create(parsed: &Parsed) -> Outcome {
                 done: done.clone(),
                 ..Failure::new(format!("Error {verb} intention {text:?}: {error}"))
             };
-            let old = match parsed.is_set("replace") {
+            let old = match parsed.is_set(REPLACE) {
                 true => {
                     find(&client, parsed, &end(intention, "Source"), &end(intention, "Destination"))
                         .await
@@ -387,10 +387,10 @@ fn matching(parsed: &Parsed) -> Outcome {
     let [name] = parsed.args.as_slice() else {
         return Err(plain(&"command requires exactly one argument: src or dst"));
     };
-    if parsed.is_set("source") && parsed.is_set("destination") {
+    if parsed.is_set(SOURCE) && parsed.is_set(DESTINATION) {
         return Err(plain(&"only one of -source or -destination may be specified"));
     }
-    let by = if parsed.is_set("source") { "source" } else { "destination" };
+    let by = if parsed.is_set(SOURCE) { "source" } else { "destination" };
     with_agent(parsed, async |client| {
         let pairs = [("by", by), ("name", name.as_str())];
         let found =

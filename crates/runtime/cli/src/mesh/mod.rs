@@ -13,7 +13,7 @@ pub mod proxy;
 pub mod redirect_traffic;
 pub mod troubleshoot;
 
-use super::command::{Command, Run, Shared};
+use super::command::{Command, DATACENTER, Run, Shared};
 use super::flags::Parsed;
 
 /// Returns a command that only lists its subcommands.
@@ -31,5 +31,5 @@ const fn group(name: &'static str, synopsis: &'static str, about: &'static str) 
 
 /// Returns the datacenter that a write is for, as a parameter.
 fn datacenter(parsed: &Parsed) -> Vec<(&'static str, &str)> {
-    parsed.text("datacenter").map(|datacenter| ("dc", datacenter)).into_iter().collect()
+    parsed.text(DATACENTER).map(|datacenter| ("dc", datacenter)).into_iter().collect()
 }

@@ -18,6 +18,73 @@ use crate::flags::{Flag, Parsed, ValueKind};
 /// Socket between the proxy and its helper.
 const SOCKET: &str = "/run/concord/helper.sock";
 
+const BEARER_TOKEN_FILE: Flag = Flag::new(
+    "bearer-token-file",
+    ValueKind::Text("path"),
+    "File with the credential for -login-method, such as the token of a ServiceAccount.",
+);
+const CLUSTER: Flag = Flag::new(
+    "cluster",
+    ValueKind::Text("string"),
+    "With -helper: ConsulCluster to which the proxy belongs, as NAMESPACE/NAME. Its own pods start without the mesh.",
+);
+const CNI_BIN_DIR: Flag = Flag::new(
+    "cni-bin-dir",
+    ValueKind::Text("path"),
+    "With -helper: directory for the programs of network plugins. If it is set, pods of the mesh start only when the \
+             proxy serves them.",
+);
+const CNI_NET_DIR: Flag = Flag::new(
+    "cni-net-dir",
+    ValueKind::Text("path"),
+    "With -cni-bin-dir: directory with the configuration of network plugins.",
+);
+const CNI_SOCKET: Flag = Flag::new(
+    "cni-socket",
+    ValueKind::Text("path"),
+    "With -cni-bin-dir: socket for requests of the network plugin. Defaults to /run/concord-mesh/plugin.sock.",
+);
+const HELPER: Flag = Flag::new(
+    "helper",
+    ValueKind::Bool,
+    "Run the helper. It needs root and the process IDs of the node.",
+);
+const LOG_JSON: Flag = Flag::new("log-json", ValueKind::Bool, "Log in JSON format.");
+const LOG_LEVEL: Flag =
+    Flag::new("log-level", ValueKind::Text("string"), "Log level. Defaults to INFO.");
+const LOGIN_METHOD: Flag = Flag::new(
+    "login-method",
+    ValueKind::Text("string"),
+    "Auth method with which the proxy gets its token. Needs -bearer-token-file.",
+);
+const METRICS_ADDR: Flag = Flag::new(
+    "metrics-addr",
+    ValueKind::Text("address"),
+    "Address that answers HTTP requests for metrics.",
+);
+const NODE: Flag = Flag::new("node", ValueKind::Text("string"), "Name of the Kubernetes node.");
+const NODE_ADDRESS: Flag = Flag::new(
+    "node-address",
+    ValueKind::Text("address"),
+    "With -helper: address of the node, which its kubelet uses for probes. If it is set, connections from outside of \
+             the mesh are counted.",
+);
+const NODE_NETWORK: Flag = Flag::new(
+    "node-network",
+    ValueKind::Text("path"),
+    "With -refuse-plaintext: file of the node's network namespace. Defaults to that of the parent process.",
+);
+const REFUSE_PLAINTEXT: Flag = Flag::new(
+    "refuse-plaintext",
+    ValueKind::Bool,
+    "With -node-address: refuse connections from outside of the mesh, except the probes of the kubelet.",
+);
+const HELPER_SOCKET: Flag = Flag::new(
+    "socket",
+    ValueKind::Text("path"),
+    "Socket between the proxy and its helper. Defaults to /run/concord/helper.sock.",
+);
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "connect node-proxy",
@@ -28,79 +95,29 @@ pub const COMMAND: Command = Command {
             together with a privileged helper, which creates sockets for it in the network namespaces of the \
             pods:\n\n    $ consul connect node-proxy -helper\n    $ consul connect node-proxy -node $NODE_NAME",
     flags: &[
-        Flag::new(
-            "bearer-token-file",
-            ValueKind::Text("path"),
-            "File with the credential for -login-method, such as the token of a ServiceAccount.",
-        ),
-        Flag::new(
-            "cluster",
-            ValueKind::Text("string"),
-            "With -helper: ConsulCluster to which the proxy belongs, as NAMESPACE/NAME. Its own pods start without the mesh.",
-        ),
-        Flag::new(
-            "cni-bin-dir",
-            ValueKind::Text("path"),
-            "With -helper: directory for the programs of network plugins. If it is set, pods of the mesh start only when the \
-             proxy serves them.",
-        ),
-        Flag::new(
-            "cni-net-dir",
-            ValueKind::Text("path"),
-            "With -cni-bin-dir: directory with the configuration of network plugins.",
-        ),
-        Flag::new(
-            "cni-socket",
-            ValueKind::Text("path"),
-            "With -cni-bin-dir: socket for requests of the network plugin. Defaults to /run/concord-mesh/plugin.sock.",
-        ),
-        Flag::new(
-            "helper",
-            ValueKind::Bool,
-            "Run the helper. It needs root and the process IDs of the node.",
-        ),
-        Flag::new("log-json", ValueKind::Bool, "Log in JSON format."),
-        Flag::new("log-level", ValueKind::Text("string"), "Log level. Defaults to INFO."),
-        Flag::new(
-            "login-method",
-            ValueKind::Text("string"),
-            "Auth method with which the proxy gets its token. Needs -bearer-token-file.",
-        ),
-        Flag::new(
-            "metrics-addr",
-            ValueKind::Text("address"),
-            "Address that answers HTTP requests for metrics.",
-        ),
-        Flag::new("node", ValueKind::Text("string"), "Name of the Kubernetes node."),
-        Flag::new(
-            "node-address",
-            ValueKind::Text("address"),
-            "With -helper: address of the node, which its kubelet uses for probes. If it is set, connections from outside of \
-             the mesh are counted.",
-        ),
-        Flag::new(
-            "node-network",
-            ValueKind::Text("path"),
-            "With -refuse-plaintext: file of the node's network namespace. Defaults to that of the parent process.",
-        ),
-        Flag::new(
-            "refuse-plaintext",
-            ValueKind::Bool,
-            "With -node-address: refuse connections from outside of the mesh, except the probes of the kubelet.",
-        ),
-        Flag::new(
-            "socket",
-            ValueKind::Text("path"),
-            "Socket between the proxy and its helper. Defaults to /run/concord/helper.sock.",
-        ),
+        BEARER_TOKEN_FILE,
+        CLUSTER,
+        CNI_BIN_DIR,
+        CNI_NET_DIR,
+        CNI_SOCKET,
+        HELPER,
+        LOG_JSON,
+        LOG_LEVEL,
+        LOGIN_METHOD,
+        METRICS_ADDR,
+        NODE,
+        NODE_ADDRESS,
+        NODE_NETWORK,
+        REFUSE_PLAINTEXT,
+        HELPER_SOCKET,
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let socket = PathBuf::from(parsed.text("socket").unwrap_or(SOCKET));
-    if parsed.is_set("helper") {
+    let socket = PathBuf::from(parsed.text(HELPER_SOCKET).unwrap_or(SOCKET));
+    if parsed.is_set(HELPER) {
         let (plaintext, plugin) = (plaintext(parsed)?, plugin(parsed)?);
         return start(parsed, async move |stop| {
             // A separate thread, which ends with the program.
@@ -115,11 +132,11 @@ fn run(parsed: &Parsed) -> Outcome {
         });
     }
     let node = parsed
-        .text("node")
+        .text(NODE)
         .ok_or_else(|| Failure::new("name the Kubernetes node with -node"))?
         .to_owned();
     let (client, metrics_address) =
-        (agent(parsed)?, parsed.text("metrics-addr").map(str::parse).transpose());
+        (agent(parsed)?, parsed.text(METRICS_ADDR).map(str::parse).transpose());
     let metrics_address = metrics_address
         .map_err(|_| Failure::new("-metrics-addr needs an IP address and a port"))?;
     let login = login(parsed, &client)?;
@@ -147,20 +164,20 @@ fn run(parsed: &Parsed) -> Outcome {
 
 /// Returns the network plugin to install, if the flags enable it.
 fn plugin(parsed: &Parsed) -> Result<Option<Plugin>, Failure> {
-    let Some(programs) = parsed.text("cni-bin-dir") else { return Ok(None) };
+    let Some(programs) = parsed.text(CNI_BIN_DIR) else { return Ok(None) };
     let configuration = parsed
-        .text("cni-net-dir")
+        .text(CNI_NET_DIR)
         .ok_or_else(|| Failure::new("-cni-bin-dir also needs -cni-net-dir"))?;
     Ok(Some(Plugin {
         directories: Directories { programs: programs.into(), configuration: configuration.into() },
-        socket: parsed.text("cni-socket").unwrap_or(node_proxy::plugin::SOCKET).into(),
-        cluster: parsed.text("cluster").unwrap_or_default().to_owned(),
+        socket: parsed.text(CNI_SOCKET).unwrap_or(node_proxy::plugin::SOCKET).into(),
+        cluster: parsed.text(CLUSTER).unwrap_or_default().to_owned(),
     }))
 }
 
 fn plaintext(parsed: &Parsed) -> Result<Option<Plaintext>, Failure> {
-    let is_refused = parsed.is_set("refuse-plaintext");
-    let Some(address) = parsed.text("node-address") else {
+    let is_refused = parsed.is_set(REFUSE_PLAINTEXT);
+    let Some(address) = parsed.text(NODE_ADDRESS) else {
         return if is_refused {
             Err(Failure::new("-refuse-plaintext also needs -node-address"))
         } else {
@@ -173,12 +190,12 @@ fn plaintext(parsed: &Parsed) -> Result<Option<Plaintext>, Failure> {
     Ok(Some(Plaintext {
         node,
         is_refused,
-        node_network: parsed.text("node-network").map(PathBuf::from),
+        node_network: parsed.text(NODE_NETWORK).map(PathBuf::from),
     }))
 }
 
 fn login(parsed: &Parsed, client: &Client) -> Result<Option<Login>, Failure> {
-    match (parsed.text("login-method"), parsed.text("bearer-token-file")) {
+    match (parsed.text(LOGIN_METHOD), parsed.text(BEARER_TOKEN_FILE)) {
         (Some(method), Some(file)) => Ok(Some(Login::new(client.clone(), method, file))),
         (None, None) => Ok(None),
         _ => Err(Failure::new("-login-method and -bearer-token-file must be given together")),

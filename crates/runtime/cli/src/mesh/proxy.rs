@@ -22,6 +22,54 @@ const WORKERS_MAX: usize = 4;
 /// Time for open connections to finish after a stop signal.
 pub(super) const GRACE: Duration = Duration::from_secs(25);
 
+const GATEWAY: Flag = Flag::new(
+    "gateway",
+    ValueKind::Text("string"),
+    "Run as a gateway. The only kind is \"mesh\"; others need Envoy.",
+);
+const LISTEN: Flag = Flag::new(
+    "listen",
+    ValueKind::Text("string"),
+    "Address for connections of other proxies. Needs -service-addr.",
+);
+const LOG_JSON: Flag = Flag::new("log-json", ValueKind::Bool, "Log in JSON format.");
+const LOG_LEVEL: Flag =
+    Flag::new("log-level", ValueKind::Text("string"), "Log level. Defaults to INFO.");
+const PPROF_ADDR: Flag = Flag::new(
+    "pprof-addr",
+    ValueKind::Text("string"),
+    "Accepted for compatibility. Profiles are taken of agents.",
+);
+const PROXY_ID: Flag = Flag::new(
+    "proxy-id",
+    ValueKind::Text("string"),
+    "ID of the proxy's registration. Also CONNECT_PROXY_ID.",
+);
+const REGISTER: Flag = Flag::new(
+    "register",
+    ValueKind::Bool,
+    "Register the proxy with the agent. Needs -listen or -gateway.",
+);
+const REGISTER_ID: Flag =
+    Flag::new("register-id", ValueKind::Text("string"), "Suffix for the ID of that registration.");
+const SERVICE: Flag = Flag::new(
+    "service",
+    ValueKind::Text("string"),
+    "Name of the service that the proxy represents.",
+);
+const SERVICE_ADDR: Flag =
+    Flag::new("service-addr", ValueKind::Text("string"), "Address of the local service.");
+const SIDECAR_FOR: Flag = Flag::new(
+    "sidecar-for",
+    ValueKind::Text("string"),
+    "ID of the service instance whose sidecar this proxy is. Also CONNECT_SIDECAR_FOR.",
+);
+const UPSTREAM: Flag = Flag::new(
+    "upstream",
+    ValueKind::Text("value"),
+    "Service to reach, as name:port or name:address:port. May be repeated.",
+);
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "connect proxy",
@@ -36,54 +84,18 @@ pub const COMMAND: Command = Command {
     flags: &[
         gateway::ADDRESS,
         gateway::DEREGISTER,
-        Flag::new(
-            "gateway",
-            ValueKind::Text("string"),
-            "Run as a gateway. The only kind is \"mesh\"; others need Envoy.",
-        ),
-        Flag::new(
-            "listen",
-            ValueKind::Text("string"),
-            "Address for connections of other proxies. Needs -service-addr.",
-        ),
-        Flag::new("log-json", ValueKind::Bool, "Log in JSON format."),
-        Flag::new("log-level", ValueKind::Text("string"), "Log level. Defaults to INFO."),
-        Flag::new(
-            "pprof-addr",
-            ValueKind::Text("string"),
-            "Accepted for compatibility. Profiles are taken of agents.",
-        ),
-        Flag::new(
-            "proxy-id",
-            ValueKind::Text("string"),
-            "ID of the proxy's registration. Also CONNECT_PROXY_ID.",
-        ),
-        Flag::new(
-            "register",
-            ValueKind::Bool,
-            "Register the proxy with the agent. Needs -listen or -gateway.",
-        ),
-        Flag::new(
-            "register-id",
-            ValueKind::Text("string"),
-            "Suffix for the ID of that registration.",
-        ),
-        Flag::new(
-            "service",
-            ValueKind::Text("string"),
-            "Name of the service that the proxy represents.",
-        ),
-        Flag::new("service-addr", ValueKind::Text("string"), "Address of the local service."),
-        Flag::new(
-            "sidecar-for",
-            ValueKind::Text("string"),
-            "ID of the service instance whose sidecar this proxy is. Also CONNECT_SIDECAR_FOR.",
-        ),
-        Flag::new(
-            "upstream",
-            ValueKind::Text("value"),
-            "Service to reach, as name:port or name:address:port. May be repeated.",
-        ),
+        GATEWAY,
+        LISTEN,
+        LOG_JSON,
+        LOG_LEVEL,
+        PPROF_ADDR,
+        PROXY_ID,
+        REGISTER,
+        REGISTER_ID,
+        SERVICE,
+        SERVICE_ADDR,
+        SIDECAR_FOR,
+        UPSTREAM,
         gateway::WAN_ADDRESS,
     ],
     shared: Shared::HttpAndServer,
@@ -117,10 +129,10 @@ pub(super) fn start(
     parsed: &Parsed,
     run: impl AsyncFnOnce(CancellationToken) -> Result<(), String>,
 ) -> Outcome {
-    let level = parsed.text("log-level").unwrap_or("INFO").to_owned();
+    let level = parsed.text(LOG_LEVEL).unwrap_or("INFO").to_owned();
     log::start(log::LogSettings {
         level,
-        json: parsed.is_set("log-json"),
+        json: parsed.is_set(LOG_JSON),
         ..log::LogSettings::default()
     })
     .map_err(|error| Failure::new(format!("{error:#}")))?;
@@ -195,7 +207,7 @@ fn registration(
     client: &Client,
     source: &Source,
 ) -> Result<Option<SelfRegistration>, Failure> {
-    if !parsed.is_set("register") || *source == Source::MeshGateway {
+    if !parsed.is_set(REGISTER) || *source == Source::MeshGateway {
         return Ok(None);
     }
     let Source::Flags(ProxyConfig { service, inbound: Some(inbound), .. }) = source else {
@@ -207,7 +219,7 @@ fn registration(
         .map_err(|_| Failure::new(format!("-listen {:?} has no valid port", inbound.listen)))?;
     // Others reach a proxy on all interfaces at the address of its node.
     let host = if host == ANY { "" } else { host };
-    let suffix = parsed.text("register-id").unwrap_or_default();
+    let suffix = parsed.text(REGISTER_ID).unwrap_or_default();
     Ok(Some(SelfRegistration::new(client.clone(), service, suffix, host, port)))
 }
 
@@ -216,29 +228,28 @@ const ANY: &str = "0.0.0.0";
 
 /// Returns the source of the settings.
 fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Source, String> {
-    let given = |flag: &str, name: &str| {
+    let given = |flag: Flag, name: &str| {
         let set = || variable(name).filter(|value| !value.is_empty());
         parsed.text(flag).map(str::to_owned).or_else(set)
     };
-    match parsed.text("gateway") {
+    match parsed.text(GATEWAY) {
         Some("mesh") => return Ok(Source::MeshGateway),
         Some(kind) => {
             return Err(format!("-gateway {kind:?} needs Envoy: use `consul connect envoy`"));
         }
         None => {}
     }
-    let service = parsed.text("service");
-    if let Some(id) = given("proxy-id", "CONNECT_PROXY_ID").filter(|_| service.is_none()) {
+    let service = parsed.text(SERVICE);
+    if let Some(id) = given(PROXY_ID, "CONNECT_PROXY_ID").filter(|_| service.is_none()) {
         return Ok(Source::Registration(id));
     }
-    if let Some(instance) =
-        given("sidecar-for", "CONNECT_SIDECAR_FOR").filter(|_| service.is_none())
+    if let Some(instance) = given(SIDECAR_FOR, "CONNECT_SIDECAR_FOR").filter(|_| service.is_none())
     {
         return Ok(Source::SidecarOf(instance));
     }
     let service =
         service.ok_or("name the service with -sidecar-for, -proxy-id or -service")?.to_owned();
-    let inbound = match (parsed.text("listen"), parsed.text("service-addr")) {
+    let inbound = match (parsed.text(LISTEN), parsed.text(SERVICE_ADDR)) {
         (None, None) => None,
         (Some(listen), Some(target)) => {
             Some(Inbound { listen: with_host(listen, ANY), target: with_host(target, "127.0.0.1") })
@@ -246,7 +257,7 @@ fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<
         _ => return Err("-listen and -service-addr must be given together".to_owned()),
     };
     let upstreams: Vec<Upstream> =
-        parsed.values("upstream").map(upstream).collect::<Result<_, _>>()?;
+        parsed.values(UPSTREAM).map(upstream).collect::<Result<_, _>>()?;
     if inbound.is_none() && upstreams.is_empty() {
         return Err(
             "the proxy has nothing to do: give -upstream, or -listen with -service-addr".to_owned()

@@ -20,6 +20,63 @@ use crate::flags::{Flag, Parsed, ValueKind};
 const TABLE: &str = "inet concord-proxy";
 const DNS_PORT: u16 = 53;
 
+const CONSUL_DNS_IP: Flag = Flag::new(
+    "consul-dns-ip",
+    ValueKind::Text("address"),
+    "Address to which DNS queries are redirected.",
+);
+const CONSUL_DNS_PORT: Flag = Flag::new(
+    "consul-dns-port",
+    ValueKind::Uint,
+    "Port to which DNS queries for -consul-dns-ip are redirected.",
+);
+const EXCLUDE_INBOUND_PORT: Flag = Flag::new(
+    "exclude-inbound-port",
+    ValueKind::Text("port"),
+    "Port or range that callers reach directly. Repeatable.",
+);
+const EXCLUDE_OUTBOUND_CIDR: Flag = Flag::new(
+    "exclude-outbound-cidr",
+    ValueKind::Text("cidr"),
+    "Network that is called directly. Repeatable.",
+);
+const EXCLUDE_OUTBOUND_PORT: Flag = Flag::new(
+    "exclude-outbound-port",
+    ValueKind::Text("port"),
+    "Port or range that is called directly. Repeatable.",
+);
+const EXCLUDE_UID: Flag = Flag::new(
+    "exclude-uid",
+    ValueKind::Uint,
+    "User whose connections are not redirected. Repeatable.",
+);
+const NETNS: Flag = Flag::new(
+    "netns",
+    ValueKind::Text("path"),
+    "File of the network namespace. Defaults to that of this process.",
+);
+const NODE_NAME: Flag = Flag::new(
+    "node-name",
+    ValueKind::Text("string"),
+    "Node in the catalog with the registration of -proxy-id.",
+);
+const PROXY_ID: Flag = Flag::new(
+    "proxy-id",
+    ValueKind::Text("string"),
+    "ID of the proxy's registration, which has its ports.",
+);
+const PROXY_INBOUND_PORT: Flag = Flag::new(
+    "proxy-inbound-port",
+    ValueKind::Uint,
+    "Without -proxy-id: port of the proxy for callers.",
+);
+const PROXY_OUTBOUND_PORT: Flag = Flag::new(
+    "proxy-outbound-port",
+    ValueKind::Uint,
+    "Without -proxy-id: port of the proxy for outgoing connections. Defaults to 15001.",
+);
+const PROXY_UID: Flag = Flag::new("proxy-uid", ValueKind::Uint, "User ID of the proxy. Required.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "connect redirect-traffic",
@@ -29,62 +86,18 @@ pub const COMMAND: Command = Command {
             needs the program nft and CAP_NET_ADMIN. Each call replaces the rules of the previous one.\n\n    $ consul \
             connect redirect-traffic -proxy-id web-proxy -proxy-uid 1234",
     flags: &[
-        Flag::new(
-            "consul-dns-ip",
-            ValueKind::Text("address"),
-            "Address to which DNS queries are redirected.",
-        ),
-        Flag::new(
-            "consul-dns-port",
-            ValueKind::Uint,
-            "Port to which DNS queries for -consul-dns-ip are redirected.",
-        ),
-        Flag::new(
-            "exclude-inbound-port",
-            ValueKind::Text("port"),
-            "Port or range that callers reach directly. Repeatable.",
-        ),
-        Flag::new(
-            "exclude-outbound-cidr",
-            ValueKind::Text("cidr"),
-            "Network that is called directly. Repeatable.",
-        ),
-        Flag::new(
-            "exclude-outbound-port",
-            ValueKind::Text("port"),
-            "Port or range that is called directly. Repeatable.",
-        ),
-        Flag::new(
-            "exclude-uid",
-            ValueKind::Uint,
-            "User whose connections are not redirected. Repeatable.",
-        ),
-        Flag::new(
-            "netns",
-            ValueKind::Text("path"),
-            "File of the network namespace. Defaults to that of this process.",
-        ),
-        Flag::new(
-            "node-name",
-            ValueKind::Text("string"),
-            "Node in the catalog with the registration of -proxy-id.",
-        ),
-        Flag::new(
-            "proxy-id",
-            ValueKind::Text("string"),
-            "ID of the proxy's registration, which has its ports.",
-        ),
-        Flag::new(
-            "proxy-inbound-port",
-            ValueKind::Uint,
-            "Without -proxy-id: port of the proxy for callers.",
-        ),
-        Flag::new(
-            "proxy-outbound-port",
-            ValueKind::Uint,
-            "Without -proxy-id: port of the proxy for outgoing connections. Defaults to 15001.",
-        ),
-        Flag::new("proxy-uid", ValueKind::Uint, "User ID of the proxy. Required."),
+        CONSUL_DNS_IP,
+        CONSUL_DNS_PORT,
+        EXCLUDE_INBOUND_PORT,
+        EXCLUDE_OUTBOUND_CIDR,
+        EXCLUDE_OUTBOUND_PORT,
+        EXCLUDE_UID,
+        NETNS,
+        NODE_NAME,
+        PROXY_ID,
+        PROXY_INBOUND_PORT,
+        PROXY_OUTBOUND_PORT,
+        PROXY_UID,
     ],
     shared: Shared::Http,
     run: Run::Once(run),
@@ -99,17 +112,17 @@ struct Ports {
 }
 
 fn run(parsed: &Parsed) -> Outcome {
-    if parsed.uint("proxy-uid").is_none() {
+    if parsed.uint(PROXY_UID).is_none() {
         return Err(Failure::new("-proxy-uid is required"));
     }
-    let port = |flag: &str| port(parsed, flag).map_err(Failure::new);
+    let port = |flag: Flag| port(parsed, flag).map_err(Failure::new);
     let redirect = |ports: &Ports| {
         rules(parsed, ports)
-            .and_then(|rules| apply(parsed.text("netns"), &rules))
+            .and_then(|rules| apply(parsed.text(NETNS), &rules))
             .map_err(Failure::new)?;
         Ok(Report::line("Successfully applied traffic redirection rules"))
     };
-    match (parsed.text("proxy-id"), port("proxy-inbound-port")?, port("proxy-outbound-port")?) {
+    match (parsed.text(PROXY_ID), port(PROXY_INBOUND_PORT)?, port(PROXY_OUTBOUND_PORT)?) {
         (Some(id), None, None) => with_agent(parsed, |client| async move {
             redirect(&registered_ports(parsed, &client, id).await.map_err(Failure::new)?)
         }),
@@ -126,7 +139,7 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 /// Reads a flag with a port; `None` if it is zero or not given.
-pub(super) fn port(parsed: &Parsed, flag: &str) -> Result<Option<u16>, String> {
+pub(super) fn port(parsed: &Parsed, flag: Flag) -> Result<Option<u16>, String> {
     let given = parsed.text(flag).filter(|given| *given != "0");
     given
         .map(|given| given.parse().map_err(|_| format!("-{flag} {given:?} is not a port")))
@@ -150,7 +163,7 @@ async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<
     plain.extend(
         proxy.expose.paths.iter().filter_map(|path| u16::try_from(path.listener_port).ok()),
     );
-    if proxy.expose.checks && parsed.text("node-name").is_none() {
+    if proxy.expose.checks && parsed.text(NODE_NAME).is_none() {
         let checks = read(client, "/v1/agent/checks", "").await?.unwrap_or_default();
         let checks = checks.as_object().into_iter().flatten().map(|(_, check)| check);
         let own =
@@ -165,16 +178,16 @@ async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<
 /// Returns the rules in the language of `nft`. Each value is parsed first, so that none can add
 /// rules.
 fn rules(parsed: &Parsed, Ports { inbound, outbound, plain }: &Ports) -> Result<String, String> {
-    let each = |flag: &str, rule: &dyn Fn(&str) -> Option<String>| -> Result<String, String> {
+    let each = |flag: Flag, rule: &dyn Fn(&str) -> Option<String>| -> Result<String, String> {
         let line = |given: &str| rule(given).ok_or_else(|| format!("-{flag} {given:?} is invalid"));
         parsed.values(flag).map(|given| Ok(format!("{} return\n", line(given)?))).collect()
     };
     let user = |given: &str| Some(format!("meta skuid {}", given.parse::<u32>().ok()?));
-    let users = each("proxy-uid", &user)? + &each("exclude-uid", &user)?;
+    let users = each(PROXY_UID, &user)? + &each(EXCLUDE_UID, &user)?;
     let direct =
-        each("exclude-outbound-port", &to_ports)? + &each("exclude-outbound-cidr", &to_network)?;
+        each(EXCLUDE_OUTBOUND_PORT, &to_ports)? + &each(EXCLUDE_OUTBOUND_CIDR, &to_network)?;
     let plain: String = plain.iter().map(|port| format!("tcp dport {port} return\n")).collect();
-    let (open, dns) = (each("exclude-inbound-port", &to_ports)?, dns_rule(parsed)?);
+    let (open, dns) = (each(EXCLUDE_INBOUND_PORT, &to_ports)?, dns_rule(parsed)?);
     Ok(format!(
         "add table {TABLE}
         delete table {TABLE}
@@ -222,7 +235,7 @@ fn family(address: IpAddr) -> &'static str {
 /// Returns the rule for DNS. As in Consul, a port redirects only the queries that are sent to the
 /// given address.
 fn dns_rule(parsed: &Parsed) -> Result<String, String> {
-    let (given, port) = (parsed.text("consul-dns-ip"), port(parsed, "consul-dns-port")?);
+    let (given, port) = (parsed.text(CONSUL_DNS_IP), port(parsed, CONSUL_DNS_PORT)?);
     let address: IpAddr =
         given.unwrap_or("127.0.0.1").parse().map_err(|_| "-consul-dns-ip is not an IP address")?;
     let (queries, family) =

@@ -15,6 +15,9 @@ pub const COMMAND: Command = super::group(
     "Shows what the Envoy proxies of an agent got, and what they rejected.",
 );
 
+const PROXY_ID: Flag =
+    Flag::new("proxy-id", ValueKind::Text("string"), "ID of a proxy whose configuration is shown.");
+
 /// The row of `proxy`.
 pub const PROXY: Command = Command {
     name: "troubleshoot proxy",
@@ -23,18 +26,14 @@ pub const PROXY: Command = Command {
     about: "Lists the Envoy proxies that get their configuration from this agent, with the parts that they \
             rejected.\n\nShow the configuration of a proxy in Envoy's format:\n\n    $ consul troubleshoot proxy -proxy-id \
             web-sidecar-proxy",
-    flags: &[Flag::new(
-        "proxy-id",
-        ValueKind::Text("string"),
-        "ID of a proxy whose configuration is shown.",
-    )],
+    flags: &[PROXY_ID],
     shared: Shared::Http,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
     with_agent(parsed, |client| async move {
-        match parsed.text("proxy-id") {
+        match parsed.text(PROXY_ID) {
             Some(id) => {
                 let found = read(&client, "/v1/agent/connect/proxy", id).await?;
                 let unknown = || {

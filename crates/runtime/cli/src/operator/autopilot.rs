@@ -2,7 +2,7 @@
 
 use model::{AutopilotConfig, AutopilotState, format_duration, parse_duration};
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
@@ -31,6 +31,44 @@ pub const GET_CONFIG: Command = Command {
     run: Run::Once(get_config),
 };
 
+const CLEANUP_DEAD_SERVERS: Flag = Flag::new(
+    "cleanup-dead-servers",
+    ValueKind::Text("true|false"),
+    "Remove failed servers from the Raft configuration.",
+);
+const DISABLE_UPGRADE_MIGRATION: Flag = Flag::new(
+    "disable-upgrade-migration",
+    ValueKind::Text("true|false"),
+    "Accepted for compatibility. There are no upgrade migrations.",
+);
+const LAST_CONTACT_THRESHOLD: Flag = Flag::new(
+    "last-contact-threshold",
+    ValueKind::Text("200ms"),
+    "Time without contact to the leader after which a server is unhealthy.",
+);
+const MAX_TRAILING_LOGS: Flag = Flag::new(
+    "max-trailing-logs",
+    ValueKind::Uint,
+    "Number of log entries by which a healthy server can be behind.",
+);
+const MIN_QUORUM: Flag =
+    Flag::new("min-quorum", ValueKind::Uint, "Minimum number of voters to keep.");
+const REDUNDANCY_ZONE_TAG: Flag = Flag::new(
+    "redundancy-zone-tag",
+    ValueKind::Text("value"),
+    "Node metadata key with the zone of a server.",
+);
+const SERVER_STABILIZATION_TIME: Flag = Flag::new(
+    "server-stabilization-time",
+    ValueKind::Text("10s"),
+    "Time for which a new server must be healthy before it can vote.",
+);
+const UPGRADE_VERSION_TAG: Flag = Flag::new(
+    "upgrade-version-tag",
+    ValueKind::Text("value"),
+    "Accepted for compatibility. There are no upgrade migrations.",
+);
+
 /// The row of `set-config`.
 pub const SET_CONFIG: Command = Command {
     name: "operator autopilot set-config",
@@ -38,42 +76,14 @@ pub const SET_CONFIG: Command = Command {
     usage: "[options]",
     about: "Changes the given settings of autopilot.",
     flags: &[
-        Flag::new(
-            "cleanup-dead-servers",
-            ValueKind::Text("true|false"),
-            "Remove failed servers from the Raft configuration.",
-        ),
-        Flag::new(
-            "disable-upgrade-migration",
-            ValueKind::Text("true|false"),
-            "Accepted for compatibility. There are no upgrade migrations.",
-        ),
-        Flag::new(
-            "last-contact-threshold",
-            ValueKind::Text("200ms"),
-            "Time without contact to the leader after which a server is unhealthy.",
-        ),
-        Flag::new(
-            "max-trailing-logs",
-            ValueKind::Uint,
-            "Number of log entries by which a healthy server can be behind.",
-        ),
-        Flag::new("min-quorum", ValueKind::Uint, "Minimum number of voters to keep."),
-        Flag::new(
-            "redundancy-zone-tag",
-            ValueKind::Text("value"),
-            "Node metadata key with the zone of a server.",
-        ),
-        Flag::new(
-            "server-stabilization-time",
-            ValueKind::Text("10s"),
-            "Time for which a new server must be healthy before it can vote.",
-        ),
-        Flag::new(
-            "upgrade-version-tag",
-            ValueKind::Text("value"),
-            "Accepted for compatibility. There are no upgrade migrations.",
-        ),
+        CLEANUP_DEAD_SERVERS,
+        DISABLE_UPGRADE_MIGRATION,
+        LAST_CONTACT_THRESHOLD,
+        MAX_TRAILING_LOGS,
+        MIN_QUORUM,
+        REDUNDANCY_ZONE_TAG,
+        SERVER_STABILIZATION_TIME,
+        UPGRADE_VERSION_TAG,
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(set_config),
@@ -91,7 +101,7 @@ pub const STATE: Command = Command {
 };
 
 fn is_json(parsed: &Parsed) -> Result<bool, Failure> {
-    match parsed.text("format") {
+    match parsed.text(FORMAT) {
         None | Some("pretty") => Ok(false),
         Some("json") => Ok(true),
         Some(other) => Err(Failure::new(format!("Invalid format {other:?}: use pretty or json"))),
@@ -140,7 +150,7 @@ fn set_config(parsed: &Parsed) -> Outcome {
             .await
             .map_err(|error| querying(&error))?;
         let new = changed(old, parsed).map_err(Failure::new)?;
-        let datacenter = parsed.value("datacenter").unwrap_or_default();
+        let datacenter = parsed.value(DATACENTER).unwrap_or_default();
         match client
             .set_autopilot_config(&new, datacenter)
             .await
@@ -155,29 +165,29 @@ fn set_config(parsed: &Parsed) -> Outcome {
 }
 
 fn changed(mut config: AutopilotConfig, parsed: &Parsed) -> Result<AutopilotConfig, String> {
-    let boolean = |name: &str, old: bool| match parsed.text(name) {
+    let boolean = |flag: Flag, old: bool| match parsed.text(flag) {
         None => Ok(old),
         Some(text) => config::parse_bool(text)
-            .ok_or_else(|| format!("invalid value {text:?} for flag -{name}")),
+            .ok_or_else(|| format!("invalid value {text:?} for flag -{flag}")),
     };
-    let duration = |name: &str, old| match parsed.text(name) {
+    let duration = |flag: Flag, old| match parsed.text(flag) {
         None => Ok(old),
         Some(text) => parse_duration(text)
-            .map_err(|error| format!("invalid value {text:?} for flag -{name}: {error}")),
+            .map_err(|error| format!("invalid value {text:?} for flag -{flag}: {error}")),
     };
-    config.cleanup_dead_servers = boolean("cleanup-dead-servers", config.cleanup_dead_servers)?;
+    config.cleanup_dead_servers = boolean(CLEANUP_DEAD_SERVERS, config.cleanup_dead_servers)?;
     config.disable_upgrade_migration =
-        boolean("disable-upgrade-migration", config.disable_upgrade_migration)?;
+        boolean(DISABLE_UPGRADE_MIGRATION, config.disable_upgrade_migration)?;
     config.last_contact_threshold =
-        duration("last-contact-threshold", config.last_contact_threshold)?;
+        duration(LAST_CONTACT_THRESHOLD, config.last_contact_threshold)?;
     config.server_stabilization_time =
-        duration("server-stabilization-time", config.server_stabilization_time)?;
-    config.max_trailing_logs = parsed.uint("max-trailing-logs").unwrap_or(config.max_trailing_logs);
-    config.min_quorum = parsed.uint("min-quorum").unwrap_or(config.min_quorum);
-    if let Some(tag) = parsed.value("redundancy-zone-tag") {
+        duration(SERVER_STABILIZATION_TIME, config.server_stabilization_time)?;
+    config.max_trailing_logs = parsed.uint(MAX_TRAILING_LOGS).unwrap_or(config.max_trailing_logs);
+    config.min_quorum = parsed.uint(MIN_QUORUM).unwrap_or(config.min_quorum);
+    if let Some(tag) = parsed.value(REDUNDANCY_ZONE_TAG) {
         tag.clone_into(&mut config.redundancy_zone_tag);
     }
-    if let Some(tag) = parsed.value("upgrade-version-tag") {
+    if let Some(tag) = parsed.value(UPGRADE_VERSION_TAG) {
         tag.clone_into(&mut config.upgrade_version_tag);
     }
     Ok(config)

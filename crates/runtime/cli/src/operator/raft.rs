@@ -3,7 +3,7 @@
 use client::PeerToRemove;
 use model::RaftServer;
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
@@ -19,20 +19,26 @@ pub const COMMAND: Command = Command {
     run: Run::Group,
 };
 
+const DETAILED: Flag = Flag::new(
+    "detailed",
+    ValueKind::Bool,
+    "Accepted for compatibility. The indexes are always shown.",
+);
+
 /// The row of `list-peers`.
 pub const LIST_PEERS: Command = Command {
     name: "operator raft list-peers",
     synopsis: "Display the current Raft peer configuration",
     usage: "[options]",
     about: "Lists the Raft servers with their role and vote.",
-    flags: &[Flag::new(
-        "detailed",
-        ValueKind::Bool,
-        "Accepted for compatibility. The indexes are always shown.",
-    )],
+    flags: &[DETAILED],
     shared: Shared::HttpAndServer,
     run: Run::Once(list_peers),
 };
+
+const ADDRESS: Flag =
+    Flag::new("address", ValueKind::Text("string"), "RPC address of the server, as host:8300.");
+const ID: Flag = Flag::new("id", ValueKind::Text("string"), "UUID of the server.");
 
 /// The row of `remove-peer`.
 pub const REMOVE_PEER: Command = Command {
@@ -41,13 +47,12 @@ pub const REMOVE_PEER: Command = Command {
     usage: "[options]",
     about: "Removes a server that is permanently gone and unknown to gossip. Prefer `consul leave` on the \
             server, or `consul force-leave`.",
-    flags: &[
-        Flag::new("address", ValueKind::Text("string"), "RPC address of the server, as host:8300."),
-        Flag::new("id", ValueKind::Text("string"), "UUID of the server."),
-    ],
+    flags: &[ADDRESS, ID],
     shared: Shared::HttpAndServer,
     run: Run::Once(remove_peer),
 };
+
+const LEADER_ID: Flag = Flag::new("id", ValueKind::Text("string"), "UUID of the new leader.");
 
 /// The row of `transfer-leader`.
 pub const TRANSFER_LEADER: Command = Command {
@@ -55,7 +60,7 @@ pub const TRANSFER_LEADER: Command = Command {
     synopsis: "Transfer raft leadership to another node",
     usage: "[options]",
     about: "Transfers leadership to the server given by -id, or to the most suitable one.",
-    flags: &[Flag::new("id", ValueKind::Text("string"), "UUID of the new leader.")],
+    flags: &[LEADER_ID],
     shared: Shared::HttpAndServer,
     run: Run::Once(transfer_leader),
 };
@@ -108,7 +113,7 @@ fn row(server: &RaftServer, leader_index: u64) -> Vec<String> {
 }
 
 fn remove_peer(parsed: &Parsed) -> Outcome {
-    let (peer, done) = match (parsed.text("id"), parsed.text("address")) {
+    let (peer, done) = match (parsed.text(ID), parsed.text(ADDRESS)) {
         (Some(_), Some(_)) => {
             return Err(Failure::new("Error removing peer: cannot give both an address and id"));
         }
@@ -127,7 +132,7 @@ fn remove_peer(parsed: &Parsed) -> Outcome {
     };
     with_agent(parsed, async |client| {
         let removed =
-            client.raft_remove_peer(&peer, parsed.value("datacenter").unwrap_or_default()).await;
+            client.raft_remove_peer(&peer, parsed.value(DATACENTER).unwrap_or_default()).await;
         removed
             .map(|()| Report::line(done))
             .map_err(|error| Failure::new(format!("Error removing peer: {error}")))
@@ -136,7 +141,7 @@ fn remove_peer(parsed: &Parsed) -> Outcome {
 
 fn transfer_leader(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
-        let done = client.raft_transfer_leader(parsed.text("id")).await;
+        let done = client.raft_transfer_leader(parsed.text(LEADER_ID)).await;
         done.map(|()| Report::line("Success"))
             .map_err(|error| Failure::new(format!("Error transferring leadership: {error}")))
     })

@@ -11,6 +11,17 @@ use uuid::Uuid;
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::flags::{Flag, Parsed, ValueKind};
 
+const DATA_DIR: Flag =
+    Flag::new("data-dir", ValueKind::Text("path"), "Data directory of the server.");
+const PEER: Flag = Flag::new(
+    "peer",
+    ValueKind::Text("id@ip:port"),
+    "Server of the new configuration, as ID@IP:PORT, with /nonvoter at the end for a server without a vote. \
+            May be repeated.",
+);
+const DRY_RUN: Flag = Flag::new("dry-run", ValueKind::Bool, "Only show the changes (default).");
+const YES: Flag = Flag::new("yes", ValueKind::Bool, "Apply the changes.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "operator raft recover",
@@ -20,29 +31,19 @@ pub const COMMAND: Command = Command {
             majority of its servers; writes that only the lost servers had are lost. Stop all remaining servers, \
             run this command on each of them with the same -peer list, then start them. Without -yes, it only \
             shows the changes.",
-    flags: &[
-        Flag::new("data-dir", ValueKind::Text("path"), "Data directory of the server."),
-        Flag::new(
-            "peer",
-            ValueKind::Text("id@ip:port"),
-            "Server of the new configuration, as ID@IP:PORT, with /nonvoter at the end for a server without a vote. \
-            May be repeated.",
-        ),
-        Flag::new("dry-run", ValueKind::Bool, "Only show the changes (default)."),
-        Flag::new("yes", ValueKind::Bool, "Apply the changes."),
-    ],
+    flags: &[DATA_DIR, PEER, DRY_RUN, YES],
     shared: Shared::None,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
     let failed = |error: &dyn std::fmt::Display| Failure::new(format!("Error recovering: {error}"));
-    let Some(data_dir) = parsed.text("data-dir").map(Path::new) else {
+    let Some(data_dir) = parsed.text(DATA_DIR).map(Path::new) else {
         return Err(Failure::usage_error("Error recovering: -data-dir is required"));
     };
-    let is_dry = parsed.is_set("dry-run") || !parsed.is_set("yes");
+    let is_dry = parsed.is_set(DRY_RUN) || !parsed.is_set(YES);
     let peers: Vec<RecoveryPeer> =
-        parsed.values("peer").map(peer).collect::<Result<_, _>>().map_err(Failure::new)?;
+        parsed.values(PEER).map(peer).collect::<Result<_, _>>().map_err(Failure::new)?;
     if peers.is_empty() {
         return Err(Failure::usage_error(
             "Error recovering: name each server of the new configuration with -peer=id@ip:port",

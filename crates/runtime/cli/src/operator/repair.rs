@@ -10,6 +10,10 @@ use super::recover::node_id;
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::flags::{Flag, Parsed, ValueKind};
 
+const DATA_DIR: Flag =
+    Flag::new("data-dir", ValueKind::Text("path"), "Data directory of the server.");
+const YES: Flag = Flag::new("yes", ValueKind::Bool, "Repair the files and accept the loss.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "operator raft repair",
@@ -19,20 +23,17 @@ pub const COMMAND: Command = Command {
             With -yes, it moves the files aside and builds a new state from all readable entries; the server is \
             then the only member of its cluster. A server with intact peers does not need this command: it \
             repairs itself when it starts.",
-    flags: &[
-        Flag::new("data-dir", ValueKind::Text("path"), "Data directory of the server."),
-        Flag::new("yes", ValueKind::Bool, "Repair the files and accept the loss."),
-    ],
+    flags: &[DATA_DIR, YES],
     shared: Shared::None,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
     let failed = |error: &dyn std::fmt::Display| Failure::new(format!("Error repairing: {error}"));
-    let Some(data_dir) = parsed.text("data-dir").map(Path::new) else {
+    let Some(data_dir) = parsed.text(DATA_DIR).map(Path::new) else {
         return Err(Failure::usage_error("Error repairing: -data-dir is required"));
     };
-    let is_dry = !parsed.is_set("yes");
+    let is_dry = !parsed.is_set(YES);
     let own = node_id(data_dir).map_err(|error| failed(&error))?;
     let _lock = DataDirLock::take(data_dir).map_err(|error| failed(&error))?;
     let runtime = tokio::runtime::Builder::new_current_thread()

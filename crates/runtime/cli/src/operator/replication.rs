@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use model::{ReplicationProgress, format_duration};
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
 
 const ACCEPT: &str =
     "Continue to replicate from this rebuilt datacenter. Deletes replicated data that it lacks.";
+
+const ACCEPT_SOURCE: Flag = Flag::new("accept-source", ValueKind::Text("datacenter"), ACCEPT);
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -19,16 +21,16 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Lists the data that this datacenter replicates from others, how far it may be behind, and the last \
             error.",
-    flags: &[Flag::new("accept-source", ValueKind::Text("datacenter"), ACCEPT)],
+    flags: &[ACCEPT_SOURCE],
     shared: Shared::HttpAndServer,
     run: Run::Once(replication),
 };
 
 fn replication(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
-        if let Some(source) = parsed.text("accept-source") {
+        if let Some(source) = parsed.text(ACCEPT_SOURCE) {
             let done = client
-                .accept_replication_source(source, parsed.text("datacenter").unwrap_or_default())
+                .accept_replication_source(source, parsed.text(DATACENTER).unwrap_or_default())
                 .await;
             return done
                 .map(|()| Report::line("Success"))

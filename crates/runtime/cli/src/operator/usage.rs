@@ -20,17 +20,19 @@ pub const COMMAND: Command = Command {
     run: Run::Group,
 };
 
+const ALL_DATACENTERS: Flag =
+    Flag::new("all-datacenters", ValueKind::Bool, "Show the usage of all known datacenters.");
+const BILLABLE: Flag =
+    Flag::new("billable", ValueKind::Bool, "Show only billable service instances.");
+const CONNECT: Flag = Flag::new("connect", ValueKind::Bool, "Show only Connect service instances.");
+
 /// The row of `instances`.
 pub const INSTANCES: Command = Command {
     name: "operator usage instances",
     synopsis: "Display service instance usage information",
     usage: "[options]",
     about: "Prints the number of registered services and service instances per datacenter.",
-    flags: &[
-        Flag::new("all-datacenters", ValueKind::Bool, "Show the usage of all known datacenters."),
-        Flag::new("billable", ValueKind::Bool, "Show only billable service instances."),
-        Flag::new("connect", ValueKind::Bool, "Show only Connect service instances."),
-    ],
+    flags: &[ALL_DATACENTERS, BILLABLE, CONNECT],
     shared: Shared::HttpAndServer,
     run: Run::Once(instances),
 };
@@ -39,7 +41,7 @@ type Usage = BTreeMap<String, ServiceUsage>;
 
 fn instances(parsed: &Parsed) -> Outcome {
     let (billable, connect, all) =
-        (parsed.is_set("billable"), parsed.is_set("connect"), parsed.is_set("all-datacenters"));
+        (parsed.is_set(BILLABLE), parsed.is_set(CONNECT), parsed.is_set(ALL_DATACENTERS));
     if billable && connect {
         return Err(Failure::new("Cannot specify both -billable and -connect flags"));
     }

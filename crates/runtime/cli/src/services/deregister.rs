@@ -4,19 +4,21 @@ use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
+const ID: Flag = Flag::new("id", ValueKind::Text("string"), "ID of the instance.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "services deregister",
     synopsis: "Deregister services with the local agent",
     usage: "[options] [FILE...]",
     about: "Deregisters services from the agent: those defined in files, or the one given by -id.",
-    flags: &[Flag::new("id", ValueKind::Text("string"), "ID of the instance.")],
+    flags: &[ID],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let ids: Vec<String> = match (parsed.text("id"), parsed.args.is_empty()) {
+    let ids: Vec<String> = match (parsed.text(ID), parsed.args.is_empty()) {
         (None, true) => {
             return Err(Failure::new(
                 "Service deregistration requires at least one argument or -id.",

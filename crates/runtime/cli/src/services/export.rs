@@ -4,7 +4,7 @@ use client::Method;
 use model::Json;
 use serde_json::json;
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::{pretty_json, table};
@@ -12,10 +12,19 @@ use crate::output::{pretty_json, table};
 /// Path of the entry that names the exported services.
 const ENTRY: [&str; 3] = ["config", "exported-services", "default"];
 
-const LIST_FLAGS: &[Flag] = &[
-    Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json."),
-    Flag::new("filter", ValueKind::Text("string"), "Filter expression for services."),
-];
+const FORMAT: Flag =
+    Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.");
+const FILTER: Flag =
+    Flag::new("filter", ValueKind::Text("string"), "Filter expression for services.");
+
+const LIST_FLAGS: &[Flag] = &[FORMAT, FILTER];
+
+const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the service. Required.");
+const CONSUMER_PEERS: Flag = Flag::new(
+    "consumer-peers",
+    ValueKind::Text("string"),
+    "Peered clusters that can use the service, separated by commas. Required.",
+);
 
 /// The row of `export`.
 pub const EXPORT: Command = Command {
@@ -24,14 +33,7 @@ pub const EXPORT: Command = Command {
     usage: "[options]",
     about: "Allows peered clusters to use a service. It changes the exported-services config entry and can be \
             repeated.",
-    flags: &[
-        Flag::new("name", ValueKind::Text("string"), "Name of the service. Required."),
-        Flag::new(
-            "consumer-peers",
-            ValueKind::Text("string"),
-            "Peered clusters that can use the service, separated by commas. Required.",
-        ),
-    ],
+    flags: &[NAME, CONSUMER_PEERS],
     shared: Shared::HttpAndServer,
     run: Run::Once(export),
 };
@@ -59,9 +61,8 @@ pub const IMPORTED: Command = Command {
 };
 
 fn export(parsed: &Parsed) -> Outcome {
-    let name =
-        parsed.text("name").ok_or_else(|| Failure::new("Missing the required -name flag"))?;
-    let given = parsed.text("consumer-peers").unwrap_or_default();
+    let name = parsed.text(NAME).ok_or_else(|| Failure::new("Missing the required -name flag"))?;
+    let given = parsed.text(CONSUMER_PEERS).unwrap_or_default();
     let peers: Vec<&str> =
         given.split(',').map(str::trim).filter(|peer| !peer.is_empty()).collect();
     if peers.is_empty() {
@@ -82,7 +83,7 @@ fn export(parsed: &Parsed) -> Outcome {
         let index = entry["ModifyIndex"].as_u64().unwrap_or_default().to_string();
         add_consumers(&mut entry, name, &peers);
         let mut pairs = vec![("cas", index.as_str())];
-        pairs.extend(parsed.text("datacenter").map(|datacenter| ("dc", datacenter)));
+        pairs.extend(parsed.text(DATACENTER).map(|datacenter| ("dc", datacenter)));
         let written = client.write_document(Method::Put, &["config"], &pairs, &entry).await;
         match written
             .map_err(|error| Failure::new(format!("Error writing config entry: {error}")))?
@@ -133,13 +134,13 @@ fn imported(parsed: &Parsed) -> Outcome {
 
 /// Prints the services of `/v1/KIND-services` with their peers.
 fn list(parsed: &Parsed, kind: &str, header: &str, peers: impl Fn(&Json) -> String) -> Outcome {
-    let format = parsed.text("format").unwrap_or("pretty");
+    let format = parsed.text(FORMAT).unwrap_or("pretty");
     if !matches!(format, "pretty" | "json") {
         return Err(Failure::new("Invalid format, valid formats are {pretty|json}"));
     }
     with_agent(parsed, async |client| {
         let filter: Vec<_> =
-            parsed.text("filter").map(|filter| ("filter", filter)).into_iter().collect();
+            parsed.text(FILTER).map(|filter| ("filter", filter)).into_iter().collect();
         let found =
             client.document(&[&format!("{kind}-services")], &filter, &query_options(parsed)).await;
         let found = found

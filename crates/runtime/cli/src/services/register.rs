@@ -8,35 +8,33 @@ use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::pairs;
 
+const ADDRESS: Flag = Flag::new(
+    "address",
+    ValueKind::Text("string"),
+    "Address of the instance. Defaults to the agent's address.",
+);
+const ID: Flag =
+    Flag::new("id", ValueKind::Text("string"), "ID of the instance. Defaults to the name.");
+const KIND: Flag =
+    Flag::new("kind", ValueKind::Text("string"), "Kind of the service, such as connect-proxy.");
+const META: Flag =
+    Flag::new("meta", ValueKind::Text("key=value"), "Metadata of the instance. May be repeated.");
+const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the service.");
+const PORT: Flag = Flag::new("port", ValueKind::Int, "Port of the instance.");
+const SOCKET: Flag =
+    Flag::new("socket", ValueKind::Text("string"), "Path of the Unix socket of the instance.");
+const TAG: Flag =
+    Flag::new("tag", ValueKind::Text("string"), "Tag of the instance. May be repeated.");
+const TAGGED_ADDRESS: Flag =
+    Flag::new("tagged-address", ValueKind::Text("lan=ip:port"), "Tagged address. May be repeated.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "services register",
     synopsis: "Register services with the local agent",
     usage: "[options] [FILE...]",
     about: "Registers services with the agent: those defined in configuration files, or one described by flags.",
-    flags: &[
-        Flag::new(
-            "address",
-            ValueKind::Text("string"),
-            "Address of the instance. Defaults to the agent's address.",
-        ),
-        Flag::new("id", ValueKind::Text("string"), "ID of the instance. Defaults to the name."),
-        Flag::new("kind", ValueKind::Text("string"), "Kind of the service, such as connect-proxy."),
-        Flag::new(
-            "meta",
-            ValueKind::Text("key=value"),
-            "Metadata of the instance. May be repeated.",
-        ),
-        Flag::new("name", ValueKind::Text("string"), "Name of the service."),
-        Flag::new("port", ValueKind::Int, "Port of the instance."),
-        Flag::new("socket", ValueKind::Text("string"), "Path of the Unix socket of the instance."),
-        Flag::new("tag", ValueKind::Text("string"), "Tag of the instance. May be repeated."),
-        Flag::new(
-            "tagged-address",
-            ValueKind::Text("lan=ip:port"),
-            "Tagged address. May be repeated.",
-        ),
-    ],
+    flags: &[ADDRESS, ID, KIND, META, NAME, PORT, SOCKET, TAG, TAGGED_ADDRESS],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -44,7 +42,7 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let own: Vec<&str> = COMMAND.flags.iter().map(|flag| flag.name).collect();
     let has_flags = parsed.flags.iter().any(|(name, _)| own.contains(name));
-    let has_flags = has_flags && (parsed.text("name").is_some() || !parsed.args.is_empty());
+    let has_flags = has_flags && (parsed.text(NAME).is_some() || !parsed.args.is_empty());
     let services = match (has_flags, parsed.args.is_empty()) {
         (false, true) => {
             return Err(Failure::new(
@@ -77,30 +75,26 @@ fn run(parsed: &Parsed) -> Outcome {
 
 fn from_flags(parsed: &Parsed) -> Result<Json, Failure> {
     let mut service = Map::new();
-    for (flag, field) in [
-        ("id", "ID"),
-        ("name", "Name"),
-        ("address", "Address"),
-        ("kind", "Kind"),
-        ("socket", "SocketPath"),
-    ] {
+    for (flag, field) in
+        [(ID, "ID"), (NAME, "Name"), (ADDRESS, "Address"), (KIND, "Kind"), (SOCKET, "SocketPath")]
+    {
         if let Some(text) = parsed.text(flag) {
             service.insert(field.to_owned(), text.into());
         }
     }
-    if let Some(port) = parsed.value("port").and_then(|port| port.parse::<i64>().ok()) {
+    if let Some(port) = parsed.value(PORT).and_then(|port| port.parse::<i64>().ok()) {
         service.insert("Port".to_owned(), port.into());
     }
-    let tags: Vec<Value> = parsed.values("tag").map(Value::from).collect();
+    let tags: Vec<Value> = parsed.values(TAG).map(Value::from).collect();
     if !tags.is_empty() {
         service.insert("Tags".to_owned(), tags.into());
     }
-    let meta = pairs(parsed.values("meta"));
+    let meta = pairs(parsed.values(META));
     if !meta.is_empty() {
         service.insert("Meta".to_owned(), json!(meta));
     }
     let mut tagged = Map::new();
-    for (tag, address) in pairs(parsed.values("tagged-address")) {
+    for (tag, address) in pairs(parsed.values(TAGGED_ADDRESS)) {
         let split =
             address.rsplit_once(':').and_then(|(ip, port)| Some((ip, port.parse::<u16>().ok()?)));
         let Some((ip, port)) = split else {

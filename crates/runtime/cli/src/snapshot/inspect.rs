@@ -20,6 +20,17 @@ const DEPTH_DEFAULT: u64 = 2;
 /// Name of the snapshots in the data directory of a Consul server.
 const RAW: &str = "state.bin";
 
+const FORMAT: Flag = Flag::new("format", ValueKind::Text("pretty|json"), "Output format.");
+const KVDEPTH: Flag = Flag::new(
+    "kvdepth",
+    ValueKind::Uint,
+    "Number of key segments by which -kvdetails groups. Defaults to 2.",
+);
+const KVDETAILS: Flag =
+    Flag::new("kvdetails", ValueKind::Bool, "Show the size of the data under each key prefix.");
+const KVFILTER: Flag =
+    Flag::new("kvfilter", ValueKind::Text("string"), "Key prefix for -kvdetails.");
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "snapshot inspect",
@@ -28,16 +39,7 @@ pub const COMMAND: Command = Command {
     about: "Verifies a snapshot file of Concord or Consul and prints its contents. It does not need an agent. To \
             inspect a raw snapshot from the data directory of a Consul server, pass its state.bin; meta.json \
             must be in the same directory.",
-    flags: &[
-        Flag::new("format", ValueKind::Text("pretty|json"), "Output format."),
-        Flag::new(
-            "kvdepth",
-            ValueKind::Uint,
-            "Number of key segments by which -kvdetails groups. Defaults to 2.",
-        ),
-        Flag::new("kvdetails", ValueKind::Bool, "Show the size of the data under each key prefix."),
-        Flag::new("kvfilter", ValueKind::Text("string"), "Key prefix for -kvdetails."),
-    ],
+    flags: &[FORMAT, KVDEPTH, KVDETAILS, KVFILTER],
     shared: Shared::None,
     run: Run::Once(run),
 };
@@ -70,11 +72,11 @@ type Row = (String, u64, u64);
 fn run(parsed: &Parsed) -> Outcome {
     let path = super::file(parsed)?;
     let opened = open(Path::new(path))?;
-    let keys = parsed.is_set("kvdetails").then(|| {
-        let depth = parsed.uint("kvdepth").unwrap_or(DEPTH_DEFAULT);
-        key_rows(&opened.state, depth, parsed.text("kvfilter").unwrap_or_default())
+    let keys = parsed.is_set(KVDETAILS).then(|| {
+        let depth = parsed.uint(KVDEPTH).unwrap_or(DEPTH_DEFAULT);
+        key_rows(&opened.state, depth, parsed.text(KVFILTER).unwrap_or_default())
     });
-    match parsed.text("format") {
+    match parsed.text(FORMAT) {
         None | Some("pretty") => Ok(Report::lines(pretty(&opened, keys.as_deref()))),
         Some("json") => Ok(Report::line(pretty_json(&as_json(&opened, keys.as_deref()), b"   "))),
         Some(other) => Err(Failure::new(format!("Invalid format {other:?}: use pretty or json"))),

@@ -10,7 +10,7 @@ use client::os_error_text;
 use super::progress::Progress;
 use super::settings::{SOURCE_FLAGS, source};
 use super::store::Scratch;
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
 
@@ -41,7 +41,7 @@ fn run(parsed: &Parsed) -> Outcome {
             path = &file.0;
             bucket.get(name, path).await.map_err(|error| Failure::new(error.to_string()))?;
         }
-        let datacenter = parsed.value("datacenter").unwrap_or_default();
+        let datacenter = parsed.value(DATACENTER).unwrap_or_default();
         let restored =
             client.snapshot_restore(datacenter, futures::stream::iter(pieces(path)?)).await;
         restored

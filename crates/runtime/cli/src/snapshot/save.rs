@@ -12,6 +12,12 @@ use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
+const APPEND_FILENAME: Flag = Flag::new(
+    "append-filename",
+    ValueKind::Text("string"),
+    "Values to add to the file name, separated by commas: version, dc, node, status.",
+);
+
 /// The row.
 pub const COMMAND: Command = Command {
     name: "snapshot save",
@@ -19,18 +25,14 @@ pub const COMMAND: Command = Command {
     usage: "[options] FILE",
     about: "Saves the complete state of the datacenter to FILE, which only appears once it is complete and \
             verified. With -stale, any server can create the snapshot, even without a leader.",
-    flags: &[Flag::new(
-        "append-filename",
-        ValueKind::Text("string"),
-        "Values to add to the file name, separated by commas: version, dc, node, status.",
-    )],
+    flags: &[APPEND_FILENAME],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
     let file = super::file(parsed)?;
-    let wanted = parsed.text("append-filename").unwrap_or_default();
+    let wanted = parsed.text(APPEND_FILENAME).unwrap_or_default();
     with_agent(parsed, async |client| {
         let path = with_suffixes(&client, Path::new(file), wanted).await?;
         let index = save(&client, &query_options(parsed), &path).await.map_err(Failure::new)?;

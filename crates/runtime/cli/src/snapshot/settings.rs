@@ -53,56 +53,62 @@ const SECRET_KEY: Flag = Flag::new(
 const SCRATCH: Flag =
     Flag::new("local-scratch-path", ValueKind::Text("path"), "Directory for temporary files.");
 
+const BUCKET: Flag = Flag::new("aws-s3-bucket", ValueKind::Text("string"), "Name of the bucket.");
+const ENCRYPTION: Flag =
+    Flag::new("aws-s3-server-side-encryption", ValueKind::Bool, "Enable server-side encryption.");
+const CONFIG_FILE: Flag =
+    Flag::new("config-file", ValueKind::Text("path"), "File with these settings, in JSON or HCL.");
+const INTERVAL: Flag = Flag::new(
+    "interval",
+    ValueKind::Text("1h"),
+    "Interval between snapshots. 0 saves one snapshot and exits.",
+);
+const LOCAL_PATH: Flag =
+    Flag::new("local-path", ValueKind::Text("path"), "Directory for snapshots.");
+const LOCK_KEY: Flag = Flag::new(
+    "lock-key",
+    ValueKind::Text("string"),
+    "Key prefix of the lock. Defaults to consul-snapshot/lock.",
+);
+const RECEIPT: Flag = Flag::new(
+    "receipt",
+    ValueKind::Text("path"),
+    "File for the name, index, size and SHA-256 of the latest snapshot, as JSON.",
+);
+const RETAIN: Flag = Flag::new(
+    "retain",
+    ValueKind::Uint,
+    "Number of snapshots to keep. Defaults to 30; 0 keeps all.",
+);
+
 /// The flags of the agent.
 pub const FLAGS: &[Flag] = &[
     KEY_ID,
-    Flag::new("aws-s3-bucket", ValueKind::Text("string"), "Name of the bucket."),
+    BUCKET,
     ENDPOINT,
     KEY_PREFIX,
     REGION,
-    Flag::new("aws-s3-server-side-encryption", ValueKind::Bool, "Enable server-side encryption."),
+    ENCRYPTION,
     STYLE,
     SECRET_KEY,
-    Flag::new("config-file", ValueKind::Text("path"), "File with these settings, in JSON or HCL."),
-    Flag::new(
-        "interval",
-        ValueKind::Text("1h"),
-        "Interval between snapshots. 0 saves one snapshot and exits.",
-    ),
-    Flag::new("local-path", ValueKind::Text("path"), "Directory for snapshots."),
+    CONFIG_FILE,
+    INTERVAL,
+    LOCAL_PATH,
     SCRATCH,
-    Flag::new(
-        "lock-key",
-        ValueKind::Text("string"),
-        "Key prefix of the lock. Defaults to consul-snapshot/lock.",
-    ),
-    Flag::new(
-        "receipt",
-        ValueKind::Text("path"),
-        "File for the name, index, size and SHA-256 of the latest snapshot, as JSON.",
-    ),
-    Flag::new(
-        "retain",
-        ValueKind::Uint,
-        "Number of snapshots to keep. Defaults to 30; 0 keeps all.",
-    ),
+    LOCK_KEY,
+    RECEIPT,
+    RETAIN,
 ];
 
+const SOURCE_BUCKET: Flag = Flag::new(
+    "aws-s3-bucket",
+    ValueKind::Text("string"),
+    "Bucket that contains FILE, below the prefix.",
+);
+
 /// The flags of `consul snapshot restore`.
-pub const SOURCE_FLAGS: &[Flag] = &[
-    KEY_ID,
-    Flag::new(
-        "aws-s3-bucket",
-        ValueKind::Text("string"),
-        "Bucket that contains FILE, below the prefix.",
-    ),
-    ENDPOINT,
-    KEY_PREFIX,
-    REGION,
-    STYLE,
-    SECRET_KEY,
-    SCRATCH,
-];
+pub const SOURCE_FLAGS: &[Flag] =
+    &[KEY_ID, SOURCE_BUCKET, ENDPOINT, KEY_PREFIX, REGION, STYLE, SECRET_KEY, SCRATCH];
 
 /// Settings of the command.
 pub struct Plan {
@@ -183,19 +189,19 @@ fn unblocked(value: Json) -> Json {
 
 /// Reads all settings. `variable` looks up environment variables.
 pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Plan, String> {
-    let file = parsed.text("config-file").map(read_file).transpose()?.unwrap_or_default();
+    let file = parsed.text(CONFIG_FILE).map(read_file).transpose()?.unwrap_or_default();
     let FileAgent { snapshot, local_storage, aws_storage } = file;
-    let text = |flag: &str, file: Option<String>| parsed.text(flag).map(str::to_owned).or(file);
-    let interval = match text("interval", snapshot.interval).as_deref() {
+    let text = |flag: Flag, file: Option<String>| parsed.text(flag).map(str::to_owned).or(file);
+    let interval = match text(INTERVAL, snapshot.interval).as_deref() {
         None => INTERVAL_DEFAULT,
         Some("0") => Duration::ZERO,
         Some(text) => {
             parse_duration(text).map_err(|error| format!("Invalid -interval: {error}"))?
         }
     };
-    let scratch = text("local-scratch-path", snapshot.local_scratch_path);
+    let scratch = text(SCRATCH, snapshot.local_scratch_path);
     let scratch = scratch.map_or_else(std::env::temp_dir, PathBuf::from);
-    let dir = text("local-path", local_storage.path);
+    let dir = text(LOCAL_PATH, local_storage.path);
     let bucket = bucket(parsed, aws_storage, variable)?;
     let store = match (dir, bucket) {
         (Some(dir), None) => Store::Folder(PathBuf::from(dir)),
@@ -212,10 +218,10 @@ pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Resul
             return Err("Give -local-path or -aws-s3-bucket, not both; run two agents".to_owned());
         }
     };
-    let retain = parsed.uint("retain").or(snapshot.retain).unwrap_or(RETAIN_DEFAULT);
-    let lock = text("lock-key", snapshot.lock_key).unwrap_or_else(|| LOCK_DEFAULT.to_owned());
+    let retain = parsed.uint(RETAIN).or(snapshot.retain).unwrap_or(RETAIN_DEFAULT);
+    let lock = text(LOCK_KEY, snapshot.lock_key).unwrap_or_else(|| LOCK_DEFAULT.to_owned());
     let lock = lock.trim_matches('/').to_owned();
-    let receipt = parsed.text("receipt").map(PathBuf::from);
+    let receipt = parsed.text(RECEIPT).map(PathBuf::from);
     Ok(Plan {
         store,
         interval,
@@ -230,9 +236,8 @@ pub fn source(
     parsed: &Parsed,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<(Bucket, PathBuf)>, String> {
-    let scratch = parsed.text("local-scratch-path").map_or_else(std::env::temp_dir, PathBuf::from);
-    let bucket = bucket(parsed, FileBucket::default(), variable)?.map(Bucket::new).transpose();
-    let bucket = bucket.map_err(|error| error.to_string())?;
+    let scratch = parsed.text(SCRATCH).map_or_else(std::env::temp_dir, PathBuf::from);
+    let bucket = bucket(parsed, FileBucket::default(), variable)?.map(Bucket::new).transpose()?;
     Ok(bucket.map(|bucket| (bucket, scratch)))
 }
 
@@ -242,9 +247,9 @@ fn bucket(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<BucketSettings>, String> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty());
-    let text = |flag: &str, file: Option<String>| parsed.text(flag).map(str::to_owned).or(file);
-    let Some(bucket) = text("aws-s3-bucket", file.s3_bucket) else { return Ok(None) };
-    let needed = |what: &str, flag: &str, name: &str, file: Option<String>| {
+    let text = |flag: Flag, file: Option<String>| parsed.text(flag).map(str::to_owned).or(file);
+    let Some(bucket) = text(BUCKET, file.s3_bucket) else { return Ok(None) };
+    let needed = |what: &str, flag: Flag, name: &str, file: Option<String>| {
         let found = text(flag, file).or_else(|| set(name));
         found.ok_or_else(|| {
             format!(
@@ -252,39 +257,32 @@ fn bucket(
             )
         })
     };
-    let endpoint = text("aws-s3-endpoint", file.s3_endpoint).unwrap_or_default();
-    let host_style = match text("aws-s3-style", file.s3_style).as_deref() {
+    let endpoint = text(ENDPOINT, file.s3_endpoint).unwrap_or_default();
+    let host_style = match text(STYLE, file.s3_style).as_deref() {
         Some("path") => false,
         Some("host") => true,
         None => endpoint.is_empty(),
         Some(other) => return Err(format!("Invalid -aws-s3-style {other:?}: use path or host")),
     };
-    let region = text("aws-s3-region", file.s3_region);
+    let region = text(REGION, file.s3_region);
     let region = region.or_else(|| set("AWS_REGION")).or_else(|| set("AWS_DEFAULT_REGION"));
     let region = region.unwrap_or_else(|| REGION_DEFAULT.to_owned());
-    let has_key = text("aws-access-key-id", file.access_key_id.clone())
-        .or_else(|| set("AWS_ACCESS_KEY_ID"))
-        .is_some();
+    let has_key =
+        text(KEY_ID, file.access_key_id.clone()).or_else(|| set("AWS_ACCESS_KEY_ID")).is_some();
     let credentials = match Source::role(set, &region).filter(|_| !has_key) {
         Some(role) => role,
         None => Source::Keys(Credentials {
-            access_key: needed(
-                "access key",
-                "aws-access-key-id",
-                "AWS_ACCESS_KEY_ID",
-                file.access_key_id,
-            )?,
+            access_key: needed("access key", KEY_ID, "AWS_ACCESS_KEY_ID", file.access_key_id)?,
             secret_key: needed(
                 "secret",
-                "aws-secret-access-key",
+                SECRET_KEY,
                 "AWS_SECRET_ACCESS_KEY",
                 file.secret_access_key,
             )?,
             session_token: set("AWS_SESSION_TOKEN").unwrap_or_default(),
         }),
     };
-    let prefix =
-        text("aws-s3-key-prefix", file.s3_key_prefix).unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
+    let prefix = text(KEY_PREFIX, file.s3_key_prefix).unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
     let prefix = prefix.trim_matches('/');
     Ok(Some(BucketSettings {
         endpoint,
@@ -292,7 +290,7 @@ fn bucket(
         bucket,
         prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
         host_style,
-        encrypt: parsed.is_set("aws-s3-server-side-encryption") || file.s3_server_side_encryption,
+        encrypt: parsed.is_set(ENCRYPTION) || file.s3_server_side_encryption,
         credentials,
     }))
 }

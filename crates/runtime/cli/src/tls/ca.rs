@@ -13,6 +13,29 @@ use crate::flags::{Flag, Parsed, ValueKind};
 /// Days that an authority lives: five years.
 const DAYS_DEFAULT: u64 = 1825;
 
+const ADDITIONAL_NAME_CONSTRAINT: Flag = Flag::new(
+    "additional-name-constraint",
+    ValueKind::Text("value"),
+    "Additional DNS name to permit with -name-constraint. May be repeated.",
+);
+const CLUSTER_ID: Flag =
+    Flag::new("cluster-id", ValueKind::Text("string"), "ID of the cluster, added as a SPIFFE URI.");
+const COMMON_NAME: Flag =
+    Flag::new("common-name", ValueKind::Text("string"), "Common name of the CA.");
+const DAYS: Flag =
+    Flag::new("days", ValueKind::Uint, "Validity in days. Defaults to 1825 (five years).");
+const DOMAIN: Flag = Flag::new(
+    "domain",
+    ValueKind::Text("string"),
+    "DNS domain of the cluster. Defaults to consul.",
+);
+const NAME_CONSTRAINT: Flag = Flag::new(
+    "name-constraint",
+    ValueKind::Bool,
+    "Restrict certificates to localhost, the domain and the names in -additional-name-constraint. Names cannot \
+            be added later.",
+);
+
 /// The row.
 pub const CREATE: Command = Command {
     name: "tls ca create",
@@ -20,47 +43,22 @@ pub const CREATE: Command = Command {
     usage: "[options]",
     about: "Creates a certificate authority: DOMAIN-agent-ca.pem and its private key DOMAIN-agent-ca-key.pem. \
             Keep the key secret: it can sign certificates for servers. Existing files are not overwritten.",
-    flags: &[
-        Flag::new(
-            "additional-name-constraint",
-            ValueKind::Text("value"),
-            "Additional DNS name to permit with -name-constraint. May be repeated.",
-        ),
-        Flag::new(
-            "cluster-id",
-            ValueKind::Text("string"),
-            "ID of the cluster, added as a SPIFFE URI.",
-        ),
-        Flag::new("common-name", ValueKind::Text("string"), "Common name of the CA."),
-        Flag::new("days", ValueKind::Uint, "Validity in days. Defaults to 1825 (five years)."),
-        Flag::new(
-            "domain",
-            ValueKind::Text("string"),
-            "DNS domain of the cluster. Defaults to consul.",
-        ),
-        Flag::new(
-            "name-constraint",
-            ValueKind::Bool,
-            "Restrict certificates to localhost, the domain and the names in -additional-name-constraint. Names cannot \
-            be added later.",
-        ),
-    ],
+    flags: &[ADDITIONAL_NAME_CONSTRAINT, CLUSTER_ID, COMMON_NAME, DAYS, DOMAIN, NAME_CONSTRAINT],
     shared: Shared::None,
     run: Run::Once(create),
 };
 
 fn create(parsed: &Parsed) -> Outcome {
-    let domain = parsed.text("domain").unwrap_or("consul");
+    let domain = parsed.text(DOMAIN).unwrap_or("consul");
     let (cert_file, key_file) =
         (format!("{domain}-agent-ca.pem"), format!("{domain}-agent-ca-key.pem"));
     refuse_existing(&cert_file)?;
     refuse_existing(&key_file)?;
     let failed = |error: rcgen::Error| Failure::new(format!("cannot make the authority: {error}"));
     let key = new_key()?;
-    let (mut params, serial) = certificate_params(parsed, DAYS_DEFAULT, &key)?;
-    let name = parsed
-        .text("common-name")
-        .map_or_else(|| format!("Consul Agent CA {serial}"), str::to_owned);
+    let (mut params, serial) = certificate_params(parsed.uint(DAYS).unwrap_or(DAYS_DEFAULT), &key)?;
+    let name =
+        parsed.text(COMMON_NAME).map_or_else(|| format!("Consul Agent CA {serial}"), str::to_owned);
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -69,12 +67,12 @@ fn create(parsed: &Parsed) -> Outcome {
         KeyUsagePurpose::KeyCertSign,
         KeyUsagePurpose::CrlSign,
     ];
-    if let Some(id) = parsed.text("cluster-id") {
+    if let Some(id) = parsed.text(CLUSTER_ID) {
         let uri = format!("spiffe://{id}.{domain}").try_into().map_err(failed)?;
         params.subject_alt_names.push(SanType::URI(uri));
     }
-    if parsed.is_set("name-constraint") {
-        let names = parsed.values("additional-name-constraint").chain([domain, "localhost"]);
+    if parsed.is_set(NAME_CONSTRAINT) {
+        let names = parsed.values(ADDITIONAL_NAME_CONSTRAINT).chain([domain, "localhost"]);
         let permitted_subtrees =
             names.map(|name| GeneralSubtree::DnsName(name.to_owned())).collect();
         params.name_constraints =

@@ -21,6 +21,44 @@ const WARNING: &str = "==> WARNING: Server Certificates grants authority to beco
     and all ACL tokens. Do not distribute them to production hosts
     that are not server nodes. Store them as securely as CA keys.";
 
+const ADDITIONAL_DNSNAME: Flag = Flag::new(
+    "additional-dnsname",
+    ValueKind::Text("value"),
+    "Additional DNS name. May be repeated.",
+);
+const ADDITIONAL_IPADDRESS: Flag = Flag::new(
+    "additional-ipaddress",
+    ValueKind::Text("value"),
+    "Additional IP address. May be repeated.",
+);
+const CA: Flag =
+    Flag::new("ca", ValueKind::Text("string"), "CA certificate. Defaults to DOMAIN-agent-ca.pem.");
+const CLI: Flag = Flag::new("cli", ValueKind::Bool, "Create a certificate for the command line.");
+const CLIENT: Flag =
+    Flag::new("client", ValueKind::Bool, "Create a certificate for client agents.");
+const DAYS: Flag = Flag::new("days", ValueKind::Uint, "Validity in days. Defaults to 365.");
+const DC: Flag = Flag::new("dc", ValueKind::Text("string"), "Datacenter. Defaults to dc1.");
+const DOMAIN: Flag = Flag::new(
+    "domain",
+    ValueKind::Text("string"),
+    "DNS domain of the cluster. Defaults to consul.",
+);
+const KEY: Flag = Flag::new(
+    "key",
+    ValueKind::Text("string"),
+    "Private key of the CA. Defaults to DOMAIN-agent-ca-key.pem.",
+);
+const NODE: Flag = Flag::new(
+    "node",
+    ValueKind::Text("string"),
+    "Node name of the server. Adds the name NODE.server.DC.DOMAIN.",
+);
+const SERVER: Flag = Flag::new(
+    "server",
+    ValueKind::Bool,
+    "Create a certificate for servers. Agents with this certificate can act as servers.",
+);
+
 /// The row.
 pub const CREATE: Command = Command {
     name: "tls cert create",
@@ -30,45 +68,17 @@ pub const CREATE: Command = Command {
             -server, the files are DC-server-DOMAIN-0.pem and DC-server-DOMAIN-0-key.pem, with the first free \
             number.",
     flags: &[
-        Flag::new(
-            "additional-dnsname",
-            ValueKind::Text("value"),
-            "Additional DNS name. May be repeated.",
-        ),
-        Flag::new(
-            "additional-ipaddress",
-            ValueKind::Text("value"),
-            "Additional IP address. May be repeated.",
-        ),
-        Flag::new(
-            "ca",
-            ValueKind::Text("string"),
-            "CA certificate. Defaults to DOMAIN-agent-ca.pem.",
-        ),
-        Flag::new("cli", ValueKind::Bool, "Create a certificate for the command line."),
-        Flag::new("client", ValueKind::Bool, "Create a certificate for client agents."),
-        Flag::new("days", ValueKind::Uint, "Validity in days. Defaults to 365."),
-        Flag::new("dc", ValueKind::Text("string"), "Datacenter. Defaults to dc1."),
-        Flag::new(
-            "domain",
-            ValueKind::Text("string"),
-            "DNS domain of the cluster. Defaults to consul.",
-        ),
-        Flag::new(
-            "key",
-            ValueKind::Text("string"),
-            "Private key of the CA. Defaults to DOMAIN-agent-ca-key.pem.",
-        ),
-        Flag::new(
-            "node",
-            ValueKind::Text("string"),
-            "Node name of the server. Adds the name NODE.server.DC.DOMAIN.",
-        ),
-        Flag::new(
-            "server",
-            ValueKind::Bool,
-            "Create a certificate for servers. Agents with this certificate can act as servers.",
-        ),
+        ADDITIONAL_DNSNAME,
+        ADDITIONAL_IPADDRESS,
+        CA,
+        CLI,
+        CLIENT,
+        DAYS,
+        DC,
+        DOMAIN,
+        KEY,
+        NODE,
+        SERVER,
     ],
     shared: Shared::None,
     run: Run::Once(create),
@@ -84,14 +94,14 @@ enum Role {
 
 impl Role {
     fn chosen(parsed: &Parsed) -> Result<Self, Failure> {
-        let chosen = (parsed.is_set("server"), parsed.is_set("client"), parsed.is_set("cli"));
+        let chosen = (parsed.is_set(SERVER), parsed.is_set(CLIENT), parsed.is_set(CLI));
         let role = match chosen {
             (true, false, false) => Self::Server,
             (false, true, false) => Self::Client,
             (false, false, true) => Self::Cli,
             _ => return Err(Failure::new("Please provide either -server, -client, or -cli")),
         };
-        if role != Self::Server && parsed.text("node").is_some() {
+        if role != Self::Server && parsed.text(NODE).is_some() {
             return Err(Failure::new("-node requires -server"));
         }
         Ok(role)
@@ -121,21 +131,20 @@ impl Role {
 
 fn create(parsed: &Parsed) -> Outcome {
     let role = Role::chosen(parsed)?;
-    let (dc, domain) =
-        (parsed.text("dc").unwrap_or("dc1"), parsed.text("domain").unwrap_or("consul"));
-    let or = |flag: &str, ending: &str| {
+    let (dc, domain) = (parsed.text(DC).unwrap_or("dc1"), parsed.text(DOMAIN).unwrap_or("consul"));
+    let or = |flag: Flag, ending: &str| {
         parsed.text(flag).map_or_else(
             || format!("{domain}-agent-{ending}"),
             |path| path.replace("#DOMAIN#", domain),
         )
     };
-    let (ca_file, ca_key_file) = (or("ca", "ca.pem"), or("key", "ca-key.pem"));
+    let (ca_file, ca_key_file) = (or(CA, "ca.pem"), or(KEY, "ca-key.pem"));
     let issuer = issuer(&ca_file, &ca_key_file)?;
     let names = names(parsed, role, dc, domain)?;
     let failed =
         |error: rcgen::Error| Failure::new(format!("cannot make the certificate: {error}"));
     let key = new_key()?;
-    let (mut params, _) = certificate_params(parsed, DAYS_DEFAULT, &key)?;
+    let (mut params, _) = certificate_params(parsed.uint(DAYS).unwrap_or(DAYS_DEFAULT), &key)?;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, format!("{}.{dc}.{domain}", role.word()));
     params.is_ca = IsCa::ExplicitNoCa;
@@ -157,8 +166,8 @@ fn create(parsed: &Parsed) -> Outcome {
 
 /// Returns the DNS names in Consul's order, then addresses.
 fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanType>, Failure> {
-    let mut names: Vec<String> = parsed.values("additional-dnsname").map(str::to_owned).collect();
-    if let Some(node) = parsed.text("node") {
+    let mut names: Vec<String> = parsed.values(ADDITIONAL_DNSNAME).map(str::to_owned).collect();
+    if let Some(node) = parsed.text(NODE) {
         names.push(format!("{node}.server.{dc}.{domain}"));
     }
     names.push(format!("{}.{dc}.{domain}", role.word()));
@@ -171,7 +180,7 @@ fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanT
             .map_err(|_| Failure::new(format!("{name:?} cannot be a DNS name")))?;
         all.push(SanType::DnsName(text));
     }
-    for text in parsed.values("additional-ipaddress") {
+    for text in parsed.values(ADDITIONAL_IPADDRESS) {
         let ip: IpAddr = text.parse().map_err(|_| {
             Failure::new(format!(
                 "{text:?} of -additional-ipaddress is no address such as 10.0.0.1"

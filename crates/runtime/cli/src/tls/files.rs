@@ -13,7 +13,6 @@ use model::digest::sha256;
 use rcgen::{CertificateParams, KeyIdMethod, KeyPair, PublicKeyData as _, SerialNumber};
 
 use crate::command::Failure;
-use crate::flags::Parsed;
 
 /// Maximum validity in days, because dates after the year 9999 cannot be encoded.
 const DAYS_MAX: u64 = 36_500;
@@ -37,11 +36,9 @@ pub(super) fn new_key() -> Result<KeyPair, Failure> {
 
 /// Sets the validity, serial number and key ID like Consul.
 pub(super) fn certificate_params(
-    parsed: &Parsed,
-    days_default: u64,
+    days: u64,
     key: &KeyPair,
 ) -> Result<(CertificateParams, u128), Failure> {
-    let days = parsed.uint("days").unwrap_or(days_default);
     if days == 0 || days > DAYS_MAX {
         return Err(Failure::new(format!("-days must be from 1 to {DAYS_MAX}, not {days}")));
     }
