@@ -36,11 +36,12 @@ const OPEN_FILES: u64 = 65_536;
 pub fn start(words: &[String], file: Option<Source>) -> ExitCode {
     let loaded = match parse_with(words, &[], file.as_ref()) {
         Ok(loaded) => loaded,
-        Err(message) => return failed(&message),
+        Err(error) => return failed(&error.to_string()),
     };
     let words = words.to_vec();
-    let read_again: ReadAgain =
-        Arc::new(move |from_servers| parse_with(&words, from_servers, file.as_ref()));
+    let read_again: ReadAgain = Arc::new(move |from_servers| {
+        parse_with(&words, from_servers, file.as_ref()).map_err(|error| error.to_string())
+    });
     let code = match prepare(loaded) {
         Ok((loaded, runtime)) => run(&runtime, loaded, read_again),
         Err(error) => failed(&format!("==> {error:#}")),

@@ -1,6 +1,7 @@
 //! `consul agent`: its command line, turned into a configuration. Starting the agent is not done
 //! here.
 
+use anyhow::{Result, anyhow, bail};
 use config::schema::{Kind, Setting, settings};
 use config::{Format, Inputs, Loaded, Source};
 
@@ -68,7 +69,7 @@ fn flag_of(setting: &'static Setting) -> Flag {
 
 /// Reads the words after `consul agent`, the files they name and the host's facts. The message of
 /// an error is complete, ready for the standard error.
-pub fn parse(words: &[String]) -> Result<Loaded, String> {
+pub fn parse(words: &[String]) -> Result<Loaded> {
     parse_with(words, &[], None)
 }
 
@@ -78,21 +79,18 @@ pub fn parse_with(
     words: &[String],
     from_servers: &[Source],
     file: Option<&Source>,
-) -> Result<Loaded, String> {
+) -> Result<Loaded> {
     let flags = flags();
-    let parsed = parse_flags(&flags, words).map_err(|message| {
-        format!("{message}\nUsage:\n{}==> error parsing flags: {message}", flag_list(&flags))
+    let parsed = parse_flags(&flags, words).map_err(|error| {
+        anyhow!("{error}\nUsage:\n{}==> error parsing flags: {error}", flag_list(&flags))
     })?;
     if !parsed.args.is_empty() {
-        return Err(format!(
-            "==> Unexpected extra arguments: [{}]",
-            super::input::surplus(&parsed.args)
-        ));
+        bail!("==> Unexpected extra arguments: [{}]", super::input::surplus(&parsed.args));
     }
-    load(&parsed, from_servers, file).map_err(|message| format!("==> {message}"))
+    load(&parsed, from_servers, file).map_err(|error| anyhow!("==> {error:#}"))
 }
 
-fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Result<Loaded, String> {
+fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Result<Loaded> {
     let format = config_format(parsed.text(CONFIG_FORMAT))?;
     let files = from_environment().chain(from_servers.iter().cloned()).collect();
     let mut inputs = Inputs { dev: parsed.is_set(DEV), files, ..Inputs::default() };
@@ -109,7 +107,7 @@ fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Resu
             flag => inputs.flags.push((flag.to_owned(), value.clone())),
         }
     }
-    let mut loaded = config::load(&inputs, &host()).map_err(|problems| problems.to_string())?;
+    let mut loaded = config::load(&inputs, &host()).map_err(anyhow::Error::msg)?;
     if let Some(data_dir) = &loaded.config.data_dir {
         check_data_dir(data_dir)?;
     }
@@ -133,12 +131,12 @@ fn from_environment() -> impl Iterator<Item = Source> {
 }
 
 /// Returns the format that `-config-format` names.
-pub(super) fn config_format(name: Option<&str>) -> Result<Option<Format>, String> {
+pub(super) fn config_format(name: Option<&str>) -> Result<Option<Format>> {
     match name {
         None => Ok(None),
         Some("hcl") => Ok(Some(Format::Hcl)),
         Some("json") => Ok(Some(Format::Json)),
-        Some(_) => Err("-config-format must be either 'hcl' or 'json'".to_owned()),
+        Some(_) => Err(anyhow!("-config-format must be either 'hcl' or 'json'")),
     }
 }
 
@@ -230,15 +228,15 @@ mod tests {
                 "==> 'bootstrap_expect > 0' not allowed in dev mode (flag -bootstrap-expect)",
             ),
         ] {
-            assert_eq!(parse(&words(line)).unwrap_err(), message);
+            assert_eq!(parse(&words(line)).unwrap_err().to_string(), message);
         }
-        let bogus = parse(&words("-bogus")).unwrap_err();
+        let bogus = parse(&words("-bogus")).unwrap_err().to_string();
         assert!(bogus.starts_with("flag provided but not defined: -bogus\nUsage:\n"), "{bogus}");
         assert!(
             bogus.ends_with("==> error parsing flags: flag provided but not defined: -bogus"),
             "{bogus}"
         );
-        let encrypt = parse(&words("-dev -bind=127.0.0.1 -encrypt=abc")).unwrap_err();
+        let encrypt = parse(&words("-dev -bind=127.0.0.1 -encrypt=abc")).unwrap_err().to_string();
         let wanted =
             "==> encrypt has invalid key: illegal base64 data at input byte 0 (flag -encrypt)";
         assert_eq!(encrypt, wanted);

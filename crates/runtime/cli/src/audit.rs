@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use telemetry::audit::verify::verify;
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use super::flags::Parsed;
 
 /// The row of the group.
@@ -32,10 +32,10 @@ pub const VERIFY: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     if parsed.args.is_empty() {
-        return Err(Failure::usage_error("expected the files to check"));
+        return Err(usage_error("expected the files to check"));
     }
     let paths: Vec<PathBuf> = parsed.args.iter().map(PathBuf::from).collect();
-    let checked = verify(&paths).map_err(Failure::new)?;
+    let checked = verify(&paths).map_err(anyhow::Error::msg)?;
     let mut lines = Vec::new();
     for file in &checked {
         let (first, last) = (file.first, file.last.sequence);

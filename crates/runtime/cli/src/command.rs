@@ -3,6 +3,8 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
+use anyhow::Result;
+
 use super::flags::{Flag, Parsed, ValueKind, parse};
 
 /// Exit code where the command line names no command.
@@ -58,8 +60,8 @@ pub enum Shared {
     HttpAndServer,
 }
 
-/// Result of a command: its output, or the reason of its failure.
-pub type Outcome = Result<Report, Failure>;
+/// Result of a command: its output, or an error, for which the exit code is 1.
+pub type Outcome = Result<Report>;
 
 /// Output of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,29 +98,25 @@ impl Report {
     }
 }
 
-/// Why a command failed; exit code 1.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
-    /// Output before the failure, for stdout.
-    pub done: String,
-    /// Message for the standard error.
-    pub message: String,
-    /// Print the help of the command after the message.
-    pub with_help: bool,
+/// Error in the use of a command. The help of the command is printed after it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct UsageError(String);
+
+/// Creates an error that is followed by the help of the command.
+pub(crate) fn usage_error(message: impl Into<String>) -> anyhow::Error {
+    UsageError(message.into()).into()
 }
 
-impl Failure {
-    /// Creates a failure with its message.
-    #[must_use]
-    pub fn new(message: impl Into<String>) -> Self {
-        Self { done: String::new(), message: message.into(), with_help: false }
+/// Formats an error with its causes. It omits a cause that the error before it already quotes.
+pub(crate) fn error_text(error: &anyhow::Error) -> String {
+    let messages: Vec<String> = error.chain().map(ToString::to_string).collect();
+    let mut text = error.to_string();
+    for pair in messages.windows(2).filter(|pair| !pair[0].contains(&pair[1])) {
+        text.push_str(": ");
+        text.push_str(&pair[1]);
     }
-
-    /// Creates a usage error, which is followed by the help text.
-    #[must_use]
-    pub fn usage_error(message: impl Into<String>) -> Self {
-        Self { with_help: true, ..Self::new(message) }
-    }
+    text
 }
 
 pub(crate) const CA_FILE: Flag = Flag::new(
@@ -264,19 +262,17 @@ pub fn run(all: &[Command], words: &[String], start: StartAgent) -> ExitCode {
             )));
         }
     };
-    end(run(&parsed).map_err(|failure| {
-        let help =
-            if failure.with_help { format!("\n\n{}", command.help(all)) } else { String::new() };
-        Failure { message: failure.message + &help, ..failure }
-    }))
+    match run(&parsed) {
+        Err(error) if error.is::<UsageError>() => {
+            finish(&failed(&format!("{error}\n\n{}", command.help(all))))
+        }
+        outcome => end(outcome),
+    }
 }
 
 /// Prints the outcome of a command.
 pub fn end(outcome: Outcome) -> ExitCode {
-    finish(&match outcome {
-        Ok(report) => report,
-        Err(Failure { done, message, .. }) => Report { out: done.into_bytes(), ..failed(&message) },
-    })
+    finish(&outcome.unwrap_or_else(|error| failed(&error_text(&error))))
 }
 
 /// Returns the subcommand of `parent` that is most similar to the first unknown argument.
@@ -389,5 +385,16 @@ pub fn finish(report: &Report) -> ExitCode {
     match written {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
         _ => ExitCode::from(report.code),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_cause_is_printed_once() {
+        let error = anyhow::anyhow!("disk full").context("cannot write: disk full");
+        assert_eq!(error_text(&error.context("Error")), "Error: cannot write: disk full");
     }
 }

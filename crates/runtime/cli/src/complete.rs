@@ -5,7 +5,9 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use anyhow::{Context as _, Result, anyhow, bail};
+
+use super::command::{Command, Outcome, Report, Run, Shared};
 
 /// Flags of the program without a command.
 const TOP_FLAGS: [&str; 4] =
@@ -107,9 +109,17 @@ pub fn set_up(home: &Path, program: &str, install: bool) -> Outcome {
         return Err(Failure::new("found no startup file of Bash, Zsh or fish"));
     }
     let change = |profile: &ShellProfile| if install { add(profile) } else { remove(profile) };
-    let errors: Vec<String> =
-        shell_profiles.iter().filter_map(|profile| change(profile).err()).collect();
-    if errors.is_empty() { Ok(Report::silent()) } else { Err(Failure::new(errors.join("\n"))) }
+    let errors: Vec<String> = shell_profiles
+        .iter()
+        .filter_map(|profile| Some(format!("{:#}", change(profile).err()?)))
+        .collect();
+    if errors.is_empty() { Ok(Report::silent()) } else { Err(failure(&errors)) }
+}
+
+fn failure(errors: &[String]) -> anyhow::Error {
+    let count = if errors.len() == 1 { "1 error" } else { &format!("{} errors", errors.len()) };
+    let list: String = errors.iter().map(|error| format!("\t* {error}\n")).collect();
+    anyhow!("Error executing CLI: {count} occurred:\n{list}\n")
 }
 
 /// Returns the bytes of a startup file, which can have any encoding. Only a missing file is empty.
@@ -120,15 +130,14 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-fn add(profile: &ShellProfile) -> Result<(), String> {
+fn add(profile: &ShellProfile) -> Result<()> {
     let file = profile.file.display();
-    let old = read(&profile.file).map_err(|error| format!("cannot read {file}: {error}"))?;
+    let old = read(&profile.file).with_context(|| format!("cannot read {file}"))?;
     if is_there(&old, profile) {
-        return Err(format!("already installed in {file}"));
+        bail!("already installed in {file}");
     }
     if let Some(dir) = profile.file.parent() {
-        fs::create_dir_all(dir)
-            .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     }
     let gap = if old.is_empty() || old.ends_with(b"\n") { "" } else { "\n" };
     let written = if profile.is_whole {
@@ -137,18 +146,17 @@ fn add(profile: &ShellProfile) -> Result<(), String> {
         let opened = File::options().append(true).open(&profile.file);
         opened.and_then(|mut opened| write!(opened, "{gap}{}", profile.text))
     };
-    written.map_err(|error| format!("cannot write {file}: {error}"))
+    written.with_context(|| format!("cannot write {file}"))
 }
 
-fn remove(profile: &ShellProfile) -> Result<(), String> {
+fn remove(profile: &ShellProfile) -> Result<()> {
     let file = profile.file.display();
-    let old = read(&profile.file).map_err(|error| format!("cannot read {file}: {error}"))?;
+    let old = read(&profile.file).with_context(|| format!("cannot read {file}"))?;
     if !is_there(&old, profile) {
-        return Err(format!("not installed in {file}"));
+        bail!("does not installed in {file}");
     }
     if profile.is_whole {
-        return fs::remove_file(&profile.file)
-            .map_err(|error| format!("cannot remove {file}: {error}"));
+        return fs::remove_file(&profile.file).with_context(|| format!("cannot remove {file}"));
     }
     let is_ours =
         |line: &[u8]| profile.text.lines().any(|own| own.as_bytes() == line.trim_ascii_end());
@@ -158,7 +166,7 @@ fn remove(profile: &ShellProfile) -> Result<(), String> {
         opened.write_all(&retained)?;
         opened.set_len(retained.len() as u64)
     });
-    written.map_err(|error| format!("cannot write {file}: {error}"))
+    written.with_context(|| format!("cannot write {file}"))
 }
 
 fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -215,7 +223,9 @@ mod tests {
     fn what_was_installed_is_taken_away_and_nothing_else() {
         let home = tempfile::tempdir().unwrap();
         let set_up = |install| set_up(home.path(), "/bin/consul", install);
-        assert!(set_up(true).unwrap_err().message.contains("Did not find any shells to install"));
+        assert!(
+            set_up(true).unwrap_err().to_string().contains("Did not find any shells to install")
+        );
         let read = |name: &str| fs::read_to_string(home.path().join(name)).unwrap_or_default();
         for file in [".bashrc", ".zshrc"] {
             fs::write(home.path().join(file), "alias l=ls").unwrap();
@@ -224,8 +234,12 @@ mod tests {
         set_up(true).unwrap();
         assert_eq!(read(".bashrc"), "alias l=ls\ncomplete -o default -C /bin/consul consul\n");
         assert!(read(".config/fish/completions/consul.fish").contains("/bin/consul"));
-        let message = set_up(true).unwrap_err().message;
-        assert_eq!(message.lines().filter(|line| line.starts_with("already")).count(), 3);
+        assert!(
+            set_up(true)
+                .unwrap_err()
+                .to_string()
+                .starts_with("Error executing CLI: 3 errors occurred:\n\t* already")
+        );
         set_up(false).unwrap();
         assert_eq!(
             (read(".bashrc"), read(".zshrc")),

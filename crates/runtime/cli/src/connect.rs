@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::proxy::Proxies;
 use client::tls::TlsSettings;
 use client::{Client, QueryOptions};
 use model::Token;
 
 use super::command::{
-    CA_FILE, CA_PATH, CLIENT_CERT, CLIENT_KEY, DATACENTER, Failure, HTTP_ADDR, NAMESPACE, Outcome,
+    CA_FILE, CA_PATH, CLIENT_CERT, CLIENT_KEY, DATACENTER, HTTP_ADDR, NAMESPACE, Outcome,
     PARTITION, STALE, TLS_SERVER_NAME, TOKEN, TOKEN_FILE,
 };
 use super::flags::{Flag, Parsed};
@@ -31,16 +32,15 @@ where
 }
 
 /// Creates a client of the agent that flags and environment name.
-pub fn agent(parsed: &Parsed) -> Result<Client, Failure> {
-    connect(parsed, |name| std::env::var(name).ok())
-        .map_err(|cause| Failure::new(format!("Error connecting to Consul agent: {cause}")))
+pub fn agent(parsed: &Parsed) -> Result<Client> {
+    connect(parsed, |name| std::env::var(name).ok()).context("Error connecting to Consul agent")
 }
 
 fn wait_for(calls: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::new(format!("Error starting the runtime: {error}")))?;
+        .context("Error starting the runtime")?;
     runtime.block_on(calls)
 }
 
@@ -55,12 +55,12 @@ pub fn query_options(parsed: &Parsed) -> QueryOptions {
 }
 
 /// Returns the address of the agent, with a scheme if TLS is enabled.
-fn address(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
+fn address(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String> {
     let address = parsed.text(HTTP_ADDR).map(str::to_owned).or_else(|| set("CONSUL_HTTP_ADDR"));
     let address = address.unwrap_or_else(|| ADDRESS_DEFAULT.to_owned());
     let Some(text) = set("CONSUL_HTTP_SSL") else { return Ok(address) };
     let is_tls = config::parse_bool(&text)
-        .ok_or_else(|| format!("CONSUL_HTTP_SSL is {text:?}, but must be true or false"))?;
+        .with_context(|| format!("CONSUL_HTTP_SSL is {text:?}, but must be true or false"))?;
     // Enabled TLS overrides the scheme of the address, so that the token is never sent in plain
     // text.
     let bare = address.strip_prefix("http://").unwrap_or(&address);
@@ -69,11 +69,11 @@ fn address(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<Stri
 
 /// Returns the token, from the first of: -token-file, -token, `CONSUL_HTTP_TOKEN_FILE`,
 /// `CONSUL_HTTP_TOKEN`. An empty file counts as none.
-pub fn token(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
+pub fn token(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String> {
     let from_file = |path: &str| match std::fs::read_to_string(path) {
         Ok(text) => Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty())),
         Err(error) => {
-            Err(format!("Error loading token file: open {path}: {}", client::os_error_text(&error)))
+            Err(anyhow!("Error loading token file: open {path}: {}", client::os_error_text(&error)))
         }
     };
     let flag = parsed.text(TOKEN).map(str::to_owned);
@@ -86,13 +86,13 @@ pub fn token(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<St
     Ok(token.or_else(|| set("CONSUL_HTTP_TOKEN")).unwrap_or_default())
 }
 
-fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Client, String> {
+fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Client> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty());
     for unit in [NAMESPACE, PARTITION] {
         if parsed.text(unit).is_some_and(|name| name != "default") {
-            return Err(format!(
+            bail!(
                 "there are no {unit}s, which are a feature of Consul Enterprise; leave -{unit} out"
-            ));
+            );
         }
     }
     let is_on = |name: &str| set(name).as_deref().and_then(config::parse_bool);
@@ -107,19 +107,16 @@ fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result
         server_name: given(TLS_SERVER_NAME, "CONSUL_TLS_SERVER_NAME").unwrap_or_default(),
         skip_verify: is_on("CONSUL_HTTP_SSL_VERIFY") == Some(false),
     };
-    let client = Client::with_tls(&address, &tls).map_err(|error| error.to_string())?;
+    let client = Client::with_tls(&address, &tls)?;
     let token = token(parsed, &set)?;
-    let client = client.with_token(&Token::new(token)).map_err(|error| error.to_string())?;
+    let client = client.with_token(&Token::new(token))?;
     let client = match set("CONSUL_HTTP_AUTH") {
         // A name alone has an empty password.
         Some(auth) if auth.contains(':') => client.with_basic_auth(&auth),
         Some(name) => client.with_basic_auth(&format!("{name}:")),
         None => Ok(client),
     };
-    Ok(client
-        .map_err(|error| error.to_string())?
-        .with_timeout(TIMEOUT)
-        .with_proxies(Proxies::from_env()))
+    Ok(client?.with_timeout(TIMEOUT).with_proxies(Proxies::from_env()))
 }
 
 #[cfg(test)]
@@ -158,12 +155,17 @@ mod tests {
                 let value = if name == "CONSUL_HTTP_ADDR" { address_set } else { ssl };
                 Some(value.to_owned()).filter(|value| !value.is_empty())
             };
-            assert_eq!(address(&parsed(&[]), &set), Ok(wanted.to_owned()), "{address_set} {ssl}");
+            assert_eq!(address(&parsed(&[]), &set).unwrap(), wanted, "{address_set} {ssl}");
             let flag = [("http-addr", address_set)];
-            assert_eq!(address(&parsed(&flag), &set), Ok(wanted.to_owned()), "{address_set} {ssl}");
+            assert_eq!(address(&parsed(&flag), &set).unwrap(), wanted, "{address_set} {ssl}");
         }
         let unclear = |name: &str| (name == "CONSUL_HTTP_SSL").then(|| "on".to_owned());
-        assert!(address(&parsed(&[]), &unclear).unwrap_err().contains("must be true or false"));
+        assert!(
+            address(&parsed(&[]), &unclear)
+                .unwrap_err()
+                .to_string()
+                .contains("must be true or false")
+        );
     }
 
     #[test]
@@ -195,11 +197,7 @@ mod tests {
             let variable = |name: &str| {
                 set.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
             };
-            assert_eq!(
-                token(&parsed(flags), &variable),
-                Ok(wanted.to_owned()),
-                "{flags:?} {set:?}"
-            );
+            assert_eq!(token(&parsed(flags), &variable).unwrap(), wanted, "{flags:?} {set:?}");
         }
     }
 
@@ -220,7 +218,7 @@ mod tests {
             (vec![("partition", "x")], "there are no partitions"),
             (vec![("token-file", "/nonexistent")], "open /nonexistent: no such file or directory"),
         ] {
-            let message = connect(&parsed(&flags), none).unwrap_err();
+            let message = connect(&parsed(&flags), none).unwrap_err().to_string();
             assert!(message.contains(part), "{message}");
         }
     }

@@ -6,10 +6,11 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use config::{Format, Interface, Source};
 
 use super::agent::{CONFIG_DIR, flags};
-use super::command::{self, Failure, StartAgent};
+use super::command::{self, StartAgent};
 use super::flags::parse;
 use super::{COMMANDS, sources};
 
@@ -31,10 +32,10 @@ pub(super) fn run(words: &[String], start: StartAgent) -> ExitCode {
     // An image that is built on this one may have other programs.
     let error = Command::new(first).args(rest).exec();
     let cause = client::os_error_text(&error);
-    command::end(Err(Failure::new(format!(
+    command::end(Err(anyhow!(
         "{first:?} is neither a command of consul nor a program of this image ({cause}); \
          run `consul --help` for the commands"
-    ))))
+    )))
 }
 
 fn is_this_program(word: &str) -> bool {
@@ -48,23 +49,22 @@ fn run_command(words: &[String], start: StartAgent) -> ExitCode {
         [first, rest @ ..]
             if first == "agent" && !rest.iter().any(|word| command::is_help(word)) =>
         {
-            run_agent(rest, start)
-                .unwrap_or_else(|message| command::end(Err(Failure::new(message))))
+            run_agent(rest, start).unwrap_or_else(|error| command::end(Err(error)))
         }
         // No other spelling may start an agent as root and without its configuration.
         _ => super::run(words, |_, _| {
-            command::end(Err(Failure::new(
-                "cannot start the agent with these arguments: use `agent [options]`",
+            command::end(Err(anyhow!(
+                "cannot start the agent with these arguments: use `agent [options]`"
             )))
         }),
     }
 }
 
-fn run_agent(words: &[String], start: StartAgent) -> Result<ExitCode, String> {
+fn run_agent(words: &[String], start: StartAgent) -> Result<ExitCode> {
     let environment = Environment::read(|name| std::env::var(name).ok());
     let stays_root = environment.user.as_ref().is_some_and(|user| user.parse() == Ok(0_u32));
     if !stays_root && std::env::var_os("CONSUL_DISABLE_PERM_MGMT").is_none() && may_be_root() {
-        return Err(environment.run_as_user(words));
+        return environment.run_as_user(words);
     }
     let words = environment.arguments(words, &sources::host().interfaces)?;
     Ok(start(&words, environment.local_config()))
@@ -104,7 +104,7 @@ impl Environment {
     }
 
     /// Returns the arguments for `consul agent`. The user's arguments are last and take precedence.
-    fn arguments(&self, words: &[String], interfaces: &[Interface]) -> Result<Vec<String>, String> {
+    fn arguments(&self, words: &[String], interfaces: &[Interface]) -> Result<Vec<String>> {
         let mut all = vec![format!("-data-dir={}", self.data_dir.display())];
         // A folder that is read twice would configure each service twice.
         let is_named = parse(&flags(), words).is_ok_and(|parsed| {
@@ -120,7 +120,7 @@ impl Environment {
             let found = interfaces
                 .iter()
                 .find(|interface| interface.name == *name && interface.ip.is_ipv4());
-            let found = found.ok_or_else(|| {
+            let found = found.with_context(|| {
                 let variable = format!("CONSUL_{}_INTERFACE", flag.to_ascii_uppercase());
                 format!(
                     "Could not find IP for interface '{name}', exiting; {variable} must name one with an IPv4 address"
@@ -140,18 +140,15 @@ impl Environment {
     }
 
     /// Gives the folders to the user of the agent, and starts this program again as that user.
-    /// Returns why that failed.
-    fn run_as_user(&self, words: &[String]) -> String {
+    /// It only returns with an error.
+    fn run_as_user(&self, words: &[String]) -> Result<ExitCode> {
         let id = |set: &Option<String>, variable| match set {
             Some(text) => {
-                text.parse().map_err(|_| format!("{variable} is {text:?}, but must be a number"))
+                text.parse().map_err(|_| anyhow!("{variable} is {text:?}, but must be a number"))
             }
             None => Ok(USER),
         };
-        let (user, group) = match (id(&self.user, "CONSUL_UID"), id(&self.group, "CONSUL_GID")) {
-            (Ok(user), Ok(group)) => (user, group),
-            (Err(message), _) | (_, Err(message)) => return message,
-        };
+        let (user, group) = (id(&self.user, "CONSUL_UID")?, id(&self.group, "CONSUL_GID")?);
         for dir in [&self.data_dir, &self.config_dir] {
             let is_foreign = std::fs::metadata(dir).is_ok_and(|dir| dir.uid() != user);
             if is_foreign && let Err(error) = chown(dir, Some(user), Some(group)) {
@@ -163,7 +160,7 @@ impl Environment {
         let mut command = Command::new("/proc/self/exe");
         let error =
             command.arg0("consul").args([NAME, "agent"]).args(words).uid(user).gid(group).exec();
-        format!(
+        bail!(
             "cannot run the agent as user {user}: {error}; start the container as that user, or set \
              CONSUL_DISABLE_PERM_MGMT to stay root"
         )
@@ -220,11 +217,12 @@ mod tests {
             (&[], "-config-dir=/other", format!("{dirs} -config-dir=/other")),
         ] {
             let arguments = environment(set).arguments(&words(given), &interfaces);
-            assert_eq!(arguments, Ok(words(&wanted)), "{set:?} {given}");
+            assert_eq!(arguments.unwrap(), words(&wanted), "{set:?} {given}");
         }
         let missing = environment(&[("CONSUL_BIND_INTERFACE", "eth9")])
             .arguments(&[], &interfaces)
-            .unwrap_err();
+            .unwrap_err()
+            .to_string();
         assert!(
             missing.starts_with(
                 "Could not find IP for interface 'eth9', exiting; CONSUL_BIND_INTERFACE"

@@ -1,9 +1,10 @@
 //! `consul event`.
 
+use anyhow::{Context as _, bail};
 use client::EventToFire;
 use filter::pattern;
 
-use super::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, DATACENTER, Outcome, Report, Run, Shared, usage_error};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -38,7 +39,7 @@ fn run(parsed: &Parsed) -> Outcome {
     let payload = match parsed.args.as_slice() {
         [] => Vec::new(),
         [payload] => payload.clone().into_bytes(),
-        _ => return Err(Failure::usage_error("Too many command line arguments.")),
+        _ => return Err(usage_error("Too many command line arguments.")),
     };
     let event = EventToFire {
         name: text(NAME),
@@ -48,20 +49,20 @@ fn run(parsed: &Parsed) -> Outcome {
         tag: text(TAG),
     };
     if event.name.is_empty() {
-        return Err(Failure::usage_error("Event name must be specified"));
+        return Err(usage_error("Event name must be specified"));
     }
     for (which, filter) in [("node", &event.node), ("service", &event.service), ("tag", &event.tag)]
     {
-        pattern::compile(filter).map_err(|cause| {
-            Failure::new(format!("Failed to compile {which} filter regexp: {cause}"))
-        })?;
+        pattern::compile(filter)
+            .map_err(anyhow::Error::msg)
+            .with_context(|| format!("Failed to compile {which} filter regexp"))?;
     }
     if !event.tag.is_empty() && event.service.is_empty() {
-        return Err(Failure::new("Cannot provide tag filter without service filter."));
+        bail!("Cannot provide tag filter without service filter.");
     }
     with_agent(parsed, async |client| {
         let fired = client.fire_event(&event, &text(DATACENTER)).await;
-        let id = fired.map_err(|error| Failure::new(format!("Error firing event: {error}")))?;
+        let id = fired.context("Error firing event")?;
         Ok(Report::line(format!("Event ID: {id}")))
     })
 }

@@ -6,6 +6,8 @@
 
 use std::fmt;
 
+use anyhow::{Context as _, Result, anyhow, bail};
+
 /// Type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueKind {
@@ -94,7 +96,7 @@ impl Parsed {
 }
 
 /// Reads the words after the command.
-pub fn parse(table: &[Flag], words: &[String]) -> Result<Parsed, String> {
+pub fn parse(table: &[Flag], words: &[String]) -> Result<Parsed> {
     let mut parsed = Parsed::default();
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
@@ -115,23 +117,20 @@ pub fn parse(table: &[Flag], words: &[String]) -> Result<Parsed, String> {
             } else {
                 word
             };
-            return Err(format!("bad flag syntax: {rendered}"));
+            bail!("bad flag syntax: {rendered}");
         }
         let (name, given) = match bare.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (bare, None),
         };
         let Some(flag) = table.iter().find(|flag| flag.name == name) else {
-            return Err(format!(
-                "flag provided but not defined: -{name}{}",
-                suggestion(table, name)
-            ));
+            bail!("flag provided but not defined: -{name}{}", suggestion(table, name));
         };
         let value = match (flag.takes, given) {
             (_, Some(value)) => value,
             (ValueKind::Bool, None) => "true".to_owned(),
             (_, None) => {
-                rest.next().cloned().ok_or_else(|| format!("flag needs an argument: -{name}"))?
+                rest.next().cloned().with_context(|| format!("flag needs an argument: -{name}"))?
             }
         };
         check(flag, &value)?;
@@ -145,17 +144,17 @@ fn suggestion(table: &[Flag], name: &str) -> String {
     closest.map(|name| format!(" (did you mean -{name}?)")).unwrap_or_default()
 }
 
-fn check(flag: &Flag, value: &str) -> Result<(), String> {
+fn check(flag: &Flag, value: &str) -> Result<()> {
     let name = flag.name;
     match flag.takes {
         ValueKind::Bool if config::parse_bool(value).is_none() => {
-            Err(format!("invalid boolean value {value:?} for -{name}: use true or false"))
+            Err(anyhow!("invalid boolean value {value:?} for -{name}: use true or false"))
         }
         ValueKind::Int if value.parse::<i64>().is_err() => {
-            Err(format!("invalid value {value:?} for flag -{name}: parse error"))
+            Err(anyhow!("invalid value {value:?} for flag -{name}: parse error"))
         }
         ValueKind::Uint if parse_uint(value).is_none() => {
-            Err(format!("invalid value {value:?} for flag -{name}: parse error"))
+            Err(anyhow!("invalid value {value:?} for flag -{name}: parse error"))
         }
         _ => Ok(()),
     }
@@ -207,7 +206,7 @@ mod tests {
             ("-count=-1", "invalid value \"-1\" for flag -count: parse error"),
             ("-bool=maybe", "invalid boolean value \"maybe\" for -bool: use true or false"),
         ] {
-            assert_eq!(parse(TABLE, &words(line)).unwrap_err(), message);
+            assert_eq!(parse(TABLE, &words(line)).unwrap_err().to_string(), message);
         }
     }
 

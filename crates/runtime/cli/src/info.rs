@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Context as _, bail};
 use model::Json;
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::Parsed;
 
@@ -22,10 +23,9 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let facts = client.agent_self().await;
-        let facts =
-            facts.map_err(|error| Failure::new(format!("Error querying agent: {error}")))?;
+        let facts = facts.context("Error querying agent")?;
         let Some(stats) = facts.get("Stats").and_then(Json::as_object) else {
-            return Err(Failure::new("Agent response did not contain 'Stats'"));
+            bail!("Agent response did not contain 'Stats'");
         };
         let mut lines = Vec::new();
         for (section, facts) in stats.iter().collect::<BTreeMap<_, _>>() {

@@ -3,21 +3,22 @@
 
 use std::io::Read as _;
 
+use anyhow::{Result, anyhow};
 use client::os_error_text;
 use model::TextMap;
 
 /// Returns the contents of a data argument.
-pub fn data(argument: &str) -> Result<Vec<u8>, String> {
+pub fn data(argument: &str) -> Result<Vec<u8>> {
     if argument == "-" {
         let mut bytes = Vec::new();
         let read = std::io::stdin().lock().read_to_end(&mut bytes);
         return read
             .map(|_| bytes)
-            .map_err(|error| format!("Failed to read stdin: {}", os_error_text(&error)));
+            .map_err(|error| anyhow!("Failed to read stdin: {}", os_error_text(&error)));
     }
     match argument.strip_prefix('@') {
         Some(path) => std::fs::read(path).map_err(|error| {
-            format!("Failed to read file: open {path}: {}", os_error_text(&error))
+            anyhow!("Failed to read file: open {path}: {}", os_error_text(&error))
         }),
         None => Ok(argument.as_bytes().to_vec()),
     }

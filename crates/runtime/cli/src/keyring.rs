@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 
+use anyhow::{Context as _, bail};
 use client::{KeyChange, KeyringPool};
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -64,49 +65,39 @@ fn run(parsed: &Parsed) -> Outcome {
     let (list, primary) = (parsed.is_set(LIST), parsed.is_set(LIST_PRIMARY));
     let actions = changes.len() + usize::from(list) + usize::from(primary);
     if actions == 0 {
-        return Err(Failure::usage_error(
+        return Err(usage_error(
             "one of -install, -list, -list-primary, -remove and -use is needed",
         ));
     }
     if actions > 1 {
-        return Err(Failure::new("Only a single action is allowed"));
+        bail!("Only a single action is allowed");
     }
     let relay_factor = match parsed.text(RELAY_FACTOR) {
         None => 0,
-        Some(text) => {
-            text.parse().ok().filter(|factor| *factor <= RELAY_FACTOR_MAX).ok_or_else(|| {
-                Failure::new("Error parsing relay factor: Relay factor must be in range: [0, 5]")
-            })?
-        }
+        Some(text) => text
+            .parse()
+            .ok()
+            .filter(|factor| *factor <= RELAY_FACTOR_MAX)
+            .context("Error parsing relay factor: Relay factor must be in range: [0, 5]")?,
     };
     let local_only = parsed.is_set(LOCAL_ONLY);
     if local_only && !(list || primary) {
-        return Err(Failure::new(
-            "Error validating local-only: local-only can only be set for list requests",
-        ));
+        bail!("Error validating local-only: local-only can only be set for list requests");
     }
     with_agent(parsed, async |client| {
         let Some((change, key)) = changes.into_iter().next() else {
-            let heading = "==> Gathering installed encryption keys...\n".to_owned();
-            let found = client.keyring(relay_factor, local_only).await;
-            let pools = found.map_err(|error| Failure {
-                done: heading.clone(),
-                ..Failure::new(format!("error: {error}"))
-            })?;
-            return Ok(Report {
-                out: format!("{heading}{}", table(&pools, primary)).into_bytes(),
-                ..Report::default()
-            });
+            println!("==> Gathering installed encryption keys...");
+            let pools = client.keyring(relay_factor, local_only).await.context("error")?;
+            return Ok(Report { out: table(&pools, primary).into_bytes(), ..Report::default() });
         };
         let heading = match change {
-            KeyChange::Install => "==> Installing new gossip encryption key...\n",
-            KeyChange::Use => "==> Changing primary gossip encryption key...\n",
-            KeyChange::Remove => "==> Removing gossip encryption key...\n",
+            KeyChange::Install => "==> Installing new gossip encryption key...",
+            KeyChange::Use => "==> Changing primary gossip encryption key...",
+            KeyChange::Remove => "==> Removing gossip encryption key...",
         };
-        let done = client.change_keyring(change, &key, relay_factor).await;
-        let failed =
-            |error| Failure { done: heading.to_owned(), ..Failure::new(format!("error: {error}")) };
-        done.map(|()| Report { out: heading.into(), ..Report::default() }).map_err(failed)
+        println!("{heading}");
+        client.change_keyring(change, &key, relay_factor).await.context("error")?;
+        Ok(Report::silent())
     })
 }
 

@@ -224,7 +224,7 @@ pub fn run(words: &[String], start: StartAgent) -> ExitCode {
         unreadable.find(|(name, _)| name.as_encoded_bytes().starts_with(b"CONSUL_"))
     {
         let text = format!("{} is not valid UTF-8; correct or unset it", name.display());
-        return command::end(Err(command::Failure::new(text)));
+        return command::end(Err(anyhow::Error::msg(text)));
     }
     // A shell requests completions.
     if let Some(line) = std::env::var("COMP_LINE").ok().filter(|line| !line.is_empty()) {
@@ -318,7 +318,7 @@ mod tests {
                     proptest::prop_assert!(parsed.args.len() + parsed.flags.len() <= words.len());
                     proptest::prop_assert!(parsed.flags.iter().all(|(name, _)| flags.iter().any(|f| f.name == *name)));
                 }
-                Err(message) => proptest::prop_assert!(!message.is_empty()),
+                Err(message) => proptest::prop_assert!(!message.to_string().is_empty()),
             }
         }
 

@@ -6,6 +6,7 @@
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Contender, LockError, LockOptions, os_error_text};
 use model::parse_nanos;
 use nix::sys::signal::{Signal, kill};
@@ -15,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::descendants::Descendants;
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -107,10 +108,10 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 impl Job {
-    fn read(parsed: &Parsed) -> Result<Self, Failure> {
+    fn read(parsed: &Parsed) -> Result<Self> {
         let (prefix, child) = match parsed.args.split_first() {
             Some((prefix, child)) if !child.is_empty() => (prefix, child.to_vec()),
-            _ => return Err(Failure::new("Key prefix and child command must be specified")),
+            _ => bail!("Key prefix and child command must be specified"),
         };
         let limit = parsed
             .value(HOLDERS)
@@ -118,7 +119,7 @@ impl Job {
             .ok()
             .and_then(|n| u64::try_from(n).ok());
         let Some(limit) = limit.filter(|limit| *limit > 0) else {
-            return Err(Failure::new("Lock holder limit must be positive"));
+            bail!("Lock holder limit must be positive");
         };
         let timeout = match parsed.text(TIMEOUT).or_else(|| parsed.text(TRY)) {
             Some(text) => Some(timeout(text)?),
@@ -156,12 +157,8 @@ impl Job {
     }
 
     async fn run(&self, client: &Client) -> Outcome {
-        let mut signals = Signals::listen()
-            .map_err(|error| Failure::new(format!("Error listening for signals: {error}")))?;
-        client
-            .agent_self()
-            .await
-            .map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+        let mut signals = Signals::listen().context("Error listening for signals")?;
+        client.agent_self().await.context("Error querying Consul agent")?;
         let (prefix, limit) = (&self.options.prefix, self.options.limit);
         match limit {
             1 => self.print_verbose(&format!("Setting up lock at path: {prefix}/.lock")),
@@ -170,11 +167,8 @@ impl Job {
             )),
         }
         self.print_verbose("Attempting lock acquisition");
-        let failed = |error: &dyn std::fmt::Display| {
-            Failure::new(format!("Lock acquisition failed: {error}"))
-        };
-        let contender =
-            client.contend(self.options.clone()).await.map_err(|error| failed(&error))?;
+        let failed = "Lock acquisition failed";
+        let contender = client.contend(self.options.clone()).await.context(failed)?;
         let acquired = tokio::select! {
             acquired = contender.acquire() => Some(acquired),
             () = expired(self.timeout) => None,
@@ -182,17 +176,17 @@ impl Job {
         };
         let outcome = match acquired {
             Some(Ok(())) => self.hold(&contender, &mut signals).await,
-            Some(Err(error)) => Err(failed(&error)),
-            None => Err(Failure::new("Shutdown triggered or timeout during lock acquisition")),
+            Some(Err(error)) => Err(error).context(failed),
+            None => Err(anyhow!("Shutdown triggered or timeout during lock acquisition")),
         };
         if let Err(error) = contender.release().await {
-            return outcome.and(Err(Failure::new(format!("Lock release failed: {error}"))));
+            return outcome.and(Err(anyhow!("Lock release failed: {error}")));
         }
         if outcome.is_ok() {
             match contender.clean_up().await {
                 Ok(()) => self.print_verbose("Cleanup succeeded"),
                 Err(LockError::InUse) => self.print_verbose("Cleanup aborted, lock in use"),
-                Err(error) => return Err(Failure::new(format!("Lock cleanup failed: {error}"))),
+                Err(error) => bail!("Lock cleanup failed: {error}"),
             }
         }
         outcome
@@ -272,11 +266,10 @@ fn shell() -> String {
         .unwrap_or_else(|| "/bin/sh".to_owned())
 }
 
-fn timeout(text: &str) -> Result<Duration, Failure> {
-    let nanos = parse_nanos(text).map_err(|_| {
-        Failure::new(format!("invalid value {text:?} for flag -timeout: parse error"))
-    })?;
-    let nanos = u64::try_from(nanos).map_err(|_| Failure::new("Timeout must be positive"))?;
+fn timeout(text: &str) -> Result<Duration> {
+    let nanos = parse_nanos(text)
+        .map_err(|_| anyhow!("invalid value {text:?} for flag -timeout: parse error"))?;
+    let nanos = u64::try_from(nanos).map_err(|_| anyhow!("Timeout must be positive"))?;
     // Zero is the default and disables the timeout.
     Ok(if nanos == 0 { Duration::MAX } else { Duration::from_nanos(nanos) })
 }

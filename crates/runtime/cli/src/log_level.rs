@@ -1,6 +1,8 @@
 //! `consul log-level`.
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use anyhow::{Context as _, bail};
+
+use super::command::{Command, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::Parsed;
 use super::input::too_many;
@@ -19,15 +21,13 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     if parsed.args.len() > 1 {
-        return Err(Failure::new(too_many("0 or 1", parsed.args.len())));
+        bail!(too_many("0 or 1", parsed.args.len()));
     }
     with_agent(parsed, async |client| {
         let level = match parsed.args.first() {
             Some(level) => client.set_log_level(level).await,
             None => client.log_level().await,
         };
-        level
-            .map(Report::line)
-            .map_err(|error| Failure::new(format!("Error with the log level: {error}")))
+        level.map(Report::line).context("Error with the log level")
     })
 }

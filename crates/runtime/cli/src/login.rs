@@ -5,6 +5,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, os_error_text};
 use model::Json;
 use proxy::login::bearer;
@@ -13,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -63,15 +64,13 @@ pub const COMMAND: Command = Command {
     run: Run::Once(run),
 };
 
-fn required(parsed: &Parsed, flag: Flag) -> Result<&str, Failure> {
-    parsed
-        .text(flag)
-        .ok_or_else(|| Failure::usage_error(format!("Missing required '-{flag}' flag")))
+fn required(parsed: &Parsed, flag: Flag) -> Result<&str> {
+    parsed.text(flag).ok_or_else(|| usage_error(format!("Missing required '-{flag}' flag")))
 }
 
 fn run(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
-        return Err(Failure::new("Should have no non-flag arguments."));
+        bail!("Should have no non-flag arguments.");
     }
     let method = required(parsed, METHOD)?;
     let sink = Path::new(required(parsed, TOKEN_SINK_FILE)?);
@@ -84,27 +83,27 @@ fn run(parsed: &Parsed) -> Outcome {
         } else {
             let created =
                 client.login(method, &bearer, &meta, &query_options(parsed).datacenter).await;
-            created.map_err(|error| Failure::new(format!("Error logging in: {error}")))?
+            created.context("Error logging in")?
         };
         write_secret(sink, token["SecretID"].as_str().unwrap_or_default()).map_err(|error| {
-            Failure::new(format!("Error writing token to file sink: {}", os_error_text(&error)))
+            anyhow!("Error writing token to file sink: {}", os_error_text(&error))
         })?;
         Ok(Report::silent())
     })
 }
 
-fn credential(parsed: &Parsed) -> Result<String, Failure> {
-    bearer(Path::new(required(parsed, BEARER_TOKEN_FILE)?)).map_err(Failure::new)
+fn credential(parsed: &Parsed) -> Result<String> {
+    bearer(Path::new(required(parsed, BEARER_TOKEN_FILE)?)).map_err(anyhow::Error::msg)
 }
 
-fn meta(parsed: &Parsed) -> Result<Json, Failure> {
+fn meta(parsed: &Parsed) -> Result<Json> {
     let mut meta = serde_json::Map::new();
     for text in parsed.values(META) {
         let Some((key, value)) = text.split_once('=') else {
             let reason = format!(
                 "invalid value {text:?} for flag -meta: Missing \"=\" value in argument: {text}"
             );
-            return Err(Failure::usage_error(reason));
+            return Err(usage_error(reason));
         };
         meta.insert(key.to_owned(), Json::String(value.to_owned()));
     }
@@ -126,41 +125,34 @@ pub(crate) fn write_secret(path: &Path, secret: &str) -> std::io::Result<()> {
     written
 }
 
-async fn by_browser(
-    client: &Client,
-    parsed: &Parsed,
-    method: &str,
-    meta: &Json,
-) -> Result<Json, Failure> {
+async fn by_browser(client: &Client, parsed: &Parsed, method: &str, meta: &Json) -> Result<Json> {
     let address = parsed.text(OIDC_CALLBACK_LISTEN_ADDR).unwrap_or("localhost:8550");
     let listener = TcpListener::bind(address).await;
-    let listener = listener
-        .map_err(|error| Failure::new(format!("listen {address}: {}", os_error_text(&error))))?;
+    let listener =
+        listener.map_err(|error| anyhow!("listen {address}: {}", os_error_text(&error)))?;
     let nonce = uuid::Uuid::new_v4().to_string();
     let datacenter = query_options(parsed).datacenter;
-    let failed = |error: client::Error| Failure::new(format!("Error logging in: {error}"));
+    let failed = "Error logging in";
     let redirect = format!("http://{address}/oidc/callback");
     let body =
         json!({"AuthMethod": method, "RedirectURI": redirect, "ClientNonce": nonce, "Meta": meta});
-    let url = client.acl_post(&["oidc", "auth-url"], &body, &datacenter).await.map_err(failed)?;
+    let url = client.acl_post(&["oidc", "auth-url"], &body, &datacenter).await.context(failed)?;
     let rendered = format!(
         "Complete the login in your browser:\n\n    {}\n",
         url["AuthURL"].as_str().unwrap_or_default()
     );
     let mut out = std::io::stdout().lock();
-    out.write_all(rendered.as_bytes())
-        .and_then(|()| out.flush())
-        .map_err(|error| Failure::new(error.to_string()))?;
+    out.write_all(rendered.as_bytes()).and_then(|()| out.flush())?;
     drop(out);
     let back = timeout(LOGIN_TIMEOUT, wait_for_callback(&listener)).await;
-    let query = back.map_err(|_| Failure::new("Nobody has logged in for 10 minutes"))?;
+    let query = back.map_err(|_| anyhow!("Nobody has logged in for 10 minutes"))?;
     if let Some(error) = field(&query, "error") {
         let more = field(&query, "error_description").unwrap_or_default();
-        return Err(Failure::new(format!("Error logging in: {error} {more}")));
+        bail!("Error logging in: {error} {more}");
     }
     let text = |name| field(&query, name).unwrap_or_default();
     let body = json!({"AuthMethod": method, "State": text("state"), "Code": text("code"), "ClientNonce": nonce});
-    client.acl_post(&["oidc", "callback"], &body, &datacenter).await.map_err(failed)
+    client.acl_post(&["oidc", "callback"], &body, &datacenter).await.context(failed)
 }
 
 /// Waits for the browser's callback and returns its query. Other requests get status 404.

@@ -1,6 +1,8 @@
 //! `consul logout`.
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use anyhow::{Context as _, bail};
+
+use super::command::{Command, Outcome, Report, Run, Shared};
 use super::connect::{query_options, with_agent};
 use super::flags::Parsed;
 
@@ -17,11 +19,11 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
-        return Err(Failure::new("Should have no non-flag arguments."));
+        bail!("Should have no non-flag arguments.");
     }
     with_agent(parsed, async |client| {
         let gone = client.logout(&query_options(parsed).datacenter).await;
-        gone.map_err(|error| Failure::new(format!("Error destroying token: {error}")))?;
+        gone.context("Error destroying token")?;
         Ok(Report::silent())
     })
 }

@@ -1,8 +1,9 @@
 //! `consul maint`.
 
+use anyhow::{Context as _, anyhow, bail};
 use client::Client;
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -37,13 +38,13 @@ fn run(parsed: &Parsed) -> Outcome {
     let (enable, disable) = (parsed.is_set(ENABLE), parsed.is_set(DISABLE));
     let (reason, service) = (parsed.value(REASON).unwrap_or_default(), parsed.text(SERVICE));
     if enable && disable {
-        return Err(Failure::new("Only one of -enable or -disable may be provided"));
+        bail!("Only one of -enable or -disable may be provided");
     }
     if !enable && !reason.is_empty() {
-        return Err(Failure::new("Reason may only be provided with -enable"));
+        bail!("Reason may only be provided with -enable");
     }
     if !enable && !disable && service.is_some() {
-        return Err(Failure::new("Service requires either -enable or -disable"));
+        bail!("Service requires either -enable or -disable");
     }
     with_agent(parsed, async |client| {
         let verb = if enable { "enabl" } else { "disabl" };
@@ -51,17 +52,13 @@ fn run(parsed: &Parsed) -> Outcome {
             (false, _) => list(&client).await,
             (true, None) => match client.node_maintenance(enable, reason).await {
                 Ok(()) => Ok(Report::line(format!("Node maintenance is now {verb}ed"))),
-                Err(error) => {
-                    Err(Failure::new(format!("Error {verb}ing node maintenance: {error}")))
-                }
+                Err(error) => Err(anyhow!("Error {verb}ing node maintenance: {error}")),
             },
             (true, Some(id)) => match client.service_maintenance(id, enable, reason).await {
                 Ok(()) => {
                     Ok(Report::line(format!("Service maintenance is now {verb}ed for {id:?}")))
                 }
-                Err(error) => {
-                    Err(Failure::new(format!("Error {verb}ing service maintenance: {error}")))
-                }
+                Err(error) => Err(anyhow!("Error {verb}ing service maintenance: {error}")),
             },
         }
     })
@@ -69,12 +66,10 @@ fn run(parsed: &Parsed) -> Outcome {
 
 async fn list(client: &Client) -> Outcome {
     let facts = client.agent_self().await;
-    let facts =
-        facts.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+    let facts = facts.context("Error querying Consul agent")?;
     let node = facts["Config"]["NodeName"].as_str().unwrap_or_default();
     let checks = client.agent_checks().await;
-    let checks =
-        checks.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+    let checks = checks.context("Error querying Consul agent")?;
     let mut lines = Vec::new();
     for (id, check) in &checks {
         if id == NODE_CHECK {

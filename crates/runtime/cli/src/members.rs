@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use anyhow::Context as _;
 use model::{AgentMember, MemberStatus};
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 use super::output::table;
@@ -45,16 +46,17 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     let pattern = parsed.value(STATUS).unwrap_or(".*");
-    let failed = |error: String| Failure::new(format!("Failed to compile status regexp: {error}"));
-    filter::pattern::compile(pattern).map_err(failed)?;
-    let pattern = filter::pattern::compile(&format!("^{pattern}$")).map_err(failed)?;
+    let failed = "Failed to compile status regexp";
+    filter::pattern::compile(pattern).map_err(anyhow::Error::msg).context(failed)?;
+    let pattern = filter::pattern::compile(&format!("^{pattern}$"))
+        .map_err(anyhow::Error::msg)
+        .context(failed)?;
     with_agent(parsed, async |client| {
         let segment = parsed.text(SEGMENT).unwrap_or("_all");
         let found = client
             .members_in(parsed.is_set(WAN), segment, parsed.value(FILTER).unwrap_or_default())
             .await;
-        let mut members =
-            found.map_err(|error| Failure::new(format!("Error retrieving members: {error}")))?;
+        let mut members = found.context("Error retrieving members")?;
         members.retain(|member| pattern.is_match(status(member)));
         if members.is_empty() {
             let err = match parsed.text(STATUS).or_else(|| parsed.text(FILTER)) {

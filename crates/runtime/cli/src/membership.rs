@@ -1,6 +1,8 @@
 //! `consul join`, `consul leave` and `consul force-leave`: membership in the gossip pool.
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use anyhow::{Context as _, bail};
+
+use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -53,11 +55,11 @@ pub const FORCE_LEAVE: Command = Command {
 
 fn join(parsed: &Parsed) -> Outcome {
     if parsed.args.is_empty() {
-        return Err(Failure::usage_error("At least one address to join must be specified."));
+        return Err(usage_error("At least one address to join must be specified."));
     }
     // A late flag would count as an address, and the error would print it, even with a token.
     if parsed.args.iter().any(|word| word.starts_with('-')) {
-        return Err(Failure::usage_error("Flags must stand before the addresses."));
+        return Err(usage_error("Flags must stand before the addresses."));
     }
     with_agent(parsed, async |client| {
         let (mut joined, mut err) = (0, String::new());
@@ -70,7 +72,7 @@ fn join(parsed: &Parsed) -> Outcome {
             }
         }
         if joined == 0 {
-            return Err(Failure::new(format!("{err}Failed to join any nodes.")));
+            bail!("{err}Failed to join any nodes.");
         }
         Ok(Report {
             err,
@@ -81,26 +83,24 @@ fn join(parsed: &Parsed) -> Outcome {
 
 fn leave(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
-        return Err(Failure::usage_error(format!(
+        return Err(usage_error(format!(
             "Error found unexpected args: [{}]",
             super::input::surplus(&parsed.args)
         )));
     }
     with_agent(parsed, async |client| {
         let left = client.leave().await;
-        left.map(|()| Report::line("Graceful leave complete"))
-            .map_err(|error| Failure::new(format!("Error leaving: {error}")))
+        left.map(|()| Report::line("Graceful leave complete")).context("Error leaving")
     })
 }
 
 fn force_leave(parsed: &Parsed) -> Outcome {
     let [node] = parsed.args.as_slice() else {
-        return Err(Failure::usage_error("A single node name must be specified to force leave."));
+        return Err(usage_error("A single node name must be specified to force leave."));
     };
     with_agent(parsed, async |client| {
         let left =
             client.force_leave_in(parsed.is_set(FORCE_LEAVE_WAN), node, parsed.is_set(PRUNE)).await;
-        left.map(|()| Report::silent())
-            .map_err(|error| Failure::new(format!("Error force leaving: {error}")))
+        left.map(|()| Report::silent()).context("Error force leaving")
     })
 }

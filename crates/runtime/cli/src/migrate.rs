@@ -5,11 +5,12 @@ use std::io::BufReader;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, MigrationAction, os_error_text};
 use config::{Inputs, Loaded};
 use model::{MigrationPhase, MigrationStatus, format_duration};
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
@@ -122,11 +123,11 @@ fn plan(parsed: &Parsed) -> Outcome {
     let loaded = (!parsed.args.is_empty()).then(|| load(&parsed.args));
     with_agent(parsed, async |client| {
         let config = loaded.as_ref().and_then(|loaded| Some(&loaded.as_ref().ok()?.config));
-        let mut plan = migration::plan::plan(&client, config).await.map_err(failure)?;
+        let mut plan = migration::plan::plan(&client, config).await.context("Error")?;
         match loaded {
             Some(Ok(loaded)) => plan.warnings.extend(loaded.warnings),
             Some(Err(problems)) => {
-                plan.blockers.push(format!("the configuration is invalid: {problems}"));
+                plan.blockers.push(format!("the configuration is invalid: {problems:#}"));
             }
             None => {}
         }
@@ -138,23 +139,23 @@ fn plan(parsed: &Parsed) -> Outcome {
     })
 }
 
-fn load(paths: &[String]) -> Result<Loaded, String> {
+fn load(paths: &[String]) -> Result<Loaded> {
     // The plan does not use the data directory, which agents often get from a flag.
     let flags = vec![("data-dir".to_owned(), "unused".to_owned())];
     let mut inputs = Inputs { flags, ..Inputs::default() };
     for path in paths {
         inputs.files.extend(read(path, None)?.sources);
     }
-    config::load(&inputs, &host()).map_err(|problems| problems.to_string())
+    config::load(&inputs, &host()).map_err(anyhow::Error::msg)
 }
 
-fn failure(error: impl std::fmt::Display) -> Failure {
-    Failure::new(format!("Error: {error}"))
+fn failure(error: impl std::fmt::Display) -> anyhow::Error {
+    anyhow!("Error: {error}")
 }
 
 /// Sends a request about the migration. The message of a refusal is complete without its HTTP
 /// status.
-async fn send(client: &Client, action: MigrationAction<'_>) -> Result<MigrationStatus, Failure> {
+async fn send(client: &Client, action: MigrationAction<'_>) -> Result<MigrationStatus> {
     client.migration(action).await.map_err(|error| match error {
         client::Error::Status { body, .. } => {
             failure(body.trim_start_matches("rpc error making call: "))
@@ -163,11 +164,8 @@ async fn send(client: &Client, action: MigrationAction<'_>) -> Result<MigrationS
     })
 }
 
-fn without_arguments(parsed: &Parsed) -> Result<(), Failure> {
-    parsed
-        .args
-        .first()
-        .map_or(Ok(()), |it| Err(Failure::usage_error(format!("unexpected argument {it:?}"))))
+fn without_arguments(parsed: &Parsed) -> Result<()> {
+    parsed.args.first().map_or(Ok(()), |it| Err(usage_error(format!("unexpected argument {it:?}"))))
 }
 
 fn status(parsed: &Parsed) -> Outcome {
@@ -177,12 +175,10 @@ fn status(parsed: &Parsed) -> Outcome {
         match parsed.text(FORMAT) {
             None | Some("pretty") => Ok(describe(&status)),
             Some("json") => Ok(Report::line(pretty_json(
-                &serde_json::to_value(status).map_err(failure)?,
+                &serde_json::to_value(status).context("Error")?,
                 b"    ",
             ))),
-            Some(other) => {
-                Err(Failure::new(format!("Invalid format {other:?}: use pretty or json")))
-            }
+            Some(other) => Err(anyhow!("Invalid format {other:?}: use pretty or json")),
         }
     })
 }
@@ -273,25 +269,22 @@ fn describe(status: &MigrationStatus) -> Report {
 
 fn export(parsed: &Parsed) -> Outcome {
     let [input, output] = parsed.args.as_slice() else {
-        return Err(Failure::usage_error("Expected two arguments: the snapshot and the new file"));
+        return Err(usage_error("Expected two arguments: the snapshot and the new file"));
     };
     let mut numbers =
         parsed.text(TO).unwrap_or_default().split('.').map(|number| number.parse().ok());
     let Some(version) =
         numbers.next().flatten().zip(numbers.next().flatten()).filter(|it| *it >= (1, 8))
     else {
-        return Err(Failure::usage_error("-to must be the version of Consul, 1.8 or later"));
+        return Err(usage_error("-to must be the version of Consul, 1.8 or later"));
     };
     let at = |path: &str, error| failure(format!("{path}: {}", os_error_text(&error)));
     let opened =
         archive::read(BufReader::new(File::open(input).map_err(|error| at(input, error))?))
-            .map_err(failure)?;
+            .context("Error")?;
     let losses = opened.state.losses_in_consul(version);
     if !losses.is_empty() && !parsed.is_set(EXPORT_PARTIAL) {
-        return Err(failure(format!(
-            "Consul cannot hold {}; use -partial to leave that out",
-            losses.join("; ")
-        )));
+        bail!("Error: Consul cannot hold {}; use -partial to leave that out", losses.join("; "));
     }
     let file = File::options()
         .write(true)

@@ -2,10 +2,11 @@
 
 use std::io::Write as _;
 
+use anyhow::Context as _;
 use client::SaveError;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -31,11 +32,9 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let level = parsed.text(LOG_LEVEL).unwrap_or("INFO");
     with_agent(parsed, async |client| {
-        let failed = |error: &dyn std::fmt::Display| {
-            Failure::new(format!("Error starting monitor: {error}"))
-        };
-        let mut interrupted = signal(SignalKind::interrupt()).map_err(|error| failed(&error))?;
-        let mut terminated = signal(SignalKind::terminate()).map_err(|error| failed(&error))?;
+        let failed = "Error starting monitor";
+        let mut interrupted = signal(SignalKind::interrupt()).context(failed)?;
+        let mut terminated = signal(SignalKind::terminate()).context(failed)?;
         let mut out = std::io::stdout();
         let followed = client.monitor(level, parsed.is_set(LOG_JSON), move |bytes| {
             out.write_all(bytes)?;
@@ -47,7 +46,7 @@ fn run(parsed: &Parsed) -> Outcome {
                 // The pipe was closed, for example by `head`.
                 Err(SaveError::Local(_)) => Ok(Report::silent()),
                 Err(SaveError::Agent(client::Error::Broken { .. })) => Ok(Report::line(ENDED)),
-                Err(SaveError::Agent(error)) => Err(failed(&error)),
+                Err(SaveError::Agent(error)) => Err(error).context(failed),
             },
             _ = interrupted.recv() => Ok(Report::silent()),
             _ = terminated.recv() => Ok(Report::silent()),

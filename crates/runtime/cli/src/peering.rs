@@ -1,10 +1,11 @@
 //! `consul peering`.
 
+use anyhow::{Context as _, Result, anyhow};
 use client::Method;
 use model::{Json, TextMap};
 use serde_json::json;
 
-use super::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 use super::output::table;
@@ -79,27 +80,26 @@ pub const LIST: Command = row("peering list", "List peering connections", &[FORM
 /// The row of `delete`.
 pub const DELETE: Command = row("peering delete", "Delete a peering connection", &[NAME], delete);
 
-fn required_flag(parsed: &Parsed, flag: Flag) -> Result<&str, Failure> {
-    parsed.text(flag).ok_or_else(|| Failure::new(format!("Missing the required -{flag} flag")))
+fn required_flag(parsed: &Parsed, flag: Flag) -> Result<&str> {
+    parsed.text(flag).with_context(|| format!("Missing the required -{flag} flag"))
 }
 
 /// Returns whether the output format is JSON.
-fn wants_json(parsed: &Parsed) -> Result<bool, Failure> {
+fn wants_json(parsed: &Parsed) -> Result<bool> {
     match parsed.text(FORMAT) {
         None | Some("pretty") => Ok(false),
         Some("json") => Ok(true),
-        Some(_) => Err(Failure::new("Invalid format, valid formats are {pretty|json}")),
+        Some(_) => Err(anyhow!("Invalid format, valid formats are {{pretty|json}}")),
     }
 }
 
-fn meta(parsed: &Parsed) -> Result<TextMap, Failure> {
+fn meta(parsed: &Parsed) -> Result<TextMap> {
     let pair = |text: &str| {
         let (key, value) = text.split_once('=')?;
         Some((key.to_owned(), value.to_owned()))
     };
     let pairs = parsed.values(META).map(|text| pair(text).ok_or(text)).collect::<Result<_, _>>();
-    pairs
-        .map_err(|text: &str| Failure::new(format!("Invalid -meta {text:?}: it must be key=value")))
+    pairs.map_err(|text: &str| anyhow!("Invalid -meta {text:?}: it must be key=value"))
 }
 
 fn datacenter(parsed: &Parsed) -> Vec<(&'static str, &str)> {
@@ -117,9 +117,8 @@ fn generate_token(parsed: &Parsed) -> Outcome {
         let created = client
             .write_document(Method::Post, &["peering", "token"], &datacenter(parsed), &body)
             .await;
-        let created = created.map_err(|error| {
-            Failure::new(format!("Error generating peering token for {name}: {error}"))
-        })?;
+        let created =
+            created.with_context(|| format!("Error generating peering token for {name}"))?;
         if is_json {
             return Ok(Report::line(created.to_string()));
         }
@@ -134,9 +133,7 @@ fn establish(parsed: &Parsed) -> Outcome {
         let done = client
             .write_document(Method::Post, &["peering", "establish"], &datacenter(parsed), &body)
             .await;
-        done.map_err(|error| {
-            Failure::new(format!("Error establishing peering for {name}: {error}"))
-        })?;
+        done.with_context(|| format!("Error establishing peering for {name}"))?;
         Ok(Report::line(format!("Successfully established peering connection with {name}")))
     })
 }
@@ -147,7 +144,7 @@ fn delete(parsed: &Parsed) -> Outcome {
         let done = client
             .write_document(Method::Delete, &["peering", name], &datacenter(parsed), &Json::Null)
             .await;
-        done.map_err(|error| Failure::new(format!("Error deleting peering for {name}: {error}")))?;
+        done.with_context(|| format!("Error deleting peering for {name}"))?;
         Ok(Report::line(format!("Successfully submitted peering connection, {name}, for deletion")))
     })
 }
@@ -158,8 +155,8 @@ fn print_peering(parsed: &Parsed, print: impl Fn(&Json) -> String) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.document(&["peering", name], &[], &query_options(parsed)).await;
         let found = found.map_err(|error| match error.status() {
-            Some(404) => Failure::new(format!("No peering with name {name} found.")),
-            _ => Failure::new(format!("Error reading peering: {error}")),
+            Some(404) => anyhow!("No peering with name {name} found."),
+            _ => anyhow!("Error reading peering: {error}"),
         })?;
         Ok(Report::line(print(&found)))
     })
@@ -191,8 +188,7 @@ fn list(parsed: &Parsed) -> Outcome {
     let is_json = wants_json(parsed)?;
     with_agent(parsed, async |client| {
         let found = client.document(&["peerings"], &[], &query_options(parsed)).await;
-        let found =
-            found.map_err(|error| Failure::new(format!("Error listing peerings: {error}")))?;
+        let found = found.context("Error listing peerings")?;
         if is_json {
             return Ok(Report::line(found.to_string()));
         }

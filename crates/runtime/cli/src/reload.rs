@@ -1,6 +1,8 @@
 //! `consul reload`.
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use anyhow::Context as _;
+
+use super::command::{Command, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::Parsed;
 
@@ -18,7 +20,6 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let done = client.reload().await;
-        done.map(|()| Report::line("Configuration reload triggered"))
-            .map_err(|error| Failure::new(format!("Error reloading: {error}")))
+        done.map(|()| Report::line("Configuration reload triggered")).context("Error reloading")
     })
 }

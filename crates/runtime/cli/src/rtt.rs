@@ -1,9 +1,10 @@
 //! `consul rtt`.
 
+use anyhow::{Context as _, Result, bail};
 use client::Client;
 use model::Coordinate;
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -29,14 +30,12 @@ fn run(parsed: &Parsed) -> Outcome {
     let (from, to) = match parsed.args.as_slice() {
         [from] => (from.clone(), None),
         [from, to] => (from.clone(), Some(to.clone())),
-        _ => return Err(Failure::usage_error("One or two node names must be specified")),
+        _ => return Err(usage_error("One or two node names must be specified")),
     };
     let wan = parsed.is_set(WAN);
     let names = std::iter::once(&from).chain(&to);
     if wan && names.into_iter().any(|name| !name.contains('.')) {
-        return Err(Failure::new(
-            "Node names must be specified as <node name>.<datacenter> with -wan",
-        ));
+        bail!("Node names must be specified as <node name>.<datacenter> with -wan");
     }
     with_agent(parsed, async |client| {
         let to = match to {
@@ -44,8 +43,7 @@ fn run(parsed: &Parsed) -> Outcome {
             None => own_name(&client, wan).await?,
         };
         let known = if wan { between(&client).await } else { within(parsed, &client).await };
-        let known =
-            known.map_err(|error| Failure::new(format!("Error getting coordinates: {error}")))?;
+        let known = known.context("Error getting coordinates")?;
         let (a, b) = (coordinate(&known, &from)?, coordinate(&known, &to)?);
         let milliseconds = a.distance(b) * 1000.0;
         let pool = if wan { "WAN" } else { "LAN" };
@@ -55,10 +53,9 @@ fn run(parsed: &Parsed) -> Outcome {
     })
 }
 
-async fn own_name(client: &Client, wan: bool) -> Result<String, Failure> {
+async fn own_name(client: &Client, wan: bool) -> Result<String> {
     let agent = client.agent_self().await;
-    let agent =
-        agent.map_err(|error| Failure::new(format!("Unable to look up agent info: {error}")))?;
+    let agent = agent.context("Unable to look up agent info")?;
     let text = |key: &str| agent["Config"][key].as_str().unwrap_or_default().to_owned();
     Ok(if wan { format!("{}.{}", text("NodeName"), text("Datacenter")) } else { text("NodeName") })
 }
@@ -83,9 +80,9 @@ async fn between(client: &Client) -> Result<NamedCoordinates, client::Error> {
     Ok(all.into_iter().flat_map(named).collect())
 }
 
-fn coordinate<'a>(known: &'a NamedCoordinates, node: &str) -> Result<&'a Coordinate, Failure> {
+fn coordinate<'a>(known: &'a NamedCoordinates, node: &str) -> Result<&'a Coordinate> {
     let found = known.iter().find(|(name, _)| name == node);
     found
         .map(|(_, coord)| coord)
-        .ok_or_else(|| Failure::new(format!("Could not find a coordinate for node {node:?}")))
+        .with_context(|| format!("Could not find a coordinate for node {node:?}"))
 }

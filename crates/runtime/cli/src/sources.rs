@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
+use anyhow::{Result, anyhow, bail};
 use config::{Format, Host, Interface, Source};
 use nix::net::if_::InterfaceFlags;
 
@@ -35,7 +36,7 @@ impl ConfigFiles {
 
 /// Reads a file, or the `*.json` and `*.hcl` files of a directory (not of those below it) in
 /// lexical order.
-pub fn read(path: &str, format: Option<Format>) -> Result<ConfigFiles, String> {
+pub fn read(path: &str, format: Option<Format>) -> Result<ConfigFiles> {
     let info = fs::metadata(path).map_err(|error| cannot_open(path, &error))?;
     let mut found = ConfigFiles::default();
     let mut paths = vec![path.to_owned()];
@@ -61,26 +62,26 @@ pub fn read(path: &str, format: Option<Format>) -> Result<ConfigFiles, String> {
     Ok(found)
 }
 
-fn read_text(path: &str) -> Result<String, String> {
+fn read_text(path: &str) -> Result<String> {
     let size = fs::metadata(path).map_err(|error| cannot_open(path, &error))?.len();
     if size > FILE_SIZE_MAX {
-        return Err(format!("config: {path} has {size} bytes; at most {FILE_SIZE_MAX} are read"));
+        bail!("config: {path} has {size} bytes; at most {FILE_SIZE_MAX} are read");
     }
     let bytes = fs::read(path).map_err(|error| cannot_open(path, &error))?;
-    String::from_utf8(bytes).map_err(|_| format!("config: {path} is not UTF-8 text"))
+    String::from_utf8(bytes).map_err(|_| anyhow!("config: {path} is not UTF-8 text"))
 }
 
-fn cannot_open(path: &str, error: &io::Error) -> String {
-    format!("config: Open failed on {path}. open {path}: {}", client::os_error_text(error))
+fn cannot_open(path: &str, error: &io::Error) -> anyhow::Error {
+    anyhow!("config: Open failed on {path}. open {path}: {}", client::os_error_text(error))
 }
 
 /// Checks that a data directory is, or can become, one.
-pub fn check_data_dir(path: &Path) -> Result<(), String> {
+pub fn check_data_dir(path: &Path) -> Result<()> {
     match fs::metadata(path) {
         Ok(info) if info.is_dir() => Ok(()),
-        Ok(_) => Err(format!("data_dir {:?} is not a directory", path.display().to_string())),
+        Ok(_) => Err(anyhow!("data_dir {:?} is not a directory", path.display().to_string())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(format!(
+        Err(error) => Err(anyhow!(
             "Error getting info on data_dir: stat {}: {}",
             path.display(),
             client::os_error_text(&error)

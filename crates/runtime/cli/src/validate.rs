@@ -1,9 +1,10 @@
 //! `consul validate`.
 
+use anyhow::{Context as _, bail};
 use config::Inputs;
 
 use super::agent::config_format;
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared};
 use super::flags::{Flag, Parsed, ValueKind};
 use super::sources::{check_data_dir, host, read};
 
@@ -29,19 +30,19 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     if parsed.args.is_empty() {
-        return Err(Failure::new("Must specify at least one config file or directory"));
+        bail!("Must specify at least one config file or directory");
     }
-    let failed = |text: String| Failure::new(format!("Config validation failed: {text}"));
-    let format = config_format(parsed.text(CONFIG_FORMAT)).map_err(failed)?;
+    let failed = "Config validation failed";
+    let format = config_format(parsed.text(CONFIG_FORMAT)).context(failed)?;
     let (mut inputs, mut warnings) = (Inputs::default(), Vec::new());
     for path in &parsed.args {
-        let found = read(path, format).map_err(failed)?;
+        let found = read(path, format).context(failed)?;
         inputs.files.extend(found.sources);
         warnings.extend(found.skipped);
     }
-    let loaded = config::load(&inputs, &host()).map_err(|problems| failed(problems.to_string()))?;
+    let loaded = config::load(&inputs, &host()).context(failed)?;
     if let Some(data_dir) = &loaded.config.data_dir {
-        check_data_dir(data_dir).map_err(failed)?;
+        check_data_dir(data_dir).context(failed)?;
     }
     warnings.extend(loaded.warnings);
     let report = if parsed.is_set(QUIET) {

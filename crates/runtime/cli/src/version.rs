@@ -1,9 +1,10 @@
 //! `consul version`.
 
+use anyhow::anyhow;
 use model::version::{BUILD_DATE, CONCORD_VERSION, CONSUL_API_VERSION};
 use serde_json::json;
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared};
 use super::flags::{Flag, Parsed, ValueKind};
 
 const FORMAT: Flag =
@@ -33,6 +34,6 @@ fn run(parsed: &Parsed) -> Outcome {
             });
             Ok(Report::line(super::output::pretty_json(&facts, b"   ")))
         }
-        other => Err(Failure::new(format!("Unknown format: {other}\nUse pretty or json."))),
+        other => Err(anyhow!("Unknown format: {other}\nUse pretty or json.")),
     }
 }

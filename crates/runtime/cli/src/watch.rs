@@ -2,12 +2,13 @@
 
 use std::process::Stdio;
 
+use anyhow::{Context as _, Result, bail};
 use local::watch::{Change, Follower, Watch, handler, parse, run};
 use serde_json::{Map, Value};
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::command::{Command, DATACENTER, Failure, Outcome, Report, Run, STALE, Shared};
+use super::command::{Command, DATACENTER, Outcome, Report, Run, STALE, Shared, usage_error};
 use super::connect::with_agent;
 use super::descendants::Descendants;
 use super::flags::{Flag, Parsed, ValueKind};
@@ -61,11 +62,8 @@ fn run(parsed: &Parsed) -> Outcome {
     };
     with_agent(parsed, async |client| {
         let asked = client.agent_self().await;
-        asked.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
-        let listen = |kind| {
-            signal(kind)
-                .map_err(|error| Failure::new(format!("Error listening for signals: {error}")))
-        };
+        asked.context("Error querying Consul agent")?;
+        let listen = |kind| signal(kind).context("Error listening for signals");
         let mut follower = Follower::new(watch, client);
         let (mut failures, mut running) = (0, None);
         let follow = async {
@@ -99,16 +97,16 @@ fn run(parsed: &Parsed) -> Outcome {
         if let Some(handler) = &mut running {
             // Adoption only starts now, so that the daemons of earlier handlers keep running.
             let ended = super::lock::end(handler, &Descendants::adopt()).await;
-            ended.map_err(|error| Failure::new(format!("Error stopping handler: {error}")))?;
+            ended.context("Error stopping handler")?;
         }
         Ok(Report::silent())
     })
 }
 
-fn watch_of(parsed: &Parsed) -> Result<Watch, Failure> {
+fn watch_of(parsed: &Parsed) -> Result<Watch> {
     let kind = parsed.value(TYPE).unwrap_or_default();
     if kind.is_empty() {
-        return Err(Failure::usage_error("Watch type must be specified"));
+        return Err(usage_error("Watch type must be specified"));
     }
     let mut parameters: Map<String, Value> = Map::new();
     for flag in [TYPE, KEY, PREFIX, SERVICE, STATE, NAME, DATACENTER, FILTER] {
@@ -124,50 +122,45 @@ fn watch_of(parsed: &Parsed) -> Result<Watch, Failure> {
         parameters.insert("stale".to_owned(), true.into());
     }
     if let Some(text) = parsed.value(PASSINGONLY).filter(|text| !text.is_empty()) {
-        let value = config::parse_bool(text).ok_or_else(|| {
-            Failure::new(format!("Failed to parse passingonly flag: {text:?} is not true or false"))
+        let value = config::parse_bool(text).with_context(|| {
+            format!("Failed to parse passingonly flag: {text:?} is not true or false")
         })?;
         parameters.insert("passingonly".to_owned(), value.into());
     }
     if matches!(kind, "connect_roots" | "connect_leaf" | "agent_service") {
-        return Err(Failure::new(format!("Type {kind} is not supported in the CLI tool")));
+        bail!("Type {kind} is not supported in the CLI tool");
     }
-    let watch = parse(&mut parameters).map_err(|error| Failure::new(error.to_string()))?;
+    let watch = parse(&mut parameters).map_err(anyhow::Error::msg)?;
     // Flags of other types are a mistake.
     let left: Vec<&str> = parameters.keys().map(String::as_str).collect();
     if !left.is_empty() {
-        return Err(Failure::new(format!("Invalid parameters: [{}]", left.join(" "))));
+        bail!("Invalid parameters: [{}]", left.join(" "));
     }
     Ok(watch)
 }
 
 fn printed(change: &Change) -> Outcome {
     let mut bytes = Vec::new();
-    let value: Value =
-        serde_json::from_slice(&change.body).map_err(|error| Failure::new(error.to_string()))?;
+    let value: Value = serde_json::from_slice(&change.body)?;
     let indented = serde_json::ser::PrettyFormatter::with_indent(b"    ");
     let written = serde::Serialize::serialize(
         &value,
         &mut serde_json::Serializer::with_formatter(&mut bytes, indented),
     );
-    written.map_err(|error| Failure::new(format!("Error encoding output: {error}")))?;
+    written.context("Error encoding output")?;
     bytes.push(b'\n');
     Ok(Report { out: bytes, ..Report::default() })
 }
 
-async fn run_handler(
-    child: &[String],
-    change: &Change,
-    running: &mut Option<Child>,
-) -> Result<(), Failure> {
-    let failed = |cause: String| Failure::new(format!("Error executing handler: {cause}"));
+async fn run_handler(child: &[String], change: &Change, running: &mut Option<Child>) -> Result<()> {
+    let failed = "Error executing handler";
     let mut command = handler::command(child, change.index);
     command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
-    let started = handler::feed(command, change.body.clone()).map_err(|e| failed(e.to_string()))?;
-    let status = running.insert(started).wait().await.map_err(|error| failed(error.to_string()))?;
+    let started = handler::feed(command, change.body.clone()).context(failed)?;
+    let status = running.insert(started).wait().await.context(failed)?;
     match status.code() {
         Some(0) => Ok(()),
-        Some(code) => Err(failed(format!("exit status {code}"))),
-        None => Err(failed("ended by a signal".to_owned())),
+        Some(code) => bail!("{failed}: exit status {code}"),
+        None => bail!("{failed}: ended by a signal"),
     }
 }

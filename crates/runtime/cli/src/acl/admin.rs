@@ -1,9 +1,10 @@
 //! `consul acl bootstrap`, `set-agent-token`, `translate-rules` and `explain`.
 
+use anyhow::{Context as _, bail};
 use serde_json::json;
 
-use super::{FORMAT, META, failed, render, show};
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::{FORMAT, META, render, show};
+use crate::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::{data, too_many};
@@ -69,21 +70,21 @@ fn bootstrap(parsed: &Parsed) -> Outcome {
     let body = match parsed.args.as_slice() {
         [] => json!({}),
         [secret] => {
-            let bytes = data(secret).map_err(Failure::new)?;
+            let bytes = data(secret)?;
             json!({"BootstrapSecret": String::from_utf8_lossy(&bytes).trim()})
         }
-        more => return Err(Failure::usage_error(too_many("1", more.len()))),
+        more => return Err(usage_error(too_many("1", more.len()))),
     };
     with_agent(parsed, async |client| {
         let created =
             client.acl_put(&["bootstrap"], &body, &query_options(parsed).datacenter).await;
-        Ok(render(parsed, &created.map_err(failed("Failed ACL bootstrapping"))?, show::token))
+        Ok(render(parsed, &created.context("Failed ACL bootstrapping")?, show::token))
     })
 }
 
 fn set_agent_token(parsed: &Parsed) -> Outcome {
     let [kind, token] = parsed.args.as_slice() else {
-        return Err(Failure::usage_error(format!(
+        return Err(usage_error(format!(
             "Error parsing arguments: expected 2 arguments, got {}",
             parsed.args.len()
         )));
@@ -94,28 +95,28 @@ fn set_agent_token(parsed: &Parsed) -> Outcome {
         }
         "master" => "agent_master",
         "recovery" => "agent_recovery",
-        _ => return Err(Failure::new("Unknown token type")),
+        _ => bail!("Unknown token type"),
     };
     with_agent(parsed, async |client| {
         let set = client.set_agent_token(name, token).await;
-        set.map_err(failed(&format!("Failed to set ACL token {kind:?}")))?;
+        set.with_context(|| format!("Failed to set ACL token {kind:?}"))?;
         Ok(Report::line(format!("ACL token {kind:?} set successfully")))
     })
 }
 
 fn translate(parsed: &Parsed) -> Outcome {
     if parsed.text(TOKEN_ACCESSOR).or(parsed.text(TOKEN_SECRET)).is_some() {
-        return Err(Failure::new(
-            "There are no legacy tokens, so there are no rules to take from one; give the rules.",
-        ));
+        bail!(
+            "There are no legacy tokens, so there are no rules to take from one; give the rules."
+        );
     }
     let [rules] = parsed.args.as_slice() else {
-        return Err(Failure::usage_error("Missing required argument: the rules"));
+        return Err(usage_error("Missing required argument: the rules"));
     };
-    let rules = data(rules).map_err(Failure::new)?;
+    let rules = data(rules)?;
     with_agent(parsed, async |client| {
         let new = client.acl_translate(&String::from_utf8_lossy(&rules)).await;
-        Ok(Report::line(new.map_err(failed("Error translating rules"))?))
+        Ok(Report::line(new.context("Error translating rules")?))
     })
 }
 
@@ -124,7 +125,7 @@ fn explain(parsed: &Parsed) -> Outcome {
         [resource, access] => (resource, access, ""),
         [resource, access, name] => (resource, access, name.as_str()),
         other => {
-            return Err(Failure::usage_error(format!(
+            return Err(usage_error(format!(
                 "expected RESOURCE ACCESS [NAME], got {} arguments",
                 other.len()
             )));
@@ -133,7 +134,7 @@ fn explain(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let pairs = [("resource", resource.as_str()), ("access", access.as_str()), ("name", name)];
         let found = client.acl_read(&["explain"], &pairs, &query_options(parsed)).await;
-        let found = found.map_err(failed("Error explaining"))?;
+        let found = found.context("Error explaining")?;
         Ok(render(parsed, &found, |it, _| {
             let mut out = if it["Allowed"] == true { "Allowed" } else { "Denied" }.to_owned();
             match (it["Rule"].as_str(), it["Policy"].as_str()) {

@@ -1,13 +1,13 @@
 //! `consul acl auth-method`.
 
+use anyhow::{Context as _, Result, bail};
 use model::Json;
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, FORMAT, META, NAME, NO_MERGE, failed, found, group, render, required, rows, set,
-    show,
+    DESCRIPTION, FORMAT, META, NAME, NO_MERGE, found, group, render, required, rows, set, show,
 };
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
@@ -54,21 +54,20 @@ commands! { "acl auth-method";
 }
 
 /// Returns a value, or the contents of the file that it names.
-fn value_of(parsed: &Parsed, flag: Flag) -> Result<Option<String>, Failure> {
+fn value_of(parsed: &Parsed, flag: Flag) -> Result<Option<String>> {
     let read =
         |argument: &str| data(argument).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    parsed.text(flag).map(read).transpose().map_err(Failure::new)
+    parsed.text(flag).map(read).transpose()
 }
 
-fn fill(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
+fn fill(body: &mut Json, parsed: &Parsed) -> Result<()> {
     set(body, "Description", parsed.value(DESCRIPTION));
     set(body, "DisplayName", parsed.value(DISPLAY_NAME));
     set(body, "MaxTokenTTL", parsed.text(MAX_TTL));
     set(body, "TokenLocality", parsed.text(LOCALITY));
     if let Some(config) = value_of(parsed, CONFIG)? {
-        body["Config"] = serde_json::from_str(&config).map_err(|error| {
-            Failure::new(format!("Error parsing JSON for auth method config: {error}"))
-        })?;
+        body["Config"] =
+            serde_json::from_str(&config).context("Error parsing JSON for auth method config")?;
     }
     if body["Type"] == "kubernetes" {
         for (flag, key) in [(HOST, "Host"), (CA, "CACert"), (JWT, "ServiceAccountJWT")] {
@@ -93,11 +92,7 @@ fn create(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let saved =
             client.acl_put(&["auth-method"], &body, &query_options(parsed).datacenter).await;
-        Ok(render(
-            parsed,
-            &saved.map_err(failed("Failed to create new auth method"))?,
-            show::auth_method,
-        ))
+        Ok(render(parsed, &saved.context("Failed to create new auth method")?, show::auth_method))
     })
 }
 
@@ -107,7 +102,7 @@ fn missing(name: &str) -> String {
 
 fn read(parsed: &Parsed) -> Outcome {
     let Some(name) = parsed.text(NAME) else {
-        return Err(Failure::new("Must specify the -name parameter"));
+        bail!("Must specify the -name parameter");
     };
     with_agent(parsed, async |client| {
         let read = client.acl_read(&["auth-method", name], &[], &query_options(parsed)).await;
@@ -118,9 +113,7 @@ fn read(parsed: &Parsed) -> Outcome {
 
 fn update(parsed: &Parsed) -> Outcome {
     let Some(name) = parsed.text(NAME) else {
-        return Err(Failure::new(
-            "Cannot update an auth method without specifying the -name parameter",
-        ));
+        bail!("Cannot update an auth method without specifying the -name parameter");
     };
     with_agent(parsed, async |client| {
         let read = client.acl_read(&["auth-method", name], &[], &query_options(parsed)).await;
@@ -130,19 +123,19 @@ fn update(parsed: &Parsed) -> Outcome {
         fill(&mut body, parsed)?;
         let saved =
             client.acl_put(&["auth-method", name], &body, &query_options(parsed).datacenter).await;
-        let saved = saved.map_err(failed(&format!("Error updating auth method {name:?}")))?;
+        let saved = saved.with_context(|| format!("Error updating auth method {name:?}"))?;
         Ok(render(parsed, &saved, show::auth_method))
     })
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
     let Some(name) = parsed.text(NAME) else {
-        return Err(Failure::new("Must specify the -name parameter"));
+        bail!("Must specify the -name parameter");
     };
     with_agent(parsed, async |client| {
         let gone =
             client.acl_delete(&["auth-method", name], &query_options(parsed).datacenter).await;
-        gone.map_err(failed(&format!("Error deleting auth method {name:?}")))?;
+        gone.with_context(|| format!("Error deleting auth method {name:?}"))?;
         Ok(Report::line(format!("Auth method {name:?} deleted successfully")))
     })
 }
@@ -150,7 +143,7 @@ fn delete(parsed: &Parsed) -> Outcome {
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let all = client.acl_read(&["auth-methods"], &[], &query_options(parsed)).await;
-        let all = all.map_err(failed("Failed to retrieve the auth method list"))?;
+        let all = all.context("Failed to retrieve the auth method list")?;
         Ok(render(parsed, &all, |all, meta| {
             rows(all).map(|one| show::listed_auth_method(one, meta)).collect::<String>() + "\n"
         }))

@@ -1,14 +1,15 @@
 //! `consul acl binding-rule`.
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::Client;
 use model::Json;
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, FORMAT, ID, META, NO_MERGE, ObjectKind, failed, found, full_id, group, render,
-    required, rows, set, show,
+    DESCRIPTION, FORMAT, ID, META, NO_MERGE, ObjectKind, found, full_id, group, render, required,
+    rows, set, show,
 };
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -48,7 +49,7 @@ commands! { "acl binding-rule";
     LIST "list" "Lists ACL binding rules" &[METHOD, FORMAT, META], list;
 }
 
-async fn id_of(client: &Client, parsed: &Parsed, id: &str) -> Result<String, Failure> {
+async fn id_of(client: &Client, parsed: &Parsed, id: &str) -> Result<String> {
     let found = full_id(
         client,
         parsed,
@@ -56,18 +57,15 @@ async fn id_of(client: &Client, parsed: &Parsed, id: &str) -> Result<String, Fai
         id,
     )
     .await;
-    found.map_err(|reason| Failure::new(format!("Error determining binding rule ID: {reason}")))
+    found.context("Error determining binding rule ID")
 }
 
-fn fill(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
+fn fill(body: &mut Json, parsed: &Parsed) -> Result<()> {
     for text in parsed.values(BIND_VARS) {
-        let wrong =
-            || Failure::new(format!("invalid value {text:?} for flag -bind-vars: use name=VALUE"));
+        let wrong = || anyhow!("invalid value {text:?} for flag -bind-vars: use name=VALUE");
         let (name, value) = text.split_once('=').ok_or_else(wrong)?;
         if !name.eq_ignore_ascii_case("name") {
-            return Err(Failure::new(format!(
-                "unknown variable {name:?}: templated policies have only name"
-            )));
+            bail!("unknown variable {name:?}: templated policies have only name");
         }
         body["BindVars"] = json!({"Name": value});
     }
@@ -86,11 +84,7 @@ fn create(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let saved =
             client.acl_put(&["binding-rule"], &body, &query_options(parsed).datacenter).await;
-        Ok(render(
-            parsed,
-            &saved.map_err(failed("Failed to create new binding rule"))?,
-            show::binding_rule,
-        ))
+        Ok(render(parsed, &saved.context("Failed to create new binding rule")?, show::binding_rule))
     })
 }
 
@@ -100,7 +94,7 @@ fn missing(id: &str) -> String {
 
 fn read(parsed: &Parsed) -> Outcome {
     let Some(id) = parsed.text(ID) else {
-        return Err(Failure::new("Must specify the -id parameter."));
+        bail!("Must specify the -id parameter.");
     };
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, id).await?;
@@ -112,9 +106,7 @@ fn read(parsed: &Parsed) -> Outcome {
 
 fn update(parsed: &Parsed) -> Outcome {
     let Some(id) = parsed.text(ID) else {
-        return Err(Failure::new(
-            "Cannot update a binding rule without specifying the -id parameter",
-        ));
+        bail!("Cannot update a binding rule without specifying the -id parameter");
     };
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, id).await?;
@@ -128,20 +120,20 @@ fn update(parsed: &Parsed) -> Outcome {
         fill(&mut body, parsed)?;
         let saved =
             client.acl_put(&["binding-rule", &id], &body, &query_options(parsed).datacenter).await;
-        let saved = saved.map_err(failed(&format!("Error updating binding rule {id:?}")))?;
+        let saved = saved.with_context(|| format!("Error updating binding rule {id:?}"))?;
         Ok(render(parsed, &saved, show::binding_rule))
     })
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
     let Some(id) = parsed.text(ID) else {
-        return Err(Failure::new("Must specify the -id parameter"));
+        bail!("Must specify the -id parameter");
     };
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, id).await?;
         let gone =
             client.acl_delete(&["binding-rule", &id], &query_options(parsed).datacenter).await;
-        gone.map_err(failed(&format!("Error deleting binding rule {id:?}")))?;
+        gone.with_context(|| format!("Error deleting binding rule {id:?}"))?;
         Ok(Report::line(format!("Binding rule {id:?} deleted successfully")))
     })
 }
@@ -152,7 +144,7 @@ fn list(parsed: &Parsed) -> Outcome {
         let all = client
             .acl_read(&["binding-rules"], &[("authmethod", method)], &query_options(parsed))
             .await;
-        let all = all.map_err(failed("Failed to retrieve the binding rule list"))?;
+        let all = all.context("Failed to retrieve the binding rule list")?;
         Ok(render(parsed, &all, |all, meta| {
             rows(all).map(|one| show::listed_binding_rule(one, meta)).collect::<String>() + "\n"
         }))

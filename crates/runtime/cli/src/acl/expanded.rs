@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Context as _, Result};
 use client::Client;
 use model::Json;
 use serde_json::json;
 
+use super::rows;
 use super::show::{text, texts, token_head};
-use super::{failed, rows};
-use crate::command::Failure;
 use crate::connect::query_options;
 use crate::flags::Parsed;
 
@@ -35,7 +35,7 @@ fn of_policy(policy: &Json) -> Templated {
 }
 
 /// Fetches the rules of all templated policies of an expanded token.
-pub async fn rules(client: &Client, parsed: &Parsed, token: &Json) -> Result<Rules, Failure> {
+pub async fn rules(client: &Client, parsed: &Parsed, token: &Json) -> Result<Rules> {
     let mut rules = Rules::new();
     for of_one in std::iter::once(token).chain(rows(&token["ExpandedRoles"])).flat_map(templated) {
         if rules.contains_key(&of_one) {
@@ -45,7 +45,7 @@ pub async fn rules(client: &Client, parsed: &Parsed, token: &Json) -> Result<Rul
         let variables = if name.is_empty() { json!({}) } else { json!({"Name": name}) };
         let path = ["templated-policy", "preview", template];
         let policy = client.acl_post(&path, &variables, &query_options(parsed).datacenter).await;
-        let policy = policy.map_err(failed(&format!("Error reading the rules of {template}")))?;
+        let policy = policy.with_context(|| format!("Error reading the rules of {template}"))?;
         let rendered = (text(&policy, "Description").to_owned(), text(&policy, "Rules").to_owned());
         rules.insert(of_one, rendered);
     }

@@ -28,11 +28,12 @@ mod show;
 pub mod templated_policy;
 pub mod token;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Error};
 use model::Json;
 use serde_json::json;
 
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use super::connect::query_options;
 use super::flags::{Flag, Parsed, ValueKind};
 use super::output::pretty_json;
@@ -108,11 +109,13 @@ async fn put(
 ) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set(DRY_RUN) {
-        let effect =
-            client.acl_dry_run(below, Some(body), &datacenter).await.map_err(failed(wrong))?;
+        let effect = client
+            .acl_dry_run(below, Some(body), &datacenter)
+            .await
+            .with_context(|| wrong.to_owned())?;
         return Ok(render(parsed, &effect, |effect, _| show::effect(effect)));
     }
-    let saved = client.acl_put(below, body, &datacenter).await.map_err(failed(wrong))?;
+    let saved = client.acl_put(below, body, &datacenter).await.with_context(|| wrong.to_owned())?;
     Ok(render(parsed, &saved, pretty))
 }
 
@@ -126,27 +129,23 @@ async fn delete(
 ) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set(DRY_RUN) {
-        let effect = client.acl_dry_run(below, None, &datacenter).await.map_err(failed(wrong))?;
+        let effect =
+            client.acl_dry_run(below, None, &datacenter).await.with_context(|| wrong.to_owned())?;
         return Ok(render(parsed, &effect, |effect, _| show::effect(effect)));
     }
-    client.acl_delete(below, &datacenter).await.map_err(failed(wrong))?;
+    client.acl_delete(below, &datacenter).await.with_context(|| wrong.to_owned())?;
     Ok(Report::line(done))
 }
 
 /// Returns the variables from `-var`.
-fn variables(parsed: &Parsed) -> Result<Json, Failure> {
+fn variables(parsed: &Parsed) -> Result<Json> {
     let mut variables = json!({});
     for text in parsed.values(VARIABLE) {
-        let wrong = || {
-            Failure::new(format!(
-                "Malformed -var argument: {text:?}: it must be NAME:VALUE, as name:web"
-            ))
-        };
+        let wrong =
+            || anyhow!("Malformed -var argument: {text:?}: it must be NAME:VALUE, as name:web");
         let (name, value) = text.split_once(':').ok_or_else(wrong)?;
         if !name.eq_ignore_ascii_case("name") {
-            return Err(Failure::new(format!(
-                "unknown variable {name:?}: templated policies have only name"
-            )));
+            bail!("unknown variable {name:?}: templated policies have only name");
         }
         variables["Name"] = json!(value);
     }
@@ -154,35 +153,29 @@ fn variables(parsed: &Parsed) -> Result<Json, Failure> {
 }
 
 /// Returns the templated policies from the flags.
-fn templated_policies(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
+fn templated_policies(parsed: &Parsed) -> Result<Vec<Json>> {
     templated_policies_of(parsed, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE)
 }
 
 /// Returns the templated policies from a name flag with `-var`, or from a file flag.
-fn templated_policies_of(
-    parsed: &Parsed,
-    name_flag: Flag,
-    file_flag: Flag,
-) -> Result<Vec<Json>, Failure> {
+fn templated_policies_of(parsed: &Parsed, name_flag: Flag, file_flag: Flag) -> Result<Vec<Json>> {
     let variables = variables(parsed)?;
     match (parsed.text(name_flag), parsed.text(file_flag)) {
-        (Some(_), Some(_)) => Err(Failure::new(format!(
+        (Some(_), Some(_)) => Err(anyhow!(
             "Cannot combine -{name_flag} with -{file_flag}; use the file alone for several templated policies"
-        ))),
+        )),
         (Some(name), None) => {
             Ok(vec![json!({"TemplateName": name, "TemplateVariables": variables})])
         }
         (None, _) if variables != json!({}) => {
-            Err(Failure::new(format!("Cannot specify variables without specifying -{name_flag}")))
+            Err(anyhow!("Cannot specify variables without specifying -{name_flag}"))
         }
         (None, Some(path)) => {
             let text = std::fs::read_to_string(path);
             let text =
-                text.map_err(|error| format!("open {path}: {}", client::os_error_text(&error)));
+                text.map_err(|error| anyhow!("open {path}: {}", client::os_error_text(&error)));
             let policies = text.and_then(|text| templated_policies_in(&text));
-            policies.map_err(|reason| {
-                Failure::new(format!("Error reading templated policies: {reason}"))
-            })
+            policies.context("Error reading templated policies")
         }
         (None, None) => Ok(Vec::new()),
     }
@@ -190,12 +183,12 @@ fn templated_policies_of(
 
 /// Parses templated policies in HCL or JSON: blocks such as
 /// `TemplatedPolicy "NAME" { Name = "web" }`.
-fn templated_policies_in(text: &str) -> Result<Vec<Json>, String> {
-    let document = config::parse_document(text)?;
+fn templated_policies_in(text: &str) -> Result<Vec<Json>> {
+    let document = config::parse_document(text).map_err(anyhow::Error::msg)?;
     let mut policies = Vec::new();
     for (key, blocks) in document.as_object().into_iter().flatten() {
         if !key.eq_ignore_ascii_case("TemplatedPolicy") {
-            return Err(format!("unknown key {key:?}: it must be TemplatedPolicy"));
+            bail!("unknown key {key:?}: it must be TemplatedPolicy");
         }
         let blocks = blocks.as_array().map_or(std::slice::from_ref(blocks), Vec::as_slice);
         for (name, bodies) in blocks.iter().filter_map(Json::as_object).flatten() {
@@ -205,11 +198,7 @@ fn templated_policies_in(text: &str) -> Result<Vec<Json>, String> {
             }
         }
     }
-    if policies.is_empty() {
-        Err("the file has no TemplatedPolicy".to_owned())
-    } else {
-        Ok(policies)
-    }
+    if policies.is_empty() { Err(anyhow!("the file has no TemplatedPolicy")) } else { Ok(policies) }
 }
 
 /// Kind of ACL object.
@@ -229,40 +218,37 @@ async fn full_id(
     parsed: &Parsed,
     kind: ObjectKind,
     prefix: &str,
-) -> Result<String, String> {
+) -> Result<String> {
     let ObjectKind { list, noun, id_field } = kind;
     if prefix.len() == 36 {
         return Ok(prefix.to_owned());
     }
-    let rows = client
-        .acl_read(&[list], &[], &query_options(parsed))
-        .await
-        .map_err(|error| error.to_string())?;
+    let rows = client.acl_read(&[list], &[], &query_options(parsed)).await?;
     let ids = rows.as_array().into_iter().flatten().filter_map(|row| row[id_field].as_str());
     let found: Vec<&str> = ids.filter(|id| id.starts_with(prefix)).collect();
     match found.as_slice() {
         [id] => Ok((*id).to_owned()),
-        [] => Err(format!("No such {noun} ID with prefix: {prefix}")),
-        _ => Err(format!("multiple matches of {noun} ID prefix: {prefix}")),
+        [] => Err(anyhow!("No such {noun} ID with prefix: {prefix}")),
+        _ => Err(anyhow!("multiple matches of {noun} ID prefix: {prefix}")),
     }
 }
 
 /// Returns the ID of the object that `-id` or `-name` selects.
-async fn id_of(client: &Client, parsed: &Parsed, kind: ObjectKind) -> Result<String, Failure> {
+async fn id_of(client: &Client, parsed: &Parsed, kind: ObjectKind) -> Result<String> {
     let ObjectKind { list, noun, .. } = kind;
-    let wrong = |reason: String| Failure::new(format!("Error determining {noun} ID: {reason}"));
+    let failed = || format!("Error determining {noun} ID");
     match (parsed.text(ID), parsed.text(NAME)) {
-        (Some(id), _) => full_id(client, parsed, kind, id).await.map_err(wrong),
+        (Some(id), _) => full_id(client, parsed, kind, id).await.with_context(failed),
         (None, Some(name)) => {
             let rows = client.acl_read(&[list], &[], &query_options(parsed)).await;
-            let rows = rows.map_err(|error| wrong(error.to_string()))?;
+            let rows = rows.with_context(failed)?;
             let found = rows.as_array().into_iter().flatten().find(|row| row["Name"] == name);
             found
                 .and_then(|row| row["ID"].as_str())
                 .map(str::to_owned)
-                .ok_or_else(|| wrong(format!("No such {noun} with name {name}")))
+                .with_context(|| format!("{}: No such {noun} with name {name}", failed()))
         }
-        (None, None) => Err(Failure::new("Must specify either the -id or -name parameters")),
+        (None, None) => Err(anyhow!("Must specify either the -id or -name parameters")),
     }
 }
 
@@ -281,12 +267,10 @@ fn service_identities(parsed: &Parsed) -> Vec<Json> {
     parsed.values(SERVICE_IDENTITY).map(identity).collect()
 }
 
-fn node_identities(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
+fn node_identities(parsed: &Parsed) -> Result<Vec<Json>> {
     let identity = |text: &str| match text.split_once(':') {
         Some((node, datacenter)) => Ok(json!({"NodeName": node, "Datacenter": datacenter})),
-        None => Err(Failure::new(format!(
-            "Malformed -node-identity argument: {text:?}: it must be NODE:DC"
-        ))),
+        None => Err(anyhow!("Malformed -node-identity argument: {text:?}: it must be NODE:DC")),
     };
     parsed.values(NODE_IDENTITY).map(identity).collect()
 }
@@ -318,24 +302,16 @@ fn rows(list: &Json) -> impl Iterator<Item = &Json> {
     list.as_array().into_iter().flatten()
 }
 
-/// Adds the attempted operation to the error of a request.
-fn failed(what: &str) -> impl Fn(Error) -> Failure + use<> {
-    let what = what.to_owned();
-    move |error| Failure::new(format!("{what}: {error}"))
-}
-
 /// Returns the value of a required flag.
-fn required(parsed: &Parsed, flag: Flag) -> Result<&str, Failure> {
-    parsed
-        .text(flag)
-        .ok_or_else(|| Failure::usage_error(format!("Missing required '-{flag}' flag")))
+fn required(parsed: &Parsed, flag: Flag) -> Result<&str> {
+    parsed.text(flag).ok_or_else(|| usage_error(format!("Missing required '-{flag}' flag")))
 }
 
 /// Returns an object, or an error if it does not exist.
-fn found(read: Result<Json, Error>, missing: String, wrong: &str) -> Result<Json, Failure> {
+fn found(read: Result<Json, Error>, missing: String, wrong: &str) -> Result<Json> {
     match read {
-        Err(Error::Status { status: 404, .. }) => Err(Failure::new(missing)),
-        read => read.map_err(failed(wrong)),
+        Err(Error::Status { status: 404, .. }) => Err(anyhow!(missing)),
+        read => read.with_context(|| wrong.to_owned()),
     }
 }
 
@@ -355,12 +331,12 @@ mod tests {
         let policy = |name: &str, variables: Json| json!({"TemplateName": name, "TemplateVariables": variables});
         let wanted =
             [policy("builtin/service", json!({"Name": "web"})), policy("builtin/dns", json!({}))];
-        assert_eq!(templated_policies_in(text).as_deref(), Ok(&wanted[..]));
+        assert_eq!(templated_policies_in(text).unwrap(), wanted);
         for (text, part) in
             [("", "no TemplatedPolicy"), ("policy = 1", "it must be TemplatedPolicy"), ("{", "")]
         {
             assert!(
-                templated_policies_in(text).is_err_and(|reason| reason.contains(part)),
+                templated_policies_in(text).is_err_and(|error| error.to_string().contains(part)),
                 "{text}"
             );
         }

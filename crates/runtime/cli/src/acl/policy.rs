@@ -1,12 +1,13 @@
 //! `consul acl policy`.
 
+use anyhow::{Context as _, Result, bail};
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, ObjectKind, failed, group, id_of, put,
-    render, rows, set, show,
+    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, ObjectKind, group, id_of, put, render,
+    rows, set, show,
 };
-use crate::command::{Command, Failure, Outcome, Run, Shared};
+use crate::command::{Command, Outcome, Run, Shared, usage_error};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
@@ -41,21 +42,18 @@ commands! { "acl policy";
     LIST "list" "Lists ACL policies" &[FORMAT, META], list;
 }
 
-fn rules(parsed: &Parsed) -> Result<Option<String>, Failure> {
+fn rules(parsed: &Parsed) -> Result<Option<String>> {
     let Some(argument) = parsed.value(RULES) else { return Ok(None) };
-    let bytes =
-        data(argument).map_err(|reason| Failure::new(format!("Error loading rules: {reason}")))?;
+    let bytes = data(argument).context("Error loading rules")?;
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 fn create(parsed: &Parsed) -> Outcome {
     let Some(name) = parsed.text(NAME) else {
-        return Err(Failure::usage_error("Missing require '-name' flag"));
+        return Err(usage_error("Missing require '-name' flag"));
     };
     if parsed.text(FROM_TOKEN).is_some() {
-        return Err(Failure::new(
-            "There are no legacy tokens, so there are no rules to take from one; give -rules.",
-        ));
+        bail!("There are no legacy tokens, so there are no rules to take from one; give -rules.");
     }
     let datacenters: Vec<&str> = parsed.values(DATACENTER).collect();
     let mut body = json!({"Name": name, "Datacenters": datacenters});
@@ -72,7 +70,7 @@ fn read(parsed: &Parsed) -> Outcome {
         let found = client.acl_read(&["policy", &id], &[], &query_options(parsed)).await;
         Ok(render(
             parsed,
-            &found.map_err(failed(&format!("Error reading policy {id:?}")))?,
+            &found.with_context(|| format!("Error reading policy {id:?}"))?,
             show::policy,
         ))
     })
@@ -83,16 +81,14 @@ fn update(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = match parsed.text(ID) {
             None if parsed.is_set(NO_MERGE) => {
-                return Err(Failure::new(
-                    "Cannot update a policy without specifying the -id parameter",
-                ));
+                bail!("Cannot update a policy without specifying the -id parameter");
             }
             _ => id_of(&client, parsed, KIND).await?,
         };
         let mut body = json!({"ID": id});
         if !parsed.is_set(NO_MERGE) {
             let old = client.acl_read(&["policy", &id], &[], &query_options(parsed)).await;
-            body = old.map_err(failed("Error when retrieving current policy"))?;
+            body = old.context("Error when retrieving current policy")?;
         }
         // With -id the name is a new one.
         set(&mut body, "Name", parsed.text(NAME));
@@ -128,7 +124,7 @@ fn delete(parsed: &Parsed) -> Outcome {
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.acl_read(&["policies"], &[], &query_options(parsed)).await;
-        let found = found.map_err(failed("Failed to retrieve the policy list"))?;
+        let found = found.context("Failed to retrieve the policy list")?;
         Ok(render(parsed, &found, |all, meta| {
             rows(all).map(|one| show::listed_policy(one, meta)).collect::<String>() + "\n"
         }))

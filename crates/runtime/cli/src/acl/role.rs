@@ -1,15 +1,16 @@
 //! `consul acl role`.
 
+use anyhow::{Context as _, Result, bail};
 use model::Json;
 use serde_json::json;
 
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, NODE_IDENTITY, ObjectKind, POLICY_ID,
-    POLICY_NAME, SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, failed,
-    group, id_of, joined, links, node_identities, put, render, rows, service_identities, set, show,
+    POLICY_NAME, SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, group, id_of,
+    joined, links, node_identities, put, render, rows, service_identities, set, show,
     templated_policies,
 };
-use crate::command::{Command, Failure, Outcome, Run, Shared};
+use crate::command::{Command, Outcome, Run, Shared, usage_error};
 use crate::connect::{query_options, with_agent};
 use crate::flags::Parsed;
 
@@ -31,7 +32,7 @@ commands! { "acl role";
     LIST "list" "Lists ACL roles" &[FORMAT, META], list;
 }
 
-fn add_links(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
+fn add_links(body: &mut Json, parsed: &Parsed) -> Result<()> {
     body["Policies"] = joined(body, "Policies", links(parsed, POLICY_ID, POLICY_NAME));
     body["ServiceIdentities"] = joined(body, "ServiceIdentities", service_identities(parsed));
     body["NodeIdentities"] = joined(body, "NodeIdentities", node_identities(parsed)?);
@@ -41,17 +42,17 @@ fn add_links(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
 
 fn create(parsed: &Parsed) -> Outcome {
     let Some(name) = parsed.text(NAME) else {
-        return Err(Failure::usage_error("Missing require '-name' flag"));
+        return Err(usage_error("Missing require '-name' flag"));
     };
     let mut body = json!({"Name": name});
     set(&mut body, "Description", parsed.value(DESCRIPTION));
     add_links(&mut body, parsed)?;
     let link_fields = ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"];
     if link_fields.iter().all(|key| body[*key] == json!([])) {
-        return Err(Failure::new(
+        bail!(
             "Cannot create a role without specifying -policy-name, -policy-id, -service-identity, -node-identity or \
-             -templated-policy at least once",
-        ));
+             -templated-policy at least once"
+        );
     }
     with_agent(parsed, async |client| {
         put(&client, parsed, &["role"], &body, "Failed to create new role", show::role).await
@@ -64,7 +65,7 @@ fn read(parsed: &Parsed) -> Outcome {
         let found = client.acl_read(&["role", &id], &[], &query_options(parsed)).await;
         Ok(render(
             parsed,
-            &found.map_err(failed(&format!("Error reading role {id:?}")))?,
+            &found.with_context(|| format!("Error reading role {id:?}"))?,
             show::role,
         ))
     })
@@ -72,14 +73,14 @@ fn read(parsed: &Parsed) -> Outcome {
 
 fn update(parsed: &Parsed) -> Outcome {
     if parsed.text(ID).is_none() {
-        return Err(Failure::new("Cannot update a role without specifying the -id parameter"));
+        bail!("Cannot update a role without specifying the -id parameter");
     }
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
         let mut body = json!({"ID": id});
         if !parsed.is_set(NO_MERGE) {
             let old = client.acl_read(&["role", &id], &[], &query_options(parsed)).await;
-            body = old.map_err(failed("Error when retrieving current role"))?;
+            body = old.context("Error when retrieving current role")?;
         }
         set(&mut body, "Name", parsed.text(NAME));
         set(&mut body, "Description", parsed.value(DESCRIPTION));
@@ -108,7 +109,7 @@ fn delete(parsed: &Parsed) -> Outcome {
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.acl_read(&["roles"], &[], &query_options(parsed)).await;
-        let found = found.map_err(failed("Failed to retrieve the role list"))?;
+        let found = found.context("Failed to retrieve the role list")?;
         Ok(render(parsed, &found, |all, meta| {
             rows(all).map(|one| show::listed_role(one, meta)).collect::<String>() + "\n"
         }))

@@ -1,11 +1,10 @@
 //! `consul acl templated-policy`.
 
+use anyhow::{Context as _, bail};
 use model::Json;
 
-use super::{
-    FORMAT, META, VARIABLE, failed, found, group, render, required, show, templated_policies_of,
-};
-use crate::command::{Command, Failure, Outcome, Run, Shared};
+use super::{FORMAT, META, VARIABLE, found, group, render, required, show, templated_policies_of};
+use crate::command::{Command, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -37,7 +36,7 @@ commands! { "acl templated-policy";
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let all = client.acl_read(&["templated-policies"], &[], &query_options(parsed)).await;
-        let all = all.map_err(failed("Failed to retrieve the templated policies"))?;
+        let all = all.context("Failed to retrieve the templated policies")?;
         let names = |all: &Json, _| {
             all.as_object().into_iter().flatten().map(|(name, _)| format!("{name}\n")).collect()
         };
@@ -64,11 +63,9 @@ fn preview(parsed: &Parsed) -> Outcome {
     let policy = match policies.as_slice() {
         [policy] => policy,
         [] => {
-            return Err(Failure::new(
-                "Cannot preview a templated policy without specifying -name or -file",
-            ));
+            bail!("Cannot preview a templated policy without specifying -name or -file");
         }
-        _ => return Err(Failure::new("Can only preview a single templated policy at a time.")),
+        _ => bail!("Can only preview a single templated policy at a time."),
     };
     let name = policy["TemplateName"].as_str().unwrap_or_default();
     with_agent(parsed, async |client| {
@@ -78,7 +75,7 @@ fn preview(parsed: &Parsed) -> Outcome {
             .await;
         Ok(render(
             parsed,
-            &policy.map_err(failed("Failed to generate the templated policy preview"))?,
+            &policy.context("Failed to generate the templated policy preview")?,
             show::policy,
         ))
     })

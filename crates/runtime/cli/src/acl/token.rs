@@ -1,16 +1,17 @@
 //! `consul acl token`.
 
+use anyhow::{Context as _, Result, bail};
 use client::Client;
 use model::Json;
 use serde_json::json;
 
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NODE_IDENTITY, ObjectKind, POLICY_ID, POLICY_NAME,
-    SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expanded, failed, full_id,
-    group, joined, links, node_identities, put, render, rows, service_identities, set, show,
+    SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expanded, full_id, group,
+    joined, links, node_identities, put, render, rows, service_identities, set, show,
     templated_policies,
 };
-use crate::command::{Command, Failure, Outcome, Run, Shared};
+use crate::command::{Command, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -111,9 +112,9 @@ commands! { "acl token";
     LIST "list" "Lists ACL tokens" &[FORMAT, META], list;
 }
 
-async fn accessor(client: &Client, parsed: &Parsed) -> Result<String, Failure> {
+async fn accessor(client: &Client, parsed: &Parsed) -> Result<String> {
     let Some(id) = parsed.text(ACCESSOR_ID).or_else(|| parsed.text(ID)) else {
-        return Err(Failure::new("Must specify the -accessor-id parameter"));
+        bail!("Must specify the -accessor-id parameter");
     };
     let found = full_id(
         client,
@@ -122,13 +123,13 @@ async fn accessor(client: &Client, parsed: &Parsed) -> Result<String, Failure> {
         id,
     )
     .await;
-    found.map_err(|reason| Failure::new(format!("Error determining token ID: {reason}")))
+    found.context("Error determining token ID")
 }
 
 /// Field name, the flag that preserves its existing rows, and the new rows.
 type LinkUpdate = (&'static str, Flag, Vec<Json>);
 
-fn link_updates(parsed: &Parsed) -> Result<[LinkUpdate; 5], Failure> {
+fn link_updates(parsed: &Parsed) -> Result<[LinkUpdate; 5]> {
     Ok([
         ("Policies", MERGE_POLICIES, links(parsed, POLICY_ID, POLICY_NAME)),
         ("Roles", MERGE_ROLES, links(parsed, ROLE_ID, ROLE_NAME)),
@@ -139,7 +140,7 @@ fn link_updates(parsed: &Parsed) -> Result<[LinkUpdate; 5], Failure> {
 }
 
 /// Returns the flags with each `-append-X` as `-X` and the flag that preserves the existing rows.
-fn with_merge_flags(parsed: &Parsed) -> Result<Parsed, Failure> {
+fn with_merge_flags(parsed: &Parsed) -> Result<Parsed> {
     let mut flags = Vec::new();
     for (name, value) in &parsed.flags {
         let Some(plain) = name.strip_prefix("append-") else {
@@ -150,9 +151,7 @@ fn with_merge_flags(parsed: &Parsed) -> Result<Parsed, Failure> {
         for (kind, merge) in kinds.filter(|(kind, _)| plain.starts_with(kind)) {
             if let Some((other, _)) = parsed.flags.iter().find(|(other, _)| other.starts_with(kind))
             {
-                return Err(Failure::new(format!(
-                    "Cannot combine -{name} with -{other}, which replaces what the token has"
-                )));
+                bail!("Cannot combine -{name} with -{other}, which replaces what the token has");
             }
             flags.extend([(plain, value.clone()), (merge.name, "true".to_owned())]);
         }
@@ -163,10 +162,10 @@ fn with_merge_flags(parsed: &Parsed) -> Result<Parsed, Failure> {
 fn create(parsed: &Parsed) -> Outcome {
     let link_updates = link_updates(parsed)?;
     if link_updates.iter().all(|(_, _, rows)| rows.is_empty()) {
-        return Err(Failure::new(
+        bail!(
             "Cannot create a token without specifying -policy-name, -policy-id, -role-name, -role-id, -service-identity, \
-             -node-identity, -templated-policy or -templated-policy-file at least once",
-        ));
+             -node-identity, -templated-policy or -templated-policy-file at least once"
+        );
     }
     let mut body = json!({"Local": parsed.is_set(LOCAL)});
     set(&mut body, "Name", parsed.text(TOKEN_NAME));
@@ -186,9 +185,11 @@ fn read(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id =
             if parsed.is_set(SELF) { "self".to_owned() } else { accessor(&client, parsed).await? };
-        let wrong = failed(&format!("Error reading token {id:?}"));
-        let found =
-            client.acl_read(&["token", &id], &[], &query_options(parsed)).await.map_err(&wrong)?;
+        let failed = || format!("Error reading token {id:?}");
+        let found = client
+            .acl_read(&["token", &id], &[], &query_options(parsed))
+            .await
+            .with_context(failed)?;
         if !parsed.is_set(EXPANDED) {
             return Ok(render(parsed, &found, show::token));
         }
@@ -196,7 +197,7 @@ fn read(parsed: &Parsed) -> Outcome {
         let expanded = client
             .acl_read(&["token", accessor], &[("expanded", "true")], &query_options(parsed))
             .await;
-        let expanded = expanded.map_err(wrong)?;
+        let expanded = expanded.with_context(failed)?;
         let rules = expanded::rules(&client, parsed, &expanded).await?;
         Ok(render(parsed, &expanded, |token, with_meta| expanded::token(token, with_meta, &rules)))
     })
@@ -208,7 +209,7 @@ fn update(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
         let old = client.acl_read(&["token", &id], &[], &query_options(parsed)).await;
-        let mut body = old.map_err(failed("Error when retrieving current token"))?;
+        let mut body = old.context("Error when retrieving current token")?;
         set(&mut body, "Description", parsed.value(DESCRIPTION));
         for (key, merge, rows) in link_updates.into_iter().filter(|(_, _, rows)| !rows.is_empty()) {
             body[key] =
@@ -233,7 +234,7 @@ fn clone(parsed: &Parsed) -> Outcome {
         let created = client
             .acl_put(&["token", &id, "clone"], &body, &query_options(parsed).datacenter)
             .await;
-        Ok(render(parsed, &created.map_err(failed("Error cloning token"))?, show::token))
+        Ok(render(parsed, &created.context("Error cloning token")?, show::token))
     })
 }
 
@@ -249,7 +250,7 @@ fn delete(parsed: &Parsed) -> Outcome {
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.acl_read(&["tokens"], &[], &query_options(parsed)).await;
-        let found = found.map_err(failed("Failed to retrieve the token list"))?;
+        let found = found.context("Failed to retrieve the token list")?;
         let pretty =
             |all: &Json, meta| rows(all).map(|one| show::listed_token(one, meta) + "\n").collect();
         Ok(render(parsed, &found, pretty))

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, bail};
 use model::agentless::CheckRun;
 use model::format_duration;
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -27,16 +28,14 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
-        return Err(Failure::new(too_many("0", parsed.args.len())));
+        bail!(too_many("0", parsed.args.len()));
     }
-    let failed =
-        |error: &dyn std::fmt::Display| Failure::new(format!("Error listing checks: {error}"));
+    let failed = "Error listing checks";
     let given = [NODE, SERVICE].map(|flag| Some((flag.name, parsed.text(flag)?)));
     let (pairs, options) = (Vec::from_iter(given.into_iter().flatten()), query_options(parsed));
     with_agent(parsed, async |client| {
         let found = client.document(&["health", "runs"], &pairs, &options).await;
-        let runs: Vec<CheckRun> =
-            serde_json::from_value(found.map_err(|it| failed(&it))?).map_err(|it| failed(&it))?;
+        let runs: Vec<CheckRun> = serde_json::from_value(found.context(failed)?).context(failed)?;
         if runs.is_empty() {
             let err = "The cluster runs no such checks; agents run their own.\n".to_owned();
             return Ok(Report { err, ..Report::default() });

@@ -1,6 +1,8 @@
 //! `consul catalog datacenters`.
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use anyhow::{Context as _, bail};
+
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
 use crate::input::too_many;
@@ -18,12 +20,10 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
-        return Err(Failure::new(too_many("0", parsed.args.len())));
+        bail!(too_many("0", parsed.args.len()));
     }
     with_agent(parsed, async |client| {
         let names = client.datacenters().await;
-        names
-            .map(Report::lines)
-            .map_err(|error| Failure::new(format!("Error listing datacenters: {error}")))
+        names.map(Report::lines).context("Error listing datacenters")
     })
 }

@@ -1,9 +1,10 @@
 //! `consul catalog nodes`.
 
-use client::{CatalogInstance, Error, QueryOptions};
+use anyhow::{Context as _, bail};
+use client::{CatalogInstance, QueryOptions};
 use model::{Node, TextMap};
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -39,7 +40,7 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
-        return Err(Failure::new(too_many("0", parsed.args.len())));
+        bail!(too_many("0", parsed.args.len()));
     }
     let options = QueryOptions {
         filter: parsed.value(FILTER).unwrap_or_default().to_owned(),
@@ -54,8 +55,7 @@ fn run(parsed: &Parsed) -> Outcome {
             }
             None => client.nodes(&options).await.map(|found| found.rows),
         };
-        let nodes =
-            found.map_err(|error: Error| Failure::new(format!("Error listing nodes: {error}")))?;
+        let nodes = found.context("Error listing nodes")?;
         if nodes.is_empty() {
             let err = "No nodes match the given query - try expanding your search.\n".to_owned();
             return Ok(Report { err, ..Report::default() });

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Context as _, Result, bail};
 use client::{Client, Error, QueryOptions};
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -33,7 +34,7 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
-        return Err(Failure::new(too_many("0", parsed.args.len())));
+        bail!(too_many("0", parsed.args.len()));
     }
     let options = QueryOptions {
         node_meta: parsed.values(NODE_META).map(|pair| pair.replacen('=', ":", 1)).collect(),
@@ -44,8 +45,7 @@ fn run(parsed: &Parsed) -> Outcome {
             Some(node) => of_node(&client, node, &options).await,
             None => client.services(&options).await.map(|found| found.rows),
         };
-        let services =
-            found.map_err(|error| Failure::new(format!("Error listing services: {error}")))?;
+        let services = found.context("Error listing services")?;
         if services.is_empty() {
             let err = "No services match the given query - try expanding your search.\n".to_owned();
             return Ok(Report { err, ..Report::default() });

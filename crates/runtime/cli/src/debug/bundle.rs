@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use anyhow::{Context as _, Result, bail};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use model::format_duration;
@@ -33,16 +34,16 @@ pub(super) struct Bundle {
 
 impl Bundle {
     /// Makes the folder, which must be new, and its index.
-    pub(super) fn create(job: &Job, version: &str) -> Result<Self, String> {
+    pub(super) fn create(job: &Job, version: &str) -> Result<Self> {
         let dir = PathBuf::from(&job.output);
         let archive = job.is_archived.then(|| PathBuf::from(job.product()));
         for taken in [Some(&dir), archive.as_ref()].into_iter().flatten() {
             if taken.exists() {
-                return Err(format!("output directory already exists: {}", taken.display()));
+                bail!("output directory already exists: {}", taken.display());
             }
         }
         let created = DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir);
-        created.map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+        created.with_context(|| format!("cannot create {}", dir.display()))?;
         let index = json!({
             "Version": 1,
             "AgentVersion": version,

@@ -4,6 +4,7 @@
 use std::io;
 use std::time::{Duration, SystemTime};
 
+use anyhow::Result;
 use client::{Client, SaveError};
 use tokio::time::{Instant, sleep_until, timeout_at};
 

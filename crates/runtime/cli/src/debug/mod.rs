@@ -5,12 +5,13 @@ mod capture;
 
 use std::time::{Duration, SystemTime};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::Client;
 use model::{format_duration, parse_duration};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::bundle::Bundle;
-use super::command::{Command, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -76,14 +77,13 @@ pub(super) struct Job {
 }
 
 impl Job {
-    fn read(parsed: &Parsed) -> Result<Self, Failure> {
-        let refused = |text: String| Failure::new(format!("==> Capture validation failed: {text}"));
+    fn read(parsed: &Parsed) -> Result<Self> {
+        let refused = |text: String| anyhow!("==> Capture validation failed: {text}");
         let time = |flag: Flag, default: Duration, least: Duration| match parsed.text(flag) {
             None => Ok(default),
             Some(text) => {
-                let time = parse_duration(text).map_err(|_| {
-                    Failure::new(format!("invalid value {text:?} for flag -{flag}: parse error"))
-                })?;
+                let time = parse_duration(text)
+                    .map_err(|_| anyhow!("invalid value {text:?} for flag -{flag}: parse error"))?;
                 if time < least {
                     return Err(refused(format!(
                         "{flag} must be longer than {}",
@@ -125,10 +125,7 @@ impl Job {
 
 fn run(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
-        return Err(Failure::new(format!(
-            "==> debug: Too many arguments provided, expected 0, got {}",
-            parsed.args.len()
-        )));
+        bail!("==> debug: Too many arguments provided, expected 0, got {}", parsed.args.len());
     }
     let job = Job::read(parsed)?;
     with_agent(parsed, async |client| follow(&job, &client).await)
@@ -136,13 +133,10 @@ fn run(parsed: &Parsed) -> Outcome {
 
 async fn follow(job: &Job, client: &Client) -> Outcome {
     let facts = client.agent_self().await.map_err(|error| {
-        Failure::new(format!(
-            "==> Capture validation failed: error querying target agent: {error}. verify connectivity and agent address"
-        ))
+        anyhow!("==> Capture validation failed: error querying target agent: {error}. verify connectivity and agent address")
     })?;
     let version = facts["Config"]["Version"].as_str().unwrap_or_default().to_owned();
-    let mut bundle = Bundle::create(job, &version)
-        .map_err(|error| Failure::new(format!("==> Capture validation failed: {error}")))?;
+    let mut bundle = Bundle::create(job, &version).context("==> Capture validation failed")?;
     let times = [format_duration(job.interval), format_duration(job.duration)];
     println!(
         "==> Starting debugger and capturing static information...\n     Agent Version: '{version}'\n          \
@@ -152,20 +146,19 @@ async fn follow(job: &Job, client: &Client) -> Outcome {
         job.product(),
         job.targets.join(", ")
     );
-    let failed = |error: std::io::Error| Failure::new(format!("==> Error during capture: {error}"));
-    let listening =
-        |error: std::io::Error| Failure::new(format!("==> Error listening for signals: {error}"));
-    let mut interrupted = signal(SignalKind::interrupt()).map_err(listening)?;
-    let mut terminated = signal(SignalKind::terminate()).map_err(listening)?;
+    let failed = "==> Error during capture";
+    let listening = "==> Error listening for signals";
+    let mut interrupted = signal(SignalKind::interrupt()).context(listening)?;
+    let mut terminated = signal(SignalKind::terminate()).context(listening)?;
     let stopped = tokio::select! {
         captured = capture::capture_all(job, client, &mut bundle) => {
-            captured.map_err(failed)?;
+            captured.context(failed)?;
             false
         }
         _ = interrupted.recv() => true,
         _ = terminated.recv() => true,
     };
-    bundle.finish().map_err(failed)?;
+    bundle.finish().context(failed)?;
     let err = match stopped {
         true => {
             "==> Error encountered during collection: stopping collection due to shutdown signal\n"

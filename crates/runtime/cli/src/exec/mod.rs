@@ -6,6 +6,7 @@ mod results;
 use std::io::Read as _;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Condition, EventToFire, PutOptions, QueryOptions, SessionRequest};
 use filter::pattern;
 use local::remote_exec::EVENT_NAME;
@@ -14,7 +15,7 @@ use serde_json::{Map, Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use super::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use super::command::{Command, DATACENTER, Outcome, Report, Run, Shared, usage_error};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -85,14 +86,12 @@ pub(super) struct Job {
 }
 
 impl Job {
-    fn read(parsed: &Parsed) -> Result<Self, Failure> {
+    fn read(parsed: &Parsed) -> Result<Self> {
         let text = |flag| parsed.value(flag).unwrap_or_default().to_owned();
         let time = |flag: Flag, default: Duration| match parsed.value(flag) {
             None => Ok(default),
             Some(value) => parse_duration(value).map_err(|_| {
-                Failure::usage_error(format!(
-                    "invalid value {value:?} for flag -{flag}: parse error"
-                ))
+                usage_error(format!("invalid value {value:?} for flag -{flag}: parse error"))
             }),
         };
         let (wait, replication_wait) =
@@ -106,14 +105,14 @@ impl Job {
             tag: text(TAG),
         };
         if !event.tag.is_empty() && event.service.is_empty() {
-            return Err(Failure::new("Cannot provide tag filter without service filter."));
+            bail!("Cannot provide tag filter without service filter.");
         }
         for (which, filter) in
             [("node", &event.node), ("service", &event.service), ("tag", &event.tag)]
         {
-            pattern::compile(filter).map_err(|cause| {
-                Failure::new(format!("Failed to compile {which} filter regexp: {cause}"))
-            })?;
+            pattern::compile(filter)
+                .map_err(anyhow::Error::msg)
+                .with_context(|| format!("Failed to compile {which} filter regexp"))?;
         }
         Ok(Self {
             spec,
@@ -144,14 +143,14 @@ impl Job {
 
 /// Builds the job: a shell command, plain arguments or a script. The wait time sets the heartbeat
 /// interval of the agents.
-fn spec(parsed: &Parsed, wait: Duration) -> Result<Value, Failure> {
+fn spec(parsed: &Parsed, wait: Duration) -> Result<Value> {
     let mut spec = Map::new();
     match parsed.args.as_slice() {
-        [] => return Err(Failure::usage_error("Must specify a command to execute")),
+        [] => return Err(usage_error("Must specify a command to execute")),
         [word] if word == "-" => {
             let mut script = Vec::new();
             let read = std::io::stdin().lock().read_to_end(&mut script);
-            read.map_err(|error| Failure::new(format!("Failed to read stdin: {error}")))?;
+            read.context("Failed to read stdin")?;
             let text = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, script);
             spec.insert("Script".to_owned(), json!(text));
         }
@@ -173,22 +172,17 @@ fn run(parsed: &Parsed) -> Outcome {
 
 async fn execute(job: &Job, client: &Client) -> Outcome {
     let facts = client.agent_self().await;
-    let facts =
-        facts.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+    let facts = facts.context("Error querying Consul agent")?;
     let own = facts["Config"]["Datacenter"].as_str().unwrap_or_default();
-    let session = begin(job, client, own)
-        .await
-        .map_err(|cause| Failure::new(format!("Failed to create session: {cause}")))?;
+    let session = begin(job, client, own).await.context("Failed to create session")?;
     job.print_verbose(&format!("Created remote execution session: {session}"));
-    let mut interrupted =
-        signal(SignalKind::interrupt()).map_err(|error| Failure::new(error.to_string()))?;
-    let mut terminated =
-        signal(SignalKind::terminate()).map_err(|error| Failure::new(error.to_string()))?;
+    let mut interrupted = signal(SignalKind::interrupt())?;
+    let mut terminated = signal(SignalKind::terminate())?;
     let outcome = tokio::select! {
         outcome = with_session(job, client, &session) => outcome,
-        () = keep_alive(client, &session, &job.datacenter) => Err(Failure::new("Lost the session of the execution")),
-        _ = interrupted.recv() => Err(Failure::new("Interrupted")),
-        _ = terminated.recv() => Err(Failure::new("Interrupted")),
+        () = keep_alive(client, &session, &job.datacenter) => Err(anyhow!("Lost the session of the execution")),
+        _ = interrupted.recv() => Err(anyhow!("Interrupted")),
+        _ = terminated.recv() => Err(anyhow!("Interrupted")),
     };
     // If this fails, the keys are deleted when the session expires.
     let _ = client.session_destroy(&session, &job.datacenter).await;
@@ -209,7 +203,7 @@ async fn keep_alive(client: &Client, session: &SessionId, datacenter: &str) {
 }
 
 /// Creates a session on the agent's node, or on the node of a server for a remote datacenter.
-async fn begin(job: &Job, client: &Client, own: &str) -> Result<SessionId, String> {
+async fn begin(job: &Job, client: &Client, own: &str) -> Result<SessionId> {
     let mut request = SessionRequest {
         name: "Remote Exec".to_owned(),
         ttl: SESSION_TTL.to_owned(),
@@ -220,16 +214,14 @@ async fn begin(job: &Job, client: &Client, own: &str) -> Result<SessionId, Strin
         let options =
             QueryOptions { datacenter: job.datacenter.clone(), ..QueryOptions::default() };
         let found = client.health_service("consul", None, true, &options).await;
-        let found = found.map_err(|error| {
-            format!("Failed to find Consul server in remote datacenter: {error}")
-        })?;
+        let found = found.context("Failed to find Consul server in remote datacenter")?;
         let Some(server) = found.rows.first() else {
-            return Err("Failed to find Consul server in remote datacenter".to_owned());
+            bail!("Failed to find Consul server in remote datacenter");
         };
         request.node = NodeName::new(server.node.node.as_str());
         request.name = format!("Remote Exec via {own}");
     }
-    client.session_create(&request, &job.datacenter).await.map_err(|error| error.to_string())
+    Ok(client.session_create(&request, &job.datacenter).await?)
 }
 
 async fn with_session(job: &Job, client: &Client, session: &SessionId) -> Outcome {
@@ -239,18 +231,16 @@ async fn with_session(job: &Job, client: &Client, session: &SessionId) -> Outcom
         datacenter: job.datacenter.clone(),
         ..PutOptions::default()
     };
-    let put = client.kv_put(&key, job.spec.to_string(), &options).await;
-    match put {
-        Ok(true) => {}
-        Ok(false) => return Err(Failure::new("Failed to create job file: the key is locked")),
-        Err(error) => return Err(Failure::new(format!("Failed to create job file: {error}"))),
+    let failed = "Failed to create job file";
+    if !client.kv_put(&key, job.spec.to_string(), &options).await.context(failed)? {
+        bail!("{failed}: the key is locked");
     }
     job.print_verbose("Uploaded remote execution spec");
     sleep(job.replication_wait).await;
     let payload = json!({"Prefix": job.prefix, "Session": session}).to_string().into_bytes();
     let event = EventToFire { payload, ..job.event.clone() };
     let fired = client.fire_event(&event, &job.datacenter).await;
-    let id = fired.map_err(|error| Failure::new(format!("Failed to fire event: {error}")))?;
+    let id = fired.context("Failed to fire event")?;
     job.print_verbose(&format!("Fired remote execution event: {id}"));
     let code = results::follow(job, client, &job.dir(session)).await?;
     Ok(Report { code, ..Report::default() })

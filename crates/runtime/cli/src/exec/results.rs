@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result};
 use client::{Client, QueryOptions};
 use model::Key;
 use tokio::time::Instant;
 
 use super::Job;
-use crate::command::Failure;
 
 /// Exit code if the command failed on a node, or a node reported no exit code.
 const EXIT_FAILED: u8 = 2;
@@ -40,7 +40,7 @@ impl ResultKey {
 }
 
 /// Prints results until none arrive within the wait time. Returns the exit code.
-pub(super) async fn follow(job: &Job, client: &Client, dir: &str) -> Result<u8, Failure> {
+pub(super) async fn follow(job: &Job, client: &Client, dir: &str) -> Result<u8> {
     let started = Instant::now();
     let (mut seen, mut index) = (BTreeSet::new(), 0);
     let (mut acks, mut exits, mut failures) = (0_u64, 0_u64, 0_u64);
@@ -58,8 +58,7 @@ pub(super) async fn follow(job: &Job, client: &Client, dir: &str) -> Result<u8, 
             ..QueryOptions::blocking(index, left.max(Duration::from_millis(1)))
         };
         let found = client.kv_keys(&Key::from(dir), "", &options).await;
-        let found =
-            found.map_err(|error| Failure::new(format!("Error retrieving results: {error}")))?;
+        let found = found.context("Error retrieving results")?;
         // A lower index means that the state of the servers was reset.
         index = if found.index < index { 0 } else { found.index };
         let new: BTreeSet<ResultKey> = found
@@ -108,11 +107,10 @@ fn print_output(job: &Job, node: &str, value: &[u8]) {
     }
 }
 
-async fn value(job: &Job, client: &Client, key: &str) -> Result<Vec<u8>, Failure> {
+async fn value(job: &Job, client: &Client, key: &str) -> Result<Vec<u8>> {
     let options = QueryOptions { datacenter: job.datacenter.clone(), ..QueryOptions::default() };
     let found = client.kv_get(&Key::from(key), &options).await;
-    let found =
-        found.map_err(|error| Failure::new(format!("Error retrieving results: {error}")))?;
+    let found = found.context("Error retrieving results")?;
     Ok(found.rows.map(|entry| entry.value.0.to_vec()).unwrap_or_default())
 }
 

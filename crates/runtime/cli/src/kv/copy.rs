@@ -1,6 +1,8 @@
 //! `consul kv copy` and `consul kv move`: everything under a prefix, as one change.
 
-use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use anyhow::{Context as _, anyhow, bail};
+
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
 use crate::input::too_many;
@@ -34,23 +36,20 @@ pub const MOVE: Command = Command {
 fn run(parsed: &Parsed, is_move: bool) -> Outcome {
     let (from, to) = match parsed.args.as_slice() {
         [from, to] => (super::key(from), to),
-        [] | [_] => return Err(Failure::new("Error! Missing SRC and DST arguments")),
-        more => return Err(Failure::new(format!("Error! {}", too_many("2", more.len())))),
+        [] | [_] => bail!("Error! Missing SRC and DST arguments"),
+        more => bail!("Error! {}", too_many("2", more.len())),
     };
     let (verb, done) = if is_move { ("move", "Moved") } else { ("copy", "Copied") };
-    let to = super::key_to_write(to)
-        .map_err(|cause| Failure::new(format!("Error! Did not {verb} keys: {cause}")))?;
+    let to = super::key_to_write(to).with_context(|| format!("Error! Did not {verb} keys"))?;
     let datacenter = parsed.value(DATACENTER).unwrap_or_default();
     with_agent(parsed, async |client| {
         let result = match is_move {
             true => client.kv_move(&from, &to, datacenter).await,
             false => client.kv_copy(&from, &to, datacenter).await,
         };
-        match result
-            .map_err(|error| Failure::new(format!("Error! Did not {verb} keys: {error}")))?
-        {
+        match result.with_context(|| format!("Error! Did not {verb} keys"))? {
             true => Ok(Report::line(format!("Success! {done} keys with prefix: {from} to: {to}"))),
-            false => Err(Failure::new(format!("Error! No keys with prefix: {from}"))),
+            false => Err(anyhow!("Error! No keys with prefix: {from}")),
         }
     })
 }

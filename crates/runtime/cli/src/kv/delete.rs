@@ -1,6 +1,8 @@
 //! `consul kv delete`.
 
-use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use anyhow::{Context as _, anyhow, bail};
+
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -29,37 +31,35 @@ fn run(parsed: &Parsed) -> Outcome {
     let argument = match parsed.args.as_slice() {
         [] => "",
         [argument] => argument,
-        more => return Err(Failure::new(too_many("1", more.len()))),
+        more => bail!(too_many("1", more.len())),
     };
     let (recurse, cas) = (parsed.is_set(RECURSE), parsed.is_set(CAS));
     if argument.is_empty() && !recurse {
-        return Err(Failure::new("Error! Missing KEY argument"));
+        bail!("Error! Missing KEY argument");
     }
     let key = super::key(argument);
     let index = match (cas, parsed.uint(MODIFY_INDEX)) {
         (true, None | Some(0)) => {
-            return Err(Failure::new("Must specify -modify-index with -cas!"));
+            bail!("Must specify -modify-index with -cas!");
         }
         (true, index) => index,
-        (false, Some(_)) => return Err(Failure::new("Cannot specify -modify-index without -cas!")),
+        (false, Some(_)) => bail!("Cannot specify -modify-index without -cas!"),
         (false, None) => None,
     };
     if recurse && cas {
-        return Err(Failure::new("Cannot specify both -cas and -recurse!"));
+        bail!("Cannot specify both -cas and -recurse!");
     }
     let datacenter = parsed.value(DATACENTER).unwrap_or_default();
     with_agent(parsed, async |client| {
         if recurse {
             let done = client.kv_delete_tree(&key, datacenter).await;
-            done.map_err(|error| {
-                Failure::new(format!("Error! Did not delete prefix {key}: {error}"))
-            })?;
+            done.with_context(|| format!("Error! Did not delete prefix {key}"))?;
             return Ok(Report::line(format!("Success! Deleted keys with prefix: {key}")));
         }
         let done = client.kv_delete(&key, index, datacenter).await;
-        match done.map_err(|error| Failure::new(format!("Error deleting key {key}: {error}")))? {
+        match done.with_context(|| format!("Error deleting key {key}"))? {
             true => Ok(Report::line(format!("Success! Deleted key: {key}"))),
-            false => Err(Failure::new(format!("Error! Did not delete key {key}: CAS failed"))),
+            false => Err(anyhow!("Error! Did not delete key {key}: CAS failed")),
         }
     })
 }

@@ -1,9 +1,10 @@
 //! `consul kv export`.
 
+use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use serde_json::{Value, json};
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::Parsed;
 use crate::input::too_many;
@@ -24,12 +25,11 @@ fn run(parsed: &Parsed) -> Outcome {
     let prefix = match parsed.args.as_slice() {
         [] => "",
         [prefix] => prefix,
-        more => return Err(Failure::new(too_many("1", more.len()))),
+        more => bail!(too_many("1", more.len())),
     };
     with_agent(parsed, async |client| {
         let found = client.kv_scan(&super::key(prefix), None, &query_options(parsed)).await;
-        let found =
-            found.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+        let found = found.context("Error querying Consul agent")?;
         let row = |row: &model::KvEntry| {
             let value = base64::engine::general_purpose::STANDARD.encode(&row.value.0);
             json!({"key": row.key.to_text(), "flags": row.flags, "value": value})

@@ -1,10 +1,11 @@
 //! `consul kv get`.
 
+use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use client::Client;
 use model::KvEntry;
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -38,14 +39,14 @@ fn run(parsed: &Parsed) -> Outcome {
     let argument = match parsed.args.as_slice() {
         [] => "",
         [argument] => argument,
-        more => return Err(Failure::new(too_many("1", more.len()))),
+        more => bail!(too_many("1", more.len())),
     };
     let is_list = parsed.is_set(RECURSE) || parsed.is_set(KEYS);
     if argument.is_empty() && !is_list {
-        return Err(Failure::new("Error! Missing KEY argument"));
+        bail!("Error! Missing KEY argument");
     }
     if parsed.is_set(KEYS) && parsed.uint(AT_INDEX).is_some() {
-        return Err(Failure::new("Error! -at-index does not go together with -keys"));
+        bail!("Error! -at-index does not go together with -keys");
     }
     with_agent(parsed, async |client| match (parsed.is_set(KEYS), parsed.is_set(RECURSE)) {
         (true, _) => keys(&client, parsed, argument).await,
@@ -59,14 +60,14 @@ async fn keys(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
     let found = client
         .kv_scan_keys(&super::key(prefix), separator, &query_options(parsed))
         .await
-        .map_err(|error| failed(&error))?;
+        .context("Error querying Consul agent")?;
     Ok(Report { err: super::warning(&found), ..Report::lines(&found.rows) })
 }
 
 async fn recurse(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
     let (prefix, options) = (super::key(prefix), query_options(parsed));
     let found = client.kv_scan(&prefix, parsed.uint(AT_INDEX), &options).await;
-    let found = found.map_err(|error| failed(&error))?;
+    let found = found.context("Error querying Consul agent")?;
     let mut out = Vec::new();
     for (index, row) in found.rows.iter().enumerate() {
         if parsed.is_set(DETAILED) {
@@ -90,9 +91,9 @@ async fn one(client: &Client, parsed: &Parsed, argument: &str) -> Outcome {
         Some(index) => client.kv_get_at(&key, index, &options).await,
         None => client.kv_get(&key, &options).await,
     };
-    let found = found.map_err(|error| failed(&error))?;
+    let found = found.context("Error querying Consul agent")?;
     let Some(row) = found.rows else {
-        return Err(Failure::new(format!("Error! No key exists at: {key}")));
+        bail!("Error! No key exists at: {key}");
     };
     let mut out = value(parsed, &row);
     if parsed.is_set(DETAILED) {
@@ -101,10 +102,6 @@ async fn one(client: &Client, parsed: &Parsed, argument: &str) -> Outcome {
         out.push(b'\n');
     }
     Ok(Report { out, ..Report::default() })
-}
-
-fn failed(error: &client::Error) -> Failure {
-    Failure::new(format!("Error querying Consul agent: {error}"))
 }
 
 fn value(parsed: &Parsed, row: &KvEntry) -> Vec<u8> {

@@ -1,9 +1,10 @@
 //! `consul kv history`: prints the current and previous versions of a key.
 
+use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use client::KvPast;
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -25,16 +26,15 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     let key = match parsed.args.as_slice() {
-        [] => return Err(Failure::new("Error! Missing KEY argument")),
+        [] => bail!("Error! Missing KEY argument"),
         [key] => super::key(key),
-        more => return Err(Failure::new(too_many("1", more.len()))),
+        more => bail!(too_many("1", more.len())),
     };
     with_agent(parsed, async |client| {
         let found = client.kv_history(&key, &query_options(parsed)).await;
-        let found =
-            found.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+        let found = found.context("Error querying Consul agent")?;
         if found.rows.is_empty() {
-            return Err(Failure::new(format!("Error! Nothing is known of the key: {key}")));
+            bail!("Error! Nothing is known of the key: {key}");
         }
         let rows: Vec<Vec<String>> =
             found.rows.iter().map(|past| row(past, parsed.is_set(BASE64))).collect();

@@ -8,6 +8,7 @@ pub mod history;
 pub mod import;
 pub mod put;
 
+use anyhow::{Result, anyhow};
 use model::Key;
 
 use super::command::{Command, Run, Shared};
@@ -26,9 +27,9 @@ pub const COMMAND: Command = Command {
 };
 
 /// Returns the key for a write. A leading slash is an error, because no key starts with one.
-fn key_to_write(argument: &str) -> Result<Key, String> {
+fn key_to_write(argument: &str) -> Result<Key> {
     match argument.starts_with('/') {
-        true => Err(format!("Invalid key. Key must not begin with a '/': {argument}")),
+        true => Err(anyhow!("Invalid key. Key must not begin with a '/': {argument}")),
         false => Ok(Key::from(argument)),
     }
 }

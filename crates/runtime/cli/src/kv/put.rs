@@ -1,9 +1,10 @@
 //! `consul kv put`.
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Condition, PutOptions};
 use model::SessionId;
 
-use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::{data, too_many};
@@ -39,20 +40,18 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     let (argument, value) = match parsed.args.as_slice() {
-        [] => return Err(Failure::new("Error! Missing KEY argument")),
+        [] => bail!("Error! Missing KEY argument"),
         [key] => (key, ""),
         [key, value] => (key, value.as_str()),
-        more => return Err(Failure::new(format!("Error! {}", too_many("1 or 2", more.len())))),
+        more => bail!("Error! {}", too_many("1 or 2", more.len())),
     };
     if argument.is_empty() {
-        return Err(Failure::new("Error! Missing KEY argument"));
+        bail!("Error! Missing KEY argument");
     }
-    let key = super::key_to_write(argument)
-        .map_err(|cause| Failure::new(format!("Error! Failed writing data: {cause}")))?;
-    let mut value = data(value).map_err(|cause| Failure::new(format!("Error! {cause}")))?;
+    let key = super::key_to_write(argument).context("Error! Failed writing data")?;
+    let mut value = data(value).map_err(|cause| anyhow!("Error! {cause}"))?;
     if parsed.is_set(BASE64) {
-        value = model::decode_base64(&value)
-            .map_err(|error| Failure::new(format!("Error! Cannot base 64 decode data: {error}")))?;
+        value = model::decode_base64(&value).context("Error! Cannot base 64 decode data")?;
     }
     let options = PutOptions {
         condition: condition(parsed)?,
@@ -62,37 +61,36 @@ fn run(parsed: &Parsed) -> Outcome {
     };
     with_agent(parsed, async |client| {
         let done = client.kv_put(&key, value, &options).await;
-        let done =
-            done.map_err(|error| Failure::new(format!("Error! Failed writing data: {error}")))?;
+        let done = done.context("Error! Failed writing data")?;
         match (&options.condition, done) {
             (Condition::Acquire(_), true) => {
                 Ok(Report::line(format!("Success! Lock acquired on: {key}")))
             }
-            (Condition::Acquire(_), false) => Err(Failure::new("Error! Did not acquire lock")),
+            (Condition::Acquire(_), false) => Err(anyhow!("Error! Did not acquire lock")),
             (Condition::Release(_), true) => {
                 Ok(Report::line(format!("Success! Lock released on: {key}")))
             }
-            (Condition::Release(_), false) => Err(Failure::new("Error! Did not release lock")),
+            (Condition::Release(_), false) => Err(anyhow!("Error! Did not release lock")),
             (_, true) => Ok(Report::line(format!("Success! Data written to: {key}"))),
-            (_, false) => Err(Failure::new(format!("Error! Did not write to {key}: CAS failed"))),
+            (_, false) => Err(anyhow!("Error! Did not write to {key}: CAS failed")),
         }
     })
 }
 
-fn condition(parsed: &Parsed) -> Result<Condition, Failure> {
+fn condition(parsed: &Parsed) -> Result<Condition> {
     let (acquire, release) = (parsed.is_set(ACQUIRE), parsed.is_set(RELEASE));
     let session = || match parsed.text(SESSION) {
         Some(session) => Ok(SessionId::from(session)),
-        None => Err(Failure::new("Error! Missing -session (required with -acquire and -release)")),
+        None => Err(anyhow!("Error! Missing -session (required with -acquire and -release)")),
     };
     match (parsed.is_set(CAS), acquire, release) {
         (true, false, false) => match parsed.uint(MODIFY_INDEX) {
             Some(index) => Ok(Condition::Index(index)),
-            None => Err(Failure::new("Must specify -modify-index with -cas!")),
+            None => Err(anyhow!("Must specify -modify-index with -cas!")),
         },
         (false, true, false) => session().map(Condition::Acquire),
         (false, false, true) => session().map(Condition::Release),
         (false, false, false) => Ok(Condition::Always),
-        _ => Err(Failure::new("Error! Only one of -cas, -acquire and -release may be given")),
+        _ => Err(anyhow!("Error! Only one of -cas, -acquire and -release may be given")),
     }
 }

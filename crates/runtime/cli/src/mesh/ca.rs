@@ -1,11 +1,12 @@
 //! `consul connect ca`.
 
+use anyhow::{Context as _, anyhow, bail};
 use client::{Method, os_error_text};
 use model::Json;
 use serde_json::json;
 
 use super::{datacenter, group};
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
@@ -60,8 +61,7 @@ fn get_config(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found =
             client.document(&["connect", "ca", "configuration"], &[], &query_options(parsed)).await;
-        let found = found
-            .map_err(|error| Failure::new(format!("Error querying CA configuration: {error}")))?;
+        let found = found.context("Error querying CA configuration")?;
         let mut rendered = serde_json::Map::new();
         for field in ["Provider", "Config", "State", "CreateIndex", "ModifyIndex"] {
             rendered.insert(field.to_owned(), found.get(field).cloned().unwrap_or_default());
@@ -72,10 +72,10 @@ fn get_config(parsed: &Parsed) -> Outcome {
 
 fn set_config(parsed: &Parsed) -> Outcome {
     let Some(path) = parsed.text(CONFIG_FILE) else {
-        return Err(Failure::new("The -config-file flag is required"));
+        bail!("The -config-file flag is required");
     };
     let text = std::fs::read_to_string(path).map_err(|error| {
-        Failure::new(format!("Error reading config file: open {path}: {}", os_error_text(&error)))
+        anyhow!("Error reading config file: open {path}: {}", os_error_text(&error))
     })?;
     let given: Json = serde_json::from_str(&text).map_err(|error| {
         let reason = if error.is_eof() {
@@ -83,7 +83,7 @@ fn set_config(parsed: &Parsed) -> Outcome {
         } else {
             error.to_string()
         };
-        Failure::new(format!("Error parsing config file: {reason}"))
+        anyhow!("Error parsing config file: {reason}")
     })?;
     let field = |name: &str| {
         let pairs = given.as_object().into_iter().flatten();
@@ -102,7 +102,7 @@ fn set_config(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let below = ["connect", "ca", "configuration"];
         let done = client.write_document(Method::Put, &below, &datacenter(parsed), &body).await;
-        done.map_err(|error| Failure::new(format!("Error setting CA configuration: {error}")))?;
+        done.context("Error setting CA configuration")?;
         Ok(Report::line("Configuration updated!"))
     })
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow};
 use client::{Client, QueryOptions};
 use model::{Json, parse_duration};
 use tokio::time::{Instant, sleep};
@@ -15,8 +16,8 @@ pub(super) async fn find(
     node: &str,
     id: &str,
     wait: Option<&str>,
-) -> Result<Json, String> {
-    let wait = parse_duration(wait.unwrap_or("0s")).map_err(|error| format!("-wait: {error}"))?;
+) -> Result<Json> {
+    let wait = parse_duration(wait.unwrap_or("0s")).context("-wait")?;
     let deadline = Instant::now() + wait;
     let filter = format!("ID == {id:?}");
     let mut index = 0;
@@ -30,12 +31,11 @@ pub(super) async fn find(
                 if let Some(rows) = found.rows
                     && let Some(service) = rows.services.get(id)
                 {
-                    let mut registration =
-                        serde_json::to_value(&**service).map_err(|error| error.to_string())?;
+                    let mut registration = serde_json::to_value(&**service)?;
                     registration["Datacenter"] = rows.node.datacenter.as_str().into();
                     return Ok(registration);
                 }
-                format!(
+                anyhow!(
                     "the catalog has no service with the ID {id:?} on the node {node:?} that this token may read"
                 )
             }
@@ -44,7 +44,7 @@ pub(super) async fn find(
                 sleep(RETRY).await;
                 continue;
             }
-            Err(error) => error.to_string(),
+            Err(error) => error.into(),
         };
         if Instant::now() >= deadline {
             return Err(cause);

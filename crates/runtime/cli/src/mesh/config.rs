@@ -1,10 +1,11 @@
 //! `consul config`.
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::Method;
 use model::Json;
 
 use super::{datacenter, group};
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
@@ -84,22 +85,20 @@ fn write(parsed: &Parsed) -> Outcome {
     let [path] = parsed.args.as_slice() else {
         let text =
             "Must provide exactly one positional argument to specify the config entry to write";
-        return Err(Failure::new(text));
+        bail!(text);
     };
     let argument = if path == "-" { path.clone() } else { format!("@{path}") };
-    let bytes =
-        data(&argument).map_err(|reason| Failure::new(format!("Failed to load data: {reason}")))?;
+    let bytes = data(&argument).context("Failed to load data")?;
     let parsed_entry = ::config::parse_entry(&String::from_utf8_lossy(&bytes))
-        .map_err(|error| Failure::new(format!("Failed to decode config entry input: {error}")))?;
+        .context("Failed to decode config entry input")?;
     if let Some(refusal) = parsed_entry.refusal() {
-        return Err(Failure::new(format!("Failed to decode config entry input: {refusal}")));
+        bail!("Failed to decode config entry input: {refusal}");
     }
     let err =
         parsed_entry.warning().map(|warning| format!("Warning: {warning}\n")).unwrap_or_default();
     let entry = parsed_entry.entry;
     let rendered = format!("{}/{}", entry.kind(), entry.name);
-    let body = serde_json::to_value(&entry)
-        .map_err(|error| Failure::new(format!("Failed to encode the config entry: {error}")))?;
+    let body = serde_json::to_value(&entry).context("Failed to encode the config entry")?;
     let index = parsed.uint(MODIFY_INDEX).unwrap_or_default().to_string();
     let mut pairs = datacenter(parsed);
     if parsed.is_set(CAS) {
@@ -107,32 +106,28 @@ fn write(parsed: &Parsed) -> Outcome {
     }
     with_agent(parsed, async |client| {
         let done = client.write_document(Method::Put, &["config"], &pairs, &body).await;
-        let done = done.map_err(|error| {
-            Failure::new(format!("Error writing config entry {rendered}: {error}"))
-        })?;
+        let done = done.with_context(|| format!("Error writing config entry {rendered}"))?;
         match done {
             Json::Bool(true) => {
                 Ok(Report { err, ..Report::line(format!("Config entry written: {rendered}")) })
             }
-            _ => Err(Failure::new(format!("Config entry not updated: {rendered}"))),
+            _ => Err(anyhow!("Config entry not updated: {rendered}")),
         }
     })
 }
 
 /// Returns the value of the required flag `-kind` or `-name`.
-fn required_flag(parsed: &Parsed, flag: Flag) -> Result<&str, Failure> {
-    parsed.text(flag).ok_or_else(|| Failure::new(format!("Must specify the -{flag} parameter")))
+fn required_flag(parsed: &Parsed, flag: Flag) -> Result<&str> {
+    parsed.text(flag).with_context(|| format!("Must specify the -{flag} parameter"))
 }
 
 fn read(parsed: &Parsed) -> Outcome {
     let (kind, name) = (required_flag(parsed, KIND)?, required_flag(parsed, NAME)?);
-    let wrong = |reason: String| {
-        Failure::new(format!("Error reading config entry {kind}/{name}: {reason}"))
-    };
-    kind.parse::<model::EntryKind>().map_err(|error| wrong(error.to_string()))?;
+    let failed = || format!("Error reading config entry {kind}/{name}");
+    kind.parse::<model::EntryKind>().with_context(failed)?;
     with_agent(parsed, async |client| {
         let found = client.document(&["config", kind, name], &[], &query_options(parsed)).await;
-        Ok(Report::line(pretty_json(&found.map_err(|error| wrong(error.to_string()))?, b"    ")))
+        Ok(Report::line(pretty_json(&found.with_context(failed)?, b"    ")))
     })
 }
 
@@ -142,10 +137,8 @@ fn list(parsed: &Parsed) -> Outcome {
         let filter: Vec<_> =
             parsed.text(FILTER).map(|filter| ("filter", filter)).into_iter().collect();
         let found = client.document(&["config", kind], &filter, &query_options(parsed)).await;
-        let wrong = |error| {
-            Failure::new(format!("Error listing config entries for kind {kind:?}: {error}"))
-        };
-        let found = found.map_err(wrong)?;
+        let found =
+            found.with_context(|| format!("Error listing config entries for kind {kind:?}"))?;
         // The only entry of the mesh is shown without its name.
         let name = |entry: &Json| entry["Name"].as_str().unwrap_or(kind).to_owned();
         Ok(Report::lines(found.as_array().into_iter().flatten().map(name)))
@@ -155,14 +148,9 @@ fn list(parsed: &Parsed) -> Outcome {
 fn delete(parsed: &Parsed) -> Outcome {
     let (kind, name) = match parsed.text(FILENAME) {
         Some(path) => {
-            let bytes = data(&format!("@{path}"))
-                .map_err(|reason| Failure::new(format!("Failed to load data: {reason}")))?;
+            let bytes = data(&format!("@{path}")).context("Failed to load data")?;
             let read = ::config::parse_entry(&String::from_utf8_lossy(&bytes));
-            let entry = read
-                .map_err(|error| {
-                    Failure::new(format!("Failed to decode config entry input: {error}"))
-                })?
-                .entry;
+            let entry = read.context("Failed to decode config entry input")?.entry;
             (entry.kind().to_string(), entry.name)
         }
         None => (required_flag(parsed, KIND)?.to_owned(), required_flag(parsed, NAME)?.to_owned()),
@@ -170,9 +158,9 @@ fn delete(parsed: &Parsed) -> Outcome {
     let index =
         match (parsed.is_set(DELETE_CAS), parsed.uint(DELETE_MODIFY_INDEX).unwrap_or_default()) {
             (true, 0) => {
-                return Err(Failure::new("Must specify a -modify-index greater than 0 with -cas"));
+                bail!("Must specify a -modify-index greater than 0 with -cas");
             }
-            (false, 1..) => return Err(Failure::new("Cannot specify -modify-index without -cas")),
+            (false, 1..) => bail!("Cannot specify -modify-index without -cas"),
             (_, index) => index.to_string(),
         };
     with_agent(parsed, async |client| {
@@ -181,12 +169,8 @@ fn delete(parsed: &Parsed) -> Outcome {
             pairs.push(("cas", index.as_str()));
         }
         let gone = client.write_document(Method::Delete, &below, &pairs, &Json::Null).await;
-        match gone.map_err(|error| {
-            Failure::new(format!("Error deleting config entry {kind}/{name}: {error}"))
-        })? {
-            Json::Bool(false) => {
-                Err(Failure::new(format!("Config entry not deleted: {kind}/{name}")))
-            }
+        match gone.with_context(|| format!("Error deleting config entry {kind}/{name}"))? {
+            Json::Bool(false) => Err(anyhow!("Config entry not deleted: {kind}/{name}")),
             _ => Ok(Report::line(format!("Config entry deleted: {kind}/{name}"))),
         }
     })

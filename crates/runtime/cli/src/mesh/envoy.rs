@@ -7,6 +7,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, QueryOptions};
 use model::Json;
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -16,7 +17,7 @@ use xds::bootstrap::{Bootstrap, Prometheus, PrometheusTls, bind_address};
 use super::grpc_address::GrpcPorts;
 use super::redirect_traffic::port;
 use super::{catalog_proxy, gateway};
-use crate::command::{CA_FILE, CA_PATH, Command, Failure, HTTP_ADDR, Outcome, Report, Run, Shared};
+use crate::command::{CA_FILE, CA_PATH, Command, HTTP_ADDR, Outcome, Report, Run, Shared};
 use crate::connect::{token, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::login::write_secret;
@@ -198,33 +199,27 @@ fn run(parsed: &Parsed) -> Outcome {
         );
     }
     let found = with_agent(parsed, |client| async move {
-        let bootstrap = bootstrap(parsed, &client).await.map_err(Failure::new)?;
-        let document =
-            bootstrap.document(&variable).map_err(|error| Failure::new(error.to_string()))?;
+        let bootstrap = bootstrap(parsed, &client).await?;
+        let document = bootstrap.document(&variable)?;
         Ok(Report::line(serde_json::to_string_pretty(&document).unwrap_or_default()))
     })?;
     if parsed.is_set(BOOTSTRAP) {
         let Some(path) = parsed.text(OUTPUT) else { return Ok(found) };
         // It contains the token.
         let written = write_secret(Path::new(path), &String::from_utf8_lossy(&found.out));
-        written.map_err(|error| Failure::new(format!("cannot write {path}: {error}")))?;
+        written.with_context(|| format!("cannot write {path}"))?;
         return Ok(Report::silent());
     }
-    Err(Failure::new(start(parsed, &found.out)))
+    start(parsed, &found.out)
 }
 
-/// Replaces this process by Envoy. Returns why that is not possible.
-fn start(parsed: &Parsed, configuration: &[u8]) -> String {
+/// Replaces this process by Envoy. It only returns with an error.
+fn start(parsed: &Parsed, configuration: &[u8]) -> Outcome {
     let binary = parsed.text(ENVOY_BINARY).unwrap_or("envoy");
     // The file is in memory, because it contains the token, and stays open in Envoy.
     let file = memfd_create(c"envoy-bootstrap.json", MFdFlags::empty());
-    let mut file = match file.map(std::fs::File::from) {
-        Ok(file) => file,
-        Err(error) => return format!("cannot create a file in memory: {error}"),
-    };
-    if let Err(error) = file.write_all(configuration) {
-        return format!("cannot write the configuration for Envoy: {error}");
-    }
+    let mut file = std::fs::File::from(file.context("cannot create a file in memory")?);
+    file.write_all(configuration).context("cannot write the configuration for Envoy")?;
     let mut command = process::Command::new(binary);
     // Settings of Envoy can copy its environment into requests and logs.
     command.env_remove("CONSUL_HTTP_TOKEN").env_remove("CONSUL_HTTP_AUTH");
@@ -237,7 +232,7 @@ fn start(parsed: &Parsed, configuration: &[u8]) -> String {
         // Several proxies on one host would use the same shared memory.
         command.arg("--disable-hot-restart");
     }
-    format!("cannot start {binary}: {}; install Envoy or set -envoy-binary", command.exec())
+    bail!("cannot start {binary}: {}; install Envoy or set -envoy-binary", command.exec())
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -250,7 +245,7 @@ fn given(parsed: &Parsed, flag: Flag, name: &str) -> Option<String> {
 }
 
 /// Returns the ID of the proxy, after registering a gateway if requested.
-async fn proxy_id(parsed: &Parsed, client: &Client) -> Result<String, String> {
+async fn proxy_id(parsed: &Parsed, client: &Client) -> Result<String> {
     let gateway =
         parsed.text(gateway::GATEWAY).or_else(|| parsed.is_set(MESH_GATEWAY).then_some("mesh"));
     match (gateway, given(parsed, PROXY_ID, "CONNECT_PROXY_ID")) {
@@ -259,31 +254,27 @@ async fn proxy_id(parsed: &Parsed, client: &Client) -> Result<String, String> {
         }
         (_, Some(id)) => Ok(id),
         (_, None) => match given(parsed, SIDECAR_FOR, "CONNECT_SIDECAR_FOR") {
-            Some(instance) => sidecar_of(client, &instance).await,
-            None => Err("name the proxy with -sidecar-for, -proxy-id or -gateway".to_owned()),
+            Some(instance) => sidecar_of(client, &instance).await.map_err(anyhow::Error::msg),
+            None => Err(anyhow!("name the proxy with -sidecar-for, -proxy-id or -gateway")),
         },
     }
 }
 
 /// Returns the registration of a proxy: with the agent, or in the catalog if the flags name a node.
-pub(super) async fn registration(
-    parsed: &Parsed,
-    client: &Client,
-    id: &str,
-) -> Result<Json, String> {
+pub(super) async fn registration(parsed: &Parsed, client: &Client, id: &str) -> Result<Json> {
     if let Some(node) = parsed.text(NODE_NAME) {
         return catalog_proxy::find(client, node, id, parsed.text(WAIT)).await;
     }
     read(client, "/v1/agent/service", id)
         .await?
-        .ok_or_else(|| format!("the agent has no service with the ID {id:?}"))
+        .with_context(|| format!("the agent has no service with the ID {id:?}"))
 }
 
-async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String> {
+async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap> {
     let proxy_id = proxy_id(parsed, client).await?;
     let mut registration = registration(parsed, client, &proxy_id).await?;
     if !parsed.is_set(NO_CENTRAL_CONFIG) {
-        registration = with_defaults(client, registration).await?;
+        registration = with_defaults(client, registration).await.map_err(anyhow::Error::msg)?;
     }
     let is_gateway = registration["Kind"] != model::ServiceKind::ConnectProxy.as_str();
     let service = if is_gateway {
@@ -295,7 +286,7 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
     // Without a host, the interface must not be open to the network.
     let local = admin.strip_prefix(':').map(|port| format!("localhost:{port}"));
     let admin = bind_address(local.as_deref().unwrap_or(admin))
-        .ok_or_else(|| format!("-admin-bind {admin:?} is not of the form IP:port"))?;
+        .with_context(|| format!("-admin-bind {admin:?} is not of the form IP:port"))?;
     let address = given(parsed, GRPC_ADDR, "CONSUL_GRPC_ADDR");
     let ca_file = given(parsed, GRPC_CA_FILE, "CONSUL_GRPC_CACERT");
     let ca = certificates(ca_file, given(parsed, GRPC_CA_PATH, "CONSUL_GRPC_CAPATH"))?;
@@ -342,11 +333,11 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
 }
 
 /// Returns the settings of the agent; null if the token may not read them, like that of a service.
-async fn this_agent(client: &Client) -> Result<Json, String> {
+async fn this_agent(client: &Client) -> Result<Json> {
     match client.read("/v1/agent/self", "", &[], &QueryOptions::default()).await {
         Ok(found) => Ok(found.rows.unwrap_or_default()),
         Err(error) if error.status() == Some(403) => Ok(Json::Null),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -356,7 +347,7 @@ async fn default_ca(
     parsed: &Parsed,
     client: &Client,
     this_agent: &Json,
-) -> Result<(String, Option<String>), String> {
+) -> Result<(String, Option<String>)> {
     if this_agent["Config"]["Server"] == false
         && let Some(ca) = certificates(
             given(parsed, CA_FILE, "CONSUL_CACERT"),
@@ -376,19 +367,19 @@ async fn default_ca(
 }
 
 /// Reads a file, or else all files in a directory; `None` if neither is given.
-fn certificates(file: Option<String>, directory: Option<String>) -> Result<Option<String>, String> {
+fn certificates(file: Option<String>, directory: Option<String>) -> Result<Option<String>> {
     let paths: Vec<std::path::PathBuf> = match (file, directory) {
         (Some(file), _) => vec![file.into()],
         (None, Some(directory)) => {
             let entries = std::fs::read_dir(&directory)
-                .map_err(|error| format!("cannot read {directory}: {error}"))?;
+                .with_context(|| format!("cannot read {directory}"))?;
             entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).collect()
         }
         (None, None) => return Ok(None),
     };
     let text = |path| {
         std::fs::read_to_string(path)
-            .map_err(|error| format!("cannot read {}: {error}", Path::display(path)))
+            .with_context(|| format!("cannot read {}", Path::display(path)))
     };
     let all =
         paths.iter().map(|path| text(path.as_path())).collect::<Result<Vec<_>, _>>()?.join("\n");
@@ -396,11 +387,11 @@ fn certificates(file: Option<String>, directory: Option<String>) -> Result<Optio
     if all.contains("CERTIFICATE") {
         Ok(Some(all))
     } else {
-        Err(format!("no CA certificate found in {paths:?}"))
+        Err(anyhow!("no CA certificate found in {paths:?}"))
     }
 }
 
-fn prometheus(parsed: &Parsed) -> Result<Prometheus, String> {
+fn prometheus(parsed: &Parsed) -> Result<Prometheus> {
     let text = |flag: Flag| parsed.text(flag).map(str::to_owned);
     let ca = certificates(text(PROMETHEUS_CA_FILE), text(PROMETHEUS_CA_PATH))?;
     let tls = match (ca, text(PROMETHEUS_CERT_FILE), text(PROMETHEUS_KEY_FILE)) {
@@ -409,8 +400,8 @@ fn prometheus(parsed: &Parsed) -> Result<Prometheus, String> {
         }
         (None, None, None) => None,
         _ => {
-            return Err(
-                "TLS needs all of -prometheus-ca-file, -prometheus-cert-file and -prometheus-key-file".to_owned()
+            bail!(
+                "TLS needs all of -prometheus-ca-file, -prometheus-cert-file and -prometheus-key-file"
             );
         }
     };
@@ -423,7 +414,7 @@ fn prometheus(parsed: &Parsed) -> Result<Prometheus, String> {
 
 /// Returns the address of the readiness endpoint. Gateways with listeners on other ports have it at
 /// their `-address`.
-fn ready_address(parsed: &Parsed, registration: &Json) -> Result<Option<SocketAddr>, String> {
+fn ready_address(parsed: &Parsed, registration: &Json) -> Result<Option<SocketAddr>> {
     let is_edge =
         [model::ServiceKind::IngressGateway.as_str(), model::ServiceKind::ApiGateway.as_str()]
             .iter()
@@ -449,10 +440,9 @@ fn ready_address(parsed: &Parsed, registration: &Json) -> Result<Option<SocketAd
         .or_else(|| bind_address(&format!("{host}:{port}")));
     address
         .map(Some)
-        .ok_or_else(|| format!("cannot answer /ready at {host:?}, which is not an IP address"))
+        .with_context(|| format!("cannot answer /ready at {host:?}, which is not an IP address"))
 }
 
-pub(super) async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>, String> {
-    let found = client.read(path, name, &[], &QueryOptions::default()).await;
-    found.map(|found| found.rows).map_err(|error| error.to_string())
+pub(super) async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>> {
+    Ok(client.read(path, name, &[], &QueryOptions::default()).await?.rows)
 }

@@ -1,13 +1,14 @@
 //! `consul connect expose`: a service behind an ingress gateway, with the intention that lets the
 //! gateway in.
 
+use anyhow::{Context as _, Result, bail};
 use client::{Client, Method};
 use model::Json;
 use serde_json::json;
 
 use super::datacenter;
 use super::intention::{ALL, find, replace};
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -34,55 +35,36 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let missing = |text: &str| Failure::new(text);
-    let service = parsed
-        .text(SERVICE)
-        .ok_or_else(|| missing("A service name must be given via the -service flag."))?;
+    let service =
+        parsed.text(SERVICE).context("A service name must be given via the -service flag.")?;
     let gateway = parsed.text(INGRESS_GATEWAY);
-    let gateway = gateway.ok_or_else(|| {
-        missing("An ingress gateway service must be given via the -ingress-gateway flag.")
-    })?;
+    let gateway = gateway
+        .context("An ingress gateway service must be given via the -ingress-gateway flag.")?;
     let port =
         parsed.value(PORT).and_then(|text| text.parse::<i64>().ok()).filter(|port| *port != 0);
-    let port = port.ok_or_else(|| missing("A port must be provided via the -port flag."))?;
+    let port = port.context("A port must be provided via the -port flag.")?;
     let hosts: Vec<&str> = parsed.values(HOST).collect();
     let protocol = parsed.text(PROTOCOL).unwrap_or("tcp");
     with_agent(parsed, async |client| {
         let mut entry = entry_of(&client, parsed, gateway).await?;
         let cas = entry["ModifyIndex"].as_u64().unwrap_or(0).to_string();
-        let mut done =
-            match listen(&mut entry, port, protocol, service, &hosts).map_err(Failure::new)? {
-                true => format!(
-                    "Updating service definition for {service:?} on listener with port {port}\n"
-                ),
-                false => String::new(),
-            };
+        let is_update = listen(&mut entry, port, protocol, service, &hosts)?;
         let mut pairs = datacenter(parsed);
         pairs.push(("cas", &cas));
         let written = client.write_document(Method::Put, &["config"], &pairs, &entry).await;
-        match written
-            .map_err(|error| Failure::new(format!("Error writing ingress config entry: {error}")))?
-        {
-            Json::Bool(false) => {
-                return Err(Failure::new(
-                    "Ingress config entry was changed by another user, try again",
-                ));
-            }
-            _ => done.push_str(&format!(
-                "Successfully updated config entry for ingress service {gateway:?}\n"
-            )),
+        if written.context("Error writing ingress config entry")? == Json::Bool(false) {
+            bail!("Ingress config entry was changed by another user, try again");
         }
-        match allow(&client, parsed, gateway, service).await {
-            Ok(text) => {
-                Ok(Report { out: format!("{done}{text}\n").into_bytes(), ..Report::default() })
-            }
-            Err(failure) => Err(Failure { done, ..failure }),
+        if is_update {
+            println!("Updating service definition for {service:?} on listener with port {port}");
         }
+        println!("Successfully updated config entry for ingress service {gateway:?}");
+        allow(&client, parsed, gateway, service).await.map(Report::line)
     })
 }
 
 /// Returns the gateway's entry, or a new one.
-async fn entry_of(client: &Client, parsed: &Parsed, gateway: &str) -> Result<Json, Failure> {
+async fn entry_of(client: &Client, parsed: &Parsed, gateway: &str) -> Result<Json> {
     match client
         .document(&["config", "ingress-gateway", gateway], &[], &query_options(parsed))
         .await
@@ -91,9 +73,7 @@ async fn entry_of(client: &Client, parsed: &Parsed, gateway: &str) -> Result<Jso
         Err(error) if error.status() == Some(404) => {
             Ok(json!({ "Kind": "ingress-gateway", "Name": gateway }))
         }
-        Err(error) => {
-            Err(Failure::new(format!("Error fetching existing ingress configuration: {error}")))
-        }
+        Err(error) => Err(error).context("Error fetching existing ingress configuration"),
     }
 }
 
@@ -104,7 +84,7 @@ fn listen(
     protocol: &str,
     service: &str,
     hosts: &[&str],
-) -> Result<bool, String> {
+) -> Result<bool> {
     let exposed = if hosts.is_empty() {
         json!({ "Name": service })
     } else {
@@ -121,9 +101,7 @@ fn listen(
     };
     let spoken = listener["Protocol"].as_str().unwrap_or_default();
     if spoken != protocol {
-        return Err(format!(
-            "Listener on port {port} already configured with conflicting protocol {spoken:?}"
-        ));
+        bail!("Listener on port {port} already configured with conflicting protocol {spoken:?}");
     }
     let Some(services) = listener["Services"].as_array_mut() else {
         listener["Services"] = json!([exposed]);
@@ -140,18 +118,11 @@ fn listen(
 }
 
 /// Allows the gateway to call the service. Returns a description of the change.
-async fn allow(
-    client: &Client,
-    parsed: &Parsed,
-    gateway: &str,
-    service: &str,
-) -> Result<String, Failure> {
+async fn allow(client: &Client, parsed: &Parsed, gateway: &str, service: &str) -> Result<String> {
     let names = format!("{gateway:?} -> {service:?}");
     let lookup = find(client, parsed, gateway, service).await;
-    let old = lookup
-        .map_err(|error| Failure::new(format!("Error looking up existing intention: {error}")))?;
-    let wrong =
-        |verb: &str, error: client::Error| Failure::new(format!("Error {verb} intention: {error}"));
+    let old = lookup.context("Error looking up existing intention")?;
+
     if let Some(mut old) = old {
         if old["Action"] == "allow" {
             return Ok(format!("Intention already exists for {names}"));
@@ -161,11 +132,11 @@ async fn allow(
         if let Some(fields) = old.as_object_mut() {
             fields.remove("Permissions");
         }
-        replace(client, parsed, &known, &old).await.map_err(|error| wrong("updating", error))?;
+        replace(client, parsed, &known, &old).await.context("Error updating intention")?;
     } else {
         let new = json!({ "SourceName": gateway, "DestinationName": service, "SourceType": "consul", "Action": "allow" });
         let created = client.write_document(Method::Post, &ALL, &datacenter(parsed), &new).await;
-        created.map_err(|error| wrong("creating", error))?;
+        created.context("Error creating intention")?;
     }
     Ok(format!("Successfully set up intention for {names}"))
 }
@@ -177,12 +148,12 @@ mod tests {
     #[test]
     fn a_port_gets_one_service_after_the_other() {
         let mut entry = json!({ "Kind": "ingress-gateway", "Name": "in" });
-        assert_eq!(listen(&mut entry, 80, "http", "a", &[]), Ok(false));
-        assert_eq!(listen(&mut entry, 80, "http", "b", &["x.y"]), Ok(false));
-        assert_eq!(listen(&mut entry, 80, "http", "a", &["z"]), Ok(true));
+        assert!(!listen(&mut entry, 80, "http", "a", &[]).unwrap());
+        assert!(!listen(&mut entry, 80, "http", "b", &["x.y"]).unwrap());
+        assert!(listen(&mut entry, 80, "http", "a", &["z"]).unwrap());
         assert!(
             listen(&mut entry, 80, "tcp", "a", &[])
-                .is_err_and(|text| text.contains("conflicting protocol \"http\""))
+                .is_err_and(|error| error.to_string().contains("conflicting protocol \"http\""))
         );
         let services = json!([{ "Name": "a", "Hosts": ["z"] }, { "Name": "b", "Hosts": ["x.y"] }]);
         assert_eq!(

@@ -1,6 +1,7 @@
 //! Gateways of `consul connect envoy -gateway` and `consul connect proxy -gateway`: their
 //! registration with the agent.
 
+use anyhow::{Context as _, Result, anyhow};
 use client::{Client, Method, QueryOptions};
 use model::{Json, ServiceKind};
 use proxy::join;
@@ -46,18 +47,18 @@ pub(super) const DEREGISTER: Flag = Flag::new(
 );
 
 /// Returns the service kind of a gateway.
-fn kind_of(name: &str) -> Result<ServiceKind, String> {
+fn kind_of(name: &str) -> Result<ServiceKind> {
     match name {
         "api" => Ok(ServiceKind::ApiGateway),
         "ingress" => Ok(ServiceKind::IngressGateway),
         "mesh" => Ok(ServiceKind::MeshGateway),
         "terminating" => Ok(ServiceKind::TerminatingGateway),
-        _ => Err(format!("-gateway {name:?} is not one of: api, ingress, mesh, terminating")),
+        _ => Err(anyhow!("-gateway {name:?} is not one of: api, ingress, mesh, terminating")),
     }
 }
 
 /// Returns the ID of the gateway from the flags, after registering it if requested.
-pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result<String, String> {
+pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result<String> {
     let kind = kind_of(name)?;
     if !parsed.is_set(REGISTER) {
         return registered(client, kind.as_str()).await;
@@ -73,7 +74,7 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
     for given in parsed.values(BIND_ADDRESS) {
         let named = given
             .split_once('=')
-            .ok_or_else(|| format!("-bind-address {given:?} is not of the form NAME=IP:port"))?;
+            .with_context(|| format!("-bind-address {given:?} is not of the form NAME=IP:port"))?;
         let (host, port) = split(named.1)?;
         addresses[named.0] = json!({"Address": host, "Port": port});
     }
@@ -108,39 +109,40 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
     let written = client
         .write_document(Method::Put, &["agent", "service", "register"], &[], &registration)
         .await;
-    written.map_err(|error| format!("cannot register the gateway: {error}"))?;
+    written.context("cannot register the gateway")?;
     Ok(id.to_owned())
 }
 
 /// Returns the ID of the only gateway of a kind that is registered with the agent.
-async fn registered(client: &Client, kind: &str) -> Result<String, String> {
-    let ids = services(client, kind).await.map_err(|error| error.to_string())?;
+async fn registered(client: &Client, kind: &str) -> Result<String> {
+    let ids =
+        services(client, |service| service["Kind"] == kind).await.map_err(anyhow::Error::msg)?;
     match ids.as_slice() {
         [] => {
-            Err(format!("no {kind} is registered with the agent: add -register, or register one"))
+            Err(anyhow!("no {kind} is registered with the agent: add -register, or register one"))
         }
         [id] => Ok(id.clone()),
-        several => Err(format!(
+        several => Err(anyhow!(
             "more than one {kind} is registered: add -proxy-id with one of {}",
             several.join(", ")
         )),
     }
 }
 
-async fn agent_address(client: &Client) -> Result<String, String> {
+async fn agent_address(client: &Client) -> Result<String> {
     let found = client.read("/v1/agent/self", "", &[], &QueryOptions::default()).await;
-    let this_agent: Json = found.map_err(|error| error.to_string())?.rows.unwrap_or_default();
+    let this_agent: Json = found?.rows.unwrap_or_default();
     Ok(this_agent["Member"]["Addr"].as_str().unwrap_or("127.0.0.1").to_owned())
 }
 
 /// Reads an address with an optional port. It may be a template such as
 /// `{{ GetInterfaceIP "eth0" }}:8443`.
-pub(super) fn split(address: &str) -> Result<(String, u16), String> {
-    let address = &sources::host().expand(address).map_err(|error| error.to_string())?;
+pub(super) fn split(address: &str) -> Result<(String, u16)> {
+    let address = &sources::host().expand(address)?;
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let host = host.trim_matches(['[', ']']);
     let port = if port.is_empty() { Some(PORT) } else { port.parse().ok() };
-    let port = port.ok_or_else(|| format!("{address:?} is not of the form IP:port"))?;
+    let port = port.with_context(|| format!("{address:?} is not of the form IP:port"))?;
     Ok((host.to_owned(), port))
 }
 
@@ -150,16 +152,16 @@ mod tests {
 
     #[test]
     fn addresses_may_have_a_port() {
-        let address = |host: &str, port| Ok((host.to_owned(), port));
-        assert_eq!(split("10.0.0.1:80"), address("10.0.0.1", 80));
-        assert_eq!(split("10.0.0.1"), address("10.0.0.1", PORT));
-        assert_eq!(split("[::1]:80"), address("::1", 80));
+        let address = |host: &str, port| (host.to_owned(), port);
+        assert_eq!(split("10.0.0.1:80").unwrap(), address("10.0.0.1", 80));
+        assert_eq!(split("10.0.0.1").unwrap(), address("10.0.0.1", PORT));
+        assert_eq!(split("[::1]:80").unwrap(), address("::1", 80));
         assert!(split("10.0.0.1:http").is_err());
     }
 
     #[test]
     fn other_gateways_are_refused() {
-        assert_eq!(kind_of("ingress"), Ok(ServiceKind::IngressGateway));
-        assert!(kind_of("x").unwrap_err().contains("api, ingress, mesh, terminating"));
+        assert_eq!(kind_of("ingress").unwrap(), ServiceKind::IngressGateway);
+        assert!(kind_of("x").unwrap_err().to_string().contains("api, ingress, mesh, terminating"));
     }
 }

@@ -1,5 +1,6 @@
 //! The gRPC port of the agent that Envoy connects to, and whether it has TLS.
 
+use anyhow::{Context as _, Result, bail};
 use model::Json;
 use xds::bootstrap::AgentAddress;
 
@@ -21,7 +22,7 @@ pub(super) struct GrpcPorts<'a> {
 impl GrpcPorts<'_> {
     /// Returns the address, and whether it has TLS. The scheme decides; without one, CA
     /// certificates mean TLS except on the plain port.
-    pub(super) fn choose(&self) -> Result<(AgentAddress, bool), String> {
+    pub(super) fn choose(&self) -> Result<(AgentAddress, bool)> {
         let open = |port: &Json| {
             port.as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0)
         };
@@ -33,9 +34,9 @@ impl GrpcPorts<'_> {
                 (Some(port), _) => (port, false),
                 (None, Some(port)) => (port, true),
                 (None, None) => {
-                    return Err(format!(
+                    bail!(
                         "the agent serves no proxies: set ports.grpc = {GRPC_PORT} in its configuration"
-                    ));
+                    );
                 }
             };
             let http = self.http.rsplit("://").next().and_then(|address| address.rsplit_once(':'));
@@ -47,16 +48,14 @@ impl GrpcPorts<'_> {
         }
         let address =
             rest.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let (host, port) =
-            address.ok_or_else(|| format!("-grpc-addr {given:?} is not of the form host:port"))?;
+        let (host, port) = address
+            .with_context(|| format!("-grpc-addr {given:?} is not of the form host:port"))?;
         let has_tls = match scheme.to_ascii_lowercase().as_str() {
             "https" => true,
             "http" => false,
             "" => self.has_ca && plain != Some(port),
             _ => {
-                return Err(format!(
-                    "-grpc-addr {given:?} has an unknown scheme; use http, https or unix"
-                ));
+                bail!("-grpc-addr {given:?} has an unknown scheme; use http, https or unix");
             }
         };
         Ok((tcp(host, port), has_tls))
@@ -80,7 +79,9 @@ mod tests {
         let (unknown, none) =
             (Json::Null, json!({"Port": -1, "Ports": {"Plaintext": -1, "TLS": -1}}));
         let choose = |given, has_ca, reported| {
-            GrpcPorts { given, http: "https://[::1]:8501", has_ca, reported }.choose()
+            GrpcPorts { given, http: "https://[::1]:8501", has_ca, reported }
+                .choose()
+                .map_err(|error| error.to_string())
         };
         assert_eq!(choose(None, false, &both), Ok((tcp("::1", 8502), false)));
         assert_eq!(choose(None, true, &both), Ok((tcp("::1", 8503), true)));

@@ -2,12 +2,13 @@
 
 use std::time::UNIX_EPOCH;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Error, Method, os_error_text};
 use model::{DEFAULT_NAMESPACE, Json};
 use serde_json::json;
 
 use super::{datacenter, group};
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -155,9 +156,7 @@ pub(super) async fn replace(
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let all = client.document(&ALL, &[], &query_options(parsed)).await;
-        let all = all.map_err(|error| {
-            Failure::new(format!("Failed to retrieve the intentions list: {error}"))
-        })?;
+        let all = all.context("Failed to retrieve the intentions list")?;
         let row = |it: &Json| {
             let id = it["ID"].as_str().unwrap_or_default().to_owned();
             vec![
@@ -183,25 +182,21 @@ fn list(parsed: &Parsed) -> Outcome {
     })
 }
 
-fn plain(error: &dyn std::fmt::Display) -> Failure {
-    Failure::new(format!("Error: {error}"))
-}
-
 /// Returns the intentions to create, from the arguments.
-fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
+fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>> {
     if parsed.is_set(FILE) {
         let read = |path: &String| {
             let text = std::fs::read_to_string(path)
-                .map_err(|error| plain(&format!("open {path}: {}", os_error_text(&error))))?;
+                .map_err(|error| anyhow!("Error: open {path}: {}", os_error_text(&error)))?;
             serde_json::from_str(&text).map_err(|error| match error.is_eof() {
-                true => plain(&"unexpected EOF"),
-                false => plain(&error),
+                true => anyhow!("Error: unexpected EOF"),
+                false => anyhow!("Error: {error}"),
             })
         };
         return parsed.args.iter().map(read).collect();
     }
     let [source, destination] = parsed.args.as_slice() else {
-        return Err(plain(&"Must specify two arguments: source and destination"));
+        bail!("Error: Must specify two arguments: source and destination");
     };
     let (source, destination) = (split(source), split(destination));
     let meta = parsed.values(META).map(|pair| {
@@ -209,7 +204,7 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
         let reason = format!(
             "invalid value {pair:?} for flag -meta: Missing \"=\" value in argument: {pair}"
         );
-        parts.ok_or_else(|| Failure::new(reason))
+        parts.context(reason)
     });
     let mut intention = json!({
         "SourceNS": source.0,
@@ -218,7 +213,7 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
         "DestinationName": destination.1,
         "SourceType": "consul",
         "Action": if parsed.is_set(DENY) { "deny" } else { "allow" },
-        "Meta": meta.collect::<Result<serde_json::Map<String, Json>, Failure>>()?,
+        "Meta": meta.collect::<Result<serde_json::Map<String, Json>>>()?,
     });
     if parsed.is_set(DRY_RUN) {
         intention["DryRun"] = true.into();
@@ -228,17 +223,13 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
 
 fn create(parsed: &Parsed) -> Outcome {
     if parsed.is_set(ALLOW) && parsed.is_set(DENY) {
-        return Err(Failure::new("Only one of -allow or -deny may be specified."));
+        bail!("Only one of -allow or -deny may be specified.");
     }
     let wanted = from_arguments(parsed)?;
     with_agent(parsed, async |client| {
-        let mut done = String::new();
         for intention in &wanted {
             let text = describe(intention);
-            let wrong = |verb: &str, error: &Error| Failure {
-                done: done.clone(),
-                ..Failure::new(format!("Error {verb} intention {text:?}: {error}"))
-            };
+            let failed = |verb: &str| format!("Error {verb} intention {text:?}");
             let old = match parsed.is_set(REPLACE) {
                 true => {
                     find(&client, parsed, &end(intention, "Source"), &end(intention, "Destination"))
@@ -246,18 +237,18 @@ fn create(parsed: &Parsed) -> Outcome {
                 }
                 false => Ok(None),
             };
-            if let Some(old) = old.map_err(|error| wrong("replacing", &error))? {
+            if let Some(old) = old.with_context(|| failed("replacing"))? {
                 replace(&client, parsed, &old, intention)
                     .await
-                    .map_err(|error| wrong("replacing", &error))?;
+                    .with_context(|| failed("replacing"))?;
                 continue;
             }
             let created =
                 client.write_document(Method::Post, &ALL, &datacenter(parsed), intention).await;
-            created.map_err(|error| wrong("creating", &error))?;
-            done.push_str(&format!("Created: {text}\n"));
+            created.with_context(|| failed("creating"))?;
+            println!("Created: {text}");
         }
-        Ok(Report { out: done.into_bytes(), ..Report::default() })
+        Ok(Report::silent())
     })
 }
 
@@ -288,15 +279,13 @@ async fn between(
     parsed: &Parsed,
     source: &str,
     destination: &str,
-) -> Result<Json, Failure> {
-    let found = find(client, parsed, source, destination).await.map_err(|error| plain(&error))?;
+) -> Result<Json> {
+    let found = find(client, parsed, source, destination).await.context("Error")?;
     let names = format!("source {source:?} and destination {destination:?}");
-    found.ok_or_else(|| plain(&format!("Intention with {names} not found.")))
+    found.with_context(|| format!("Error: Intention with {names} not found."))
 }
 
-fn wrong_arguments() -> Failure {
-    plain(&"command requires exactly 1 or 2 arguments")
-}
+const WRONG_ARGUMENTS: &str = "Error: command requires exactly 1 or 2 arguments";
 
 fn check(parsed: &Parsed) -> Outcome {
     let [source, destination] = parsed.args.as_slice() else {
@@ -334,10 +323,10 @@ fn get(parsed: &Parsed) -> Outcome {
                         }
                         other => other.to_string(),
                     };
-                    Failure::new(format!("Error reading the intention: {reason}"))
+                    anyhow!("Error reading the intention: {reason}")
                 })?,
             [source, destination] => between(&client, parsed, source, destination).await?,
-            _ => return Err(wrong_arguments()),
+            _ => bail!(WRONG_ARGUMENTS),
         };
         let text = |name: &str| found[name].as_str().unwrap_or_default().to_owned();
         let mut rows = vec![
@@ -385,18 +374,17 @@ fn long_date(text: &str) -> String {
 
 fn matching(parsed: &Parsed) -> Outcome {
     let [name] = parsed.args.as_slice() else {
-        return Err(plain(&"command requires exactly one argument: src or dst"));
+        bail!("Error: command requires exactly one argument: src or dst");
     };
     if parsed.is_set(SOURCE) && parsed.is_set(DESTINATION) {
-        return Err(plain(&"only one of -source or -destination may be specified"));
+        bail!("Error: only one of -source or -destination may be specified");
     }
     let by = if parsed.is_set(SOURCE) { "source" } else { "destination" };
     with_agent(parsed, async |client| {
         let pairs = [("by", by), ("name", name.as_str())];
         let found =
             client.document(&[ALL[0], ALL[1], "match"], &pairs, &query_options(parsed)).await;
-        let found = found
-            .map_err(|error| Failure::new(format!("Error matching the connection: {error}")))?;
+        let found = found.context("Error matching the connection")?;
         let all = found
             .as_object()
             .into_iter()
@@ -416,12 +404,12 @@ fn delete(parsed: &Parsed) -> Outcome {
                 pairs.extend([("source", source.as_str()), ("destination", destination.as_str())]);
                 EXACT[2]
             }
-            _ => return Err(wrong_arguments()),
+            _ => bail!(WRONG_ARGUMENTS),
         };
         let gone = client
             .write_document(Method::Delete, &[ALL[0], ALL[1], last], &pairs, &Json::Null)
             .await;
-        gone.map_err(|error| Failure::new(format!("Error reading the intention: {error}")))?;
+        gone.context("Error reading the intention")?;
         Ok(Report::line("Intention deleted."))
     })
 }

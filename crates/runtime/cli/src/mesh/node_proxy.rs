@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use anyhow::{Context as _, Result, anyhow};
 use client::Client;
 use node_proxy::helper::{Plaintext, Plugin};
 use node_proxy::plugin::install::Directories;
@@ -11,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
 use super::proxy::{GRACE, start};
-use crate::command::{Command, Failure, Outcome, Run, Shared};
+use crate::command::{Command, Outcome, Run, Shared};
 use crate::connect::agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -125,26 +126,23 @@ fn run(parsed: &Parsed) -> Outcome {
                 node_proxy::helper::serve(&socket, plaintext, plugin)
             });
             match stop.run_until_cancelled(serving).await {
-                Some(Ok(Err(error))) => Err(format!("cannot serve the proxy: {error}")),
-                Some(Err(error)) => Err(error.to_string()),
+                Some(Ok(Err(error))) => Err(error).context("cannot serve the proxy"),
+                Some(Err(error)) => Err(error.into()),
                 Some(Ok(Ok(()))) | None => Ok(()),
             }
         });
     }
-    let node = parsed
-        .text(NODE)
-        .ok_or_else(|| Failure::new("name the Kubernetes node with -node"))?
-        .to_owned();
+    let node = parsed.text(NODE).context("name the Kubernetes node with -node")?.to_owned();
     let (client, metrics_address) =
         (agent(parsed)?, parsed.text(METRICS_ADDR).map(str::parse).transpose());
-    let metrics_address = metrics_address
-        .map_err(|_| Failure::new("-metrics-addr needs an IP address and a port"))?;
+    let metrics_address =
+        metrics_address.map_err(|_| anyhow!("-metrics-addr needs an IP address and a port"))?;
     let login = login(parsed, &client)?;
     start(parsed, async move |stop| {
         let (metrics, ready) = (Arc::default(), Arc::new(Notify::new()));
         if let Some(address) = metrics_address {
             let socket = TcpListener::bind(&model::listen_candidates(address)[..]).await;
-            let socket = socket.map_err(|error| format!("cannot listen on {address}: {error}"))?;
+            let socket = socket.with_context(|| format!("cannot listen on {address}"))?;
             let (metrics, ready, stop) = (Arc::clone(&metrics), Arc::clone(&ready), stop.clone());
             // Kubernetes stops the previous proxy as soon as this one responds.
             tokio::spawn(async move {
@@ -163,11 +161,9 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 /// Returns the network plugin to install, if the flags enable it.
-fn plugin(parsed: &Parsed) -> Result<Option<Plugin>, Failure> {
+fn plugin(parsed: &Parsed) -> Result<Option<Plugin>> {
     let Some(programs) = parsed.text(CNI_BIN_DIR) else { return Ok(None) };
-    let configuration = parsed
-        .text(CNI_NET_DIR)
-        .ok_or_else(|| Failure::new("-cni-bin-dir also needs -cni-net-dir"))?;
+    let configuration = parsed.text(CNI_NET_DIR).context("-cni-bin-dir also needs -cni-net-dir")?;
     Ok(Some(Plugin {
         directories: Directories { programs: programs.into(), configuration: configuration.into() },
         socket: parsed.text(CNI_SOCKET).unwrap_or(node_proxy::plugin::SOCKET).into(),
@@ -175,18 +171,17 @@ fn plugin(parsed: &Parsed) -> Result<Option<Plugin>, Failure> {
     }))
 }
 
-fn plaintext(parsed: &Parsed) -> Result<Option<Plaintext>, Failure> {
+fn plaintext(parsed: &Parsed) -> Result<Option<Plaintext>> {
     let is_refused = parsed.is_set(REFUSE_PLAINTEXT);
     let Some(address) = parsed.text(NODE_ADDRESS) else {
         return if is_refused {
-            Err(Failure::new("-refuse-plaintext also needs -node-address"))
+            Err(anyhow!("-refuse-plaintext also needs -node-address"))
         } else {
             Ok(None)
         };
     };
     let node = address.parse();
-    let node =
-        node.map_err(|_| Failure::new(format!("-node-address: {address:?} is not an IP address")))?;
+    let node = node.map_err(|_| anyhow!("-node-address: {address:?} is not an IP address"))?;
     Ok(Some(Plaintext {
         node,
         is_refused,
@@ -194,10 +189,10 @@ fn plaintext(parsed: &Parsed) -> Result<Option<Plaintext>, Failure> {
     }))
 }
 
-fn login(parsed: &Parsed, client: &Client) -> Result<Option<Login>, Failure> {
+fn login(parsed: &Parsed, client: &Client) -> Result<Option<Login>> {
     match (parsed.text(LOGIN_METHOD), parsed.text(BEARER_TOKEN_FILE)) {
         (Some(method), Some(file)) => Ok(Some(Login::new(client.clone(), method, file))),
         (None, None) => Ok(None),
-        _ => Err(Failure::new("-login-method and -bearer-token-file must be given together")),
+        _ => Err(anyhow!("-login-method and -bearer-token-file must be given together")),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::Client;
 use nix::sys::resource::Resource::RLIMIT_NOFILE;
 use nix::sys::resource::{getrlimit, setrlimit};
@@ -13,7 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::gateway;
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -116,7 +117,7 @@ enum Source {
 }
 
 fn run(parsed: &Parsed) -> Outcome {
-    let source = source(parsed, |name| std::env::var(name).ok()).map_err(Failure::new)?;
+    let source = source(parsed, |name| std::env::var(name).ok())?;
     let client = agent(parsed)?;
     let registration = registration(parsed, &client, &source)?;
     start(parsed, async move |stop| {
@@ -127,15 +128,14 @@ fn run(parsed: &Parsed) -> Outcome {
 /// Starts the log and runs a proxy. The token that it gets is cancelled at SIGINT and SIGTERM.
 pub(super) fn start(
     parsed: &Parsed,
-    run: impl AsyncFnOnce(CancellationToken) -> Result<(), String>,
+    run: impl AsyncFnOnce(CancellationToken) -> Result<()>,
 ) -> Outcome {
     let level = parsed.text(LOG_LEVEL).unwrap_or("INFO").to_owned();
     log::start(log::LogSettings {
         level,
         json: parsed.is_set(LOG_JSON),
         ..log::LogSettings::default()
-    })
-    .map_err(|error| Failure::new(format!("{error:#}")))?;
+    })?;
     // Each connection needs two descriptors, and the usual soft limit is 1,024.
     if let Err(error) =
         getrlimit(RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(RLIMIT_NOFILE, hard, hard))
@@ -145,17 +145,15 @@ pub(super) fn start(
     let workers = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Failure::new(format!("Error starting the runtime: {error}")))?;
+    let runtime = runtime.context("Error starting the runtime")?;
     let ended = runtime.block_on(async {
         let stop = CancellationToken::new();
-        stop_on_signals(stop.clone())
-            .map_err(|error| format!("cannot wait for signals: {error}"))?;
+        stop_on_signals(stop.clone()).context("cannot wait for signals")?;
         run(stop).await
     });
     runtime.shutdown_background();
     log::flush();
-    ended.map(|()| Report::silent()).map_err(Failure::new)
+    ended.map(|()| Report::silent())
 }
 
 async fn run_until_stopped(
@@ -164,28 +162,29 @@ async fn run_until_stopped(
     source: Source,
     registration: Option<SelfRegistration>,
     stop: CancellationToken,
-) -> Result<(), String> {
+) -> Result<()> {
     let settings = match source {
         Source::Registration(id) => settings_of(&client, &id).await,
         Source::SidecarOf(instance) => {
-            async { settings_of(&client, &sidecar_of(&client, &instance).await?).await }.await
+            let id = sidecar_of(&client, &instance).await.map_err(anyhow::Error::msg)?;
+            settings_of(&client, &id).await
         }
         Source::MeshGateway => {
             settings_of(&client, &gateway::find(&client, parsed, "mesh").await?).await
         }
         Source::Flags(settings) => Ok(watch::channel(settings).1),
     };
-    let settings = settings.map_err(|error| error.to_string())?;
+    let settings = settings.map_err(anyhow::Error::msg)?;
     let run = proxy::run(client, settings, stop, GRACE);
     let Some(registration) = registration else {
-        return run.await.map_err(|error| error.to_string());
+        return Ok(run.await?);
     };
     let ended = tokio::select! {
-        ended = run => ended.map_err(|error| error.to_string()),
+        ended = run => ended,
         () = registration.maintain() => Ok(()),
     };
     registration.end().await;
-    ended
+    Ok(ended?)
 }
 
 /// Cancels the token at SIGINT and SIGTERM.
@@ -206,17 +205,16 @@ fn registration(
     parsed: &Parsed,
     client: &Client,
     source: &Source,
-) -> Result<Option<SelfRegistration>, Failure> {
+) -> Result<Option<SelfRegistration>> {
     if !parsed.is_set(REGISTER) || *source == Source::MeshGateway {
         return Ok(None);
     }
     let Source::Flags(ProxyConfig { service, inbound: Some(inbound), .. }) = source else {
-        return Err(Failure::new("-register needs -service, -listen and -service-addr"));
+        bail!("-register needs -service, -listen and -service-addr");
     };
     let (host, port) = inbound.listen.rsplit_once(':').unwrap_or(("", &inbound.listen));
-    let port = port
-        .parse()
-        .map_err(|_| Failure::new(format!("-listen {:?} has no valid port", inbound.listen)))?;
+    let port =
+        port.parse().map_err(|_| anyhow!("-listen {:?} has no valid port", inbound.listen))?;
     // Others reach a proxy on all interfaces at the address of its node.
     let host = if host == ANY { "" } else { host };
     let suffix = parsed.text(REGISTER_ID).unwrap_or_default();
@@ -227,7 +225,7 @@ fn registration(
 const ANY: &str = "0.0.0.0";
 
 /// Returns the source of the settings.
-fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Source, String> {
+fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Source> {
     let given = |flag: Flag, name: &str| {
         let set = || variable(name).filter(|value| !value.is_empty());
         parsed.text(flag).map(str::to_owned).or_else(set)
@@ -235,7 +233,7 @@ fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<
     match parsed.text(GATEWAY) {
         Some("mesh") => return Ok(Source::MeshGateway),
         Some(kind) => {
-            return Err(format!("-gateway {kind:?} needs Envoy: use `consul connect envoy`"));
+            bail!("-gateway {kind:?} needs Envoy: use `consul connect envoy`");
         }
         None => {}
     }
@@ -248,20 +246,18 @@ fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<
         return Ok(Source::SidecarOf(instance));
     }
     let service =
-        service.ok_or("name the service with -sidecar-for, -proxy-id or -service")?.to_owned();
+        service.context("name the service with -sidecar-for, -proxy-id or -service")?.to_owned();
     let inbound = match (parsed.text(LISTEN), parsed.text(SERVICE_ADDR)) {
         (None, None) => None,
         (Some(listen), Some(target)) => {
             Some(Inbound { listen: with_host(listen, ANY), target: with_host(target, "127.0.0.1") })
         }
-        _ => return Err("-listen and -service-addr must be given together".to_owned()),
+        _ => bail!("-listen and -service-addr must be given together"),
     };
     let upstreams: Vec<Upstream> =
         parsed.values(UPSTREAM).map(upstream).collect::<Result<_, _>>()?;
     if inbound.is_none() && upstreams.is_empty() {
-        return Err(
-            "the proxy has nothing to do: give -upstream, or -listen with -service-addr".to_owned()
-        );
+        bail!("the proxy has nothing to do: give -upstream, or -listen with -service-addr");
     }
     Ok(Source::Flags(ProxyConfig { service, inbound, upstreams, ..ProxyConfig::default() }))
 }
@@ -272,9 +268,9 @@ fn with_host(address: &str, host: &str) -> String {
 }
 
 /// Reads `name:port` or `name:address:port`; `name.query` is a prepared query.
-fn upstream(text: &str) -> Result<Upstream, String> {
+fn upstream(text: &str) -> Result<Upstream> {
     let wrong =
-        |cause: &str| format!("-upstream {text:?}: {cause}; write name:port or name:address:port");
+        |cause: &str| anyhow!("-upstream {text:?}: {cause}; write name:port or name:address:port");
     let (name, address) = text.split_once(':').ok_or_else(|| wrong("the port is missing"))?;
     let (name, kind) = match name.split_once('.') {
         None | Some((_, "service")) => (name.trim_end_matches(".service"), UpstreamKind::Service),
@@ -306,7 +302,7 @@ fn upstream(text: &str) -> Result<Upstream, String> {
 mod tests {
     use super::*;
 
-    fn read(flags: &[(&'static str, &str)]) -> Result<Source, String> {
+    fn read(flags: &[(&'static str, &str)]) -> Result<Source> {
         let flags = flags.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
         source(&Parsed { flags, args: Vec::new() }, |_| None)
     }
@@ -327,8 +323,8 @@ mod tests {
             ["0.0.0.0:8443 => 127.0.0.1:80", "127.0.0.1:8181 => db", "127.0.0.2:9000 => near"]
         );
         assert_eq!(settings.upstreams[1].kind, UpstreamKind::PreparedQuery);
-        assert_eq!(read(&[("sidecar-for", "web1")]), Ok(Source::SidecarOf("web1".to_owned())));
-        assert_eq!(read(&[("proxy-id", "p")]), Ok(Source::Registration("p".to_owned())));
+        assert_eq!(read(&[("sidecar-for", "web1")]).unwrap(), Source::SidecarOf("web1".to_owned()));
+        assert_eq!(read(&[("proxy-id", "p")]).unwrap(), Source::Registration("p".to_owned()));
     }
 
     #[test]
@@ -341,7 +337,7 @@ mod tests {
             (&[("service", "web"), ("upstream", "db:x")], "the port is not valid"),
             (&[("service", "web"), ("upstream", "db.x:1")], "unknown kind"),
         ] {
-            let message = read(flags).unwrap_err();
+            let message = read(flags).unwrap_err().to_string();
             assert!(message.contains(part), "{message}");
         }
     }

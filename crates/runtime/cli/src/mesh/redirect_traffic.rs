@@ -6,13 +6,14 @@ use std::io::Write as _;
 use std::net::IpAddr;
 use std::process::{self, Stdio};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::Client;
 use model::protection::{decode, setting};
 use model::{Json, ProxySettings};
 use proxy::registration::with_defaults;
 
 use super::envoy::{read, registration};
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -113,45 +114,43 @@ struct Ports {
 
 fn run(parsed: &Parsed) -> Outcome {
     if parsed.uint(PROXY_UID).is_none() {
-        return Err(Failure::new("-proxy-uid is required"));
+        bail!("-proxy-uid is required");
     }
-    let port = |flag: Flag| port(parsed, flag).map_err(Failure::new);
+    let port = |flag| port(parsed, flag);
     let redirect = |ports: &Ports| {
-        rules(parsed, ports)
-            .and_then(|rules| apply(parsed.text(NETNS), &rules))
-            .map_err(Failure::new)?;
+        rules(parsed, ports).and_then(|rules| apply(parsed.text(NETNS), &rules))?;
         Ok(Report::line("Successfully applied traffic redirection rules"))
     };
     match (parsed.text(PROXY_ID), port(PROXY_INBOUND_PORT)?, port(PROXY_OUTBOUND_PORT)?) {
         (Some(id), None, None) => with_agent(parsed, |client| async move {
-            redirect(&registered_ports(parsed, &client, id).await.map_err(Failure::new)?)
+            redirect(&registered_ports(parsed, &client, id).await?)
         }),
         (None, Some(inbound), outbound) => redirect(&Ports {
             inbound,
             outbound: outbound.unwrap_or(xds::OUTBOUND_PORT),
             plain: BTreeSet::new(),
         }),
-        (None, None, _) => Err(Failure::new("either -proxy-id or -proxy-inbound-port is required")),
-        (Some(_), ..) => Err(Failure::new(
-            "-proxy-id cannot be combined with -proxy-inbound-port or -proxy-outbound-port",
+        (None, None, _) => Err(anyhow!("either -proxy-id or -proxy-inbound-port is required")),
+        (Some(_), ..) => Err(anyhow!(
+            "-proxy-id cannot be combined with -proxy-inbound-port or -proxy-outbound-port"
         )),
     }
 }
 
 /// Reads a flag with a port; `None` if it is zero or not given.
-pub(super) fn port(parsed: &Parsed, flag: Flag) -> Result<Option<u16>, String> {
+pub(super) fn port(parsed: &Parsed, flag: Flag) -> Result<Option<u16>> {
     let given = parsed.text(flag).filter(|given| *given != "0");
     given
-        .map(|given| given.parse().map_err(|_| format!("-{flag} {given:?} is not a port")))
+        .map(|given| given.parse().map_err(|_| anyhow!("-{flag} {given:?} is not a port")))
         .transpose()
 }
 
-async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<Ports, String> {
+async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<Ports> {
     let registration = with_defaults(client, registration(parsed, client, id).await?)
         .await
-        .map_err(|error| error.to_string())?;
+        .map_err(anyhow::Error::msg)?;
     if registration["Kind"] != model::ServiceKind::ConnectProxy.as_str() {
-        return Err(format!("the service {id:?} is not a sidecar proxy"));
+        bail!("the service {id:?} is not a sidecar proxy");
     }
     let (settings, config) = (&registration["Proxy"], &registration["Proxy"]["Config"]);
     let open = |port: &Json| decode::<u16>(port).ok().filter(|port| *port > 0);
@@ -159,7 +158,7 @@ async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<
     let metrics =
         metrics.filter_map(|name| xds::bootstrap::bind_address(setting(config, name).as_str()?));
     let mut plain: BTreeSet<u16> = metrics.map(|address| address.port()).collect();
-    let proxy: ProxySettings = decode(settings).map_err(|error| error.to_string())?;
+    let proxy: ProxySettings = decode(settings)?;
     plain.extend(
         proxy.expose.paths.iter().filter_map(|path| u16::try_from(path.listener_port).ok()),
     );
@@ -171,15 +170,16 @@ async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<
         plain.extend(own.filter_map(|check| open(&check["ExposedPort"])));
     }
     let inbound = open(&setting(config, "bind_port")).or_else(|| open(&registration["Port"]));
-    let inbound = inbound.ok_or_else(|| format!("the proxy {id:?} has no port"))?;
+    let inbound = inbound.with_context(|| format!("the proxy {id:?} has no port"))?;
     Ok(Ports { inbound, outbound: xds::outbound_port(&proxy), plain })
 }
 
 /// Returns the rules in the language of `nft`. Each value is parsed first, so that none can add
 /// rules.
-fn rules(parsed: &Parsed, Ports { inbound, outbound, plain }: &Ports) -> Result<String, String> {
-    let each = |flag: Flag, rule: &dyn Fn(&str) -> Option<String>| -> Result<String, String> {
-        let line = |given: &str| rule(given).ok_or_else(|| format!("-{flag} {given:?} is invalid"));
+fn rules(parsed: &Parsed, Ports { inbound, outbound, plain }: &Ports) -> Result<String> {
+    let each = |flag: Flag, rule: &dyn Fn(&str) -> Option<String>| -> Result<String> {
+        let line =
+            |given: &str| rule(given).with_context(|| format!("-{flag} {given:?} is invalid"));
         parsed.values(flag).map(|given| Ok(format!("{} return\n", line(given)?))).collect()
     };
     let user = |given: &str| Some(format!("meta skuid {}", given.parse::<u32>().ok()?));
@@ -234,10 +234,12 @@ fn family(address: IpAddr) -> &'static str {
 
 /// Returns the rule for DNS. As in Consul, a port redirects only the queries that are sent to the
 /// given address.
-fn dns_rule(parsed: &Parsed) -> Result<String, String> {
+fn dns_rule(parsed: &Parsed) -> Result<String> {
     let (given, port) = (parsed.text(CONSUL_DNS_IP), port(parsed, CONSUL_DNS_PORT)?);
-    let address: IpAddr =
-        given.unwrap_or("127.0.0.1").parse().map_err(|_| "-consul-dns-ip is not an IP address")?;
+    let address: IpAddr = given
+        .unwrap_or("127.0.0.1")
+        .parse()
+        .map_err(|_| anyhow!("-consul-dns-ip is not an IP address"))?;
     let (queries, family) =
         (format!("meta l4proto {{ tcp, udp }} th dport {DNS_PORT}"), family(address));
     Ok(match (given, port) {
@@ -253,7 +255,7 @@ fn dns_rule(parsed: &Parsed) -> Result<String, String> {
 }
 
 /// Applies all rules, or none.
-fn apply(namespace: Option<&str>, rules: &str) -> Result<(), String> {
+fn apply(namespace: Option<&str>, rules: &str) -> Result<()> {
     let program = if namespace.is_some() { "nsenter" } else { "nft" };
     let mut command = process::Command::new(program);
     if let Some(namespace) = namespace {
@@ -261,20 +263,13 @@ fn apply(namespace: Option<&str>, rules: &str) -> Result<(), String> {
     }
     let started = command.args(["-f", "-"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child =
-        started.map_err(|error| format!("cannot start {program}: {error}; install it"))?;
+        started.map_err(|error| anyhow!("cannot start {program}: {error}; install it"))?;
     let written = child.stdin.take().map(|mut input| input.write_all(rules.as_bytes()));
-    let output =
-        child.wait_with_output().map_err(|error| format!("cannot wait for {program}: {error}"))?;
+    let output = child.wait_with_output().with_context(|| format!("cannot wait for {program}"))?;
     if !output.status.success() {
-        return Err(format!(
-            "cannot apply the rules: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        ));
+        bail!("cannot apply the rules: {}", String::from_utf8_lossy(&output.stderr).trim());
     }
-    written
-        .transpose()
-        .map(drop)
-        .map_err(|error| format!("cannot pass the rules to {program}: {error}"))
+    written.transpose().map(drop).with_context(|| format!("cannot pass the rules to {program}"))
 }
 
 #[cfg(test)]
@@ -289,7 +284,7 @@ mod tests {
         {
             let parsed =
                 Parsed { flags: vec![(flag, "1; flush ruleset".to_owned())], args: Vec::new() };
-            assert!(rules(&parsed, &ports).unwrap_err().contains(flag));
+            assert!(rules(&parsed, &ports).unwrap_err().to_string().contains(flag));
         }
     }
 }

@@ -1,9 +1,10 @@
 //! `consul troubleshoot`: the state of the Envoy proxies that an agent serves.
 
+use anyhow::{Context as _, Result, anyhow};
 use client::{Client, QueryOptions};
 use model::Json;
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
@@ -36,9 +37,7 @@ fn run(parsed: &Parsed) -> Outcome {
         match parsed.text(PROXY_ID) {
             Some(id) => {
                 let found = read(&client, "/v1/agent/connect/proxy", id).await?;
-                let unknown = || {
-                    Failure::new(format!("no proxy with the ID {id:?} is connected to this agent"))
-                };
+                let unknown = || anyhow!("no proxy with the ID {id:?} is connected to this agent");
                 Ok(Report::line(
                     serde_json::to_string_pretty(&found.ok_or_else(unknown)?).unwrap_or_default(),
                 ))
@@ -50,11 +49,9 @@ fn run(parsed: &Parsed) -> Outcome {
     })
 }
 
-async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>, Failure> {
+async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>> {
     let found = client.read(path, name, &[], &QueryOptions::default()).await;
-    found
-        .map(|found| found.rows)
-        .map_err(|error| Failure::new(format!("Error reading the proxies: {error}")))
+    found.map(|found| found.rows).context("Error reading the proxies")
 }
 
 fn list(proxies: &Json) -> Report {

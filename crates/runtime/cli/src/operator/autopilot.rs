@@ -1,8 +1,9 @@
 //! `consul operator autopilot`.
 
+use anyhow::{Context as _, Result, anyhow};
 use model::{AutopilotConfig, AutopilotState, format_duration, parse_duration};
 
-use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
@@ -100,27 +101,22 @@ pub const STATE: Command = Command {
     run: Run::Once(state),
 };
 
-fn is_json(parsed: &Parsed) -> Result<bool, Failure> {
+fn is_json(parsed: &Parsed) -> Result<bool> {
     match parsed.text(FORMAT) {
         None | Some("pretty") => Ok(false),
         Some("json") => Ok(true),
-        Some(other) => Err(Failure::new(format!("Invalid format {other:?}: use pretty or json"))),
+        Some(other) => Err(anyhow!("Invalid format {other:?}: use pretty or json")),
     }
 }
 
-fn querying(error: &dyn std::fmt::Display) -> Failure {
-    Failure::new(format!("Error querying Autopilot configuration: {error}"))
-}
+const QUERY_FAILED: &str = "Error querying Autopilot configuration";
 
 fn get_config(parsed: &Parsed) -> Outcome {
     let is_json = is_json(parsed)?;
     with_agent(parsed, async |client| {
-        let config = client
-            .autopilot_config(&query_options(parsed))
-            .await
-            .map_err(|error| querying(&error))?;
+        let config = client.autopilot_config(&query_options(parsed)).await.context(QUERY_FAILED)?;
         if is_json {
-            let value = serde_json::to_value(&config).map_err(|error| querying(&error))?;
+            let value = serde_json::to_value(&config).context(QUERY_FAILED)?;
             return Ok(Report::line(pretty_json(&value, b"    ")));
         }
         Ok(Report::lines(lines(&config)))
@@ -142,38 +138,30 @@ fn lines(config: &AutopilotConfig) -> Vec<String> {
 
 fn set_config(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
-        let setting = |error: &dyn std::fmt::Display| {
-            Failure::new(format!("Error setting Autopilot configuration: {error}"))
-        };
-        let old = client
-            .autopilot_config(&query_options(parsed))
-            .await
-            .map_err(|error| querying(&error))?;
-        let new = changed(old, parsed).map_err(Failure::new)?;
+        let setting = "Error setting Autopilot configuration";
+        let old = client.autopilot_config(&query_options(parsed)).await.context(QUERY_FAILED)?;
+        let new = changed(old, parsed)?;
         let datacenter = parsed.value(DATACENTER).unwrap_or_default();
-        match client
-            .set_autopilot_config(&new, datacenter)
-            .await
-            .map_err(|error| setting(&error))?
-        {
+        match client.set_autopilot_config(&new, datacenter).await.context(setting)? {
             true => Ok(Report::line("Configuration updated!")),
             false => {
-                Err(Failure::new("Configuration could not be atomically updated, please try again"))
+                Err(anyhow!("Configuration could not be atomically updated, please try again"))
             }
         }
     })
 }
 
-fn changed(mut config: AutopilotConfig, parsed: &Parsed) -> Result<AutopilotConfig, String> {
+fn changed(mut config: AutopilotConfig, parsed: &Parsed) -> Result<AutopilotConfig> {
     let boolean = |flag: Flag, old: bool| match parsed.text(flag) {
         None => Ok(old),
         Some(text) => config::parse_bool(text)
-            .ok_or_else(|| format!("invalid value {text:?} for flag -{flag}")),
+            .with_context(|| format!("invalid value {text:?} for flag -{flag}")),
     };
     let duration = |flag: Flag, old| match parsed.text(flag) {
         None => Ok(old),
-        Some(text) => parse_duration(text)
-            .map_err(|error| format!("invalid value {text:?} for flag -{flag}: {error}")),
+        Some(text) => {
+            parse_duration(text).with_context(|| format!("invalid value {text:?} for flag -{flag}"))
+        }
     };
     config.cleanup_dead_servers = boolean(CLEANUP_DEAD_SERVERS, config.cleanup_dead_servers)?;
     config.disable_upgrade_migration =
@@ -196,16 +184,12 @@ fn changed(mut config: AutopilotConfig, parsed: &Parsed) -> Result<AutopilotConf
 fn state(parsed: &Parsed) -> Outcome {
     let is_json = is_json(parsed)?;
     with_agent(parsed, async |client| {
-        let failed = |error: &dyn std::fmt::Display| {
-            Failure::new(format!("Error querying Autopilot state: {error}"))
-        };
-        let state =
-            client.autopilot_state(&query_options(parsed)).await.map_err(|error| failed(&error))?;
+        let failed = "Error querying Autopilot state";
+        let state = client.autopilot_state(&query_options(parsed)).await.context(failed)?;
         if is_json {
             return Ok(Report::line(pretty_json(&state, b"    ")));
         }
-        let state: AutopilotState =
-            serde_json::from_value(state).map_err(|error| failed(&error))?;
+        let state: AutopilotState = serde_json::from_value(state).context(failed)?;
         Ok(Report::lines(state_lines(&state)))
     })
 }

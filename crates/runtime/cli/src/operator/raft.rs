@@ -1,9 +1,10 @@
 //! `consul operator raft`.
 
+use anyhow::{Context as _, bail};
 use client::PeerToRemove;
 use model::RaftServer;
 
-use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
@@ -68,11 +69,7 @@ pub const TRANSFER_LEADER: Command = Command {
 fn list_peers(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.raft_configuration(&query_options(parsed)).await;
-        let found = found.map_err(|error| {
-            Failure::new(format!(
-                "Error getting peers: Failed to retrieve raft configuration: {error}"
-            ))
-        })?;
+        let found = found.context("Error getting peers: Failed to retrieve raft configuration")?;
         let leader_index =
             found.servers.iter().find(|server| server.leader).map_or(0, |leader| leader.last_index);
         let rows: Vec<Vec<String>> =
@@ -115,12 +112,10 @@ fn row(server: &RaftServer, leader_index: u64) -> Vec<String> {
 fn remove_peer(parsed: &Parsed) -> Outcome {
     let (peer, done) = match (parsed.text(ID), parsed.text(ADDRESS)) {
         (Some(_), Some(_)) => {
-            return Err(Failure::new("Error removing peer: cannot give both an address and id"));
+            bail!("Error removing peer: cannot give both an address and id");
         }
         (None, None) => {
-            return Err(Failure::new(
-                "Error removing peer: an address or id is required for the peer to remove",
-            ));
+            bail!("Error removing peer: an address or id is required for the peer to remove");
         }
         (Some(id), None) => {
             (PeerToRemove::Id(id.to_owned()), format!("Removed peer with id {id:?}"))
@@ -133,16 +128,13 @@ fn remove_peer(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let removed =
             client.raft_remove_peer(&peer, parsed.value(DATACENTER).unwrap_or_default()).await;
-        removed
-            .map(|()| Report::line(done))
-            .map_err(|error| Failure::new(format!("Error removing peer: {error}")))
+        removed.map(|()| Report::line(done)).context("Error removing peer")
     })
 }
 
 fn transfer_leader(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let done = client.raft_transfer_leader(parsed.text(LEADER_ID)).await;
-        done.map(|()| Report::line("Success"))
-            .map_err(|error| Failure::new(format!("Error transferring leadership: {error}")))
+        done.map(|()| Report::line("Success")).context("Error transferring leadership")
     })
 }

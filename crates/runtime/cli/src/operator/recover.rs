@@ -4,11 +4,12 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use anyhow::{Context as _, Result};
 use raft::lock::DataDirLock;
 use raft::recover::{Recovery, RecoveryPeer, recover};
 use uuid::Uuid;
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 const DATA_DIR: Flag =
@@ -37,45 +38,41 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let failed = |error: &dyn std::fmt::Display| Failure::new(format!("Error recovering: {error}"));
+    let failed = "Error recovering";
     let Some(data_dir) = parsed.text(DATA_DIR).map(Path::new) else {
-        return Err(Failure::usage_error("Error recovering: -data-dir is required"));
+        return Err(usage_error("Error recovering: -data-dir is required"));
     };
     let is_dry = parsed.is_set(DRY_RUN) || !parsed.is_set(YES);
-    let peers: Vec<RecoveryPeer> =
-        parsed.values(PEER).map(peer).collect::<Result<_, _>>().map_err(Failure::new)?;
+    let peers: Vec<RecoveryPeer> = parsed.values(PEER).map(peer).collect::<Result<_, _>>()?;
     if peers.is_empty() {
-        return Err(Failure::usage_error(
+        return Err(usage_error(
             "Error recovering: name each server of the new configuration with -peer=id@ip:port",
         ));
     }
-    let own = node_id(data_dir).map_err(|error| failed(&error))?;
-    let _lock = DataDirLock::take(data_dir).map_err(|error| failed(&error))?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| failed(&error))?;
-    let recovery =
-        runtime.block_on(recover(data_dir, own, &peers, is_dry)).map_err(|error| failed(&error))?;
+    let own = node_id(data_dir).context(failed)?;
+    let _lock = DataDirLock::take(data_dir).context(failed)?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().context(failed)?;
+    let recovery = runtime.block_on(recover(data_dir, own, &peers, is_dry)).context(failed)?;
     Ok(Report::lines(lines(own, &recovery, is_dry)))
 }
 
 /// Returns the node ID in a data directory.
-pub(super) fn node_id(data_dir: &Path) -> Result<Uuid, String> {
+pub(super) fn node_id(data_dir: &Path) -> Result<Uuid> {
     let file = data_dir.join("node-id");
-    let text =
-        std::fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
-    Uuid::parse_str(text.trim()).map_err(|error| format!("{}: {error}", file.display()))
+    let text = std::fs::read_to_string(&file).with_context(|| format!("{}", file.display()))?;
+    Uuid::parse_str(text.trim()).with_context(|| format!("{}", file.display()))
 }
 
-fn peer(text: &str) -> Result<RecoveryPeer, String> {
+fn peer(text: &str) -> Result<RecoveryPeer> {
     let (rest, non_voter) =
         text.strip_suffix("/nonvoter").map_or((text, false), |rest| (rest, true));
     let parts = rest
         .split_once('@')
         .and_then(|(id, address)| Some((id, address.parse::<SocketAddr>().ok()?)));
-    let (id, address) = parts
-        .ok_or_else(|| format!("Error recovering: -peer {text:?} is not of the form id@ip:port"))?;
+    let (id, address) = parts.with_context(|| {
+        format!("Error recovering: -peer {text:?} is not of the form id@ip:port")
+    })?;
     Ok(RecoveryPeer { id: id.into(), address, non_voter })
 }
 

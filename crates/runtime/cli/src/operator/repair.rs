@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
+use anyhow::Context as _;
 use raft::lock::DataDirLock;
 use raft::storage::repair::{Repair, repair};
 
 use super::recover::node_id;
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 const DATA_DIR: Flag =
@@ -29,18 +30,16 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let failed = |error: &dyn std::fmt::Display| Failure::new(format!("Error repairing: {error}"));
+    let failed = "Error repairing";
     let Some(data_dir) = parsed.text(DATA_DIR).map(Path::new) else {
-        return Err(Failure::usage_error("Error repairing: -data-dir is required"));
+        return Err(usage_error("Error repairing: -data-dir is required"));
     };
     let is_dry = !parsed.is_set(YES);
-    let own = node_id(data_dir).map_err(|error| failed(&error))?;
-    let _lock = DataDirLock::take(data_dir).map_err(|error| failed(&error))?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| failed(&error))?;
-    let found = runtime.block_on(repair(data_dir, own, is_dry)).map_err(|error| failed(&error))?;
+    let own = node_id(data_dir).context(failed)?;
+    let _lock = DataDirLock::take(data_dir).context(failed)?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().context(failed)?;
+    let found = runtime.block_on(repair(data_dir, own, is_dry)).context(failed)?;
     let intact = || vec!["The Raft files are intact. Nothing was changed.".to_owned()];
     Ok(Report::lines(found.map_or_else(intact, |found| lines(&found, is_dry))))
 }

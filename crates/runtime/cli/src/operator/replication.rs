@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use anyhow::Context as _;
 use model::{ReplicationProgress, format_duration};
 
-use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
@@ -32,14 +33,10 @@ fn replication(parsed: &Parsed) -> Outcome {
             let done = client
                 .accept_replication_source(source, parsed.text(DATACENTER).unwrap_or_default())
                 .await;
-            return done
-                .map(|()| Report::line("Success"))
-                .map_err(|error| Failure::new(format!("Error: {error}")));
+            return done.map(|()| Report::line("Success")).context("Error");
         }
         let found = client.replication(&query_options(parsed)).await;
-        let found = found.map_err(|error| {
-            Failure::new(format!("Error reading the state of replication: {error}"))
-        })?;
+        let found = found.context("Error reading the state of replication")?;
         if found.copies.is_empty() {
             return Ok(Report::line("This datacenter copies nothing from others."));
         }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Context as _, bail};
 use model::ServiceUsage;
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
@@ -43,16 +44,12 @@ fn instances(parsed: &Parsed) -> Outcome {
     let (billable, connect, all) =
         (parsed.is_set(BILLABLE), parsed.is_set(CONNECT), parsed.is_set(ALL_DATACENTERS));
     if billable && connect {
-        return Err(Failure::new("Cannot specify both -billable and -connect flags"));
+        bail!("Cannot specify both -billable and -connect flags");
     }
     with_agent(parsed, async |client| {
-        let failed = |error: &dyn std::fmt::Display| {
-            Failure::new(format!("Error fetching usage information: {error}"))
-        };
-        let found =
-            client.usage(all, &query_options(parsed)).await.map_err(|error| failed(&error))?;
-        let usage: Usage =
-            serde_json::from_value(found["Usage"].clone()).map_err(|error| failed(&error))?;
+        let failed = "Error fetching usage information";
+        let found = client.usage(all, &query_options(parsed)).await.context(failed)?;
+        let usage: Usage = serde_json::from_value(found["Usage"].clone()).context(failed)?;
         let mut lines = Vec::new();
         if !connect {
             let total: u64 = usage.values().map(|it| it.billable_service_instances).sum();

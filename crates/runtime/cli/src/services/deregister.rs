@@ -1,6 +1,8 @@
 //! `consul services deregister`.
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use anyhow::{Context as _, bail};
+
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -20,14 +22,10 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let ids: Vec<String> = match (parsed.text(ID), parsed.args.is_empty()) {
         (None, true) => {
-            return Err(Failure::new(
-                "Service deregistration requires at least one argument or -id.",
-            ));
+            bail!("Service deregistration requires at least one argument or -id.");
         }
         (Some(_), false) => {
-            return Err(Failure::new(
-                "Service deregistration requires arguments or -id, not both.",
-            ));
+            bail!("Service deregistration requires arguments or -id, not both.");
         }
         (Some(id), true) => vec![id.to_owned()],
         (None, false) => {
@@ -39,16 +37,13 @@ fn run(parsed: &Parsed) -> Outcome {
         }
     };
     with_agent(parsed, async |client| {
-        let mut done = String::new();
         for id in &ids {
-            if let Err(error) = client.deregister_service(id).await {
-                return Err(Failure {
-                    done,
-                    ..Failure::new(format!("Error deregistering service {id:?}: {error}"))
-                });
-            }
-            done.push_str(&format!("Deregistered service: {id}\n"));
+            client
+                .deregister_service(id)
+                .await
+                .with_context(|| format!("Error deregistering service {id:?}"))?;
+            println!("Deregistered service: {id}");
         }
-        Ok(Report { out: done.into_bytes(), ..Report::default() })
+        Ok(Report::silent())
     })
 }

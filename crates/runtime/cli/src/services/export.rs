@@ -1,10 +1,11 @@
 //! `consul services export`, `exported-services` and `imported-services`.
 
+use anyhow::{Context as _, anyhow, bail};
 use client::Method;
 use model::Json;
 use serde_json::json;
 
-use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::{pretty_json, table};
@@ -61,12 +62,12 @@ pub const IMPORTED: Command = Command {
 };
 
 fn export(parsed: &Parsed) -> Outcome {
-    let name = parsed.text(NAME).ok_or_else(|| Failure::new("Missing the required -name flag"))?;
+    let name = parsed.text(NAME).context("Missing the required -name flag")?;
     let given = parsed.text(CONSUMER_PEERS).unwrap_or_default();
     let peers: Vec<&str> =
         given.split(',').map(str::trim).filter(|peer| !peer.is_empty()).collect();
     if peers.is_empty() {
-        return Err(Failure::new("Missing the required -consumer-peers flag"));
+        bail!("Missing the required -consumer-peers flag");
     }
     with_agent(parsed, async |client| {
         let mut entry = match client.document(&ENTRY, &[], &query_options(parsed)).await {
@@ -75,9 +76,7 @@ fn export(parsed: &Parsed) -> Outcome {
                 json!({"Kind": ENTRY[1], "Name": ENTRY[2]})
             }
             Err(error) => {
-                return Err(Failure::new(format!(
-                    "Error reading config entry exported-services/default: {error}"
-                )));
+                bail!("Error reading config entry exported-services/default: {error}");
             }
         };
         let index = entry["ModifyIndex"].as_u64().unwrap_or_default().to_string();
@@ -85,15 +84,13 @@ fn export(parsed: &Parsed) -> Outcome {
         let mut pairs = vec![("cas", index.as_str())];
         pairs.extend(parsed.text(DATACENTER).map(|datacenter| ("dc", datacenter)));
         let written = client.write_document(Method::Put, &["config"], &pairs, &entry).await;
-        match written
-            .map_err(|error| Failure::new(format!("Error writing config entry: {error}")))?
-        {
+        match written.context("Error writing config entry")? {
             Json::Bool(true) => Ok(Report::line(format!(
                 "Successfully exported service {name:?} to cluster peers {:?}",
                 peers.join(",")
             ))),
-            _ => Err(Failure::new(
-                "Config entry was changed while attempting to update, please try again",
+            _ => Err(anyhow!(
+                "Config entry was changed while attempting to update, please try again"
             )),
         }
     })
@@ -136,15 +133,14 @@ fn imported(parsed: &Parsed) -> Outcome {
 fn list(parsed: &Parsed, kind: &str, header: &str, peers: impl Fn(&Json) -> String) -> Outcome {
     let format = parsed.text(FORMAT).unwrap_or("pretty");
     if !matches!(format, "pretty" | "json") {
-        return Err(Failure::new("Invalid format, valid formats are {pretty|json}"));
+        bail!("Invalid format, valid formats are {{pretty|json}}");
     }
     with_agent(parsed, async |client| {
         let filter: Vec<_> =
             parsed.text(FILTER).map(|filter| ("filter", filter)).into_iter().collect();
         let found =
             client.document(&[&format!("{kind}-services")], &filter, &query_options(parsed)).await;
-        let found = found
-            .map_err(|error| Failure::new(format!("Error reading {kind} services: {error}")))?;
+        let found = found.with_context(|| format!("Error reading {kind} services"))?;
         if format == "json" {
             return Ok(Report::line(pretty_json(&found, b"    ")));
         }

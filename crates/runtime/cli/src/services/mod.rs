@@ -4,9 +4,10 @@ pub mod deregister;
 pub mod export;
 pub mod register;
 
+use anyhow::{Context as _, Result, anyhow};
 use model::Json;
 
-use super::command::{Command, Failure, Run, Shared};
+use super::command::{Command, Run, Shared};
 use super::sources::read;
 
 /// The row.
@@ -22,18 +23,15 @@ pub const COMMAND: Command = Command {
 };
 
 /// Services of definition files.
-fn from_files(paths: &[String]) -> Result<Vec<Json>, Failure> {
+fn from_files(paths: &[String]) -> Result<Vec<Json>> {
     let mut sources = Vec::new();
     for path in paths {
-        sources.extend(
-            read(path, None).map_err(|text| Failure::new(format!("Error: {text}")))?.sources,
-        );
+        sources.extend(read(path, None).context("Error")?.sources);
     }
-    let services = config::services(&sources)
-        .map_err(|problems| Failure::new(format!("Error: {problems}")))?;
+    let services = config::services(&sources).map_err(anyhow::Error::msg).context("Error")?;
     match services.is_empty() {
-        true => Err(Failure::new(
-            "Error: the files define no service; a definition is service { ... } in a .hcl or .json file",
+        true => Err(anyhow!(
+            "Error: the files define no service; a definition is service {{ ... }} in a .hcl or .json file"
         )),
         false => Ok(services),
     }

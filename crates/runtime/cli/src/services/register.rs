@@ -1,9 +1,10 @@
 //! `consul services register`.
 
+use anyhow::{Context as _, Result, bail};
 use model::Json;
 use serde_json::{Map, Value, json};
 
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::pairs;
@@ -45,35 +46,28 @@ fn run(parsed: &Parsed) -> Outcome {
     let has_flags = has_flags && (parsed.text(NAME).is_some() || !parsed.args.is_empty());
     let services = match (has_flags, parsed.args.is_empty()) {
         (false, true) => {
-            return Err(Failure::new(
-                "Service registration requires at least one argument or flags.",
-            ));
+            bail!("Service registration requires at least one argument or flags.");
         }
         (true, false) => {
-            return Err(Failure::new(
-                "Service registration requires arguments or flags, not both.",
-            ));
+            bail!("Service registration requires arguments or flags, not both.");
         }
         (true, true) => vec![from_flags(parsed)?],
         (false, false) => super::from_files(&parsed.args)?,
     };
     with_agent(parsed, async |client| {
-        let mut done = String::new();
         for service in &services {
             let name = super::text(service, "Name");
-            if let Err(error) = client.register_service(service).await {
-                return Err(Failure {
-                    done,
-                    ..Failure::new(format!("Error registering service {name:?}: {error}"))
-                });
-            }
-            done.push_str(&format!("Registered service: {name}\n"));
+            client
+                .register_service(service)
+                .await
+                .with_context(|| format!("Error registering service {name:?}"))?;
+            println!("Registered service: {name}");
         }
-        Ok(Report { out: done.into_bytes(), ..Report::default() })
+        Ok(Report::silent())
     })
 }
 
-fn from_flags(parsed: &Parsed) -> Result<Json, Failure> {
+fn from_flags(parsed: &Parsed) -> Result<Json> {
     let mut service = Map::new();
     for (flag, field) in
         [(ID, "ID"), (NAME, "Name"), (ADDRESS, "Address"), (KIND, "Kind"), (SOCKET, "SocketPath")]
@@ -98,9 +92,7 @@ fn from_flags(parsed: &Parsed) -> Result<Json, Failure> {
         let split =
             address.rsplit_once(':').and_then(|(ip, port)| Some((ip, port.parse::<u16>().ok()?)));
         let Some((ip, port)) = split else {
-            return Err(Failure::new(format!(
-                "Error: -tagged-address {tag}={address:?} is not of the form tag=address:port"
-            )));
+            bail!("Error: -tagged-address {tag}={address:?} is not of the form tag=address:port");
         };
         let ip = ip.trim_start_matches('[').trim_end_matches(']');
         tagged.insert(tag, json!({"Address": ip, "Port": port}));

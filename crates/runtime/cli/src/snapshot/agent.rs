@@ -5,6 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use anyhow::{Context as _, Result};
 use client::{Client, Contender, LockOptions, QueryOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -12,7 +13,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::health::{Health, LastSave};
 use super::settings::{FLAGS, Plan, plan};
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared, error_text};
 use crate::connect::{query_options, with_agent};
 use crate::flags::Parsed;
 
@@ -40,19 +41,16 @@ pub const COMMAND: Command = Command {
 type Stop = watch::Receiver<bool>;
 
 fn run(parsed: &Parsed) -> Outcome {
-    let plan = plan(parsed, |name| std::env::var(name).ok()).map_err(Failure::new)?;
+    let plan = plan(parsed, |name| std::env::var(name).ok())?;
     let options = query_options(parsed);
     with_agent(parsed, async |client| {
-        let listen = |kind| {
-            signal(kind)
-                .map_err(|error| Failure::new(format!("Error listening for signals: {error}")))
-        };
+        let listen = |kind| signal(kind).context("Error listening for signals");
         let (mut terminate, mut interrupt) =
             (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
         let last = watch::Sender::new(LastSave::None);
         let worker = Worker { plan: &plan, client: &client, options: &options, last };
         if plan.interval.is_zero() {
-            return worker.save().await.map(Report::line).map_err(Failure::new);
+            return worker.save().await.map(Report::line);
         }
         let (tell, stop) = watch::channel(false);
         let signals = async {
@@ -158,7 +156,7 @@ impl Worker<'_> {
             ticks.tick().await;
             match timeout(self.plan.interval.max(SAVE_TIMEOUT), self.save()).await {
                 Ok(Ok(text)) => log_line(&text),
-                Ok(Err(error)) => break error,
+                Ok(Err(error)) => break error_text(&error),
                 Err(_) => break "timed out".to_owned(),
             }
             self.last.send_replace(LastSave::Succeeded);
@@ -168,12 +166,12 @@ impl Worker<'_> {
     }
 
     /// Saves a snapshot and, if configured, its receipt. Returns the log message.
-    async fn save(&self) -> Result<String, String> {
+    async fn save(&self) -> Result<String> {
         let receipt = self.plan.store.save(self.client, self.options, self.plan.retain).await?;
         if let Some(path) = &self.plan.receipt {
             let text = serde_json::to_string(&receipt).unwrap_or_default() + "\n";
             std::fs::write(path, text)
-                .map_err(|error| format!("Cannot write {}: {error}", path.display()))?;
+                .with_context(|| format!("Cannot write {}", path.display()))?;
         }
         Ok(format!("Saved and verified snapshot {}", self.plan.store.location(&receipt.name)))
     }

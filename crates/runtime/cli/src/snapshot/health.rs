@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use anyhow::Result;
 use client::{Client, Error, TtlVerb};
 use model::format_duration;
 use serde_json::json;

@@ -5,12 +5,13 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
+use anyhow::{Context as _, Result, anyhow};
 use archive::{self, Meta, Opened};
 use client::os_error_text;
 use serde_json::{Value, json};
 
 use super::progress::size;
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
 
@@ -60,9 +61,7 @@ fn decode(parsed: &Parsed) -> Outcome {
     let mut report = Report::line(
         json!({"Type": "SnapshotHeader", "Data": {"LastIndex": meta.index}}).to_string(),
     );
-    state
-        .write_json_to(&mut report.out)
-        .map_err(|error| Failure::new(format!("Error decoding snapshot: {error}")))?;
+    state.write_json_to(&mut report.out).context("Error decoding snapshot")?;
     Ok(report)
 }
 
@@ -79,31 +78,30 @@ fn run(parsed: &Parsed) -> Outcome {
     match parsed.text(FORMAT) {
         None | Some("pretty") => Ok(Report::lines(pretty(&opened, keys.as_deref()))),
         Some("json") => Ok(Report::line(pretty_json(&as_json(&opened, keys.as_deref()), b"   "))),
-        Some(other) => Err(Failure::new(format!("Invalid format {other:?}: use pretty or json"))),
+        Some(other) => Err(anyhow!("Invalid format {other:?}: use pretty or json")),
     }
 }
 
-fn open(path: &Path) -> Result<Opened, Failure> {
+fn open(path: &Path) -> Result<Opened> {
     let open = |path: &Path| {
         let failed = |error| {
-            format!(
+            anyhow!(
                 "Error opening snapshot file: open {}: {}",
                 path.display(),
                 os_error_text(&error)
             )
         };
-        File::open(path).map(BufReader::new).map_err(|error| Failure::new(failed(error)))
+        File::open(path).map(BufReader::new).map_err(failed)
     };
-    let unreadable =
-        |error: &dyn std::fmt::Display| Failure::new(format!("Error verifying snapshot: {error}"));
+    let unreadable = "Error verifying snapshot";
     let file = open(path)?;
     if path.file_name().is_none_or(|name| name != RAW) {
-        return archive::read(file).map_err(|error| unreadable(&error));
+        return archive::read(file).context(unreadable);
     }
-    let meta = serde_json::from_reader(open(&path.with_file_name("meta.json"))?)
-        .map_err(|error| unreadable(&error))?;
+    let meta =
+        serde_json::from_reader(open(&path.with_file_name("meta.json"))?).context(unreadable)?;
     let (state, inventory) =
-        state::Snapshot::read(file, archive::read_entry).map_err(|error| unreadable(&error))?;
+        state::Snapshot::read(file, archive::read_entry).context(unreadable)?;
     Ok(Opened { meta, state, inventory })
 }
 
@@ -212,7 +210,7 @@ mod tests {
         let raw = dir.path().join(RAW);
         std::fs::write(&raw, include_bytes!("../../../../../fuzz/corpus/snapshot/consul")).unwrap();
         let error = open(&raw).err().unwrap();
-        assert!(format!("{error:?}").contains("meta.json"), "{error:?}");
+        assert!(error.to_string().contains("meta.json"), "{error:?}");
         let meta =
             json!({"Version": 1, "ID": "2-15-1", "Index": 15, "Term": 2, "Size": 100, "CRC": "x"});
         std::fs::write(dir.path().join("meta.json"), meta.to_string()).unwrap();

@@ -11,7 +11,9 @@ pub mod save;
 mod settings;
 mod store;
 
-use super::command::{Command, Failure, Run, Shared};
+use anyhow::{Result, anyhow};
+
+use super::command::{Command, Run, Shared};
 use super::flags::Parsed;
 use super::input::too_many;
 
@@ -27,10 +29,10 @@ pub const COMMAND: Command = Command {
 };
 
 /// Returns the file argument.
-fn file(parsed: &Parsed) -> Result<&str, Failure> {
+fn file(parsed: &Parsed) -> Result<&str> {
     match parsed.args.as_slice() {
-        [] => Err(Failure::new("Missing FILE argument")),
+        [] => Err(anyhow!("Missing FILE argument")),
         [file] => Ok(file),
-        more => Err(Failure::new(too_many("1", more.len()))),
+        more => Err(anyhow!(too_many("1", more.len()))),
     }
 }

@@ -4,13 +4,14 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use anyhow::{Context as _, Result, anyhow};
 use bytes::Bytes;
 use client::os_error_text;
 
 use super::progress::Progress;
 use super::settings::{SOURCE_FLAGS, source};
 use super::store::Scratch;
-use crate::command::{Command, DATACENTER, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
 
@@ -31,7 +32,7 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     let name = super::file(parsed)?;
-    let source = source(parsed, |name| std::env::var(name).ok()).map_err(Failure::new)?;
+    let source = source(parsed, |name| std::env::var(name).ok())?;
     let fetched = source
         .as_ref()
         .map(|(_, dir)| Scratch(dir.join(format!("restored.{:08x}", rand::random::<u32>()))));
@@ -39,25 +40,19 @@ fn run(parsed: &Parsed) -> Outcome {
         let mut path = Path::new(name);
         if let (Some((bucket, _)), Some(file)) = (&source, &fetched) {
             path = &file.0;
-            bucket.get(name, path).await.map_err(|error| Failure::new(error.to_string()))?;
+            bucket.get(name, path).await.map_err(anyhow::Error::msg)?;
         }
         let datacenter = parsed.value(DATACENTER).unwrap_or_default();
         let restored =
             client.snapshot_restore(datacenter, futures::stream::iter(pieces(path)?)).await;
-        restored
-            .map(|()| Report::line("Restored snapshot"))
-            .map_err(|error| Failure::new(format!("Error restoring snapshot: {error}")))
+        restored.map(|()| Report::line("Restored snapshot")).context("Error restoring snapshot")
     })
 }
 
 /// Streams a file in chunks.
-fn pieces(path: &Path) -> Result<impl Iterator<Item = io::Result<Bytes>> + Send + use<>, Failure> {
+fn pieces(path: &Path) -> Result<impl Iterator<Item = io::Result<Bytes>> + Send + use<>> {
     let opening = |error| {
-        Failure::new(format!(
-            "Error opening snapshot file: open {}: {}",
-            path.display(),
-            os_error_text(&error)
-        ))
+        anyhow!("Error opening snapshot file: open {}: {}", path.display(), os_error_text(&error))
     };
     let mut file = File::open(path).map_err(opening)?;
     let mut progress = Progress::new("sent", file.metadata().ok().map(|it| it.len()));

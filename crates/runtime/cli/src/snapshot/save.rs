@@ -5,10 +5,11 @@ use std::io::{BufReader, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, QueryOptions, SaveError, os_error_text};
 
 use super::progress::Progress;
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -35,20 +36,17 @@ fn run(parsed: &Parsed) -> Outcome {
     let wanted = parsed.text(APPEND_FILENAME).unwrap_or_default();
     with_agent(parsed, async |client| {
         let path = with_suffixes(&client, Path::new(file), wanted).await?;
-        let index = save(&client, &query_options(parsed), &path).await.map_err(Failure::new)?;
+        let index = save(&client, &query_options(parsed), &path).await?;
         Ok(Report::line(format!("Saved and verified snapshot to index {index}")))
     })
 }
 
 /// Inserts the values of `-append-filename` before the extension of the path.
-async fn with_suffixes(client: &Client, path: &Path, wanted: &str) -> Result<PathBuf, Failure> {
+async fn with_suffixes(client: &Client, path: &Path, wanted: &str) -> Result<PathBuf> {
     if wanted.is_empty() {
         return Ok(path.to_owned());
     }
-    let about = client
-        .agent_self()
-        .await
-        .map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+    let about = client.agent_self().await.context("Error querying Consul agent")?;
     let config = &about["Config"];
     let mut name =
         path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
@@ -60,9 +58,7 @@ async fn with_suffixes(client: &Client, path: &Path, wanted: &str) -> Result<Pat
             "status" if about["Stats"]["consul"]["leader"] == "true" => "leader",
             "status" => "follower",
             other => {
-                return Err(Failure::new(format!(
-                    "-append-filename: {other:?} is none of version, dc, node, status"
-                )));
+                bail!("-append-filename: {other:?} is none of version, dc, node, status");
             }
         };
         name.push('-');
@@ -76,7 +72,7 @@ async fn with_suffixes(client: &Client, path: &Path, wanted: &str) -> Result<Pat
 }
 
 /// Saves a snapshot and returns its index. The file only appears after it is complete and verified.
-pub async fn save(client: &Client, options: &QueryOptions, path: &Path) -> Result<u64, String> {
+pub async fn save(client: &Client, options: &QueryOptions, path: &Path) -> Result<u64> {
     let unverified = path.with_file_name(format!(
         "{}.unverified.tmp{:08x}",
         path.file_name().unwrap_or_default().to_string_lossy(),
@@ -102,9 +98,9 @@ async fn save_to(
     options: &QueryOptions,
     unverified: &Path,
     path: &Path,
-) -> Result<u64, String> {
+) -> Result<u64> {
     let writing = |error: &std::io::Error| {
-        format!(
+        anyhow!(
             "Error writing unverified snapshot file: open {}: {}",
             unverified.display(),
             os_error_text(error)
@@ -119,17 +115,16 @@ async fn save_to(
         file.write_all(bytes)
     });
     let index = saved.await.map_err(|error| match error {
-        SaveError::Agent(error) => format!("Error saving snapshot: {error}"),
+        SaveError::Agent(error) => anyhow!("Error saving snapshot: {error}"),
         SaveError::Local(error) => {
-            format!("Error writing unverified snapshot file: {}", os_error_text(&error))
+            anyhow!("Error writing unverified snapshot file: {}", os_error_text(&error))
         }
     })?;
     file.sync_all().map_err(|error| writing(&error))?;
     let written = File::open(unverified).map_err(|error| writing(&error))?;
-    archive::read_meta(BufReader::new(written))
-        .map_err(|error| format!("Error verifying snapshot file: {error}"))?;
+    archive::read_meta(BufReader::new(written)).context("Error verifying snapshot file")?;
     let renaming =
-        |error: std::io::Error| format!("Error renaming snapshot file: {}", os_error_text(&error));
+        |error: std::io::Error| anyhow!("Error renaming snapshot file: {}", os_error_text(&error));
     fs::rename(unverified, path).map_err(renaming)?;
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(renaming)?;

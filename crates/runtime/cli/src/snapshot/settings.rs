@@ -5,7 +5,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::aws_role::Credentials;
+use anyhow::{Context as _, Result, bail};
+use client::aws_signature::Credentials;
 use model::{Json, parse_duration};
 use serde::Deserialize;
 
@@ -166,11 +167,10 @@ struct FileBucket {
     s3_style: Option<String>,
 }
 
-fn read_file(path: &str) -> Result<FileAgent, String> {
-    let failed = |error: &dyn std::fmt::Display| format!("Cannot use {path}: {error}");
-    let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
-    let root = config::parse_document(&text).map_err(|error| failed(&error))?;
-    let file: File = serde_json::from_value(unblocked(root)).map_err(|error| failed(&error))?;
+fn read_file(path: &str) -> Result<FileAgent> {
+    let root =
+        config::parse_document(&std::fs::read_to_string(path)?).map_err(anyhow::Error::msg)?;
+    let file: File = serde_json::from_value(unblocked(root))?;
     Ok(file.snapshot_agent)
 }
 
@@ -188,16 +188,15 @@ fn unblocked(value: Json) -> Json {
 }
 
 /// Reads all settings. `variable` looks up environment variables.
-pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Plan, String> {
-    let file = parsed.text(CONFIG_FILE).map(read_file).transpose()?.unwrap_or_default();
+pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Plan> {
+    let read = |path| read_file(path).with_context(|| format!("Cannot use {path}"));
+    let file = parsed.text(CONFIG_FILE).map(read).transpose()?.unwrap_or_default();
     let FileAgent { snapshot, local_storage, aws_storage } = file;
     let text = |flag: Flag, file: Option<String>| parsed.text(flag).map(str::to_owned).or(file);
     let interval = match text(INTERVAL, snapshot.interval).as_deref() {
         None => INTERVAL_DEFAULT,
         Some("0") => Duration::ZERO,
-        Some(text) => {
-            parse_duration(text).map_err(|error| format!("Invalid -interval: {error}"))?
-        }
+        Some(text) => parse_duration(text).context("Invalid -interval")?,
     };
     let scratch = text(SCRATCH, snapshot.local_scratch_path);
     let scratch = scratch.map_or_else(std::env::temp_dir, PathBuf::from);
@@ -205,17 +204,14 @@ pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Resul
     let bucket = bucket(parsed, aws_storage, variable)?;
     let store = match (dir, bucket) {
         (Some(dir), None) => Store::Folder(PathBuf::from(dir)),
-        (None, Some(settings)) => Store::Bucket(
-            Box::new(Bucket::new(settings).map_err(|error| error.to_string())?),
-            scratch,
-        ),
+        (None, Some(settings)) => {
+            Store::Bucket(Box::new(Bucket::new(settings).map_err(anyhow::Error::msg)?), scratch)
+        }
         (None, None) => {
-            return Err(
-                "Give -local-path or -aws-s3-bucket: where are snapshots to be kept?".to_owned()
-            );
+            bail!("Give -local-path or -aws-s3-bucket: where are snapshots to be kept?");
         }
         (Some(_), Some(_)) => {
-            return Err("Give -local-path or -aws-s3-bucket, not both; run two agents".to_owned());
+            bail!("Give -local-path or -aws-s3-bucket, not both; run two agents");
         }
     };
     let retain = parsed.uint(RETAIN).or(snapshot.retain).unwrap_or(RETAIN_DEFAULT);
@@ -235,9 +231,12 @@ pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Resul
 pub fn source(
     parsed: &Parsed,
     variable: impl Fn(&str) -> Option<String>,
-) -> Result<Option<(Bucket, PathBuf)>, String> {
+) -> Result<Option<(Bucket, PathBuf)>> {
     let scratch = parsed.text(SCRATCH).map_or_else(std::env::temp_dir, PathBuf::from);
-    let bucket = bucket(parsed, FileBucket::default(), variable)?.map(Bucket::new).transpose()?;
+    let bucket = bucket(parsed, FileBucket::default(), variable)?
+        .map(Bucket::new)
+        .transpose()
+        .map_err(anyhow::Error::msg)?;
     Ok(bucket.map(|bucket| (bucket, scratch)))
 }
 
@@ -245,24 +244,20 @@ fn bucket(
     parsed: &Parsed,
     file: FileBucket,
     variable: impl Fn(&str) -> Option<String>,
-) -> Result<Option<BucketSettings>, String> {
+) -> Result<Option<BucketSettings>> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty());
     let text = |flag: Flag, file: Option<String>| parsed.text(flag).map(str::to_owned).or(file);
     let Some(bucket) = text(BUCKET, file.s3_bucket) else { return Ok(None) };
     let needed = |what: &str, flag: Flag, name: &str, file: Option<String>| {
         let found = text(flag, file).or_else(|| set(name));
-        found.ok_or_else(|| {
-            format!(
-                "There is no {what} for the bucket: give -{flag}, set {name}, or use a service account with an IAM role"
-            )
-        })
+        found.with_context(|| format!("There is no {what} for the bucket: give -{flag}, set {name}, or use a service account with an IAM role"))
     };
     let endpoint = text(ENDPOINT, file.s3_endpoint).unwrap_or_default();
     let host_style = match text(STYLE, file.s3_style).as_deref() {
         Some("path") => false,
         Some("host") => true,
         None => endpoint.is_empty(),
-        Some(other) => return Err(format!("Invalid -aws-s3-style {other:?}: use path or host")),
+        Some(other) => bail!("Invalid -aws-s3-style {other:?}: use path or host"),
     };
     let region = text(REGION, file.s3_region);
     let region = region.or_else(|| set("AWS_REGION")).or_else(|| set("AWS_DEFAULT_REGION"));
@@ -299,7 +294,7 @@ fn bucket(
 mod tests {
     use super::*;
 
-    fn planned(flags: &[(&'static str, &str)], variables: &[(&str, &str)]) -> Result<Plan, String> {
+    fn planned(flags: &[(&'static str, &str)], variables: &[(&str, &str)]) -> Result<Plan> {
         let flags = flags.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
         let found = |name: &str| {
             variables.iter().find(|(it, _)| *it == name).map(|(_, value)| (*value).to_owned())
@@ -308,7 +303,7 @@ mod tests {
     }
 
     fn refusal(flags: &[(&'static str, &str)]) -> String {
-        planned(flags, &[]).err().expect("it is refused")
+        format!("{:#}", planned(flags, &[]).err().expect("it is refused"))
     }
 
     #[test]

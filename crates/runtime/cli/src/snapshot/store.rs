@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use anyhow::{Context as _, Result, anyhow};
 use client::{Client, QueryOptions};
 use serde::Serialize;
 
@@ -45,7 +46,7 @@ impl Store {
         client: &Client,
         options: &QueryOptions,
         retain: usize,
-    ) -> Result<Receipt, String> {
+    ) -> Result<Receipt> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let name = format!("{PREFIX}{:015}{SUFFIX}", now.as_millis());
         let (index, sum, size) = match self {
@@ -56,13 +57,13 @@ impl Store {
             Self::Bucket(bucket, scratch) => {
                 let file = Scratch(scratch.join(format!("{name}.{:08x}", rand::random::<u32>())));
                 let saved = save_and_sum(client, options, &file.0).await?;
-                bucket.put(&name, &file.0).await.map_err(|error| error.to_string())?;
+                bucket.put(&name, &file.0).await.map_err(anyhow::Error::msg)?;
                 saved
             }
         };
         let removed = too_old(self.list().await?, retain);
         for old in &removed {
-            self.remove(old).await.map_err(|error| format!("Cannot remove {old}: {error}"))?;
+            self.remove(old).await.with_context(|| format!("Cannot remove {old}"))?;
         }
         Ok(Receipt { name, index, size, sum, removed })
     }
@@ -75,29 +76,27 @@ impl Store {
         }
     }
 
-    async fn list(&self) -> Result<Vec<String>, String> {
+    async fn list(&self) -> Result<Vec<String>> {
         match self {
             Self::Folder(dir) => list_dir(dir),
-            Self::Bucket(bucket, _) => bucket.list().await.map_err(|error| error.to_string()),
+            Self::Bucket(bucket, _) => bucket.list().await.map_err(anyhow::Error::msg),
         }
     }
 
-    async fn remove(&self, name: &str) -> Result<(), String> {
+    async fn remove(&self, name: &str) -> Result<()> {
         match self {
-            Self::Folder(dir) => {
-                std::fs::remove_file(dir.join(name)).map_err(|error| error.to_string())
-            }
-            Self::Bucket(bucket, _) => bucket.remove(name).await.map_err(|error| error.to_string()),
+            Self::Folder(dir) => Ok(std::fs::remove_file(dir.join(name))?),
+            Self::Bucket(bucket, _) => bucket.remove(name).await.map_err(anyhow::Error::msg),
         }
     }
 }
 
 /// Makes the folder if it is missing, but none above it: those may be of a disk that is not
 /// mounted.
-fn make_dir(dir: &Path) -> Result<(), String> {
+fn make_dir(dir: &Path) -> Result<()> {
     match std::fs::create_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-            Err(format!("Cannot make {}: {error}", dir.display()))
+            Err(anyhow!("Cannot make {}: {error}", dir.display()))
         }
         _ => Ok(()),
     }
@@ -108,10 +107,10 @@ async fn save_and_sum(
     client: &Client,
     options: &QueryOptions,
     file: &Path,
-) -> Result<(u64, String, u64), String> {
+) -> Result<(u64, String, u64)> {
     let index = save(client, options, file).await?;
     let summed = sum_file(file).await;
-    let (sum, size) = summed.map_err(|error| format!("Cannot read {}: {error}", file.display()))?;
+    let (sum, size) = summed.with_context(|| format!("Cannot read {}", file.display()))?;
     Ok((index, sum, size))
 }
 
@@ -139,11 +138,11 @@ fn is_ours(name: &str) -> bool {
     time.is_some_and(|time| time.len() == 15 && time.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-fn list_dir(dir: &Path) -> Result<Vec<String>, String> {
-    let failed = |error: std::io::Error| format!("Cannot list {}: {error}", dir.display());
-    let entries = std::fs::read_dir(dir).map_err(failed)?;
+fn list_dir(dir: &Path) -> Result<Vec<String>> {
+    let failed = || format!("Cannot list {}", dir.display());
+    let entries = std::fs::read_dir(dir).with_context(failed)?;
     entries
-        .map(|entry| Ok(entry.map_err(failed)?.file_name().to_string_lossy().into_owned()))
+        .map(|entry| Ok(entry.with_context(failed)?.file_name().to_string_lossy().into_owned()))
         .collect()
 }
 

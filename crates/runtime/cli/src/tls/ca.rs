@@ -1,5 +1,6 @@
 //! `consul tls ca create`.
 
+use anyhow::Context as _;
 use rcgen::{
     BasicConstraints, DnType, GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints, SanType,
 };
@@ -7,7 +8,7 @@ use rcgen::{
 use super::files::{
     certificate_params, key_pem, new_key, refuse_existing, save_certificate, save_key,
 };
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Days that an authority lives: five years.
@@ -54,7 +55,7 @@ fn create(parsed: &Parsed) -> Outcome {
         (format!("{domain}-agent-ca.pem"), format!("{domain}-agent-ca-key.pem"));
     refuse_existing(&cert_file)?;
     refuse_existing(&key_file)?;
-    let failed = |error: rcgen::Error| Failure::new(format!("cannot make the authority: {error}"));
+    let failed = "cannot make the authority";
     let key = new_key()?;
     let (mut params, serial) = certificate_params(parsed.uint(DAYS).unwrap_or(DAYS_DEFAULT), &key)?;
     let name =
@@ -68,7 +69,7 @@ fn create(parsed: &Parsed) -> Outcome {
         KeyUsagePurpose::CrlSign,
     ];
     if let Some(id) = parsed.text(CLUSTER_ID) {
-        let uri = format!("spiffe://{id}.{domain}").try_into().map_err(failed)?;
+        let uri = format!("spiffe://{id}.{domain}").try_into().context(failed)?;
         params.subject_alt_names.push(SanType::URI(uri));
     }
     if parsed.is_set(NAME_CONSTRAINT) {
@@ -78,7 +79,7 @@ fn create(parsed: &Parsed) -> Outcome {
         params.name_constraints =
             Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
     }
-    let certificate = params.self_signed(&key).map_err(failed)?;
+    let certificate = params.self_signed(&key).context(failed)?;
     save_certificate(&cert_file, &super::files::pem("CERTIFICATE", certificate.der()))?;
     save_key(&key_file, &key_pem(&key)?)?;
     Ok(Report::lines([format!("==> Saved {cert_file}"), format!("==> Saved {key_file}")]))

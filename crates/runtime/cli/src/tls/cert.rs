@@ -3,13 +3,14 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::os_error_text;
 use rcgen::{DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;
 
 use super::files::{certificate_params, key_pem, new_key, pem, save_certificate, save_key};
-use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Days that a certificate lives.
@@ -93,16 +94,16 @@ enum Role {
 }
 
 impl Role {
-    fn chosen(parsed: &Parsed) -> Result<Self, Failure> {
+    fn chosen(parsed: &Parsed) -> Result<Self> {
         let chosen = (parsed.is_set(SERVER), parsed.is_set(CLIENT), parsed.is_set(CLI));
         let role = match chosen {
             (true, false, false) => Self::Server,
             (false, true, false) => Self::Client,
             (false, false, true) => Self::Cli,
-            _ => return Err(Failure::new("Please provide either -server, -client, or -cli")),
+            _ => bail!("Please provide either -server, -client, or -cli"),
         };
         if role != Self::Server && parsed.text(NODE).is_some() {
-            return Err(Failure::new("-node requires -server"));
+            bail!("-node requires -server");
         }
         Ok(role)
     }
@@ -141,8 +142,7 @@ fn create(parsed: &Parsed) -> Outcome {
     let (ca_file, ca_key_file) = (or(CA, "ca.pem"), or(KEY, "ca-key.pem"));
     let issuer = issuer(&ca_file, &ca_key_file)?;
     let names = names(parsed, role, dc, domain)?;
-    let failed =
-        |error: rcgen::Error| Failure::new(format!("cannot make the certificate: {error}"));
+    let failed = "cannot make the certificate";
     let key = new_key()?;
     let (mut params, _) = certificate_params(parsed.uint(DAYS).unwrap_or(DAYS_DEFAULT), &key)?;
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -151,7 +151,7 @@ fn create(parsed: &Parsed) -> Outcome {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
     params.extended_key_usages = role.usages();
     params.subject_alt_names = names;
-    let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
+    let certificate = params.signed_by(&key, &issuer).context(failed)?;
     let (cert_file, key_file) = free_names(&format!("{dc}-{}-{domain}", role.word()));
     save_certificate(&cert_file, &pem("CERTIFICATE", certificate.der()))?;
     save_key(&key_file, &key_pem(&key)?)?;
@@ -165,7 +165,7 @@ fn create(parsed: &Parsed) -> Outcome {
 }
 
 /// Returns the DNS names in Consul's order, then addresses.
-fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanType>, Failure> {
+fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanType>> {
     let mut names: Vec<String> = parsed.values(ADDITIONAL_DNSNAME).map(str::to_owned).collect();
     if let Some(node) = parsed.text(NODE) {
         names.push(format!("{node}.server.{dc}.{domain}"));
@@ -174,17 +174,12 @@ fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanT
     names.push("localhost".to_owned());
     let mut all = Vec::new();
     for name in names {
-        let text = name
-            .clone()
-            .try_into()
-            .map_err(|_| Failure::new(format!("{name:?} cannot be a DNS name")))?;
+        let text = name.clone().try_into().map_err(|_| anyhow!("{name:?} cannot be a DNS name"))?;
         all.push(SanType::DnsName(text));
     }
     for text in parsed.values(ADDITIONAL_IPADDRESS) {
         let ip: IpAddr = text.parse().map_err(|_| {
-            Failure::new(format!(
-                "{text:?} of -additional-ipaddress is no address such as 10.0.0.1"
-            ))
+            anyhow!("{text:?} of -additional-ipaddress is no address such as 10.0.0.1")
         })?;
         all.push(SanType::IpAddress(ip));
     }
@@ -195,22 +190,19 @@ fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanT
 }
 
 /// Loads the signing CA. Its key can be in SEC 1 format, as Consul writes it, or in PKCS #8.
-fn issuer(ca_file: &str, key_file: &str) -> Result<Issuer<'static, KeyPair>, Failure> {
+fn issuer(ca_file: &str, key_file: &str) -> Result<Issuer<'static, KeyPair>> {
     let read = |what: &str, path: &str| {
         let text = std::fs::read_to_string(path);
         text.map_err(|error| {
-            Failure::new(format!("Error reading {what}: open {path}: {}", os_error_text(&error)))
+            anyhow!("Error reading {what}: open {path}: {}", os_error_text(&error))
         })
     };
     let certificate = read("CA", ca_file)?;
     let key = read("CA key", key_file)?;
-    let unusable = |path: &str, error: &dyn std::fmt::Display| {
-        Failure::new(format!("{path} cannot be used: {error}"))
-    };
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
-        .map_err(|error| unusable(key_file, &error))?;
-    let key = KeyPair::try_from(&in_pkcs8(key)).map_err(|error| unusable(key_file, &error))?;
-    Issuer::from_ca_cert_pem(&certificate, key).map_err(|error| unusable(ca_file, &error))
+    let unusable = |path: &str| format!("{path} cannot be used");
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).with_context(|| unusable(key_file))?;
+    let key = KeyPair::try_from(&in_pkcs8(key)).with_context(|| unusable(key_file))?;
+    Issuer::from_ca_cert_pem(&certificate, key).with_context(|| unusable(ca_file))
 }
 
 /// Converts a P-256 key from SEC 1 to PKCS #8, the only format that the library reads. Other keys

@@ -7,12 +7,11 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use base64::Engine as _;
 use client::os_error_text;
 use model::digest::sha256;
 use rcgen::{CertificateParams, KeyIdMethod, KeyPair, PublicKeyData as _, SerialNumber};
-
-use crate::command::Failure;
 
 /// Maximum validity in days, because dates after the year 9999 cannot be encoded.
 const DAYS_MAX: u64 = 36_500;
@@ -30,17 +29,14 @@ const EC_KEY_START: &[u8] = &[0x02, 0x01, 0x01, 0x04, 0x20];
 const EC_KEY_SIZE: usize = 32;
 
 /// Creates a new P-256 key.
-pub(super) fn new_key() -> Result<KeyPair, Failure> {
-    KeyPair::generate().map_err(|error| Failure::new(format!("cannot make a key: {error}")))
+pub(super) fn new_key() -> Result<KeyPair> {
+    KeyPair::generate().context("cannot make a key")
 }
 
 /// Sets the validity, serial number and key ID like Consul.
-pub(super) fn certificate_params(
-    days: u64,
-    key: &KeyPair,
-) -> Result<(CertificateParams, u128), Failure> {
+pub(super) fn certificate_params(days: u64, key: &KeyPair) -> Result<(CertificateParams, u128)> {
     if days == 0 || days > DAYS_MAX {
-        return Err(Failure::new(format!("-days must be from 1 to {DAYS_MAX}, not {days}")));
+        bail!("-days must be from 1 to {DAYS_MAX}, not {days}");
     }
     let now = SystemTime::now();
     // The first bit is 0, so that the number is positive.
@@ -56,11 +52,11 @@ pub(super) fn certificate_params(
 }
 
 /// Returns the key in the form that Consul writes and every TLS program reads: SEC 1.
-pub(super) fn key_pem(key: &KeyPair) -> Result<String, Failure> {
+pub(super) fn key_pem(key: &KeyPair) -> Result<String> {
     let pkcs8 = key.serialized_der();
     let at = pkcs8.windows(EC_KEY_START.len()).position(|window| window == EC_KEY_START);
     let secret = at.and_then(|at| pkcs8.get(at + EC_KEY_START.len()..)?.get(..EC_KEY_SIZE));
-    let secret = secret.ok_or_else(|| Failure::new("the new key has an unknown form"))?;
+    let secret = secret.context("the new key has an unknown form")?;
     let mut der = vec![0x30, 0x77, 0x02, 0x01, 0x01, 0x04, 0x20];
     der.extend_from_slice(secret);
     // The curve P-256, by its object identifier, then the public key as a bit string.
@@ -85,29 +81,29 @@ pub(super) fn pem(label: &str, der: &[u8]) -> String {
 }
 
 /// Writes a certificate into a file that must be new.
-pub(super) fn save_certificate(name: &str, pem: &str) -> Result<(), Failure> {
+pub(super) fn save_certificate(name: &str, pem: &str) -> Result<()> {
     save(name, pem, CERT_MODE)
 }
 
 /// Writes a private key into a file that must be new; only its owner may read it.
-pub(super) fn save_key(name: &str, pem: &str) -> Result<(), Failure> {
+pub(super) fn save_key(name: &str, pem: &str) -> Result<()> {
     save(name, pem, KEY_MODE)
 }
 
-fn save(name: &str, pem: &str, mode: u32) -> Result<(), Failure> {
+fn save(name: &str, pem: &str, mode: u32) -> Result<()> {
     let opened = File::options().write(true).create_new(true).mode(mode).open(name);
     let written = opened.and_then(|mut file| file.write_all(pem.as_bytes()));
     written.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => exists(name),
-        _ => Failure::new(format!("open {name}: {}", os_error_text(&error))),
+        _ => anyhow!("open {name}: {}", os_error_text(&error)),
     })
 }
 
 /// Fails if a file exists, because files are never overwritten.
-pub(super) fn refuse_existing(name: &str) -> Result<(), Failure> {
+pub(super) fn refuse_existing(name: &str) -> Result<()> {
     if Path::new(name).exists() { Err(exists(name)) } else { Ok(()) }
 }
 
-fn exists(name: &str) -> Failure {
-    Failure::new(format!("{name} already exists."))
+fn exists(name: &str) -> anyhow::Error {
+    anyhow!("{name} already exists.")
 }
