@@ -6,20 +6,32 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use axum::Router;
+use axum::extract::RawQuery;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
+use axum::routing::get;
 use client::{Client, os_error_text};
-use model::Json;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use model::{Json, TextMap};
 use proxy::login::bearer;
 use serde_json::json;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 
+/// Path to which the provider redirects the browser.
+const CALLBACK_PATH: &str = "/oidc/callback";
 /// Maximum size of the headers of the browser's callback request, in bytes.
 const HEAD_BYTES_MAX: usize = 32 << 10;
+/// Header that keeps the browser from guessing the type of the page.
+const NO_SNIFF: [(&str, &str); 1] = [("x-content-type-options", "nosniff")];
 /// Time for the user to log in.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for the request of the browser.
@@ -133,7 +145,7 @@ async fn by_browser(client: &Client, parsed: &Parsed, method: &str, meta: &Json)
     let nonce = uuid::Uuid::new_v4().to_string();
     let datacenter = query_options(parsed).datacenter;
     let failed = "Error logging in";
-    let redirect = format!("http://{address}/oidc/callback");
+    let redirect = format!("http://{address}{CALLBACK_PATH}");
     let body =
         json!({"AuthMethod": method, "RedirectURI": redirect, "ClientNonce": nonce, "Meta": meta});
     let url = client.acl_post(&["oidc", "auth-url"], &body, &datacenter).await.context(failed)?;
@@ -146,68 +158,63 @@ async fn by_browser(client: &Client, parsed: &Parsed, method: &str, meta: &Json)
     drop(out);
     let back = timeout(LOGIN_TIMEOUT, wait_for_callback(&listener)).await;
     let query = back.map_err(|_| anyhow!("Nobody has logged in for 10 minutes"))?;
-    if let Some(error) = field(&query, "error") {
-        let more = field(&query, "error_description").unwrap_or_default();
-        bail!("Error logging in: {error} {more}");
+    let text = |name: &str| query.get(name).map_or("", String::as_str);
+    if let Some(error) = query.get("error") {
+        bail!("Error logging in: {error} {}", text("error_description"));
     }
-    let text = |name| field(&query, name).unwrap_or_default();
     let body = json!({"AuthMethod": method, "State": text("state"), "Code": text("code"), "ClientNonce": nonce});
     client.acl_post(&["oidc", "callback"], &body, &datacenter).await.context(failed)
 }
 
-/// Waits for the browser's callback and returns its query. Other requests get status 404.
-async fn wait_for_callback(listener: &TcpListener) -> String {
+/// Waits for the browser's callback and returns its parameters. Other paths get status 404.
+async fn wait_for_callback(listener: &TcpListener) -> TextMap {
+    let (sender, mut queries) = mpsc::unbounded_channel();
+    let callback = async move |RawQuery(query): RawQuery| match query.map(|it| sender.send(it)) {
+        Some(Ok(())) => {
+            (NO_SNIFF, "You may close this window: the command continues.").into_response()
+        }
+        _ => StatusCode::NOT_FOUND.into_response(),
+    };
+    let service = TowerToHyperService::new(Router::new().route(CALLBACK_PATH, get(callback)));
+    // `axum::serve` has no limits for the size and the duration of a request.
+    let mut http = http1::Builder::new();
+    http.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
     loop {
-        let Ok((mut stream, _)) = listener.accept().await else { continue };
-        let mut head = Vec::new();
-        let read = timeout(REQUEST_TIME, async {
-            while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
-                match stream.read_buf(&mut head).await {
-                    Ok(0) | Err(_) => break,
-                    Ok(_) => {}
-                }
-            }
-        });
-        let target = read
-            .await
-            .ok()
-            .and_then(|()| String::from_utf8_lossy(&head).split(' ').nth(1).map(str::to_owned));
-        let query = target
-            .as_deref()
-            .and_then(|target| target.strip_prefix("/oidc/callback?"))
-            .map(str::to_owned);
-        let (status, text) = match &query {
-            Some(_) => ("200 OK", "You may close this window: the command continues."),
-            None => ("404 Not Found", "There is nothing here."),
-        };
-        let response = format!(
-            "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\nX-Content-Type-Options: nosniff\r\n\
-             Content-Length: {}\r\nConnection: close\r\n\r\n{text}",
-            text.len()
-        );
+        let Ok((stream, _)) = listener.accept().await else { continue };
+        let connection = http.serve_connection(TokioIo::new(stream), service.clone());
         // The login continues even if the browser does not receive the page.
-        let _ = stream.write_all(response.as_bytes()).await;
-        if let Some(query) = query {
-            return query;
+        let _ = timeout(REQUEST_TIME, connection).await;
+        if let Ok(query) = queries.try_recv() {
+            return url::form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         }
     }
 }
 
-/// Returns a decoded query parameter.
-fn field(query: &str, name: &str) -> Option<String> {
-    let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-    let raw = pairs.filter(|(key, _)| *key == name).map(|(_, value)| value).next()?;
-    let mut bytes = Vec::with_capacity(raw.len());
-    let mut rest = raw.bytes();
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'+' => b' ',
-            b'%' => {
-                let digits = [rest.next()?, rest.next()?];
-                u8::from_str_radix(std::str::from_utf8(&digits).ok()?, 16).ok()?
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_callback_ends_the_wait() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let browser = async {
+            for (target, status) in [
+                ("/favicon.ico?a", 404),
+                (CALLBACK_PATH, 404),
+                ("/oidc/callback?code=a%2Fb+c", 200),
+            ] {
+                let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+                let request = format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+                stream.write_all(request.as_bytes()).await.unwrap();
+                let mut response = String::new();
+                stream.read_to_string(&mut response).await.unwrap();
+                assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
             }
-            byte => byte,
-        });
+        };
+        let (query, ()) = tokio::join!(wait_for_callback(&listener), browser);
+        assert_eq!(query["code"], "a/b c");
     }
-    String::from_utf8(bytes).ok()
 }
