@@ -106,20 +106,14 @@ fn shell_profiles(home: &Path, program: &str) -> Vec<ShellProfile> {
 pub fn set_up(home: &Path, program: &str, install: bool) -> Outcome {
     let shell_profiles = shell_profiles(home, program);
     if shell_profiles.is_empty() {
-        return Err(Failure::new("found no startup file of Bash, Zsh or fish"));
+        bail!("found no startup file of Bash, Zsh or fish");
     }
     let change = |profile: &ShellProfile| if install { add(profile) } else { remove(profile) };
     let errors: Vec<String> = shell_profiles
         .iter()
         .filter_map(|profile| Some(format!("{:#}", change(profile).err()?)))
         .collect();
-    if errors.is_empty() { Ok(Report::silent()) } else { Err(failure(&errors)) }
-}
-
-fn failure(errors: &[String]) -> anyhow::Error {
-    let count = if errors.len() == 1 { "1 error" } else { &format!("{} errors", errors.len()) };
-    let list: String = errors.iter().map(|error| format!("\t* {error}\n")).collect();
-    anyhow!("Error executing CLI: {count} occurred:\n{list}\n")
+    if errors.is_empty() { Ok(Report::silent()) } else { Err(anyhow!(errors.join("\n"))) }
 }
 
 /// Returns the bytes of a startup file, which can have any encoding. Only a missing file is empty.
@@ -153,7 +147,7 @@ fn remove(profile: &ShellProfile) -> Result<()> {
     let file = profile.file.display();
     let old = read(&profile.file).with_context(|| format!("cannot read {file}"))?;
     if !is_there(&old, profile) {
-        bail!("does not installed in {file}");
+        bail!("not installed in {file}");
     }
     if profile.is_whole {
         return fs::remove_file(&profile.file).with_context(|| format!("cannot remove {file}"));
@@ -234,12 +228,8 @@ mod tests {
         set_up(true).unwrap();
         assert_eq!(read(".bashrc"), "alias l=ls\ncomplete -o default -C /bin/consul consul\n");
         assert!(read(".config/fish/completions/consul.fish").contains("/bin/consul"));
-        assert!(
-            set_up(true)
-                .unwrap_err()
-                .to_string()
-                .starts_with("Error executing CLI: 3 errors occurred:\n\t* already")
-        );
+        let message = set_up(true).unwrap_err().to_string();
+        assert_eq!(message.lines().filter(|line| line.starts_with("already")).count(), 3);
         set_up(false).unwrap();
         assert_eq!(
             (read(".bashrc"), read(".zshrc")),

@@ -115,8 +115,7 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
 
 /// Returns the ID of the only gateway of a kind that is registered with the agent.
 async fn registered(client: &Client, kind: &str) -> Result<String> {
-    let ids =
-        services(client, |service| service["Kind"] == kind).await.map_err(anyhow::Error::msg)?;
+    let ids = services(client, kind).await.map_err(anyhow::Error::msg)?;
     match ids.as_slice() {
         [] => {
             Err(anyhow!("no {kind} is registered with the agent: add -register, or register one"))

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use client::aws_signature::Credentials;
+use client::aws_role::Credentials;
 use model::{Json, parse_duration};
 use serde::Deserialize;
 
