@@ -147,6 +147,6 @@ pub async fn own_view(client: client::Client) -> Result<OwnView, client::Error> 
 /// Returns the node ID of the server at an address.
 pub async fn node_id(address: &str, access: &Access) -> Option<String> {
     let client = client_of(address, access).ok()?.with_timeout(RESPONSE_MAX);
-    let about = client.agent_self().await.ok()?;
-    about["Config"]["NodeID"].as_str().map(str::to_owned)
+    let about = client.agent_info().await.ok()?;
+    Some(about.config.node_id).filter(|id| !id.is_empty())
 }

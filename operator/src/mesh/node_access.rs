@@ -8,12 +8,14 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, ListParams};
 use kubernetes_catalog::node_access::{
-    AclChange, AclObjects, METHOD, NodeServices, ProxyAccount, auth_method, changes, desired,
-    present_policies, present_rules,
+    AclChange, AclObject, AclObjects, METHOD, NodeServices, ProxyAccount, auth_method, changes,
+    desired, present_policies, present_rules,
 };
-use model::Json;
+use model::{AclAuthMethod, AclBindingRule, AclPolicy, Json, List};
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::sync::Mutex;
 
@@ -109,14 +111,14 @@ impl NodeAccess<'_> {
             namespace: names.namespace,
         };
         let method = auth_method(&account, &issuer.name, &issuer.keys);
-        match acl::read(self.consul, &["auth-method", METHOD]).await? {
-            Some(old) if old["Config"] == method["Config"] => {}
+        match acl::read::<AclAuthMethod>(self.consul, &["auth-method", METHOD]).await? {
+            Some(old) if old.config == method.config => {}
             Some(_) => drop(self.consul.acl_put(&["auth-method", METHOD], &method, "").await?),
             None => drop(self.consul.acl_put(&["auth-method"], &method, "").await?),
         }
         let (policies, rules) = desired(&account, &self.cluster.spec.datacenter, services);
         self.ensure_policies(&policies).await?;
-        let present = self
+        let present: List<AclBindingRule> = self
             .consul
             .acl_read(&["binding-rules"], &[("authmethod", METHOD)], &consistent(""))
             .await?;
@@ -132,7 +134,7 @@ impl NodeAccess<'_> {
         if !self.proxies().await?.is_empty() {
             return Err(AccessError::InUse);
         }
-        if acl::read(self.consul, &["auth-method", METHOD]).await?.is_some() {
+        if acl::read::<AclAuthMethod>(self.consul, &["auth-method", METHOD]).await?.is_some() {
             self.consul.acl_delete(&["auth-method", METHOD], "").await?;
         }
         self.ensure_policies(&AclObjects::new()).await
@@ -147,7 +149,7 @@ impl NodeAccess<'_> {
 
     /// Policies belong to the primary datacenter. It is only asked if something must change,
     /// because it can be unreachable.
-    async fn ensure_policies(&self, desired: &AclObjects) -> Result<(), AccessError> {
+    async fn ensure_policies(&self, desired: &AclObjects<AclPolicy>) -> Result<(), AccessError> {
         let federation = &self.cluster.spec.federation;
         let primary = federation
             .primary_datacenter
@@ -161,15 +163,16 @@ impl NodeAccess<'_> {
         self.apply("policy", found, primary).await
     }
 
-    async fn policies(&self, datacenter: &str) -> Result<AclObjects, AccessError> {
-        let list = self.consul.acl_read(&["policies"], &[], &consistent(datacenter)).await?;
+    async fn policies(&self, datacenter: &str) -> Result<AclObjects<AclPolicy>, AccessError> {
+        let list: List<AclPolicy> =
+            self.consul.acl_read(&["policies"], &[], &consistent(datacenter)).await?;
         Ok(present_policies(&list, &self.cluster.spec.datacenter))
     }
 
-    async fn apply(
+    async fn apply<T: AclObject + Serialize + DeserializeOwned>(
         &self,
         kind: &str,
-        changes: Vec<AclChange>,
+        changes: Vec<AclChange<T>>,
         datacenter: &str,
     ) -> Result<(), AccessError> {
         for change in changes {
@@ -177,8 +180,8 @@ impl NodeAccess<'_> {
                 AclChange::Create(object) => {
                     drop(self.consul.acl_put(&[kind], &object, datacenter).await?);
                 }
-                AclChange::Update(id, object) => {
-                    drop(self.consul.acl_put(&[kind, &id], &object, datacenter).await?);
+                AclChange::Update(object) => {
+                    drop(self.consul.acl_put(&[kind, object.id()], &object, datacenter).await?);
                 }
                 AclChange::Delete(id) => self.consul.acl_delete(&[kind, &id], datacenter).await?,
             }

@@ -30,9 +30,10 @@ impl Issuance {
         secret: Secret,
     ) -> Result<Self, client::Error> {
         let path = ["token", model::ANONYMOUS_ACCESSOR];
-        let anonymous = consul.acl_read(&path, &[], &QueryOptions::default()).await?;
-        let created = anonymous["CreateTime"].as_str().unwrap_or_default();
-        // Servers can format the same time in different zones.
+        let anonymous: model::AclToken =
+            consul.acl_read(&path, &[], &QueryOptions::default()).await?;
+        let created = anonymous.create_time.to_rfc3339();
+
         let created = created.parse::<jiff::Timestamp>().unwrap_or_default();
         Ok(Self { api, secret, system: created.to_string() })
     }

@@ -3,10 +3,10 @@
 //! The management token is part of the servers' settings and needs no step here. All other objects
 //! have fixed names, so the steps can be repeated.
 
-use client::{Client, Error, QueryOptions};
-use model::{Json, Token};
+use client::{Client, Document, Error, QueryOptions};
+use model::{AclAuthMethod, AclLink, AclPolicy, AclToken, List, Token};
 use operator_api::Anonymous;
-use serde_json::json;
+use serde::de::DeserializeOwned;
 
 use super::rotation::{Rotation, TokenPair};
 
@@ -96,12 +96,11 @@ pub struct KnownToken {
 }
 
 impl KnownToken {
-    fn of(token: &Json) -> Self {
-        let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
+    fn of(token: &AclToken) -> Self {
         Self {
-            accessor: text(&token["AccessorID"]),
-            policies: items(&token["Policies"]).map(|link| text(&link["ID"])).collect(),
-            expires: token["ExpirationTime"].is_string(),
+            accessor: token.accessor_id.clone(),
+            policies: token.policies.iter().map(|link| link.id.clone()).collect(),
+            expires: token.expiration_time.is_some(),
         }
     }
 
@@ -122,8 +121,8 @@ impl KnownToken {
     }
 }
 
-fn items(list: &Json) -> impl Iterator<Item = &Json> {
-    list.as_array().into_iter().flatten()
+fn link_by_name(name: &str) -> AclLink {
+    AclLink { id: String::new(), name: name.to_owned() }
 }
 
 /// Reason why the agents have no valid token.
@@ -179,13 +178,16 @@ async fn anonymous_token(client: &Client, anonymous: Anonymous) -> Result<(), Er
             Some(APPLICATIONS_POLICY)
         }
     };
-    let Some(mut token) = read(client, &["token", ANONYMOUS_TOKEN]).await? else { return Ok(()) };
-    let (ours, mut others): (Vec<Json>, Vec<Json>) = items(&token["Policies"])
+    let token: Option<Document<AclToken>> = read(client, &["token", ANONYMOUS_TOKEN]).await?;
+    let Some(mut token) = token else { return Ok(()) };
+    let (ours, mut others): (Vec<AclLink>, Vec<AclLink>) = token
+        .policies
+        .iter()
         .cloned()
-        .partition(|link| link["Name"] == READ_POLICY.0 || link["Name"] == APPLICATIONS_POLICY);
-    if !ours.iter().filter_map(|link| link["Name"].as_str()).eq(desired) {
-        others.extend(desired.map(|name| json!({"Name": name})));
-        token["Policies"] = Json::Array(others);
+        .partition(|link| link.name == READ_POLICY.0 || link.name == APPLICATIONS_POLICY);
+    if !ours.iter().map(|link| link.name.as_str()).eq(desired) {
+        others.extend(desired.map(link_by_name));
+        token.policies = others;
         client.acl_put(&["token", ANONYMOUS_TOKEN], &token, "").await?;
     }
     Ok(())
@@ -197,26 +199,25 @@ async fn anonymous_token(client: &Client, anonymous: Anonymous) -> Result<(), Er
 /// # Errors
 /// Returns the servers' error.
 pub async fn anonymous_grants(client: &Client) -> Result<Vec<String>, AclError> {
-    let token = read(client, &["token", ANONYMOUS_TOKEN]).await?.unwrap_or_default();
-    let kinds = ["Roles", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies", "Rules"];
-    let is_set = |value: &Json| {
-        items(value).next().is_some() || value.as_str().is_some_and(|it| !it.is_empty())
-    };
-    let policies =
-        items(&token["Policies"]).map(|link| link["Name"].as_str().unwrap_or("Policies"));
-    Ok(policies
-        .chain(kinds.into_iter().filter(|kind| is_set(&token[kind])))
-        .map(str::to_owned)
-        .collect())
+    let token: AclToken = read(client, &["token", ANONYMOUS_TOKEN]).await?.unwrap_or_default();
+    let kinds = [
+        ("Roles", token.roles.len()),
+        ("ServiceIdentities", token.service_identities.len()),
+        ("NodeIdentities", token.node_identities.len()),
+        ("TemplatedPolicies", token.templated_policies.len()),
+        ("Rules", token.rules.len()),
+    ];
+    let kinds =
+        kinds.into_iter().filter(|(_, length)| *length > 0).map(|(kind, _)| kind.to_owned());
+    Ok(token.policies.into_iter().map(|link| link.name).chain(kinds).collect())
 }
 
 /// Ensures a token with a policy. The description of the policy records the secret that was issued,
 /// which distinguishes a deleted token from one that a restored snapshot has never had.
 async fn token(client: &Client, purpose: Purpose, secret: &Token) -> Result<(), AclError> {
-    let rules = purpose.policy();
-    let policy = policy(client, rules).await?;
+    let mut policy = policy(client, purpose.policy()).await?;
     let issued = issued_note(secret);
-    let is_issued = policy["Description"] == issued;
+    let is_issued = policy.description == issued;
     let known = find(client, secret).await?;
     match &known {
         Some(known) if known.require_management().is_ok() => return Err(AclError::Excessive),
@@ -225,27 +226,25 @@ async fn token(client: &Client, purpose: Purpose, secret: &Token) -> Result<(), 
         None => create(client, purpose, secret).await?,
     }
     if !is_issued {
-        let id = policy["ID"].as_str().unwrap_or_default();
-        let noted = json!({"ID": id, "Name": rules.0, "Rules": rules.1, "Description": issued});
-        client.acl_put(&["policy", id], &noted, "").await?;
+        policy.description = issued;
+        replace_policy(client, &policy).await?;
     }
     // Taking its policy away revokes a token too.
     let is_ours = |it: &KnownToken| it.accessor.starts_with(ACCESSOR_PREFIX);
     match known.filter(is_ours) {
-        Some(known) if known.policies.iter().all(|id| policy["ID"] != *id) => {
-            Err(AclError::Revoked)
-        }
+        Some(known) if known.policies.iter().all(|id| policy.id != *id) => Err(AclError::Revoked),
         _ => Ok(()),
     }
 }
 
 async fn create(client: &Client, purpose: Purpose, secret: &Token) -> Result<(), Error> {
-    let token = json!({
-        "AccessorID": accessor_of(secret),
-        "SecretID": secret.secret(),
-        "Description": purpose.description(),
-        "Policies": [{"Name": purpose.policy().0}],
-    });
+    let token = AclToken {
+        accessor_id: accessor_of(secret),
+        secret_id: secret.clone(),
+        description: purpose.description().to_owned(),
+        policies: vec![link_by_name(purpose.policy().0)],
+        ..AclToken::default()
+    };
     client.acl_put(&["token"], &token, "").await.map(drop)
 }
 
@@ -276,22 +275,21 @@ pub async fn issue(client: &Client, next: &TokenPair, rotation: &Rotation) -> Re
             (policy(client, purpose.policy()).await?, purpose.secret(&next.agent));
         match find(client, &secret).await? {
             Some(_) if reads_acls(client, &secret).await? => return Err(AclError::Excessive),
-            Some(known) => {
-                let id = policy["ID"].as_str().unwrap_or_default();
-                known.require("agentToken", id, purpose.policy().0)?;
-            }
-            None if policy["Description"] == issued_note(&secret) => return Err(AclError::Revoked),
+            Some(known) => known.require("agentToken", &policy.id, purpose.policy().0)?,
+            None if policy.description == issued_note(&secret) => return Err(AclError::Revoked),
             None => create(client, purpose, &secret).await?,
         }
     }
     match management {
         Some(known) => known.require_management()?,
         None => {
-            let token = json!({
-                "SecretID": next.management.secret(),
-                "Description": "Management token of the operator",
-                "Policies": [{"ID": model::MANAGEMENT_POLICY_ID}],
-            });
+            let link = AclLink { id: model::MANAGEMENT_POLICY_ID.to_owned(), name: String::new() };
+            let token = AclToken {
+                secret_id: next.management.clone(),
+                description: "Management token of the operator".to_owned(),
+                policies: vec![link],
+                ..AclToken::default()
+            };
             client.acl_put(&["token"], &token, "").await?;
         }
     }
@@ -323,16 +321,16 @@ pub async fn revoke_others(
 ) -> Result<(), AclError> {
     let mut policies = vec![model::MANAGEMENT_POLICY_ID.to_owned()];
     for purpose in Purpose::ALL {
-        policies.extend(policy(client, purpose.policy()).await?["ID"].as_str().map(str::to_owned));
+        policies.push(policy(client, purpose.policy()).await?.id);
     }
     let mut in_use = accessors(client, current).await?;
     // A current token that was not found must not be taken for an earlier one.
     let is_complete = in_use.len() >= policies.len();
     in_use.extend_from_slice(&rotation.retiring);
     for policy in &policies {
-        let list =
+        let list: List<AclToken> =
             client.acl_read(&["tokens"], &[("policy", policy)], &QueryOptions::default()).await?;
-        for token in items(&list) {
+        for token in &list {
             let accessor = KnownToken::of(token).accessor;
             let is_ours = is_complete && accessor.starts_with(ACCESSOR_PREFIX)
                 || rotation.revoked.contains(&accessor);
@@ -358,12 +356,13 @@ fn issued_note(secret: &Token) -> String {
 pub async fn arrived(client: &Client, agent: &Token) -> Result<(), AclError> {
     // The primary datacenter resolves an unknown secret, but not an accessor ID.
     let known = find(client, agent).await?.ok_or(AclError::NotReplicated)?;
-    read(client, &["token", &known.accessor]).await?.map(drop).ok_or(AclError::NotReplicated)
+    let token: Option<AclToken> = read(client, &["token", &known.accessor]).await?;
+    token.map(drop).ok_or(AclError::NotReplicated)
 }
 
 /// Reports whether the client's token can be the management token; `None` if the servers do not respond.
 pub async fn is_management(client: &Client) -> Option<bool> {
-    match read(client, &["token", "self"]).await {
+    match read::<AclToken>(client, &["token", "self"]).await {
         Ok(token) => Some(token.is_some_and(|it| KnownToken::of(&it).require_management().is_ok())),
         Err(Error::Status { status: 403, .. }) => Some(false),
         Err(_) => None,
@@ -380,7 +379,8 @@ pub async fn suits_dns(client: &Client, secret: &Token) -> Result<bool, AclError
 
 /// Reports whether a token has access to ACLs, which a role or any policy can give it.
 async fn reads_acls(client: &Client, secret: &Token) -> Result<bool, AclError> {
-    match read(&client.clone().with_token(secret)?, &["auth-methods"]).await {
+    match read::<List<AclAuthMethod>>(&client.clone().with_token(secret)?, &["auth-methods"]).await
+    {
         Ok(_) => Ok(true),
         Err(Error::Status { status: 403, .. }) => Ok(false),
         Err(error) => Err(error.into()),
@@ -391,42 +391,51 @@ async fn reads_acls(client: &Client, secret: &Token) -> Result<bool, AclError> {
 /// and is no management token. `None` if the servers do not respond.
 pub async fn suits_agents(client: &Client, secret: &Token) -> Option<bool> {
     let Some(known) = find(client, secret).await.ok()? else { return Some(true) };
-    let policy = read(client, &["policy", "name", AGENT_POLICY.0]).await.ok()?.unwrap_or_default();
-    let id = policy["ID"].as_str().unwrap_or_default();
+    let policy: AclPolicy =
+        read(client, &["policy", "name", AGENT_POLICY.0]).await.ok()?.unwrap_or_default();
     Some(
-        known.require("agentToken", id, AGENT_POLICY.0).is_ok()
+        known.require("agentToken", &policy.id, AGENT_POLICY.0).is_ok()
             && !reads_acls(client, secret).await.ok()?,
     )
 }
 
 /// Ensures a policy and returns it.
-async fn policy(client: &Client, (name, rules): (&str, &str)) -> Result<Json, Error> {
-    match read(client, &["policy", "name", name]).await? {
-        Some(old) if old["Rules"] == rules => Ok(old),
+async fn policy(client: &Client, (name, rules): (&str, &str)) -> Result<AclPolicy, Error> {
+    let new = AclPolicy { name: name.to_owned(), rules: rules.to_owned(), ..AclPolicy::default() };
+    match read::<AclPolicy>(client, &["policy", "name", name]).await? {
+        Some(old) if old.rules == rules => Ok(old),
         Some(old) => {
-            let id = old["ID"].as_str().unwrap_or_default();
-            let new =
-                json!({"ID": id, "Name": name, "Rules": rules, "Description": old["Description"]});
-            client.acl_put(&["policy", id], &new, "").await
+            replace_policy(client, &AclPolicy { id: old.id, description: old.description, ..new })
+                .await
         }
-        None => client.acl_put(&["policy"], &json!({"Name": name, "Rules": rules}), "").await,
+        None => client.acl_put(&["policy"], &new, "").await,
     }
+}
+
+/// Replaces a policy of the operator, which is valid in all datacenters.
+async fn replace_policy(client: &Client, policy: &AclPolicy) -> Result<AclPolicy, Error> {
+    let AclPolicy { id, name, description, rules, .. } = policy.clone();
+    let new = AclPolicy { id, name, description, rules, ..AclPolicy::default() };
+    client.acl_put(&["policy", &policy.id], &new, "").await
 }
 
 /// Reads an ACL object; `None` if it does not exist.
 ///
 /// # Errors
 /// Returns the servers' error.
-pub async fn read(client: &Client, below: &[&str]) -> Result<Option<Json>, Error> {
+pub async fn read<T: DeserializeOwned>(
+    client: &Client,
+    below: &[&str],
+) -> Result<Option<T>, Error> {
     match client.acl_read(below, &[], &QueryOptions::default()).await {
-        Ok(response) => Ok(Some(response).filter(|response| !response.is_null())),
         Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error),
+        response => response,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
     use tokio::net::TcpListener;
 
@@ -442,7 +451,13 @@ mod tests {
                 let (mut stream, mut line) =
                     (BufReader::new(listener.accept().await.unwrap().0), String::new());
                 stream.read_line(&mut line).await.unwrap();
-                let body = if line.contains("/policy") { &policy } else { "null" };
+                let body = if line.contains("/policy") {
+                    &policy
+                } else if line.starts_with("PUT") {
+                    "{}"
+                } else {
+                    "null"
+                };
                 let head = format!(
                     "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
                     body.len()

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use client::{Client, Error, Method, QueryOptions};
-use model::{CheckDefinition, Json, Nanos, host_and_port};
+use model::agentless::CheckRun;
+use model::{CheckDefinition, Json, List, Nanos, host_and_port};
 use operator_api::duration::Span;
 use operator_api::external_service::{CheckProtocol, ConsulExternalServiceSpec, ExternalCheck};
 use serde_json::json;
@@ -62,11 +63,11 @@ fn definition(spec: &ConsulExternalServiceSpec, check: &ExternalCheck) -> CheckD
 
 pub(crate) async fn read(consul: &Client, node: &str) -> Result<Option<LiveObject>, Error> {
     let options = QueryOptions::default();
-    let found = consul.document(&["catalog", "node", node], &[], &options).await?;
+    let found: Json = consul.document(&["catalog", "node", node], &[], &options).await?;
     if found.is_null() {
         return Ok(None);
     }
-    let checks = consul.document(&["health", "node", node], &[], &options).await?;
+    let checks: Json = consul.document(&["health", "node", node], &[], &options).await?;
     let check = checks.as_array().and_then(|all| all.iter().find(|it| it["CheckID"] == ID));
     let (node, service) = (&found["Node"], &found["Services"][ID]);
     let definition = check.map(|it| {
@@ -134,7 +135,7 @@ pub async fn unchecked(consul: &Client, desired: &DesiredState) -> Result<Option
     }
     let mut problem = String::new();
     for _ in 0..ATTEMPTS.0 {
-        let runs = match consul
+        let runs: List<CheckRun> = match consul
             .document(&["health", "runs"], &[("node", node)], &QueryOptions::default())
             .await
         {
@@ -142,7 +143,7 @@ pub async fn unchecked(consul: &Client, desired: &DesiredState) -> Result<Option
             runs => runs?,
         };
         let off = "set spec.agentless.externalChecks of the cluster, and stop consul-esm";
-        runs[0]["Problem"].as_str().unwrap_or(off).clone_into(&mut problem);
+        runs.first().map_or(off, |run| &run.problem).clone_into(&mut problem);
         if problem.is_empty() {
             return Ok(None);
         }

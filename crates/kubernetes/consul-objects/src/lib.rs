@@ -167,7 +167,7 @@ fn contains(live: &Json, desired: &Json) -> bool {
 /// Fails when Consul does not respond or refuses the request.
 pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<LiveObject>, Error> {
     let options = QueryOptions::default();
-    let found = match location {
+    let found: Result<Json, Error> = match location {
         ObjectLocation::Key(key) => {
             let entry = consul.kv_get(&Key::new(key), &options).await?.rows;
             return Ok(entry.map(|entry| LiveObject {
@@ -181,7 +181,7 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
             consul.acl_read(&[kind.word(), id], &[], &options).await
         }
         ObjectLocation::BindingRule { method, mark } => {
-            let all =
+            let all: Json =
                 consul.acl_read(&["binding-rules"], &[("authmethod", method)], &options).await?;
             let fits =
                 |it: &&Json| it["Description"].as_str().is_some_and(|text| text.ends_with(mark));
@@ -194,7 +194,7 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
             consul.document(&["config", kind, name], &[], &options).await
         }
         ObjectLocation::Intention { source, destination } => {
-            let all = consul.document(&["connect", "intentions"], &[], &options).await?;
+            let all: Json = consul.document(&["connect", "intentions"], &[], &options).await?;
             let has = |it: &Json, field: &str, name: &str| {
                 it[field].as_str().is_some_and(|it| model::same_name(it, name))
             };
@@ -236,7 +236,7 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
 /// token of the caller and for a missing object.
 async fn is_known(consul: &Client, error: &Error) -> bool {
     error.status() == Some(NOT_FOUND)
-        || consul.acl_read(&["token", "self"], &[], &QueryOptions::default()).await.is_ok()
+        || consul.acl_read::<Json>(&["token", "self"], &[], &QueryOptions::default()).await.is_ok()
 }
 
 /// Creates the object or replaces the existing one.

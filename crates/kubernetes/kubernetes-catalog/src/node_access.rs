@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::digest::sha256;
-use model::{Json, hex, mesh_pod};
+use model::{AclAuthMethod, AclBindingRule, AclPolicy, Json, hex, mesh_pod};
 use serde_json::json;
 
 use crate::Instances;
@@ -53,23 +53,24 @@ pub struct ProxyAccount {
 /// Returns the auth method for tokens of a Kubernetes API server with this issuer and these public
 /// keys in PEM format.
 #[must_use]
-pub fn auth_method(account: &ProxyAccount, issuer: &str, keys: &[String]) -> Json {
-    json!({
-        "Name": METHOD,
-        "Type": "jwt",
-        "Description": "Node proxies of the service mesh on Kubernetes",
-        "MaxTokenTTL": TOKEN_TTL,
-        "Config": {
+pub fn auth_method(account: &ProxyAccount, issuer: &str, keys: &[String]) -> AclAuthMethod {
+    AclAuthMethod {
+        name: METHOD.to_owned(),
+        kind: "jwt".to_owned(),
+        description: "Node proxies of the service mesh on Kubernetes".to_owned(),
+        max_token_ttl: TOKEN_TTL.to_owned(),
+        config: json!({
             "JWTValidationPubKeys": keys,
             "BoundIssuer": issuer,
             "BoundAudiences": [account.audience],
             "ClaimMappings": {"sub": "account", "/kubernetes.io/node/name": "node"},
-        },
-    })
+        }),
+        ..AclAuthMethod::default()
+    }
 }
 
 /// Policies, or binding rules, by name. The name of a binding rule is that of its policy.
-pub type AclObjects = BTreeMap<String, Json>;
+pub type AclObjects<T> = BTreeMap<String, T>;
 
 /// Returns the policies for the nodes of a datacenter, and the binding rules.
 #[must_use]
@@ -77,37 +78,40 @@ pub fn desired(
     account: &ProxyAccount,
     datacenter: &str,
     services: &NodeServices,
-) -> (AclObjects, AclObjects) {
+) -> (AclObjects<AclPolicy>, AclObjects<AclBindingRule>) {
     let (mut policies, mut rules) = (AclObjects::new(), AclObjects::new());
     let subject = format!("system:serviceaccount:{}:{}", account.namespace, account.name);
     for (node, services) in services {
         // A node can have a longer name than a policy, with other characters.
         let name = format!("{POLICY_PREFIX}{}", digest(&format!("{datacenter}/{node}")));
-        let rule = json!({
-            "AuthMethod": METHOD,
-            "Description": format!("Node proxy of the Kubernetes node {node}"),
-            "BindType": "policy",
-            "BindName": name,
-            "Selector": format!("value.node == {node:?} and value.account == {subject:?}"),
-        });
+        let rule = AclBindingRule {
+            auth_method: METHOD.to_owned(),
+            description: format!("Node proxy of the Kubernetes node {node}"),
+            bind_type: "policy".to_owned(),
+            bind_name: name.clone(),
+            selector: format!("value.node == {node:?} and value.account == {subject:?}"),
+            ..AclBindingRule::default()
+        };
         rules.insert(name.clone(), rule);
         policies.insert(name.clone(), policy(&name, datacenter, node, services));
     }
     (policies, rules)
 }
 
-fn policy(name: &str, datacenter: &str, node: &str, services: &BTreeSet<String>) -> Json {
+fn policy(name: &str, datacenter: &str, node: &str, services: &BTreeSet<String>) -> AclPolicy {
     let write = json!({"policy": "write"});
     let own: BTreeMap<&String, &Json> = services.iter().map(|service| (service, &write)).collect();
     let all = json!({"": {"policy": "read"}});
     let rules = format!("{:#}", json!({"node_prefix": all, "service_prefix": all, "service": own}));
-    json!({
-        "Name": name,
+    let digest = digest(&rules);
+    AclPolicy {
+        name: name.to_owned(),
         // Lists of policies do not contain the rules, so changes must be visible here.
-        "Description": format!("Services with pods on the Kubernetes node {node}; digest {}", digest(&rules)),
-        "Rules": rules,
-        "Datacenters": [datacenter],
-    })
+        description: format!("Services with pods on the Kubernetes node {node}; digest {digest}"),
+        rules,
+        datacenters: vec![datacenter.to_owned()],
+        ..AclPolicy::default()
+    }
 }
 
 fn digest(text: &str) -> String {
@@ -116,66 +120,76 @@ fn digest(text: &str) -> String {
 
 /// Returns the policies of this module for a datacenter, from a list of all policies.
 #[must_use]
-pub fn present_policies(list: &Json, datacenter: &str) -> AclObjects {
-    let is_ours = |name: &str, policy: &Json| {
-        name.starts_with(POLICY_PREFIX) && policy["Datacenters"] == json!([datacenter])
-    };
-    by_name(list, "Name", is_ours)
+pub fn present_policies(list: &[AclPolicy], datacenter: &str) -> AclObjects<AclPolicy> {
+    let is_ours =
+        |it: &&AclPolicy| it.name.starts_with(POLICY_PREFIX) && it.datacenters == [datacenter];
+    list.iter().filter(is_ours).map(|it| (it.name.clone(), it.clone())).collect()
 }
 
 /// Returns the binding rules in a list of those of the auth method.
 #[must_use]
-pub fn present_rules(list: &Json) -> AclObjects {
-    by_name(list, "BindName", |_, _| true)
+pub fn present_rules(list: &[AclBindingRule]) -> AclObjects<AclBindingRule> {
+    list.iter().map(|it| (it.bind_name.clone(), it.clone())).collect()
 }
 
-fn by_name(list: &Json, field: &str, is_ours: impl Fn(&str, &Json) -> bool) -> AclObjects {
-    let named = |object: &Json| Some((object[field].as_str()?.to_owned(), object.clone()));
-    list.as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(named)
-        .filter(|(name, object)| is_ours(name, object))
-        .collect()
+/// Policy or binding rule.
+pub trait AclObject: Clone {
+    /// Returns the UUID.
+    fn id(&self) -> &str;
+    /// Returns the new version of the present object with the same name; `None` if it is up to date.
+    fn replacing(&self, present: &Self) -> Option<Self>;
+}
+
+impl AclObject for AclPolicy {
+    fn id(&self) -> &str {
+        &self.id
+    }
+
+    fn replacing(&self, present: &Self) -> Option<Self> {
+        // The description has the digest of the rules.
+        (self.description != present.description)
+            .then(|| Self { id: present.id.clone(), ..self.clone() })
+    }
+}
+
+impl AclObject for AclBindingRule {
+    fn id(&self) -> &str {
+        &self.id
+    }
+
+    fn replacing(&self, present: &Self) -> Option<Self> {
+        let differs = (&self.description, &self.bind_type, &self.selector)
+            != (&present.description, &present.bind_type, &present.selector);
+        differs.then(|| Self { id: present.id.clone(), ..self.clone() })
+    }
 }
 
 /// A change of a policy or binding rule.
 #[derive(Clone, Debug, PartialEq)]
-pub enum AclChange {
+pub enum AclChange<T> {
     /// Create the object.
-    Create(Json),
-    /// Replace the object with this ID.
-    Update(String, Json),
+    Create(T),
+    /// Replace the object with the same ID.
+    Update(T),
     /// Delete the object with this ID.
     Delete(String),
 }
 
-/// Returns the changes from the present to the wanted objects. Objects are the same if all fields
-/// of the wanted one are, except for rules, which lists do not contain.
+/// Returns the changes from the present to the wanted objects.
 #[must_use]
-pub fn changes(desired: &AclObjects, present: &AclObjects) -> Vec<AclChange> {
-    let id = |object: &Json| object["ID"].as_str().unwrap_or_default().to_owned();
-    let is_same = |desired: &Json, present: &Json| {
-        desired
-            .as_object()
-            .into_iter()
-            .flatten()
-            .all(|(field, value)| field == "Rules" || present[field] == *value)
-    };
+pub fn changes<T: AclObject>(
+    desired: &AclObjects<T>,
+    present: &AclObjects<T>,
+) -> Vec<AclChange<T>> {
     let mut changes = Vec::new();
     for (name, object) in desired {
         match present.get(name) {
             None => changes.push(AclChange::Create(object.clone())),
-            Some(old) if !is_same(object, old) => {
-                let mut new = object.clone();
-                new["ID"] = old["ID"].clone();
-                changes.push(AclChange::Update(id(old), new));
-            }
-            Some(_) => {}
+            Some(old) => changes.extend(object.replacing(old).map(AclChange::Update)),
         }
     }
     let gone = present.iter().filter(|(name, _)| !desired.contains_key(*name));
-    changes.extend(gone.map(|(_, object)| AclChange::Delete(id(object))));
+    changes.extend(gone.map(|(_, object)| AclChange::Delete(object.id().to_owned())));
     changes
 }
 
@@ -199,30 +213,23 @@ mod tests {
             .collect()
     }
 
-    /// Returns objects as the servers list them.
-    fn listed(objects: &AclObjects) -> Json {
-        let list = objects.values().enumerate().map(|(id, object)| {
-            let mut object = object.clone();
-            object.as_object_mut().expect("an object").remove("Rules");
-            object["ID"] = id.to_string().into();
-            object
-        });
-        list.collect()
+    /// Returns policies as the servers list them.
+    fn listed(policies: &AclObjects<AclPolicy>) -> Vec<AclPolicy> {
+        let listed =
+            |it: &AclPolicy| AclPolicy { id: it.name.clone(), rules: String::new(), ..it.clone() };
+        policies.values().map(listed).collect()
     }
 
     #[test]
     fn a_node_may_write_the_services_of_its_pods() {
         let (policies, rules) =
             desired(&account(), "dc1", &services(&[("n1.example", &["api", "a\"b"]), ("n2", &[])]));
-        let rule = rules
-            .values()
-            .find(|rule| rule["Selector"].to_string().contains("n1.example"))
-            .expect("a rule");
+        let rule =
+            rules.values().find(|rule| rule.selector.contains("n1.example")).expect("a rule");
         let selector = r#"value.node == "n1.example" and value.account == "system:serviceaccount:default:consul-mesh""#;
-        assert_eq!(rule["Selector"], selector);
-        let policy = &policies[rule["BindName"].as_str().expect("a name")];
-        let allowed: Json =
-            serde_json::from_str(policy["Rules"].as_str().expect("rules")).expect("JSON");
+        assert_eq!(rule.selector, selector);
+        let policy = &policies[&rule.bind_name];
+        let allowed: Json = serde_json::from_str(&policy.rules).expect("JSON");
         assert_eq!(
             allowed["service"],
             json!({"api": {"policy": "write"}, "a\"b": {"policy": "write"}})
@@ -237,13 +244,14 @@ mod tests {
         let present = present_policies(&listed(&before.0), "dc1");
         assert_eq!(present.len(), 2);
         assert_eq!(changes(&before.0, &present), []);
-        assert_eq!(changes(&before.1, &present_rules(&listed(&before.1))), []);
+        let rules: Vec<_> = before.1.values().cloned().collect();
+        assert_eq!(changes(&before.1, &present_rules(&rules)), []);
         let changed = changes(&after.0, &present);
         let counts = [
             changed.iter().filter(|change| matches!(change, AclChange::Create(_))).count(),
             changed
                 .iter()
-                .filter(|change| matches!(change, AclChange::Update(id, new) if new["ID"] == **id))
+                .filter(|change| matches!(change, AclChange::Update(new) if new.id == new.name))
                 .count(),
             changed.iter().filter(|change| matches!(change, AclChange::Delete(_))).count(),
         ];

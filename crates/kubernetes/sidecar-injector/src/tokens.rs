@@ -12,8 +12,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, PostParams};
 use kube::{Resource as _, ResourceExt as _};
 use kubernetes_catalog::identity::Services;
-use model::Json;
-use serde_json::json;
+use model::{AclToken, List, ServiceIdentity, Token};
 
 /// Annotation with the name of the Secret.
 pub(crate) const SECRET: &str = "concord.dev/envoy-token";
@@ -56,7 +55,7 @@ pub async fn synchronize(
     let options =
         QueryOptions { consistent: true, datacenter: dc.to_owned(), ..QueryOptions::default() };
     let list = servers.consul.acl_read(&["tokens"], &[], &options).await;
-    let list = list.map_err(TokenError::List)?;
+    let list: List<AclToken> = list.map_err(TokenError::List)?;
     let (new, gone) = changes(pods, services, &list, &description(servers.datacenter));
     for accessor in gone {
         let deleted = servers.consul.acl_delete(&["token", &accessor], dc).await;
@@ -84,7 +83,7 @@ fn description(datacenter: &str) -> String {
 fn changes<'a>(
     pods: &'a [Arc<Pod>],
     services: &'a Services,
-    tokens: &Json,
+    tokens: &[AclToken],
     description: &str,
 ) -> (Vec<(&'a Pod, &'a str)>, Vec<String>) {
     let mut new = BTreeMap::new();
@@ -93,16 +92,11 @@ fn changes<'a>(
             new.insert(uid.as_str(), (&**pod, service.as_str()));
         }
     }
-    let is_ours = |token: &&Json| {
-        token["Description"].as_str().is_some_and(|text| text.starts_with(description))
-    };
     let mut gone = Vec::new();
-    for token in tokens.as_array().into_iter().flatten().filter(is_ours) {
-        let accessor = token["AccessorID"].as_str().unwrap_or_default();
-        if new
-            .get(accessor)
-            .is_some_and(|(_, service)| token["ServiceIdentities"][0]["ServiceName"] == *service)
-        {
+    for token in tokens.iter().filter(|token| token.description.starts_with(description)) {
+        let accessor = token.accessor_id.as_str();
+        let own = token.service_identities.first().map(|it| it.service_name.as_str());
+        if new.get(accessor).is_some_and(|(_, service)| own == Some(*service)) {
             new.remove(accessor);
         } else {
             gone.push(accessor.to_owned());
@@ -143,18 +137,22 @@ async fn create(
         }
         Err(error) => return Err(error.to_string()),
     };
-    let body = json!({
-        "AccessorID": pod.uid(),
-        "SecretID": token,
-        "Description": format!("{}{namespace}/{}", description(servers.datacenter), pod.name_any()),
-        "ServiceIdentities": [{"ServiceName": service}],
-    });
+    let identity = ServiceIdentity { service_name: service.to_owned(), datacenters: Vec::new() };
+    let body = AclToken {
+        accessor_id: pod.uid().unwrap_or_default(),
+        secret_id: Token::new(token),
+        description: format!("{}{namespace}/{}", description(servers.datacenter), pod.name_any()),
+        service_identities: vec![identity],
+        ..AclToken::default()
+    };
     let created = servers.consul.acl_put(&["token"], &body, servers.primary_datacenter).await;
     created.map(drop).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -182,6 +180,7 @@ mod tests {
             token("another", "of a user"),
             token("remote", &format!("{}shop/web", description("dc2"))),
         ]);
+        let tokens: Vec<AclToken> = serde_json::from_value(tokens).expect("tokens");
         let (new, gone) = changes(&pods, &services, &tokens, &description("dc1"));
         assert_eq!(
             new.iter().map(|(pod, _)| pod.name_any()).collect::<Vec<_>>(),

@@ -15,7 +15,7 @@ use client::{Client, os_error_text};
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use model::{Json, TextMap};
+use model::{AclToken, Json, TextMap};
 use proxy::login::bearer;
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -95,9 +95,9 @@ fn run(parsed: &Parsed) -> Outcome {
         } else {
             let created =
                 client.login(method, &bearer, &meta, &query_options(parsed).datacenter).await;
-            created.context("Error logging in")?
+            serde_json::from_value(created.context("Error logging in")?)?
         };
-        write_secret(sink, token["SecretID"].as_str().unwrap_or_default()).map_err(|error| {
+        write_secret(sink, token.secret_id.secret()).map_err(|error| {
             anyhow!("Error writing token to file sink: {}", os_error_text(&error))
         })?;
         Ok(Report::silent())
@@ -137,7 +137,19 @@ pub(crate) fn write_secret(path: &Path, secret: &str) -> std::io::Result<()> {
     written
 }
 
-async fn by_browser(client: &Client, parsed: &Parsed, method: &str, meta: &Json) -> Result<Json> {
+/// Response that starts a login in the browser.
+#[derive(serde::Deserialize)]
+struct AuthUrl {
+    #[serde(rename = "AuthURL")]
+    url: String,
+}
+
+async fn by_browser(
+    client: &Client,
+    parsed: &Parsed,
+    method: &str,
+    meta: &Json,
+) -> Result<AclToken> {
     let address = parsed.text(OIDC_CALLBACK_LISTEN_ADDR).unwrap_or("localhost:8550");
     let listener = TcpListener::bind(address).await;
     let listener =
@@ -148,11 +160,9 @@ async fn by_browser(client: &Client, parsed: &Parsed, method: &str, meta: &Json)
     let redirect = format!("http://{address}{CALLBACK_PATH}");
     let body =
         json!({"AuthMethod": method, "RedirectURI": redirect, "ClientNonce": nonce, "Meta": meta});
-    let url = client.acl_post(&["oidc", "auth-url"], &body, &datacenter).await.context(failed)?;
-    let rendered = format!(
-        "Complete the login in your browser:\n\n    {}\n",
-        url["AuthURL"].as_str().unwrap_or_default()
-    );
+    let url: AuthUrl =
+        client.acl_post(&["oidc", "auth-url"], &body, &datacenter).await.context(failed)?;
+    let rendered = format!("Complete the login in your browser:\n\n    {}\n", url.url);
     let mut out = std::io::stdout().lock();
     out.write_all(rendered.as_bytes()).and_then(|()| out.flush())?;
     drop(out);

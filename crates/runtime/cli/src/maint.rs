@@ -65,9 +65,9 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 async fn list(client: &Client) -> Outcome {
-    let facts = client.agent_self().await;
+    let facts = client.agent_info().await;
     let facts = facts.context("Error querying Consul agent")?;
-    let node = facts["Config"]["NodeName"].as_str().unwrap_or_default();
+    let node = facts.config.node_name;
     let checks = client.agent_checks().await;
     let checks = checks.context("Error querying Consul agent")?;
     let mut lines = Vec::new();

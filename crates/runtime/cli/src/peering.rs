@@ -1,8 +1,8 @@
 //! `consul peering`.
 
 use anyhow::{Context as _, Result, anyhow};
-use client::Method;
-use model::{Json, TextMap};
+use client::{Document, Method};
+use model::{Json, List, PeeringDocument, TextMap, to_value};
 use serde_json::json;
 
 use super::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
@@ -150,7 +150,7 @@ fn delete(parsed: &Parsed) -> Outcome {
 }
 
 /// Reads the peering of `-name` and prints it.
-fn print_peering(parsed: &Parsed, print: impl Fn(&Json) -> String) -> Outcome {
+fn print_peering(parsed: &Parsed, print: impl Fn(&Document<PeeringDocument>) -> String) -> Outcome {
     let name = required_flag(parsed, NAME)?;
     with_agent(parsed, async |client| {
         let found = client.document(&["peering", name], &[], &query_options(parsed)).await;
@@ -164,23 +164,17 @@ fn print_peering(parsed: &Parsed, print: impl Fn(&Json) -> String) -> Outcome {
 
 fn read(parsed: &Parsed) -> Outcome {
     let is_json = wants_json(parsed)?;
-    print_peering(parsed, |peering| if is_json { peering.to_string() } else { describe(peering) })
+    print_peering(
+        parsed,
+        |peering| if is_json { to_value(peering).to_string() } else { describe(peering) },
+    )
 }
 
 fn exported_services(parsed: &Parsed) -> Outcome {
     let is_json = wants_json(parsed)?;
     print_peering(parsed, |peering| {
-        let services = &peering["StreamStatus"]["ExportedServices"];
-        if is_json {
-            return services.to_string();
-        }
-        services
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Json::as_str)
-            .collect::<Vec<_>>()
-            .join("\n")
+        let services = &peering.stream_status.exported_services;
+        if is_json { to_value(services).to_string() } else { services.join("\n") }
     })
 }
 
@@ -188,11 +182,11 @@ fn list(parsed: &Parsed) -> Outcome {
     let is_json = wants_json(parsed)?;
     with_agent(parsed, async |client| {
         let found = client.document(&["peerings"], &[], &query_options(parsed)).await;
-        let found = found.context("Error listing peerings")?;
+        let found: List<Document<PeeringDocument>> = found.context("Error listing peerings")?;
         if is_json {
-            return Ok(Report::line(found.to_string()));
+            return Ok(Report::line(to_value(&found).to_string()));
         }
-        let rows: Vec<Vec<String>> = found.as_array().into_iter().flatten().map(list_row).collect();
+        let rows: Vec<Vec<String>> = found.iter().map(|it| list_row(it)).collect();
         if rows.is_empty() {
             return Ok(Report::line("There are no peering connections."));
         }
@@ -200,36 +194,27 @@ fn list(parsed: &Parsed) -> Outcome {
     })
 }
 
-fn text<'j>(peering: &'j Json, field: &str) -> &'j str {
-    peering[field].as_str().unwrap_or_default()
-}
-
-fn count(list: &Json) -> usize {
-    list.as_array().map_or(0, Vec::len)
-}
-
 /// Returns the pairs of the metadata as `key=value`.
-fn pairs(peering: &Json) -> Vec<String> {
-    let pairs = peering["Meta"].as_object().into_iter().flatten();
-    pairs.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default())).collect()
+fn pairs(peering: &PeeringDocument) -> Vec<String> {
+    peering.meta.iter().map(|(key, value)| format!("{key}={value}")).collect()
 }
 
-fn list_row(peering: &Json) -> Vec<String> {
-    let status = &peering["StreamStatus"];
+fn list_row(peering: &PeeringDocument) -> Vec<String> {
+    let status = &peering.stream_status;
     vec![
-        text(peering, "Name").to_owned(),
-        text(peering, "State").to_owned(),
-        count(&status["ImportedServices"]).to_string(),
-        count(&status["ExportedServices"]).to_string(),
+        peering.name.clone(),
+        peering.state.clone(),
+        status.imported_services.len().to_string(),
+        status.exported_services.len().to_string(),
         pairs(peering).join(","),
     ]
 }
 
-fn describe(peering: &Json) -> String {
+fn describe(peering: &PeeringDocument) -> String {
     let mut lines = vec![
-        format!("Name:         {}", text(peering, "Name")),
-        format!("ID:           {}", text(peering, "ID")),
-        format!("State:        {}", text(peering, "State")),
+        format!("Name:         {}", peering.name),
+        format!("ID:           {}", peering.id),
+        format!("State:        {}", peering.state),
     ];
     let pairs = pairs(peering);
     if !pairs.is_empty() {
@@ -238,26 +223,23 @@ fn describe(peering: &Json) -> String {
     }
     lines.extend([
         String::new(),
-        format!("Peer ID:               {}", text(peering, "PeerID")),
-        format!("Peer Server Name:      {}", text(peering, "PeerServerName")),
-        format!("Peer CA Pems:          {}", count(&peering["PeerCAPems"])),
+        format!("Peer ID:               {}", peering.peer_id),
+        format!("Peer Server Name:      {}", peering.peer_server_name),
+        format!("Peer CA Pems:          {}", peering.peer_ca_pems.len()),
     ]);
-    let addresses =
-        peering["PeerServerAddresses"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let addresses = &peering.peer_server_addresses;
     if !addresses.is_empty() {
         lines.push("Peer Server Addresses:".to_owned());
-        lines.extend(
-            addresses.iter().map(|address| format!("    {}", address.as_str().unwrap_or_default())),
-        );
+        lines.extend(addresses.iter().map(|address| format!("    {address}")));
     }
-    let status = &peering["StreamStatus"];
+    let status = &peering.stream_status;
     lines.extend([
         String::new(),
-        format!("Imported Services: {}", count(&status["ImportedServices"])),
-        format!("Exported Services: {}", count(&status["ExportedServices"])),
+        format!("Imported Services: {}", status.imported_services.len()),
+        format!("Exported Services: {}", status.exported_services.len()),
         String::new(),
-        format!("Create Index: {}", peering["CreateIndex"]),
-        format!("Modify Index: {}", peering["ModifyIndex"]),
+        format!("Create Index: {}", peering.create_index),
+        format!("Modify Index: {}", peering.modify_index),
     ]);
     lines.join("\n")
 }
@@ -274,6 +256,7 @@ mod tests {
             "StreamStatus": {"ImportedServices": ["web", "db"], "ExportedServices": []},
             "CreateIndex": 7, "ModifyIndex": 9,
         });
+        let peering: PeeringDocument = serde_json::from_value(peering).unwrap();
         assert_eq!(list_row(&peering), ["west", "ACTIVE", "2", "0", "env=test"]);
         let rendered = describe(&peering);
         for line in [

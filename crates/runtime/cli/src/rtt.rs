@@ -1,7 +1,7 @@
 //! `consul rtt`.
 
 use anyhow::{Context as _, Result, bail};
-use client::Client;
+use client::{AgentConfig, Client};
 use model::Coordinate;
 
 use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
@@ -54,10 +54,10 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 async fn own_name(client: &Client, wan: bool) -> Result<String> {
-    let agent = client.agent_self().await;
+    let agent = client.agent_info().await;
     let agent = agent.context("Unable to look up agent info")?;
-    let text = |key: &str| agent["Config"][key].as_str().unwrap_or_default().to_owned();
-    Ok(if wan { format!("{}.{}", text("NodeName"), text("Datacenter")) } else { text("NodeName") })
+    let AgentConfig { node_name, datacenter, .. } = agent.config;
+    Ok(if wan { format!("{node_name}.{datacenter}") } else { node_name })
 }
 
 /// Names and where they are.

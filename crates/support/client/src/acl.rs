@@ -1,11 +1,15 @@
-//! `/v1/acl`: objects as JSON, because most callers only display them.
+//! `/v1/acl`: objects as the ACL types of `model`. To change or print an object without losing
+//! unknown fields, read it as a [`crate::Document`].
 
 use bytes::Bytes;
-use model::Json;
+use model::{AccessChanges, Json, List, to_value};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
+use crate::document::Document;
 use crate::error::Error;
 use crate::query::{QueryOptions, Target};
-use crate::transport::{Client, Method};
+use crate::transport::{Client, Method, decode_response};
 
 fn target(below: &[&str]) -> Target {
     below.iter().fold(Target::new("/v1/acl"), |target, part| target.below(part.as_bytes()))
@@ -13,12 +17,12 @@ fn target(below: &[&str]) -> Target {
 
 impl Client {
     /// Reads an object or a list below `/v1/acl`.
-    pub async fn acl_read(
+    pub async fn acl_read<T: DeserializeOwned>(
         &self,
         below: &[&str],
         pairs: &[(&str, &str)],
         options: &QueryOptions,
-    ) -> Result<Json, Error> {
+    ) -> Result<T, Error> {
         let target =
             pairs.iter().fold(target(below), |target, (key, value)| target.pair(key, value));
         Ok(self.get_json(target, options).await?.rows)
@@ -31,39 +35,36 @@ impl Client {
         below: &[&str],
         body: Option<&Json>,
         datacenter: &str,
-    ) -> Result<Json, Error> {
+    ) -> Result<List<Document<AccessChanges>>, Error> {
         let to = target(below).optional("dc", datacenter).pair("dry-run", "");
         let (method, body) =
             body.map_or((Method::Delete, String::new()), |body| (Method::Put, body.to_string()));
         let reply = self.send(method, &to.text(), body).await?.ok()?;
-        serde_json::from_slice(&reply.body)
-            .map_err(|error| Error::Decode { url: to.text(), cause: error.to_string() })
+        Ok(decode_response(&to.text(), &reply)?.rows)
     }
 
     /// Creates or replaces an object. Returns the new object.
-    pub async fn acl_put(
+    pub async fn acl_put<T: Serialize + DeserializeOwned>(
         &self,
         below: &[&str],
-        body: &Json,
+        body: &T,
         datacenter: &str,
-    ) -> Result<Json, Error> {
+    ) -> Result<T, Error> {
         let to = target(below).optional("dc", datacenter);
-        let reply = self.put(&to, body.to_string()).await?;
-        serde_json::from_slice(&reply.body)
-            .map_err(|error| Error::Decode { url: to.text(), cause: error.to_string() })
+        let reply = self.put(&to, to_value(body).to_string()).await?;
+        Ok(decode_response(&to.text(), &reply)?.rows)
     }
 
-    /// Sends a `POST` request below `/v1/acl` and returns the JSON response. Used for logins.
-    pub async fn acl_post(
+    /// Sends a `POST` request below `/v1/acl` and returns the response. Used for logins.
+    pub async fn acl_post<T: DeserializeOwned>(
         &self,
         below: &[&str],
         body: &Json,
         datacenter: &str,
-    ) -> Result<Json, Error> {
+    ) -> Result<T, Error> {
         let to = target(below).optional("dc", datacenter);
         let reply = self.send(Method::Post, &to.text(), body.to_string()).await?.ok()?;
-        serde_json::from_slice(&reply.body)
-            .map_err(|error| Error::Decode { url: to.text(), cause: error.to_string() })
+        Ok(decode_response(&to.text(), &reply)?.rows)
     }
 
     /// Exchanges a credential, such as a JWT, for a new token. Returns the token.
@@ -80,7 +81,7 @@ impl Client {
 
     /// Deletes the token of this client, which a login has created.
     pub async fn logout(&self, datacenter: &str) -> Result<(), Error> {
-        self.acl_post(&["logout"], &serde_json::json!({}), datacenter).await.map(drop)
+        self.acl_post::<Json>(&["logout"], &serde_json::json!({}), datacenter).await.map(drop)
     }
 
     /// Deletes an object.

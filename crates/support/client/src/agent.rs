@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use model::{AgentMember, HealthCheck, Json};
+use model::{AgentMember, HealthCheck, Json, TextMap};
 
 use crate::error::Error;
 use crate::query::{QueryOptions, Target};
@@ -24,8 +24,47 @@ pub struct EventToFire {
     pub tag: String,
 }
 
+/// Parts of `/v1/agent/self` that all versions have.
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AgentInfo {
+    /// Identity of the agent.
+    pub config: AgentConfig,
+    /// Statistics by section and name.
+    pub stats: Option<BTreeMap<String, Option<TextMap>>>,
+}
+
+impl AgentInfo {
+    /// Returns whether the agent is the leader.
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        let leader = || self.stats.as_ref()?.get("consul")?.as_ref()?.get("leader");
+        leader().is_some_and(|text| text == "true")
+    }
+}
+
+/// Identity of an agent.
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AgentConfig {
+    /// Name of its datacenter.
+    pub datacenter: String,
+    /// Name of its node.
+    pub node_name: String,
+    /// UUID of its node.
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// Version of the API.
+    pub version: String,
+}
+
 impl Client {
-    /// Returns information about the agent, such as `Config`, `Member` and `Stats`.
+    /// Returns the identity and the statistics of the agent.
+    pub async fn agent_info(&self) -> Result<AgentInfo, Error> {
+        self.agent_json("self").await
+    }
+
+    /// Returns all information about the agent, such as `Config`, `Member` and `Stats`.
     pub async fn agent_self(&self) -> Result<Json, Error> {
         self.agent_json("self").await
     }

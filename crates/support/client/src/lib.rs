@@ -30,8 +30,9 @@ mod snapshot;
 pub mod tls;
 mod transport;
 
-pub use agent::{EventToFire, TtlVerb};
+pub use agent::{AgentConfig, AgentInfo, EventToFire, TtlVerb};
 pub use catalog::CatalogInstance;
+pub use document::Document;
 pub use error::{AddressError, Error, os_error_text};
 pub use keyring::{KeyChange, KeyringPool};
 pub use kv::{Condition, KvPast, KvScan, PutOptions};

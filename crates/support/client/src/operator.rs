@@ -1,8 +1,13 @@
 //! `/v1/status` and `/v1/operator/raft`.
 
-use bytes::Bytes;
-use model::{AutopilotConfig, Json, MigrationStatus, RaftConfiguration, Replication};
+use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use model::{
+    AutopilotConfig, AutopilotState, MigrationStatus, RaftConfiguration, Replication, ServiceUsage,
+};
+
+use crate::document::Document;
 use crate::error::Error;
 use crate::query::{QueryOptions, Target};
 use crate::transport::{Client, Method, decode_response};
@@ -108,7 +113,10 @@ impl Client {
     }
 
     /// Returns the health of the servers.
-    pub async fn autopilot_state(&self, options: &QueryOptions) -> Result<Json, Error> {
+    pub async fn autopilot_state(
+        &self,
+        options: &QueryOptions,
+    ) -> Result<Document<AutopilotState>, Error> {
         Ok(self.get_json(Target::new("/v1/operator/autopilot/state"), options).await?.rows)
     }
 
@@ -131,9 +139,18 @@ impl Client {
     }
 
     /// Returns the number of registered objects in one or all datacenters.
-    pub async fn usage(&self, is_global: bool, options: &QueryOptions) -> Result<Json, Error> {
+    pub async fn usage(
+        &self,
+        is_global: bool,
+        options: &QueryOptions,
+    ) -> Result<BTreeMap<String, ServiceUsage>, Error> {
+        #[derive(serde::Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct Response {
+            usage: BTreeMap<String, ServiceUsage>,
+        }
         let target = Target::new("/v1/operator/usage");
         let target = if is_global { target.key("global") } else { target };
-        Ok(self.get_json(target, options).await?.rows)
+        Ok(self.get_json::<Response>(target, options).await?.rows.usage)
     }
 }

@@ -1,7 +1,8 @@
 //! `consul acl bootstrap`, `set-agent-token`, `translate-rules` and `explain`.
 
 use anyhow::{Context as _, bail};
-use serde_json::json;
+use client::Document;
+use model::{AclExplanation, AclToken};
 
 use super::{FORMAT, META, render, show};
 use crate::command::{Command, Outcome, Report, Run, Shared, usage_error};
@@ -67,14 +68,15 @@ pub const EXPLAIN: Command = Command {
 };
 
 fn bootstrap(parsed: &Parsed) -> Outcome {
-    let body = match parsed.args.as_slice() {
-        [] => json!({}),
+    let mut body = Document::<AclToken>::default();
+    match parsed.args.as_slice() {
+        [] => {}
         [secret] => {
             let bytes = data(secret)?;
-            json!({"BootstrapSecret": String::from_utf8_lossy(&bytes).trim()})
+            body.set_extra("BootstrapSecret", String::from_utf8_lossy(&bytes).trim());
         }
         more => return Err(usage_error(too_many("1", more.len()))),
-    };
+    }
     with_agent(parsed, async |client| {
         let created =
             client.acl_put(&["bootstrap"], &body, &query_options(parsed).datacenter).await;
@@ -135,14 +137,14 @@ fn explain(parsed: &Parsed) -> Outcome {
         let pairs = [("resource", resource.as_str()), ("access", access.as_str()), ("name", name)];
         let found = client.acl_read(&["explain"], &pairs, &query_options(parsed)).await;
         let found = found.context("Error explaining")?;
-        Ok(render(parsed, &found, |it, _| {
-            let mut out = if it["Allowed"] == true { "Allowed" } else { "Denied" }.to_owned();
-            match (it["Rule"].as_str(), it["Policy"].as_str()) {
+        Ok(render(parsed, &found, |it: &AclExplanation, _| {
+            let mut out = if it.allowed { "Allowed" } else { "Denied" }.to_owned();
+            match (&it.rule, &it.policy) {
                 (Some(rule), Some(policy)) => out.push_str(&format!(" by {policy:?}: {rule}\n")),
                 (Some(rule), None) => out.push_str(&format!(" by: {rule}\n")),
                 (None, _) => out.push_str(" by the default policy: no rule speaks of it\n"),
             }
-            if let Some(rule) = it["MinimalRule"].as_str() {
+            if let Some(rule) = &it.minimal_rule {
                 out.push_str(&format!("This rule would allow it: {rule}\n"));
             }
             out

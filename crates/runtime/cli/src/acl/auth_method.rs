@@ -1,11 +1,12 @@
 //! `consul acl auth-method`.
 
 use anyhow::{Context as _, Result, bail};
-use model::Json;
-use serde_json::json;
+use client::Document;
+use model::AclAuthMethod;
 
 use super::{
-    DESCRIPTION, FORMAT, META, NAME, NO_MERGE, found, group, render, required, rows, set, show,
+    DESCRIPTION, FORMAT, META, NAME, NO_MERGE, found, group, render, render_list, required, set,
+    show,
 };
 use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -60,23 +61,29 @@ fn value_of(parsed: &Parsed, flag: Flag) -> Result<Option<String>> {
     parsed.text(flag).map(read).transpose()
 }
 
-fn fill(body: &mut Json, parsed: &Parsed) -> Result<()> {
-    set(body, "Description", parsed.value(DESCRIPTION));
-    set(body, "DisplayName", parsed.value(DISPLAY_NAME));
-    set(body, "MaxTokenTTL", parsed.text(MAX_TTL));
-    set(body, "TokenLocality", parsed.text(LOCALITY));
+fn fill(body: &mut AclAuthMethod, parsed: &Parsed) -> Result<()> {
+    set(&mut body.description, parsed.value(DESCRIPTION));
+    set(&mut body.display_name, parsed.value(DISPLAY_NAME));
+    set(&mut body.max_token_ttl, parsed.text(MAX_TTL));
+    set(&mut body.token_locality, parsed.text(LOCALITY));
     if let Some(config) = value_of(parsed, CONFIG)? {
-        body["Config"] =
+        body.config =
             serde_json::from_str(&config).context("Error parsing JSON for auth method config")?;
     }
-    if body["Type"] == "kubernetes" {
+    if body.kind == "kubernetes" {
         for (flag, key) in [(HOST, "Host"), (CA, "CACert"), (JWT, "ServiceAccountJWT")] {
             if let Some(value) = value_of(parsed, flag)? {
-                body["Config"][key] = Json::String(value);
+                body.config[key] = value.into();
             }
         }
     }
     Ok(())
+}
+
+fn blank(name: &str, kind: &str) -> Document<AclAuthMethod> {
+    let mut method = Document::<AclAuthMethod>::default();
+    (method.name, method.kind) = (name.to_owned(), kind.to_owned());
+    method
 }
 
 fn create(parsed: &Parsed) -> Outcome {
@@ -87,7 +94,7 @@ fn create(parsed: &Parsed) -> Outcome {
             required(parsed, flag)?;
         }
     }
-    let mut body = json!({"Name": name, "Type": kind});
+    let mut body = blank(name, kind);
     fill(&mut body, parsed)?;
     with_agent(parsed, async |client| {
         let saved =
@@ -117,9 +124,9 @@ fn update(parsed: &Parsed) -> Outcome {
     };
     with_agent(parsed, async |client| {
         let read = client.acl_read(&["auth-method", name], &[], &query_options(parsed)).await;
-        let old = found(read, missing(name), "Error when retrieving current auth method")?;
-        let mut body =
-            if parsed.is_set(NO_MERGE) { json!({"Name": name, "Type": old["Type"]}) } else { old };
+        let old: Document<AclAuthMethod> =
+            found(read, missing(name), "Error when retrieving current auth method")?;
+        let mut body = if parsed.is_set(NO_MERGE) { blank(name, &old.kind) } else { old };
         fill(&mut body, parsed)?;
         let saved =
             client.acl_put(&["auth-method", name], &body, &query_options(parsed).datacenter).await;
@@ -144,8 +151,6 @@ fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let all = client.acl_read(&["auth-methods"], &[], &query_options(parsed)).await;
         let all = all.context("Failed to retrieve the auth method list")?;
-        Ok(render(parsed, &all, |all, meta| {
-            rows(all).map(|one| show::listed_auth_method(one, meta)).collect::<String>() + "\n"
-        }))
+        Ok(render_list(parsed, &all, show::listed_auth_method))
     })
 }

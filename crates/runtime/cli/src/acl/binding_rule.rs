@@ -1,13 +1,12 @@
 //! `consul acl binding-rule`.
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use client::Client;
-use model::Json;
-use serde_json::json;
+use client::{Client, Document};
+use model::{AclBindingRule, TemplateVariables};
 
 use super::{
-    DESCRIPTION, FORMAT, ID, META, NO_MERGE, ObjectKind, found, full_id, group, render, required,
-    rows, set, show,
+    DESCRIPTION, FORMAT, ID, META, NO_MERGE, ObjectKind, found, full_id, group, render,
+    render_list, required, set, show,
 };
 use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -50,36 +49,38 @@ commands! { "acl binding-rule";
 }
 
 async fn id_of(client: &Client, parsed: &Parsed, id: &str) -> Result<String> {
-    let found = full_id(
-        client,
-        parsed,
-        ObjectKind { list: "binding-rules", noun: "rule", id_field: "ID" },
-        id,
-    )
-    .await;
+    let found =
+        full_id(client, parsed, ObjectKind { list: "binding-rules", noun: "rule" }, id).await;
     found.context("Error determining binding rule ID")
 }
 
-fn fill(body: &mut Json, parsed: &Parsed) -> Result<()> {
+fn fill(body: &mut AclBindingRule, parsed: &Parsed) -> Result<()> {
     for text in parsed.values(BIND_VARS) {
         let wrong = || anyhow!("invalid value {text:?} for flag -bind-vars: use name=VALUE");
         let (name, value) = text.split_once('=').ok_or_else(wrong)?;
         if !name.eq_ignore_ascii_case("name") {
             bail!("unknown variable {name:?}: templated policies have only name");
         }
-        body["BindVars"] = json!({"Name": value});
+        body.bind_vars = Some(TemplateVariables { name: value.to_owned() });
     }
-    set(body, "Description", parsed.value(DESCRIPTION));
-    set(body, "BindType", parsed.text(BIND_TYPE));
-    set(body, "BindName", parsed.text(BIND_NAME));
-    set(body, "Selector", parsed.value(SELECTOR));
+    set(&mut body.description, parsed.value(DESCRIPTION));
+    set(&mut body.bind_type, parsed.text(BIND_TYPE));
+    set(&mut body.bind_name, parsed.text(BIND_NAME));
+    set(&mut body.selector, parsed.value(SELECTOR));
     Ok(())
+}
+
+fn blank(id: &str, method: &str) -> Document<AclBindingRule> {
+    let mut rule = Document::<AclBindingRule>::default();
+    (rule.id, rule.auth_method) = (id.to_owned(), method.to_owned());
+    rule.bind_type = "service".to_owned();
+    rule
 }
 
 fn create(parsed: &Parsed) -> Outcome {
     let method = required(parsed, METHOD)?;
     required(parsed, BIND_NAME)?;
-    let mut body = json!({"AuthMethod": method, "BindType": "service"});
+    let mut body = blank("", method);
     fill(&mut body, parsed)?;
     with_agent(parsed, async |client| {
         let saved =
@@ -111,11 +112,12 @@ fn update(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, id).await?;
         let read = client.acl_read(&["binding-rule", &id], &[], &query_options(parsed)).await;
-        let old = found(read, missing(&id), "Error when retrieving current binding rule")?;
-        let mut body = old;
+        let mut body: Document<AclBindingRule> =
+            found(read, missing(&id), "Error when retrieving current binding rule")?;
+
         if parsed.is_set(NO_MERGE) {
             required(parsed, BIND_NAME)?;
-            body = json!({"ID": id, "AuthMethod": body["AuthMethod"], "BindType": "service"});
+            body = blank(&id, &body.auth_method);
         }
         fill(&mut body, parsed)?;
         let saved =
@@ -145,8 +147,6 @@ fn list(parsed: &Parsed) -> Outcome {
             .acl_read(&["binding-rules"], &[("authmethod", method)], &query_options(parsed))
             .await;
         let all = all.context("Failed to retrieve the binding rule list")?;
-        Ok(render(parsed, &all, |all, meta| {
-            rows(all).map(|one| show::listed_binding_rule(one, meta)).collect::<String>() + "\n"
-        }))
+        Ok(render_list(parsed, &all, show::listed_binding_rule))
     })
 }

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use client::Client;
-use model::Json;
-use serde_json::json;
+use model::{AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy};
+use serde::Deserialize;
 
-use super::rows;
-use super::show::{text, texts, token_head};
-use crate::connect::query_options;
+use super::preview;
+use super::show::{Links, datacenters, token_head};
 use crate::flags::Parsed;
 
 const SERVICE: &str = "builtin/service";
@@ -21,33 +20,48 @@ type Templated = (String, String);
 /// Description and rules by template and name.
 type Rules = BTreeMap<Templated, (String, String)>;
 
-/// Returns the templated policies of a token or role, including those of its identities.
-fn templated(holder: &Json) -> Vec<Templated> {
-    let service = rows(&holder["ServiceIdentities"])
-        .map(|it| (SERVICE.to_owned(), text(it, "ServiceName").to_owned()));
-    let node = rows(&holder["NodeIdentities"])
-        .map(|it| (NODE.to_owned(), text(it, "NodeName").to_owned()));
-    service.chain(node).chain(rows(&holder["TemplatedPolicies"]).map(of_policy)).collect()
+/// Fields that `?expanded` adds to a token.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Expansion {
+    expanded_policies: Vec<AclPolicy>,
+    expanded_roles: Vec<AclRole>,
+    resolved_by_agent: String,
+    #[serde(rename = "AgentACLDefaultPolicy")]
+    default_policy: String,
+    #[serde(rename = "AgentACLDownPolicy")]
+    down_policy: String,
 }
 
-fn of_policy(policy: &Json) -> Templated {
-    (text(policy, "TemplateName").to_owned(), text(&policy["TemplateVariables"], "name").to_owned())
+/// Returns the templated policies of a token or role, including those of its identities.
+fn templated(links: &Links<'_>) -> Vec<Templated> {
+    let service = links.services.iter().map(|it| (SERVICE.to_owned(), it.service_name.clone()));
+    let node = links.nodes.iter().map(|it| (NODE.to_owned(), it.node_name.clone()));
+    service.chain(node).chain(links.templated.iter().map(of_policy)).collect()
+}
+
+fn of_policy(policy: &TemplatedPolicy) -> Templated {
+    (policy.template_name.clone(), policy.variable().to_owned())
 }
 
 /// Fetches the rules of all templated policies of an expanded token.
-pub async fn rules(client: &Client, parsed: &Parsed, token: &Json) -> Result<Rules> {
+pub async fn rules(
+    client: &Client,
+    parsed: &Parsed,
+    token: &AclToken,
+    expansion: &Expansion,
+) -> Result<Rules> {
     let mut rules = Rules::new();
-    for of_one in std::iter::once(token).chain(rows(&token["ExpandedRoles"])).flat_map(templated) {
+    let roles = expansion.expanded_roles.iter().map(Links::of_role);
+    for of_one in std::iter::once(Links::of_token(token)).chain(roles).flat_map(|it| templated(&it))
+    {
         if rules.contains_key(&of_one) {
             continue;
         }
         let (template, name) = &of_one;
-        let variables = if name.is_empty() { json!({}) } else { json!({"Name": name}) };
-        let path = ["templated-policy", "preview", template];
-        let policy = client.acl_post(&path, &variables, &query_options(parsed).datacenter).await;
+        let policy = preview(client, parsed, template, name).await;
         let policy = policy.with_context(|| format!("Error reading the rules of {template}"))?;
-        let rendered = (text(&policy, "Description").to_owned(), text(&policy, "Rules").to_owned());
-        rules.insert(of_one, rendered);
+        rules.insert(of_one, (policy.description.clone(), policy.rules.clone()));
     }
     Ok(rules)
 }
@@ -71,50 +85,44 @@ impl Page {
     }
 
     /// Writes the policies and identities of a token or role, with a heading for each kind.
-    fn write_links(&mut self, depth: usize, holder: &Json, token: &Json, rules: &Rules) {
-        let mut all = rows(&holder["Policies"]).peekable();
-        if all.peek().is_some() {
+    fn write_links(
+        &mut self,
+        depth: usize,
+        links: &Links<'_>,
+        policies: &[AclPolicy],
+        rules: &Rules,
+    ) {
+        if !links.policies.is_empty() {
             self.line(depth, "Policies:");
         }
-        for link in all {
-            let Some(policy) = rows(&token["ExpandedPolicies"]).find(|it| it["ID"] == link["ID"])
-            else {
+        for link in links.policies {
+            let Some(policy) = policies.iter().find(|it| it.id == link.id) else {
                 continue;
             };
-            self.line(depth + 1, &format!("Policy Name: {}", text(policy, "Name")));
-            self.line(depth + 2, &format!("ID: {}", text(policy, "ID")));
-            self.rules(depth + 2, text(policy, "Description"), text(policy, "Rules"));
+            self.line(depth + 1, &format!("Policy Name: {}", policy.name));
+            self.line(depth + 2, &format!("ID: {}", policy.id));
+            self.rules(depth + 2, &policy.description, &policy.rules);
         }
-        let service = |it: &Json| {
-            let name = text(it, "ServiceName");
-            let heading = format!("Name: {name} (Datacenters: {})", datacenters(it));
+        let service = |it: &ServiceIdentity| {
+            let name = &it.service_name;
+            let heading = format!("Name: {name} (Datacenters: {})", datacenters(&it.datacenters));
             (vec![heading], (SERVICE.to_owned(), name.to_owned()))
         };
-        let node = |it: &Json| {
-            let name = text(it, "NodeName");
-            let heading = format!("Name: {name} (Datacenter: {})", text(it, "Datacenter"));
+        let node = |it: &NodeIdentity| {
+            let name = &it.node_name;
+            let heading = format!("Name: {name} (Datacenter: {})", it.datacenter);
             (vec![heading], (NODE.to_owned(), name.to_owned()))
         };
-        let templated = |it: &Json| {
+        let templated = |it: &TemplatedPolicy| {
             let (template, name) = of_policy(it);
             let mut lines = vec![template.clone()];
             lines.extend((!name.is_empty()).then(|| format!("\tName: {name}")));
-            lines.push(format!("\tDatacenters: {}", datacenters(it)));
+            lines.push(format!("\tDatacenters: {}", datacenters(&it.datacenters)));
             (lines, (template, name))
         };
-        self.templated(
-            depth,
-            "Service Identities:",
-            rows(&holder["ServiceIdentities"]).map(service),
-            rules,
-        );
-        self.templated(depth, "Node Identities:", rows(&holder["NodeIdentities"]).map(node), rules);
-        self.templated(
-            depth,
-            "Templated Policies:",
-            rows(&holder["TemplatedPolicies"]).map(templated),
-            rules,
-        );
+        self.templated(depth, "Service Identities:", links.services.iter().map(service), rules);
+        self.templated(depth, "Node Identities:", links.nodes.iter().map(node), rules);
+        self.templated(depth, "Templated Policies:", links.templated.iter().map(templated), rules);
     }
 
     fn templated(
@@ -136,25 +144,19 @@ impl Page {
     }
 }
 
-fn datacenters(of_one: &Json) -> String {
-    Some(texts(&of_one["Datacenters"]))
-        .filter(|names| !names.is_empty())
-        .unwrap_or_else(|| "all".to_owned())
-}
-
 /// Formats an expanded token: its own rules, followed by the defaults of the agent.
-pub fn token(token: &Json, with_meta: bool, rules: &Rules) -> String {
+pub fn token(token: &AclToken, expansion: &Expansion, with_meta: bool, rules: &Rules) -> String {
     let mut page = Page(token_head(token, with_meta));
-    page.write_links(0, token, token, rules);
-    let mut roles = rows(&token["ExpandedRoles"]).peekable();
-    if roles.peek().is_some() {
+    let Expansion { expanded_policies: policies, expanded_roles: roles, .. } = expansion;
+    page.write_links(0, &Links::of_token(token), policies, rules);
+    if !roles.is_empty() {
         page.line(0, "Roles:");
     }
     for role in roles {
-        page.line(1, &format!("Role Name: {}", text(role, "Name")));
-        page.line(2, &format!("ID: {}", text(role, "ID")));
-        page.line(2, &format!("Description: {}", text(role, "Description")));
-        page.write_links(2, role, token, rules);
+        page.line(1, &format!("Role Name: {}", role.name));
+        page.line(2, &format!("ID: {}", role.id));
+        page.line(2, &format!("Description: {}", role.description));
+        page.write_links(2, &Links::of_role(role), policies, rules);
     }
     page.line(0, "=== End of Authorizer Layer 0: Token ===");
     page.line(0, "=== Start of Authorizer Layer 2: Agent Configuration Defaults (Inherited) ===");
@@ -162,16 +164,19 @@ pub fn token(token: &Json, with_meta: bool, rules: &Rules) -> String {
         0,
         "Description: Set in the configuration of the agent that was asked; other agents may have other values",
     );
-    page.line(0, &format!("Resolved By Agent: {:?}\n", text(token, "ResolvedByAgent")));
-    page.line(0, &format!("Default Policy: {}", text(token, "AgentACLDefaultPolicy")));
+    page.line(0, &format!("Resolved By Agent: {:?}\n", expansion.resolved_by_agent));
+    page.line(0, &format!("Default Policy: {}", expansion.default_policy));
     page.line(1, "Description: Decides where no rule above matches (acl.default_policy)\n");
-    page.line(0, &format!("Down Policy: {}", text(token, "AgentACLDownPolicy")));
+    page.line(0, &format!("Down Policy: {}", expansion.down_policy));
     page.line(1, "Description: Decides while the servers cannot be asked about the token (acl.down_policy)\n");
     page.0
 }
 
 #[cfg(test)]
 mod tests {
+    use model::protection::decode;
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -197,7 +202,8 @@ mod tests {
                 ("of a service".to_owned(), "service \"web\" { policy = \"write\" }\n".to_owned()),
             ),
         ]);
-        let rendered = token(&value, false, &rules);
+        let (value, expansion) = (decode(&value).unwrap(), decode(&value).unwrap());
+        let rendered = token(&value, &expansion, false, &rules);
         for part in [
             "Policies:\n\tPolicy Name: read\n\t\tID: 1\n\t\tDescription: \n\t\tRules:\n",
             "\t\t\tkey \"a\" {\n\t\t\t  policy = \"read\"\n\t\t\t}\n\n",
@@ -208,6 +214,6 @@ mod tests {
         ] {
             assert!(rendered.contains(part), "{part}\nis not in\n{rendered}");
         }
-        assert_eq!(templated(&value), [of_one(NODE, "n1")]);
+        assert_eq!(templated(&Links::of_token(&value)), [of_one(NODE, "n1")]);
     }
 }

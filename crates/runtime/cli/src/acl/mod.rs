@@ -29,9 +29,13 @@ pub mod templated_policy;
 pub mod token;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use client::{Client, Error};
-use model::Json;
-use serde_json::json;
+use client::{Client, Document, Error};
+use model::{
+    AclLink, Json, List, NodeIdentity, ServiceIdentity, TemplateVariables, TemplatedPolicy,
+    to_value,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
 use super::connect::query_options;
@@ -99,21 +103,21 @@ const VARIABLE: Flag = Flag::new(
 );
 
 /// Creates or replaces an object and prints it. With `-dry-run`, only prints the effects.
-async fn put(
+async fn put<T: Serialize + DeserializeOwned>(
     client: &Client,
     parsed: &Parsed,
     below: &[&str],
-    body: &Json,
+    body: &Document<T>,
     wrong: &str,
-    pretty: impl FnOnce(&Json, bool) -> String,
+    pretty: impl FnOnce(&T, bool) -> String,
 ) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set(DRY_RUN) {
         let effect = client
-            .acl_dry_run(below, Some(body), &datacenter)
+            .acl_dry_run(below, Some(&to_value(body)), &datacenter)
             .await
             .with_context(|| wrong.to_owned())?;
-        return Ok(render(parsed, &effect, |effect, _| show::effect(effect)));
+        return Ok(report(parsed, &effect, || show::effect(&effect)));
     }
     let saved = client.acl_put(below, body, &datacenter).await.with_context(|| wrong.to_owned())?;
     Ok(render(parsed, &saved, pretty))
@@ -131,15 +135,15 @@ async fn delete(
     if parsed.is_set(DRY_RUN) {
         let effect =
             client.acl_dry_run(below, None, &datacenter).await.with_context(|| wrong.to_owned())?;
-        return Ok(render(parsed, &effect, |effect, _| show::effect(effect)));
+        return Ok(report(parsed, &effect, || show::effect(&effect)));
     }
     client.acl_delete(below, &datacenter).await.with_context(|| wrong.to_owned())?;
     Ok(Report::line(done))
 }
 
 /// Returns the variables from `-var`.
-fn variables(parsed: &Parsed) -> Result<Json> {
-    let mut variables = json!({});
+fn variables(parsed: &Parsed) -> Result<TemplateVariables> {
+    let mut variables = TemplateVariables::default();
     for text in parsed.values(VARIABLE) {
         let wrong =
             || anyhow!("Malformed -var argument: {text:?}: it must be NAME:VALUE, as name:web");
@@ -147,27 +151,50 @@ fn variables(parsed: &Parsed) -> Result<Json> {
         if !name.eq_ignore_ascii_case("name") {
             bail!("unknown variable {name:?}: templated policies have only name");
         }
-        variables["Name"] = json!(value);
+        value.clone_into(&mut variables.name);
     }
     Ok(variables)
 }
 
+fn templated_policy(name: &str, variables: TemplateVariables) -> TemplatedPolicy {
+    TemplatedPolicy {
+        template_name: name.to_owned(),
+        template_variables: Some(variables),
+        datacenters: Vec::new(),
+    }
+}
+
+/// Renders a templated policy.
+async fn preview(
+    client: &Client,
+    parsed: &Parsed,
+    template: &str,
+    name: &str,
+) -> Result<Document<model::AclPolicy>, Error> {
+    let variables =
+        if name.is_empty() { serde_json::json!({}) } else { serde_json::json!({"Name": name}) };
+    let path = ["templated-policy", "preview", template];
+    client.acl_post(&path, &variables, &query_options(parsed).datacenter).await
+}
+
 /// Returns the templated policies from the flags.
-fn templated_policies(parsed: &Parsed) -> Result<Vec<Json>> {
+fn templated_policies(parsed: &Parsed) -> Result<Vec<TemplatedPolicy>> {
     templated_policies_of(parsed, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE)
 }
 
 /// Returns the templated policies from a name flag with `-var`, or from a file flag.
-fn templated_policies_of(parsed: &Parsed, name_flag: Flag, file_flag: Flag) -> Result<Vec<Json>> {
+fn templated_policies_of(
+    parsed: &Parsed,
+    name_flag: Flag,
+    file_flag: Flag,
+) -> Result<Vec<TemplatedPolicy>> {
     let variables = variables(parsed)?;
     match (parsed.text(name_flag), parsed.text(file_flag)) {
         (Some(_), Some(_)) => Err(anyhow!(
             "Cannot combine -{name_flag} with -{file_flag}; use the file alone for several templated policies"
         )),
-        (Some(name), None) => {
-            Ok(vec![json!({"TemplateName": name, "TemplateVariables": variables})])
-        }
-        (None, _) if variables != json!({}) => {
+        (Some(name), None) => Ok(vec![templated_policy(name, variables)]),
+        (None, _) if parsed.value(VARIABLE).is_some() => {
             Err(anyhow!("Cannot specify variables without specifying -{name_flag}"))
         }
         (None, Some(path)) => {
@@ -183,7 +210,7 @@ fn templated_policies_of(parsed: &Parsed, name_flag: Flag, file_flag: Flag) -> R
 
 /// Parses templated policies in HCL or JSON: blocks such as
 /// `TemplatedPolicy "NAME" { Name = "web" }`.
-fn templated_policies_in(text: &str) -> Result<Vec<Json>> {
+fn templated_policies_in(text: &str) -> Result<Vec<TemplatedPolicy>> {
     let document = config::parse_document(text).map_err(anyhow::Error::msg)?;
     let mut policies = Vec::new();
     for (key, blocks) in document.as_object().into_iter().flatten() {
@@ -194,7 +221,8 @@ fn templated_policies_in(text: &str) -> Result<Vec<Json>> {
         for (name, bodies) in blocks.iter().filter_map(Json::as_object).flatten() {
             let bodies = bodies.as_array().map_or(std::slice::from_ref(bodies), Vec::as_slice);
             for body in bodies {
-                policies.push(json!({"TemplateName": name, "TemplateVariables": body}));
+                let variables = lenient::decode(&body.into(), &lenient::refuse)?;
+                policies.push(templated_policy(name, variables));
             }
         }
     }
@@ -208,8 +236,15 @@ struct ObjectKind {
     list: &'static str,
     /// Name in messages.
     noun: &'static str,
-    /// JSON field with the ID.
-    id_field: &'static str,
+}
+
+/// Identity of any object in a list.
+#[derive(Deserialize)]
+struct Listed {
+    #[serde(rename = "ID", alias = "AccessorID")]
+    id: String,
+    #[serde(rename = "Name", default)]
+    name: String,
 }
 
 /// Expands an ID prefix to the full ID.
@@ -219,12 +254,12 @@ async fn full_id(
     kind: ObjectKind,
     prefix: &str,
 ) -> Result<String> {
-    let ObjectKind { list, noun, id_field } = kind;
+    let ObjectKind { list, noun } = kind;
     if prefix.len() == 36 {
         return Ok(prefix.to_owned());
     }
-    let rows = client.acl_read(&[list], &[], &query_options(parsed)).await?;
-    let ids = rows.as_array().into_iter().flatten().filter_map(|row| row[id_field].as_str());
+    let rows: List<Listed> = client.acl_read(&[list], &[], &query_options(parsed)).await?;
+    let ids = rows.iter().map(|row| row.id.as_str());
     let found: Vec<&str> = ids.filter(|id| id.starts_with(prefix)).collect();
     match found.as_slice() {
         [id] => Ok((*id).to_owned()),
@@ -235,17 +270,16 @@ async fn full_id(
 
 /// Returns the ID of the object that `-id` or `-name` selects.
 async fn id_of(client: &Client, parsed: &Parsed, kind: ObjectKind) -> Result<String> {
-    let ObjectKind { list, noun, .. } = kind;
+    let ObjectKind { list, noun } = kind;
     let failed = || format!("Error determining {noun} ID");
     match (parsed.text(ID), parsed.text(NAME)) {
         (Some(id), _) => full_id(client, parsed, kind, id).await.with_context(failed),
         (None, Some(name)) => {
             let rows = client.acl_read(&[list], &[], &query_options(parsed)).await;
-            let rows = rows.with_context(failed)?;
-            let found = rows.as_array().into_iter().flatten().find(|row| row["Name"] == name);
-            found
-                .and_then(|row| row["ID"].as_str())
-                .map(str::to_owned)
+            let rows: List<Listed> = rows.with_context(failed)?;
+            rows.iter()
+                .find(|row| row.name == name)
+                .map(|row| row.id.clone())
                 .with_context(|| format!("{}: No such {noun} with name {name}", failed()))
         }
         (None, None) => Err(anyhow!("Must specify either the -id or -name parameters")),
@@ -253,53 +287,72 @@ async fn id_of(client: &Client, parsed: &Parsed, kind: ObjectKind) -> Result<Str
 }
 
 /// Links by the flags of ids and names.
-fn links(parsed: &Parsed, ids: Flag, names: Flag) -> Vec<Json> {
-    let by_name = parsed.values(names).map(|name| json!({"Name": name}));
-    by_name.chain(parsed.values(ids).map(|id| json!({"ID": id}))).collect()
+fn links(parsed: &Parsed, ids: Flag, names: Flag) -> Vec<AclLink> {
+    let link = |id: &str, name: &str| AclLink { id: id.to_owned(), name: name.to_owned() };
+    let by_name = parsed.values(names).map(|name| link("", name));
+    by_name.chain(parsed.values(ids).map(|id| link(id, ""))).collect()
 }
 
-fn service_identities(parsed: &Parsed) -> Vec<Json> {
+fn service_identities(parsed: &Parsed) -> Vec<ServiceIdentity> {
     let identity = |text: &str| {
         let (name, datacenters) = text.split_once(':').unwrap_or((text, ""));
-        let datacenters: Vec<&str> = datacenters.split(',').filter(|dc| !dc.is_empty()).collect();
-        json!({"ServiceName": name, "Datacenters": datacenters})
+        let datacenters =
+            datacenters.split(',').filter(|dc| !dc.is_empty()).map(str::to_owned).collect();
+        ServiceIdentity { service_name: name.to_owned(), datacenters }
     };
     parsed.values(SERVICE_IDENTITY).map(identity).collect()
 }
 
-fn node_identities(parsed: &Parsed) -> Result<Vec<Json>> {
+fn node_identities(parsed: &Parsed) -> Result<Vec<NodeIdentity>> {
     let identity = |text: &str| match text.split_once(':') {
-        Some((node, datacenter)) => Ok(json!({"NodeName": node, "Datacenter": datacenter})),
+        Some((node, datacenter)) => {
+            Ok(NodeIdentity { node_name: node.to_owned(), datacenter: datacenter.to_owned() })
+        }
         None => Err(anyhow!("Malformed -node-identity argument: {text:?}: it must be NODE:DC")),
     };
     parsed.values(NODE_IDENTITY).map(identity).collect()
 }
 
-/// Appends rows to those of a field, without duplicates.
-fn joined(old: &Json, key: &str, more: Vec<Json>) -> Json {
-    let mut all: Vec<Json> = old[key].as_array().cloned().unwrap_or_default();
-    let same = |one: &Json, other: &Json| {
-        ["ID", "Name"].iter().any(|key| one[*key].is_string() && one[*key] == other[*key])
-            || one == other
-    };
+/// Appends the rows for which `all` has no `same` one.
+fn join<T>(all: &mut Vec<T>, more: Vec<T>, same: fn(&T, &T) -> bool) {
     for one in more {
         if !all.iter().any(|other| same(&one, other)) {
             all.push(one);
         }
     }
-    Json::Array(all)
 }
 
-/// Formats an object according to `-format`.
-fn render(parsed: &Parsed, value: &Json, pretty: impl FnOnce(&Json, bool) -> String) -> Report {
+/// Returns whether two links have the same ID or the same name.
+fn same_link(one: &AclLink, other: &AclLink) -> bool {
+    (!one.id.is_empty() && one.id == other.id) || (!one.name.is_empty() && one.name == other.name)
+}
+
+/// Formats a response according to `-format`.
+fn report(parsed: &Parsed, response: &impl Serialize, pretty: impl FnOnce() -> String) -> Report {
     match parsed.text(FORMAT) {
-        Some("json") => Report::line(pretty_json(value, b"    ")),
-        _ => Report { out: pretty(value, parsed.is_set(META)).into_bytes(), ..Report::default() },
+        Some("json") => Report::line(pretty_json(&to_value(response), b"    ")),
+        _ => Report { out: pretty().into_bytes(), ..Report::default() },
     }
 }
 
-fn rows(list: &Json) -> impl Iterator<Item = &Json> {
-    list.as_array().into_iter().flatten()
+/// Formats an object according to `-format` and `-meta`.
+fn render<T: Serialize>(
+    parsed: &Parsed,
+    object: &Document<T>,
+    pretty: impl FnOnce(&T, bool) -> String,
+) -> Report {
+    report(parsed, object, || pretty(object, parsed.is_set(META)))
+}
+
+/// Formats a list according to `-format` and `-meta`.
+fn render_list<T: Serialize>(
+    parsed: &Parsed,
+    all: &List<Document<T>>,
+    pretty: fn(&T, bool) -> String,
+) -> Report {
+    report(parsed, all, || {
+        all.iter().map(|one| pretty(one, parsed.is_set(META))).collect::<String>() + "\n"
+    })
 }
 
 /// Returns the value of a required flag.
@@ -308,16 +361,17 @@ fn required(parsed: &Parsed, flag: Flag) -> Result<&str> {
 }
 
 /// Returns an object, or an error if it does not exist.
-fn found(read: Result<Json, Error>, missing: String, wrong: &str) -> Result<Json> {
+fn found<T>(read: Result<T, Error>, missing: String, wrong: &str) -> Result<T> {
     match read {
         Err(Error::Status { status: 404, .. }) => Err(anyhow!(missing)),
         read => read.with_context(|| wrong.to_owned()),
     }
 }
 
-fn set(body: &mut Json, key: &str, value: Option<&str>) {
+/// Replaces a text if its flag was given.
+fn set(field: &mut String, value: Option<&str>) {
     if let Some(value) = value {
-        body[key] = Json::String(value.to_owned());
+        value.clone_into(field);
     }
 }
 
@@ -328,9 +382,10 @@ mod tests {
     #[test]
     fn files_hold_several_templated_policies() {
         let text = "TemplatedPolicy \"builtin/service\" { Name = \"web\" }\nTemplatedPolicy \"builtin/dns\" {}";
-        let policy = |name: &str, variables: Json| json!({"TemplateName": name, "TemplateVariables": variables});
-        let wanted =
-            [policy("builtin/service", json!({"Name": "web"})), policy("builtin/dns", json!({}))];
+        let policy = |template, name: &str| {
+            templated_policy(template, TemplateVariables { name: name.to_owned() })
+        };
+        let wanted = [policy("builtin/service", "web"), policy("builtin/dns", "")];
         assert_eq!(templated_policies_in(text).unwrap(), wanted);
         for (text, part) in
             [("", "no TemplatedPolicy"), ("policy = 1", "it must be TemplatedPolicy"), ("{", "")]

@@ -1,18 +1,19 @@
 //! `consul acl policy`.
 
 use anyhow::{Context as _, Result, bail};
-use serde_json::json;
+use client::Document;
+use model::AclPolicy;
 
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, ObjectKind, group, id_of, put, render,
-    rows, set, show,
+    render_list, set, show,
 };
 use crate::command::{Command, Outcome, Run, Shared, usage_error};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
 
-const KIND: ObjectKind = ObjectKind { list: "policies", noun: "policy", id_field: "ID" };
+const KIND: ObjectKind = ObjectKind { list: "policies", noun: "policy" };
 const RULES: Flag =
     Flag::new("rules", ValueKind::Text("string"), "Rules as text, @FILE, or - for stdin.");
 const FROM_TOKEN: Flag = Flag::new(
@@ -55,10 +56,11 @@ fn create(parsed: &Parsed) -> Outcome {
     if parsed.text(FROM_TOKEN).is_some() {
         bail!("There are no legacy tokens, so there are no rules to take from one; give -rules.");
     }
-    let datacenters: Vec<&str> = parsed.values(DATACENTER).collect();
-    let mut body = json!({"Name": name, "Datacenters": datacenters});
-    set(&mut body, "Description", parsed.value(DESCRIPTION));
-    set(&mut body, "Rules", rules(parsed)?.as_deref());
+    let mut body = Document::<AclPolicy>::default();
+    body.name = name.to_owned();
+    body.datacenters = parsed.values(DATACENTER).map(str::to_owned).collect();
+    set(&mut body.description, parsed.value(DESCRIPTION));
+    set(&mut body.rules, rules(parsed)?.as_deref());
     with_agent(parsed, async |client| {
         put(&client, parsed, &["policy"], &body, "Failed to create new policy", show::policy).await
     })
@@ -85,18 +87,18 @@ fn update(parsed: &Parsed) -> Outcome {
             }
             _ => id_of(&client, parsed, KIND).await?,
         };
-        let mut body = json!({"ID": id});
+        let mut body = Document::<AclPolicy>::default();
+        body.id.clone_from(&id);
         if !parsed.is_set(NO_MERGE) {
             let old = client.acl_read(&["policy", &id], &[], &query_options(parsed)).await;
             body = old.context("Error when retrieving current policy")?;
         }
         // With -id the name is a new one.
-        set(&mut body, "Name", parsed.text(NAME));
-        set(&mut body, "Description", parsed.value(DESCRIPTION));
-        set(&mut body, "Rules", rules.as_deref());
-        let datacenters: Vec<&str> = parsed.values(DATACENTER).collect();
-        if !datacenters.is_empty() {
-            body["Datacenters"] = json!(datacenters);
+        set(&mut body.name, parsed.text(NAME));
+        set(&mut body.description, parsed.value(DESCRIPTION));
+        set(&mut body.rules, rules.as_deref());
+        if parsed.value(DATACENTER).is_some() {
+            body.datacenters = parsed.values(DATACENTER).map(str::to_owned).collect();
         }
         put(
             &client,
@@ -125,8 +127,6 @@ fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.acl_read(&["policies"], &[], &query_options(parsed)).await;
         let found = found.context("Failed to retrieve the policy list")?;
-        Ok(render(parsed, &found, |all, meta| {
-            rows(all).map(|one| show::listed_policy(one, meta)).collect::<String>() + "\n"
-        }))
+        Ok(render_list(parsed, &found, show::listed_policy))
     })
 }

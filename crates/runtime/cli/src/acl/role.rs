@@ -1,20 +1,20 @@
 //! `consul acl role`.
 
 use anyhow::{Context as _, Result, bail};
-use model::Json;
-use serde_json::json;
+use client::Document;
+use model::AclRole;
 
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, NODE_IDENTITY, ObjectKind, POLICY_ID,
     POLICY_NAME, SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, group, id_of,
-    joined, links, node_identities, put, render, rows, service_identities, set, show,
-    templated_policies,
+    join, links, node_identities, put, render, render_list, same_link, service_identities, set,
+    show, templated_policies,
 };
 use crate::command::{Command, Outcome, Run, Shared, usage_error};
 use crate::connect::{query_options, with_agent};
 use crate::flags::Parsed;
 
-const KIND: ObjectKind = ObjectKind { list: "roles", noun: "role", id_field: "ID" };
+const KIND: ObjectKind = ObjectKind { list: "roles", noun: "role" };
 
 /// The row of the group.
 pub const COMMAND: Command =
@@ -32,11 +32,11 @@ commands! { "acl role";
     LIST "list" "Lists ACL roles" &[FORMAT, META], list;
 }
 
-fn add_links(body: &mut Json, parsed: &Parsed) -> Result<()> {
-    body["Policies"] = joined(body, "Policies", links(parsed, POLICY_ID, POLICY_NAME));
-    body["ServiceIdentities"] = joined(body, "ServiceIdentities", service_identities(parsed));
-    body["NodeIdentities"] = joined(body, "NodeIdentities", node_identities(parsed)?);
-    body["TemplatedPolicies"] = joined(body, "TemplatedPolicies", templated_policies(parsed)?);
+fn add_links(role: &mut AclRole, parsed: &Parsed) -> Result<()> {
+    join(&mut role.policies, links(parsed, POLICY_ID, POLICY_NAME), same_link);
+    join(&mut role.service_identities, service_identities(parsed), PartialEq::eq);
+    join(&mut role.node_identities, node_identities(parsed)?, PartialEq::eq);
+    join(&mut role.templated_policies, templated_policies(parsed)?, PartialEq::eq);
     Ok(())
 }
 
@@ -44,11 +44,11 @@ fn create(parsed: &Parsed) -> Outcome {
     let Some(name) = parsed.text(NAME) else {
         return Err(usage_error("Missing require '-name' flag"));
     };
-    let mut body = json!({"Name": name});
-    set(&mut body, "Description", parsed.value(DESCRIPTION));
+    let mut body = Document::<AclRole>::default();
+    body.name = name.to_owned();
+    set(&mut body.description, parsed.value(DESCRIPTION));
     add_links(&mut body, parsed)?;
-    let link_fields = ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"];
-    if link_fields.iter().all(|key| body[*key] == json!([])) {
+    if show::Links::of_role(&body).is_empty() {
         bail!(
             "Cannot create a role without specifying -policy-name, -policy-id, -service-identity, -node-identity or \
              -templated-policy at least once"
@@ -77,13 +77,14 @@ fn update(parsed: &Parsed) -> Outcome {
     }
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
-        let mut body = json!({"ID": id});
+        let mut body = Document::<AclRole>::default();
+        body.id.clone_from(&id);
         if !parsed.is_set(NO_MERGE) {
             let old = client.acl_read(&["role", &id], &[], &query_options(parsed)).await;
             body = old.context("Error when retrieving current role")?;
         }
-        set(&mut body, "Name", parsed.text(NAME));
-        set(&mut body, "Description", parsed.value(DESCRIPTION));
+        set(&mut body.name, parsed.text(NAME));
+        set(&mut body.description, parsed.value(DESCRIPTION));
         add_links(&mut body, parsed)?;
         put(
             &client,
@@ -110,8 +111,6 @@ fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.acl_read(&["roles"], &[], &query_options(parsed)).await;
         let found = found.context("Failed to retrieve the role list")?;
-        Ok(render(parsed, &found, |all, meta| {
-            rows(all).map(|one| show::listed_role(one, meta)).collect::<String>() + "\n"
-        }))
+        Ok(render_list(parsed, &found, show::listed_role))
     })
 }

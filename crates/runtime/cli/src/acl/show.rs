@@ -1,86 +1,118 @@
 //! Text output of ACL objects.
 
-use base64::Engine as _;
-use model::{Json, hex};
+use client::Document;
+use model::{
+    AccessChange, AccessChanges, AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole,
+    AclToken, Blob, Json, NodeIdentity, PolicyTemplate, ServiceIdentity, TemplatedPolicy,
+    Timestamp, hex,
+};
 
-/// Returns a text field; empty when there is none.
-pub fn text<'a>(value: &'a Json, key: &str) -> &'a str {
-    value[key].as_str().unwrap_or_default()
+/// Permissions of a token or role.
+pub struct Links<'a> {
+    /// Linked policies.
+    pub policies: &'a [AclLink],
+    /// Linked roles.
+    pub roles: &'a [AclLink],
+    /// Service identities.
+    pub services: &'a [ServiceIdentity],
+    /// Node identities.
+    pub nodes: &'a [NodeIdentity],
+    /// Templated policies.
+    pub templated: &'a [TemplatedPolicy],
 }
 
-fn list<'a>(value: &'a Json, key: &str) -> Vec<&'a Json> {
-    value[key].as_array().into_iter().flatten().collect()
+impl<'a> Links<'a> {
+    /// Returns the permissions of a token.
+    pub fn of_token(token: &'a AclToken) -> Self {
+        Self {
+            policies: &token.policies,
+            roles: &token.roles,
+            services: &token.service_identities,
+            nodes: &token.node_identities,
+            templated: &token.templated_policies,
+        }
+    }
+
+    /// Returns the permissions of a role.
+    pub fn of_role(role: &'a AclRole) -> Self {
+        Self {
+            policies: &role.policies,
+            roles: &[],
+            services: &role.service_identities,
+            nodes: &role.node_identities,
+            templated: &role.templated_policies,
+        }
+    }
+
+    /// Returns whether they grant nothing.
+    pub fn is_empty(&self) -> bool {
+        self.policies.is_empty()
+            && self.roles.is_empty()
+            && self.services.is_empty()
+            && self.nodes.is_empty()
+            && self.templated.is_empty()
+    }
+
+    /// Formats policies, roles and identities, each with its heading.
+    fn format(&self, indent: &str) -> String {
+        let mut out = String::new();
+        let mut add = |heading: &str, rows: Vec<String>| {
+            if !rows.is_empty() {
+                out.push_str(&format!("{indent}{heading}:\n"));
+                rows.iter().for_each(|row| out.push_str(&format!("{indent}   {row}\n")));
+            }
+        };
+        let link = |link: &AclLink| format!("{} - {}", link.id, link.name);
+        add("Policies", self.policies.iter().map(link).collect());
+        add("Roles", self.roles.iter().map(link).collect());
+        let service = |it: &ServiceIdentity| {
+            format!("{} (Datacenters: {})", it.service_name, datacenters(&it.datacenters))
+        };
+        add("Service Identities", self.services.iter().map(service).collect());
+        let node = |it: &NodeIdentity| format!("{} (Datacenter: {})", it.node_name, it.datacenter);
+        add("Node Identities", self.nodes.iter().map(node).collect());
+        let template = |it: &TemplatedPolicy| {
+            let name = it.variable();
+            let name = if name.is_empty() { String::new() } else { format!(" name:{name}") };
+            format!("{}{name} (Datacenters: {})", it.template_name, datacenters(&it.datacenters))
+        };
+        add("Templated Policies", self.templated.iter().map(template).collect());
+        out
+    }
 }
 
-/// Returns the texts of a list, separated by commas.
-pub fn texts(value: &Json) -> String {
-    let parts = value.as_array().into_iter().flatten().filter_map(Json::as_str);
-    parts.collect::<Vec<_>>().join(", ")
+/// Formats the datacenters in which an identity is valid.
+pub fn datacenters(names: &[String]) -> String {
+    if names.is_empty() { "all".to_owned() } else { names.join(", ") }
 }
 
-/// Formats the hash and the indexes, if requested, with labels of the given width.
-fn meta(value: &Json, width: usize, wanted: bool) -> String {
+/// Formats the hash, if any, and the two indexes if they are wanted, with labels of the given width.
+fn meta(hash: &Blob, (created, modified): (u64, u64), width: usize, wanted: bool) -> String {
     if !wanted {
         return String::new();
     }
     let row = |label: &str, rendered: String| format!("{label:width$}{rendered}\n");
-    let indexes = row("Create Index:", value["CreateIndex"].to_string())
-        + &row("Modify Index:", value["ModifyIndex"].to_string());
-    if value["Hash"].is_null() {
-        return indexes;
-    }
-    let hash =
-        base64::engine::general_purpose::STANDARD.decode(text(value, "Hash")).unwrap_or_default();
-    row("Hash:", hex(hash)) + &indexes
-}
-
-/// Formats policies, roles and identities, each with its heading.
-fn format_links(value: &Json, indent: &str) -> String {
-    let mut out = String::new();
-    let mut add = |heading: &str, rows: Vec<String>| {
-        if !rows.is_empty() {
-            out.push_str(&format!("{indent}{heading}:\n"));
-            rows.iter().for_each(|row| out.push_str(&format!("{indent}   {row}\n")));
-        }
-    };
-    let link = |link: &&Json| format!("{} - {}", text(link, "ID"), text(link, "Name"));
-    add("Policies", list(value, "Policies").iter().map(link).collect());
-    add("Roles", list(value, "Roles").iter().map(link).collect());
-    let service = |it: &&Json| match texts(&it["Datacenters"]) {
-        all if all.is_empty() => format!("{} (Datacenters: all)", text(it, "ServiceName")),
-        some => format!("{} (Datacenters: {some})", text(it, "ServiceName")),
-    };
-    add("Service Identities", list(value, "ServiceIdentities").iter().map(service).collect());
-    let node =
-        |it: &&Json| format!("{} (Datacenter: {})", text(it, "NodeName"), text(it, "Datacenter"));
-    add("Node Identities", list(value, "NodeIdentities").iter().map(node).collect());
-    let template = |it: &&Json| {
-        let (name, datacenters) =
-            (text(&it["TemplateVariables"], "name"), texts(&it["Datacenters"]));
-        let name = if name.is_empty() { String::new() } else { format!(" name:{name}") };
-        let datacenters = if datacenters.is_empty() { "all" } else { &datacenters };
-        format!("{}{name} (Datacenters: {datacenters})", text(it, "TemplateName"))
-    };
-    add("Templated Policies", list(value, "TemplatedPolicies").iter().map(template).collect());
-    out
+    let indexes =
+        row("Create Index:", created.to_string()) + &row("Modify Index:", modified.to_string());
+    if hash.0.is_empty() { indexes } else { row("Hash:", hex(&hash.0)) + &indexes }
 }
 
 /// Formats a policy.
-pub fn policy(value: &Json, with_meta: bool) -> String {
+pub fn policy(value: &AclPolicy, with_meta: bool) -> String {
     format!(
         "ID:           {}\nName:         {}\nDescription:  {}\nDatacenters:  {}\n{}Rules:\n{}\n",
-        text(value, "ID"),
-        text(value, "Name"),
-        text(value, "Description"),
-        texts(&value["Datacenters"]),
-        meta(value, 14, with_meta),
-        text(value, "Rules"),
+        value.id,
+        value.name,
+        value.description,
+        value.datacenters.join(", "),
+        meta(&value.hash, (value.create_index, value.modify_index), 14, with_meta),
+        value.rules,
     )
 }
 
 /// Formats a policy template, with its schema and rules if requested.
-pub fn template(value: &Json, with_meta: bool) -> String {
-    let name = text(value, "TemplateName");
+pub fn template(value: &PolicyTemplate, with_meta: bool) -> String {
+    let name = value.template_name.as_str();
     let variables = match name {
         "builtin/service" => Some(("The name of the service", "api")),
         "builtin/node" => Some(("The node name", "node-1")),
@@ -94,158 +126,155 @@ pub fn template(value: &Json, with_meta: bool) -> String {
         }
         None => (" None".to_owned(), String::new()),
     };
-    let mut out =
-        format!("Name:            {name}\nDescription:     {}\n", text(value, "Description"));
+    let mut out = format!("Name:            {name}\nDescription:     {}\n", value.description);
     out.push_str(&format!("Input variables:{variables}\n"));
     out.push_str(&format!(
         "Example usage:\n\tconsul acl token create -templated-policy {name}{example}\n"
     ));
     if with_meta {
-        if !text(value, "Schema").is_empty() {
-            out.push_str(&format!("Schema:\n{}\n\n", text(value, "Schema")));
+        if !value.schema.is_empty() {
+            out.push_str(&format!("Schema:\n{}\n\n", value.schema));
         }
-        out.push_str(&format!("Raw Template:\n{}\n", text(value, "Template")));
+        out.push_str(&format!("Raw Template:\n{}\n", value.template));
     }
     out
 }
 
 /// Renders the effect of a change.
-pub fn effect(value: &Json) -> String {
-    let groups = value.as_array().into_iter().flatten();
-    let rendered: String = groups.map(effect_on_some).collect();
+pub fn effect(groups: &[Document<AccessChanges>]) -> String {
+    let rendered: String = groups.iter().map(|group| effect_on_some(group)).collect();
     if rendered.is_empty() { "No token would have other rights.\n".to_owned() } else { rendered }
 }
 
-fn effect_on_some(group: &Json) -> String {
+fn effect_on_some(group: &AccessChanges) -> String {
     let mut out = String::new();
-    for token in list(group, "Tokens") {
-        out.push_str(&format!("{} {:?}\n", text(token, "AccessorID"), text(token, "Description")));
+    for token in &group.tokens {
+        let description = token.description.as_deref().unwrap_or_default();
+        out.push_str(&format!("{} {description:?}\n", token.accessor_id));
     }
-    for change in list(group, "Changes") {
-        let name = if text(change, "Name").is_empty() {
-            String::new()
-        } else {
-            format!(" {:?}", text(change, "Name"))
-        };
-        let (before, after) = (text(change, "Before"), text(change, "After"));
-        out.push_str(&format!("   {}{name}: {before} -> {after}\n", text(change, "Resource")));
+    for AccessChange { resource, name, before, after } in &group.changes {
+        let name = if name.is_empty() { String::new() } else { format!(" {name:?}") };
+        out.push_str(&format!("   {resource}{name}: {before} -> {after}\n"));
     }
-    if list(group, "Changes").is_empty() {
+    if group.changes.is_empty() {
         out.push_str("   nothing that exists is concerned\n");
     }
-    match group["More"].as_u64() {
-        None | Some(0) => out,
-        Some(more) => out + &format!("   and {more} more\n"),
+    match group.more {
+        0 => out,
+        more => out + &format!("   and {more} more\n"),
     }
 }
 
 /// Formats a policy in a list.
-pub fn listed_policy(value: &Json, with_meta: bool) -> String {
+pub fn listed_policy(value: &AclPolicy, with_meta: bool) -> String {
     let indented =
-        meta(value, 14, with_meta).lines().map(|line| format!("   {line}\n")).collect::<String>();
+        indented(&meta(&value.hash, (value.create_index, value.modify_index), 14, with_meta));
     format!(
         "{}:\n   ID:           {}\n   Description:  {}\n   Datacenters:  {}\n{indented}",
-        text(value, "Name"),
-        text(value, "ID"),
-        text(value, "Description"),
-        texts(&value["Datacenters"]),
+        value.name,
+        value.id,
+        value.description,
+        value.datacenters.join(", "),
     )
 }
 
 /// Formats a role.
-pub fn role(value: &Json, with_meta: bool) -> String {
+pub fn role(value: &AclRole, with_meta: bool) -> String {
     format!(
         "ID:           {}\nName:         {}\nDescription:  {}\n{}{}",
-        text(value, "ID"),
-        text(value, "Name"),
-        text(value, "Description"),
-        meta(value, 14, with_meta),
-        format_links(value, "") + "\n",
+        value.id,
+        value.name,
+        value.description,
+        meta(&value.hash, (value.create_index, value.modify_index), 14, with_meta),
+        Links::of_role(value).format("") + "\n",
     )
 }
 
 /// Formats a role in a list.
-pub fn listed_role(value: &Json, with_meta: bool) -> String {
+pub fn listed_role(value: &AclRole, with_meta: bool) -> String {
     let indented =
-        meta(value, 14, with_meta).lines().map(|line| format!("   {line}\n")).collect::<String>();
+        indented(&meta(&value.hash, (value.create_index, value.modify_index), 14, with_meta));
     format!(
         "{}:\n   ID:           {}\n   Description:  {}\n{indented}{}",
-        text(value, "Name"),
-        text(value, "ID"),
-        text(value, "Description"),
-        format_links(value, "   "),
+        value.name,
+        value.id,
+        value.description,
+        Links::of_role(value).format("   "),
     )
 }
 
 /// `2026-11-22T21:23:19.87Z` as Go prints a time.
-fn time(text: &str) -> String {
-    text.replacen('T', " ", 1).replacen('Z', " +0000 UTC", 1)
+fn time(time: Timestamp) -> String {
+    time.to_rfc3339().replacen('T', " ", 1).replacen('Z', " +0000 UTC", 1)
 }
 
 /// Formats a token.
-pub fn token(value: &Json, with_meta: bool) -> String {
-    token_head(value, with_meta) + &format_links(value, "") + "\n"
+pub fn token(value: &AclToken, with_meta: bool) -> String {
+    token_head(value, with_meta) + &Links::of_token(value).format("") + "\n"
 }
 
 /// Formats the fields of a token that precede its policies.
-pub fn token_head(value: &Json, with_meta: bool) -> String {
+pub fn token_head(value: &AclToken, with_meta: bool) -> String {
     let mut out = String::new();
     let mut row = |label: &str, rendered: &str| out.push_str(&format!("{label:18}{rendered}\n"));
-    if !text(value, "Name").is_empty() {
-        row("Name:", text(value, "Name"));
+    if !value.name.is_empty() {
+        row("Name:", &value.name);
     }
-    row("AccessorID:", text(value, "AccessorID"));
-    row("SecretID:", text(value, "SecretID"));
+    row("AccessorID:", &value.accessor_id);
+    row("SecretID:", value.secret_id.secret());
     common(value, &mut row);
-    out + &meta(value, 18, with_meta)
+    out + &meta(&value.hash, (value.create_index, value.modify_index), 18, with_meta)
 }
 
 /// Formats a token in a list.
-pub fn listed_token(value: &Json, with_meta: bool) -> String {
+pub fn listed_token(value: &Document<AclToken>, with_meta: bool) -> String {
     let mut out = String::new();
     let mut row = |label: &str, rendered: &str| out.push_str(&format!("{label:18}{rendered}\n"));
-    row("AccessorID:", text(value, "AccessorID"));
-    match text(value, "SecretID") {
+    row("AccessorID:", &value.accessor_id);
+    match value.secret_id.secret() {
         // Servers that list no secrets may have legacy tokens.
         "" => {
             common(value, &mut row);
-            row("Legacy:", if value["Legacy"] == true { "true" } else { "false" });
+            row("Legacy:", if value.received()["Legacy"] == true { "true" } else { "false" });
         }
         secret => {
             row("SecretID:", secret);
             common(value, &mut row);
         }
     }
-    out + &meta(value, 18, with_meta) + &format_links(value, "")
+    out + &meta(&value.hash, (value.create_index, value.modify_index), 18, with_meta)
+        + &Links::of_token(value).format("")
 }
 
-fn common(value: &Json, row: &mut impl FnMut(&str, &str)) {
-    row("Description:", text(value, "Description"));
-    row("Local:", if value["Local"] == true { "true" } else { "false" });
-    if !text(value, "AuthMethod").is_empty() {
-        row("Auth Method:", text(value, "AuthMethod"));
+fn common(value: &AclToken, row: &mut impl FnMut(&str, &str)) {
+    row("Description:", &value.description);
+    row("Local:", if value.local { "true" } else { "false" });
+    if !value.auth_method.is_empty() {
+        row("Auth Method:", &value.auth_method);
     }
-    row("Create Time:", &time(text(value, "CreateTime")));
-    if !text(value, "ExpirationTime").is_empty() {
-        row("Expiration Time:", &time(text(value, "ExpirationTime")));
+    row("Create Time:", &time(value.create_time));
+    if let Some(expiration) = value.expiration_time {
+        row("Expiration Time:", &time(expiration));
     }
 }
 
 /// Formats an auth method.
-pub fn auth_method(value: &Json, with_meta: bool) -> String {
-    let mut out =
-        format!("{:15}{}\n{:15}{}\n", "Name:", text(value, "Name"), "Type:", text(value, "Type"));
-    let mut row = |label: &str, key: &str, always: bool| {
-        if always || !text(value, key).is_empty() {
-            out.push_str(&format!("{label:15}{}\n", text(value, key)));
+pub fn auth_method(value: &AclAuthMethod, with_meta: bool) -> String {
+    let mut out = format!("{:15}{}\n{:15}{}\n", "Name:", value.name, "Type:", value.kind);
+    let mut row = |label: &str, text: &str, always: bool| {
+        if always || !text.is_empty() {
+            out.push_str(&format!("{label:15}{text}\n"));
         }
     };
-    row("DisplayName:", "DisplayName", false);
-    row("Description:", "Description", true);
-    row("MaxTokenTTL:", "MaxTokenTTL", false);
-    row("TokenLocality:", "TokenLocality", false);
-    let config = crate::output::pretty_json(&sorted(&value["Config"]), b"  ");
-    format!("{out}{}Config:\n{config}\n", meta(value, 15, with_meta))
+    row("DisplayName:", &value.display_name, false);
+    row("Description:", &value.description, true);
+    row("MaxTokenTTL:", &value.max_token_ttl, false);
+    row("TokenLocality:", &value.token_locality, false);
+    let config = crate::output::pretty_json(&sorted(&value.config), b"  ");
+    format!(
+        "{out}{}Config:\n{config}\n",
+        meta(&Blob::default(), (value.create_index, value.modify_index), 15, with_meta)
+    )
 }
 
 /// Sorts the fields of all objects by name.
@@ -262,31 +291,43 @@ fn sorted(value: &Json) -> Json {
 }
 
 /// Formats an auth method in a list.
-pub fn listed_auth_method(value: &Json, with_meta: bool) -> String {
-    let mut out = format!("{}:\n   Type:         {}\n", text(value, "Name"), text(value, "Type"));
-    if !text(value, "DisplayName").is_empty() {
-        out.push_str(&format!("   DisplayName:  {}\n", text(value, "DisplayName")));
+pub fn listed_auth_method(value: &AclAuthMethod, with_meta: bool) -> String {
+    let mut out = format!("{}:\n   Type:         {}\n", value.name, value.kind);
+    if !value.display_name.is_empty() {
+        out.push_str(&format!("   DisplayName:  {}\n", value.display_name));
     }
-    out.push_str(&format!("   Description:  {}\n", text(value, "Description")));
-    out + &indented(&meta(value, 14, with_meta))
+    out.push_str(&format!("   Description:  {}\n", value.description));
+    out + &indented(&meta(
+        &Blob::default(),
+        (value.create_index, value.modify_index),
+        14,
+        with_meta,
+    ))
 }
 
 fn indented(lines: &str) -> String {
     lines.lines().map(|line| format!("   {line}\n")).collect()
 }
 
-fn binding_rule_rows(value: &Json, with_meta: bool) -> String {
-    let keys = ["AuthMethod", "Description", "BindType", "BindName", "Selector"];
-    let rows = keys.iter().map(|key| format!("{:14}{}\n", format!("{key}:"), text(value, key)));
-    rows.collect::<String>() + &meta(value, 14, with_meta)
+fn binding_rule_rows(value: &AclBindingRule, with_meta: bool) -> String {
+    let rows = [
+        ("AuthMethod:", &value.auth_method),
+        ("Description:", &value.description),
+        ("BindType:", &value.bind_type),
+        ("BindName:", &value.bind_name),
+        ("Selector:", &value.selector),
+    ];
+    let rows = rows.iter().map(|(label, text)| format!("{label:14}{text}\n"));
+    rows.collect::<String>()
+        + &meta(&Blob::default(), (value.create_index, value.modify_index), 14, with_meta)
 }
 
 /// Formats a binding rule.
-pub fn binding_rule(value: &Json, with_meta: bool) -> String {
-    format!("ID:           {}\n{}\n", text(value, "ID"), binding_rule_rows(value, with_meta))
+pub fn binding_rule(value: &AclBindingRule, with_meta: bool) -> String {
+    format!("ID:           {}\n{}\n", value.id, binding_rule_rows(value, with_meta))
 }
 
 /// Formats a binding rule in a list.
-pub fn listed_binding_rule(value: &Json, with_meta: bool) -> String {
-    format!("{}:\n{}", text(value, "ID"), indented(&binding_rule_rows(value, with_meta)))
+pub fn listed_binding_rule(value: &AclBindingRule, with_meta: bool) -> String {
+    format!("{}:\n{}", value.id, indented(&binding_rule_rows(value, with_meta)))
 }

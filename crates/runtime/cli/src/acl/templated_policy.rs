@@ -2,8 +2,11 @@
 
 use anyhow::{Context as _, bail};
 use model::Json;
+use serde_json::Map;
 
-use super::{FORMAT, META, VARIABLE, found, group, render, required, show, templated_policies_of};
+use super::{
+    FORMAT, META, VARIABLE, found, group, render, report, required, show, templated_policies_of,
+};
 use crate::command::{Command, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -36,11 +39,8 @@ commands! { "acl templated-policy";
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let all = client.acl_read(&["templated-policies"], &[], &query_options(parsed)).await;
-        let all = all.context("Failed to retrieve the templated policies")?;
-        let names = |all: &Json, _| {
-            all.as_object().into_iter().flatten().map(|(name, _)| format!("{name}\n")).collect()
-        };
-        Ok(render(parsed, &all, names))
+        let all: Map<String, Json> = all.context("Failed to retrieve the templated policies")?;
+        Ok(report(parsed, &all, || all.keys().map(|name| format!("{name}\n")).collect()))
     })
 }
 
@@ -67,12 +67,10 @@ fn preview(parsed: &Parsed) -> Outcome {
         }
         _ => bail!("Can only preview a single templated policy at a time."),
     };
-    let name = policy["TemplateName"].as_str().unwrap_or_default();
+
     with_agent(parsed, async |client| {
-        let below = ["templated-policy", "preview", name];
-        let policy = client
-            .acl_post(&below, &policy["TemplateVariables"], &query_options(parsed).datacenter)
-            .await;
+        let policy =
+            super::preview(&client, parsed, &policy.template_name, policy.variable()).await;
         Ok(render(
             parsed,
             &policy.context("Failed to generate the templated policy preview")?,

@@ -1,14 +1,13 @@
 //! `consul acl token`.
 
 use anyhow::{Context as _, Result, bail};
-use client::Client;
-use model::Json;
-use serde_json::json;
+use client::{Client, Document};
+use model::{AclToken, List, Token};
 
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NODE_IDENTITY, ObjectKind, POLICY_ID, POLICY_NAME,
     SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expanded, full_id, group,
-    joined, links, node_identities, put, render, rows, service_identities, set, show,
+    join, links, node_identities, put, render, report, same_link, service_identities, set, show,
     templated_policies,
 };
 use crate::command::{Command, Outcome, Run, Shared};
@@ -116,27 +115,29 @@ async fn accessor(client: &Client, parsed: &Parsed) -> Result<String> {
     let Some(id) = parsed.text(ACCESSOR_ID).or_else(|| parsed.text(ID)) else {
         bail!("Must specify the -accessor-id parameter");
     };
-    let found = full_id(
-        client,
-        parsed,
-        ObjectKind { list: "tokens", noun: "token", id_field: "AccessorID" },
-        id,
-    )
-    .await;
+    let found = full_id(client, parsed, ObjectKind { list: "tokens", noun: "token" }, id).await;
     found.context("Error determining token ID")
 }
 
-/// Field name, the flag that preserves its existing rows, and the new rows.
-type LinkUpdate = (&'static str, Flag, Vec<Json>);
+/// Returns a token with only the policies, roles and identities from the flags.
+fn given_links(parsed: &Parsed) -> Result<AclToken> {
+    Ok(AclToken {
+        policies: links(parsed, POLICY_ID, POLICY_NAME),
+        roles: links(parsed, ROLE_ID, ROLE_NAME),
+        service_identities: service_identities(parsed),
+        node_identities: node_identities(parsed)?,
+        templated_policies: templated_policies(parsed)?,
+        ..AclToken::default()
+    })
+}
 
-fn link_updates(parsed: &Parsed) -> Result<[LinkUpdate; 5]> {
-    Ok([
-        ("Policies", MERGE_POLICIES, links(parsed, POLICY_ID, POLICY_NAME)),
-        ("Roles", MERGE_ROLES, links(parsed, ROLE_ID, ROLE_NAME)),
-        ("ServiceIdentities", MERGE_SERVICE_IDENTITIES, service_identities(parsed)),
-        ("NodeIdentities", MERGE_NODE_IDENTITIES, node_identities(parsed)?),
-        ("TemplatedPolicies", MERGE_TEMPLATED_POLICIES, templated_policies(parsed)?),
-    ])
+/// Merges the given rows with the old ones, or replaces those. Without given rows, the old ones stay.
+fn change<T>(old: &mut Vec<T>, given: Vec<T>, merges: bool, same: fn(&T, &T) -> bool) {
+    if merges {
+        join(old, given, same);
+    } else if !given.is_empty() {
+        *old = given;
+    }
 }
 
 /// Returns the flags with each `-append-X` as `-X` and the flag that preserves the existing rows.
@@ -160,21 +161,21 @@ fn with_merge_flags(parsed: &Parsed) -> Result<Parsed> {
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let link_updates = link_updates(parsed)?;
-    if link_updates.iter().all(|(_, _, rows)| rows.is_empty()) {
+    let mut body = Document::<AclToken>::default();
+    *body = given_links(parsed)?;
+    if show::Links::of_token(&body).is_empty() {
         bail!(
             "Cannot create a token without specifying -policy-name, -policy-id, -role-name, -role-id, -service-identity, \
              -node-identity, -templated-policy or -templated-policy-file at least once"
         );
     }
-    let mut body = json!({"Local": parsed.is_set(LOCAL)});
-    set(&mut body, "Name", parsed.text(TOKEN_NAME));
-    set(&mut body, "AccessorID", parsed.text(ACCESSOR));
-    set(&mut body, "SecretID", parsed.text(SECRET));
-    set(&mut body, "Description", parsed.value(DESCRIPTION));
-    set(&mut body, "ExpirationTTL", parsed.text(TTL));
-    for (key, _, rows) in link_updates {
-        body[key] = Json::Array(rows);
+    body.local = parsed.is_set(LOCAL);
+    set(&mut body.name, parsed.text(TOKEN_NAME));
+    set(&mut body.accessor_id, parsed.text(ACCESSOR));
+    body.secret_id = Token::new(parsed.text(SECRET).unwrap_or_default());
+    set(&mut body.description, parsed.value(DESCRIPTION));
+    if let Some(ttl) = parsed.text(TTL) {
+        body.set_extra("ExpirationTTL", ttl);
     }
     with_agent(parsed, async |client| {
         put(&client, parsed, &["token"], &body, "Failed to create new token", show::token).await
@@ -186,35 +187,53 @@ fn read(parsed: &Parsed) -> Outcome {
         let id =
             if parsed.is_set(SELF) { "self".to_owned() } else { accessor(&client, parsed).await? };
         let failed = || format!("Error reading token {id:?}");
-        let found = client
+        let found: Document<AclToken> = client
             .acl_read(&["token", &id], &[], &query_options(parsed))
             .await
             .with_context(failed)?;
         if !parsed.is_set(EXPANDED) {
             return Ok(render(parsed, &found, show::token));
         }
-        let accessor = found["AccessorID"].as_str().unwrap_or_default();
+        let accessor = found.accessor_id.as_str();
         let expanded = client
             .acl_read(&["token", accessor], &[("expanded", "true")], &query_options(parsed))
             .await;
-        let expanded = expanded.with_context(failed)?;
-        let rules = expanded::rules(&client, parsed, &expanded).await?;
-        Ok(render(parsed, &expanded, |token, with_meta| expanded::token(token, with_meta, &rules)))
+        let token: Document<AclToken> = expanded.with_context(failed)?;
+        let expansion = model::protection::decode(token.received()).with_context(failed)?;
+        let rules = expanded::rules(&client, parsed, &token, &expansion).await?;
+        Ok(render(parsed, &token, |token, meta| expanded::token(token, &expansion, meta, &rules)))
     })
 }
 
 fn update(parsed: &Parsed) -> Outcome {
     let parsed = &with_merge_flags(parsed)?;
-    let link_updates = link_updates(parsed)?;
+    let given = given_links(parsed)?;
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
         let old = client.acl_read(&["token", &id], &[], &query_options(parsed)).await;
-        let mut body = old.context("Error when retrieving current token")?;
-        set(&mut body, "Description", parsed.value(DESCRIPTION));
-        for (key, merge, rows) in link_updates.into_iter().filter(|(_, _, rows)| !rows.is_empty()) {
-            body[key] =
-                if parsed.is_set(merge) { joined(&body, key, rows) } else { Json::Array(rows) };
-        }
+        let mut body: Document<AclToken> = old.context("Error when retrieving current token")?;
+        set(&mut body.description, parsed.value(DESCRIPTION));
+        let merges = |flag| parsed.is_set(flag);
+        change(&mut body.policies, given.policies, merges(MERGE_POLICIES), same_link);
+        change(&mut body.roles, given.roles, merges(MERGE_ROLES), same_link);
+        change(
+            &mut body.service_identities,
+            given.service_identities,
+            merges(MERGE_SERVICE_IDENTITIES),
+            PartialEq::eq,
+        );
+        change(
+            &mut body.node_identities,
+            given.node_identities,
+            merges(MERGE_NODE_IDENTITIES),
+            PartialEq::eq,
+        );
+        change(
+            &mut body.templated_policies,
+            given.templated_policies,
+            merges(MERGE_TEMPLATED_POLICIES),
+            PartialEq::eq,
+        );
         put(
             &client,
             parsed,
@@ -230,7 +249,8 @@ fn update(parsed: &Parsed) -> Outcome {
 fn clone(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
-        let body = json!({"Description": parsed.value(DESCRIPTION).unwrap_or_default()});
+        let mut body = Document::<AclToken>::default();
+        set(&mut body.description, parsed.value(DESCRIPTION));
         let created = client
             .acl_put(&["token", &id, "clone"], &body, &query_options(parsed).datacenter)
             .await;
@@ -250,9 +270,8 @@ fn delete(parsed: &Parsed) -> Outcome {
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.acl_read(&["tokens"], &[], &query_options(parsed)).await;
-        let found = found.context("Failed to retrieve the token list")?;
-        let pretty =
-            |all: &Json, meta| rows(all).map(|one| show::listed_token(one, meta) + "\n").collect();
-        Ok(render(parsed, &found, pretty))
+        let found: List<Document<AclToken>> = found.context("Failed to retrieve the token list")?;
+        let listed = |token| show::listed_token(token, parsed.is_set(META)) + "\n";
+        Ok(report(parsed, &found, || found.iter().map(listed).collect()))
     })
 }

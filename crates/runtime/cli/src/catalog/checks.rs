@@ -30,12 +30,12 @@ fn run(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
         bail!(too_many("0", parsed.args.len()));
     }
-    let failed = "Error listing checks";
+
     let given = [NODE, SERVICE].map(|flag| Some((flag.name, parsed.text(flag)?)));
     let (pairs, options) = (Vec::from_iter(given.into_iter().flatten()), query_options(parsed));
     with_agent(parsed, async |client| {
         let found = client.document(&["health", "runs"], &pairs, &options).await;
-        let runs: Vec<CheckRun> = serde_json::from_value(found.context(failed)?).context(failed)?;
+        let runs: Vec<CheckRun> = found.context("Error listing checks")?;
         if runs.is_empty() {
             let err = "The cluster runs no such checks; agents run their own.\n".to_owned();
             return Ok(Report { err, ..Report::default() });

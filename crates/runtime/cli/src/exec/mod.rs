@@ -171,10 +171,11 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 async fn execute(job: &Job, client: &Client) -> Outcome {
-    let facts = client.agent_self().await;
+    let facts = client.agent_info().await;
     let facts = facts.context("Error querying Consul agent")?;
-    let own = facts["Config"]["Datacenter"].as_str().unwrap_or_default();
-    let session = begin(job, client, own).await.context("Failed to create session")?;
+
+    let session =
+        begin(job, client, &facts.config.datacenter).await.context("Failed to create session")?;
     job.print_verbose(&format!("Created remote execution session: {session}"));
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;

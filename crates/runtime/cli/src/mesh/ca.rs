@@ -61,7 +61,7 @@ fn get_config(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found =
             client.document(&["connect", "ca", "configuration"], &[], &query_options(parsed)).await;
-        let found = found.context("Error querying CA configuration")?;
+        let found: Json = found.context("Error querying CA configuration")?;
         let mut rendered = serde_json::Map::new();
         for field in ["Provider", "Config", "State", "CreateIndex", "ModifyIndex"] {
             rendered.insert(field.to_owned(), found.get(field).cloned().unwrap_or_default());

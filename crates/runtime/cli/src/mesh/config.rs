@@ -137,7 +137,7 @@ fn list(parsed: &Parsed) -> Outcome {
         let filter: Vec<_> =
             parsed.text(FILTER).map(|filter| ("filter", filter)).into_iter().collect();
         let found = client.document(&["config", kind], &filter, &query_options(parsed)).await;
-        let found =
+        let found: Json =
             found.with_context(|| format!("Error listing config entries for kind {kind:?}"))?;
         // The only entry of the mesh is shown without its name.
         let name = |entry: &Json| entry["Name"].as_str().unwrap_or(kind).to_owned();

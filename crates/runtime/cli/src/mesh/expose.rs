@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use client::{Client, Method};
-use model::Json;
+use model::{IntentionAction, Json};
 use serde_json::json;
 
 use super::datacenter;
@@ -124,15 +124,12 @@ async fn allow(client: &Client, parsed: &Parsed, gateway: &str, service: &str) -
     let old = lookup.context("Error looking up existing intention")?;
 
     if let Some(mut old) = old {
-        if old["Action"] == "allow" {
+        if old.action == IntentionAction::Allow {
             return Ok(format!("Intention already exists for {names}"));
         }
-        let known = old.clone();
-        old["Action"] = "allow".into();
-        if let Some(fields) = old.as_object_mut() {
-            fields.remove("Permissions");
-        }
-        replace(client, parsed, &known, &old).await.context("Error updating intention")?;
+        old.action = IntentionAction::Allow.into();
+        old.permissions.clear();
+        replace(client, parsed, &old, &old).await.context("Error updating intention")?;
     } else {
         let new = json!({ "SourceName": gateway, "DestinationName": service, "SourceType": "consul", "Action": "allow" });
         let created = client.write_document(Method::Post, &ALL, &datacenter(parsed), &new).await;

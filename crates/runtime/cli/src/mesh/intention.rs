@@ -1,11 +1,13 @@
 //! `consul intention`.
 
+use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use client::{Client, Error, Method, os_error_text};
-use model::{DEFAULT_NAMESPACE, Json};
-use serde_json::json;
+use client::{Client, Document, Error, Method, os_error_text};
+use model::IntentionSide::{self, Destination, Source};
+use model::{DEFAULT_NAMESPACE, Intention, IntentionAction, Json, List, to_value};
+use serde::Deserialize;
 
 use super::{datacenter, group};
 use crate::command::{Command, Outcome, Report, Run, Shared};
@@ -108,29 +110,28 @@ fn split(name: &str) -> (&str, &str) {
         .unwrap_or((DEFAULT_NAMESPACE, name))
 }
 
-fn end(intention: &Json, side: &str) -> String {
-    let field = |name: &str| intention[format!("{side}{name}")].as_str().unwrap_or_default();
-    match field("NS") {
-        "" | DEFAULT_NAMESPACE => field("Name").to_owned(),
-        namespace => format!("{namespace}/{}", field("Name")),
+fn end(intention: &Intention, side: IntentionSide) -> String {
+    match intention.end(side) {
+        ("" | DEFAULT_NAMESPACE, name) => name.to_owned(),
+        (namespace, name) => format!("{namespace}/{name}"),
     }
 }
 
-fn describe(intention: &Json) -> String {
-    let tried = if intention["DryRun"] == true { ", dry run" } else { "" };
+fn describe(intention: &Intention) -> String {
+    let tried = if intention.dry_run { ", dry run" } else { "" };
     format!(
         "{} => {} ({}{tried})",
-        end(intention, "Source"),
-        end(intention, "Destination"),
+        end(intention, Source),
+        end(intention, Destination),
         action(intention)
     )
 }
 
 /// `allow`, `deny`, or the number of rules for single requests.
-fn action(intention: &Json) -> String {
-    match intention["Permissions"].as_array() {
-        Some(permissions) => format!("{} permissions", permissions.len()),
-        None => intention["Action"].as_str().unwrap_or_default().to_owned(),
+fn action(intention: &Intention) -> String {
+    match intention.permissions.len() {
+        0 => intention.action.to_string(),
+        count => format!("{count} permissions"),
     }
 }
 
@@ -138,16 +139,17 @@ fn action(intention: &Json) -> String {
 pub(super) async fn replace(
     client: &Client,
     parsed: &Parsed,
-    old: &Json,
-    new: &Json,
+    old: &Intention,
+    new: &Document<Intention>,
 ) -> Result<(), Error> {
-    if let Some(id) = old["ID"].as_str().filter(|id| !id.is_empty()) {
+    let new = &to_value(new);
+    if !old.id.is_empty() {
         return client
-            .write_document(Method::Put, &[ALL[0], ALL[1], id], &datacenter(parsed), new)
+            .write_document(Method::Put, &[ALL[0], ALL[1], &old.id], &datacenter(parsed), new)
             .await
             .map(|_| ());
     }
-    let (source, destination) = (end(old, "Source"), end(old, "Destination"));
+    let (source, destination) = (end(old, Source), end(old, Destination));
     let mut pairs = datacenter(parsed);
     pairs.extend([("source", source.as_str()), ("destination", destination.as_str())]);
     client.write_document(Method::Put, &EXACT, &pairs, new).await.map(|_| ())
@@ -156,18 +158,13 @@ pub(super) async fn replace(
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let all = client.document(&ALL, &[], &query_options(parsed)).await;
-        let all = all.context("Failed to retrieve the intentions list")?;
-        let row = |it: &Json| {
-            let id = it["ID"].as_str().unwrap_or_default().to_owned();
-            vec![
-                id,
-                end(it, "Source"),
-                action(it),
-                end(it, "Destination"),
-                it["Precedence"].to_string(),
-            ]
+        let all: List<Document<Intention>> =
+            all.context("Failed to retrieve the intentions list")?;
+        let row = |it: &Document<Intention>| {
+            let id = it.id.clone();
+            vec![id, end(it, Source), action(it), end(it, Destination), it.precedence.to_string()]
         };
-        let rows: Vec<Vec<String>> = all.as_array().into_iter().flatten().map(row).collect();
+        let rows: Vec<Vec<String>> = all.iter().map(row).collect();
         if rows.is_empty() {
             return Ok(Report {
                 err: "There are no intentions.\n".to_owned(),
@@ -183,7 +180,7 @@ fn list(parsed: &Parsed) -> Outcome {
 }
 
 /// Returns the intentions to create, from the arguments.
-fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>> {
+fn from_arguments(parsed: &Parsed) -> Result<Vec<Document<Intention>>> {
     if parsed.is_set(FILE) {
         let read = |path: &String| {
             let text = std::fs::read_to_string(path)
@@ -200,24 +197,25 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>> {
     };
     let (source, destination) = (split(source), split(destination));
     let meta = parsed.values(META).map(|pair| {
-        let parts = pair.split_once('=').map(|(key, value)| (key.to_owned(), value.into()));
+        let parts = pair.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
         let reason = format!(
             "invalid value {pair:?} for flag -meta: Missing \"=\" value in argument: {pair}"
         );
         parts.context(reason)
     });
-    let mut intention = json!({
-        "SourceNS": source.0,
-        "SourceName": source.1,
-        "DestinationNS": destination.0,
-        "DestinationName": destination.1,
-        "SourceType": "consul",
-        "Action": if parsed.is_set(DENY) { "deny" } else { "allow" },
-        "Meta": meta.collect::<Result<serde_json::Map<String, Json>>>()?,
-    });
-    if parsed.is_set(DRY_RUN) {
-        intention["DryRun"] = true.into();
-    }
+    let action = if parsed.is_set(DENY) { IntentionAction::Deny } else { IntentionAction::Allow };
+    let mut intention = Document::default();
+    *intention = Intention {
+        source_ns: source.0.to_owned(),
+        source_name: source.1.to_owned(),
+        destination_ns: destination.0.to_owned(),
+        destination_name: destination.1.to_owned(),
+        source_type: "consul".to_owned(),
+        action: action.into(),
+        meta: meta.collect::<Result<_>>()?,
+        dry_run: parsed.is_set(DRY_RUN),
+        ..Intention::default()
+    };
     Ok(vec![intention])
 }
 
@@ -232,7 +230,7 @@ fn create(parsed: &Parsed) -> Outcome {
             let failed = |verb: &str| format!("Error {verb} intention {text:?}");
             let old = match parsed.is_set(REPLACE) {
                 true => {
-                    find(&client, parsed, &end(intention, "Source"), &end(intention, "Destination"))
+                    find(&client, parsed, &end(intention, Source), &end(intention, Destination))
                         .await
                 }
                 false => Ok(None),
@@ -243,8 +241,9 @@ fn create(parsed: &Parsed) -> Outcome {
                     .with_context(|| failed("replacing"))?;
                 continue;
             }
-            let created =
-                client.write_document(Method::Post, &ALL, &datacenter(parsed), intention).await;
+            let created = client
+                .write_document(Method::Post, &ALL, &datacenter(parsed), &to_value(intention))
+                .await;
             created.with_context(|| failed("creating"))?;
             println!("Created: {text}");
         }
@@ -258,19 +257,10 @@ pub(super) async fn find(
     parsed: &Parsed,
     source: &str,
     destination: &str,
-) -> Result<Option<Json>, Error> {
-    let all = client.document(&ALL, &[], &query_options(parsed)).await?;
-    let ends = |side: &str, intention: &Json| {
-        let field =
-            |name: &str| intention[format!("{side}{name}")].as_str().unwrap_or_default().to_owned();
-        (field("NS"), field("Name"))
-    };
-    let owned = |(namespace, name): (&str, &str)| (namespace.to_owned(), name.to_owned());
-    let (source, destination) = (owned(split(source)), owned(split(destination)));
-    let is_it = |intention: &&Json| {
-        ends("Source", intention) == source && ends("Destination", intention) == destination
-    };
-    Ok(all.as_array().into_iter().flatten().find(is_it).cloned())
+) -> Result<Option<Document<Intention>>, Error> {
+    let all: List<Document<Intention>> = client.document(&ALL, &[], &query_options(parsed)).await?;
+    let ends = (split(source), split(destination));
+    Ok(all.iter().find(|it| (it.end(Source), it.end(Destination)) == ends).cloned())
 }
 
 /// Returns the intention between the two services that the arguments name.
@@ -279,13 +269,20 @@ async fn between(
     parsed: &Parsed,
     source: &str,
     destination: &str,
-) -> Result<Json> {
+) -> Result<Document<Intention>> {
     let found = find(client, parsed, source, destination).await.context("Error")?;
     let names = format!("source {source:?} and destination {destination:?}");
     found.with_context(|| format!("Error: Intention with {names} not found."))
 }
 
 const WRONG_ARGUMENTS: &str = "Error: command requires exactly 1 or 2 arguments";
+
+/// Result of a check.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Verdict {
+    allowed: bool,
+}
 
 fn check(parsed: &Parsed) -> Outcome {
     let [source, destination] = parsed.args.as_slice() else {
@@ -296,14 +293,14 @@ fn check(parsed: &Parsed) -> Outcome {
         let pairs = [("source", source.as_str()), ("destination", destination.as_str())];
         let verdict =
             client.document(&[ALL[0], ALL[1], "check"], &pairs, &query_options(parsed)).await;
-        let verdict = match verdict {
+        let verdict: Verdict = match verdict {
             Ok(verdict) => verdict,
             Err(error) => {
                 let err = format!("Error checking the connection: {error}\n");
                 return Ok(Report { err, code: 2, ..Report::default() });
             }
         };
-        match verdict["Allowed"] == true {
+        match verdict.allowed {
             true => Ok(Report::line("Allowed")),
             false => Ok(Report { code: 1, ..Report::line("Denied") }),
         }
@@ -312,7 +309,7 @@ fn check(parsed: &Parsed) -> Outcome {
 
 fn get(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
-        let found = match parsed.args.as_slice() {
+        let found: Document<Intention> = match parsed.args.as_slice() {
             [id] => client
                 .document(&[ALL[0], ALL[1], id], &[], &query_options(parsed))
                 .await
@@ -328,24 +325,21 @@ fn get(parsed: &Parsed) -> Outcome {
             [source, destination] => between(&client, parsed, source, destination).await?,
             _ => bail!(WRONG_ARGUMENTS),
         };
-        let text = |name: &str| found[name].as_str().unwrap_or_default().to_owned();
+
         let mut rows = vec![
-            ("Source:".to_owned(), end(&found, "Source")),
-            ("Destination:".to_owned(), end(&found, "Destination")),
+            ("Source:".to_owned(), end(&found, Source)),
+            ("Destination:".to_owned(), end(&found, Destination)),
             ("Action:".to_owned(), action(&found)),
         ];
-        if !text("ID").is_empty() {
-            rows.push(("ID:".to_owned(), text("ID")));
+        if !found.id.is_empty() {
+            rows.push(("ID:".to_owned(), found.id.clone()));
         }
-        if !text("Description").is_empty() {
-            rows.push(("Description:".to_owned(), text("Description")));
+        if !found.description.is_empty() {
+            rows.push(("Description:".to_owned(), found.description.clone()));
         }
-        let meta = found["Meta"].as_object().into_iter().flatten();
-        rows.extend(meta.map(|(key, value)| {
-            (format!("Meta[{key}]:"), value.as_str().unwrap_or_default().to_owned())
-        }));
-        if !text("ID").is_empty() {
-            rows.push(("Created At:".to_owned(), long_date(&text("CreatedAt"))));
+        rows.extend(found.meta.iter().map(|(key, value)| (format!("Meta[{key}]:"), value.clone())));
+        if !found.id.is_empty() {
+            rows.push(("Created At:".to_owned(), long_date(&found.created_at)));
         }
         let width = rows.iter().map(|(label, _)| label.chars().count()).max().unwrap_or_default();
         Ok(Report::lines(rows.iter().map(|(label, value)| format!("{label:width$}  {value}"))))
@@ -384,13 +378,9 @@ fn matching(parsed: &Parsed) -> Outcome {
         let pairs = [("by", by), ("name", name.as_str())];
         let found =
             client.document(&[ALL[0], ALL[1], "match"], &pairs, &query_options(parsed)).await;
-        let found = found.context("Error matching the connection")?;
-        let all = found
-            .as_object()
-            .into_iter()
-            .flatten()
-            .flat_map(|(_, all)| all.as_array().into_iter().flatten());
-        Ok(Report::lines(all.map(describe)))
+        let found: BTreeMap<String, List<Document<Intention>>> =
+            found.context("Error matching the connection")?;
+        Ok(Report::lines(found.values().flatten().map(|it| describe(it))))
     })
 }
 

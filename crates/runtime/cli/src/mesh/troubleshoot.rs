@@ -2,7 +2,9 @@
 
 use anyhow::{Context as _, Result, anyhow};
 use client::{Client, QueryOptions};
-use model::Json;
+use model::protection::decode;
+use model::{Json, List};
+use serde::Deserialize;
 
 use crate::command::{Command, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
@@ -43,7 +45,8 @@ fn run(parsed: &Parsed) -> Outcome {
                 ))
             }
             None => {
-                Ok(list(&read(&client, "/v1/agent/connect/proxies", "").await?.unwrap_or_default()))
+                let found = read(&client, "/v1/agent/connect/proxies", "").await?;
+                Ok(list(&decode::<Vec<Proxy>>(&found.unwrap_or_default())?))
             }
         }
     })
@@ -54,28 +57,41 @@ async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>> {
     found.map(|found| found.rows).context("Error reading the proxies")
 }
 
-fn list(proxies: &Json) -> Report {
-    let proxies = proxies.as_array().map(Vec::as_slice).unwrap_or_default();
+/// Envoy proxy that is connected to the agent.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Proxy {
+    #[serde(rename = "ProxyID")]
+    id: String,
+    service: String,
+    envoy_version: String,
+    rejected: List<Rejection>,
+}
+
+/// Part of the configuration that a proxy has rejected.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Rejection {
+    #[serde(rename = "Type")]
+    kind: String,
+    name: String,
+    reason: String,
+}
+
+fn list(proxies: &[Proxy]) -> Report {
     if proxies.is_empty() {
         return Report::line("No Envoy proxy is connected to this agent");
     }
-    let text = |json: &Json, field: &str| json[field].as_str().unwrap_or_default().to_owned();
-    let rejected = |proxy: &Json| proxy["Rejected"].as_array().cloned().unwrap_or_default();
-    let row = |proxy: &Json| {
-        let count = rejected(proxy).len().to_string();
-        vec![text(proxy, "ProxyID"), text(proxy, "Service"), text(proxy, "EnvoyVersion"), count]
+    let row = |proxy: &Proxy| {
+        let count = proxy.rejected.len().to_string();
+        vec![proxy.id.clone(), proxy.service.clone(), proxy.envoy_version.clone(), count]
     };
     let rows: Vec<Vec<String>> = proxies.iter().map(row).collect();
     let mut lines =
         vec![table(&["Proxy", "Service", "Envoy", "Rejected"], &rows).trim_end().to_owned()];
     for proxy in proxies {
-        for part in rejected(proxy) {
-            let (kind, name, reason) =
-                (text(&part, "Type"), text(&part, "Name"), text(&part, "Reason"));
-            lines.push(format!(
-                "\n{} rejected the {kind} {name:?}: {reason}",
-                text(proxy, "ProxyID")
-            ));
+        for Rejection { kind, name, reason } in &proxy.rejected {
+            lines.push(format!("\n{} rejected the {kind} {name:?}: {reason}", proxy.id));
         }
     }
     Report::lines(lines)
@@ -94,6 +110,7 @@ mod tests {
             {"ProxyID": "web-proxy", "Service": "web", "EnvoyVersion": "1.40.2", "Rejected": [part]},
             {"ProxyID": "db-proxy", "Service": "db", "EnvoyVersion": "1.40.2", "Rejected": []},
         ]);
+        let proxies: Vec<Proxy> = decode(&proxies).unwrap();
         let rendered = String::from_utf8(list(&proxies).out).unwrap();
         let lines: Vec<Vec<&str>> =
             rendered.lines().map(|line| line.split_whitespace().collect()).collect();
@@ -102,6 +119,6 @@ mod tests {
             rendered.ends_with("web-proxy rejected the listener \"public\": no such filter\n"),
             "{rendered}"
         );
-        assert_eq!(list(&json!([])), Report::line("No Envoy proxy is connected to this agent"));
+        assert_eq!(list(&[]), Report::line("No Envoy proxy is connected to this agent"));
     }
 }

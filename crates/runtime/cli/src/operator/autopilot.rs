@@ -187,9 +187,9 @@ fn state(parsed: &Parsed) -> Outcome {
         let failed = "Error querying Autopilot state";
         let state = client.autopilot_state(&query_options(parsed)).await.context(failed)?;
         if is_json {
-            return Ok(Report::line(pretty_json(&state, b"    ")));
+            return Ok(Report::line(pretty_json(&model::to_value(&state), b"    ")));
         }
-        let state: AutopilotState = serde_json::from_value(state).context(failed)?;
+
         Ok(Report::lines(state_lines(&state)))
     })
 }

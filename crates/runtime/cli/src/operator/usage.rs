@@ -47,9 +47,10 @@ fn instances(parsed: &Parsed) -> Outcome {
         bail!("Cannot specify both -billable and -connect flags");
     }
     with_agent(parsed, async |client| {
-        let failed = "Error fetching usage information";
-        let found = client.usage(all, &query_options(parsed)).await.context(failed)?;
-        let usage: Usage = serde_json::from_value(found["Usage"].clone()).context(failed)?;
+        let usage = client
+            .usage(all, &query_options(parsed))
+            .await
+            .context("Error fetching usage information")?;
         let mut lines = Vec::new();
         if !connect {
             let total: u64 = usage.values().map(|it| it.billable_service_instances).sum();

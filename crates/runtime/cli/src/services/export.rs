@@ -1,8 +1,9 @@
 //! `consul services export`, `exported-services` and `imported-services`.
 
 use anyhow::{Context as _, anyhow, bail};
-use client::Method;
-use model::Json;
+use client::{Document, Method};
+use model::{Json, List, to_value};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
@@ -70,7 +71,7 @@ fn export(parsed: &Parsed) -> Outcome {
         bail!("Missing the required -consumer-peers flag");
     }
     with_agent(parsed, async |client| {
-        let mut entry = match client.document(&ENTRY, &[], &query_options(parsed)).await {
+        let mut entry: Json = match client.document(&ENTRY, &[], &query_options(parsed)).await {
             Ok(entry) => entry,
             Err(error) if error.status() == Some(404) => {
                 json!({"Kind": ENTRY[1], "Name": ENTRY[2]})
@@ -115,22 +116,37 @@ fn add_consumers(entry: &mut Json, name: &str, peers: &[&str]) {
     }
 }
 
+/// Exported or imported service.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct SharedService {
+    service: String,
+    consumers: Consumers,
+    source_peer: String,
+}
+
+/// Clusters that can use an exported service.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Consumers {
+    peers: Vec<String>,
+}
+
 fn exported(parsed: &Parsed) -> Outcome {
-    list(parsed, "exported", "Consumer Peers", |row| {
-        let peers =
-            row["Consumers"]["Peers"].as_array().into_iter().flatten().filter_map(Json::as_str);
-        peers.collect::<Vec<_>>().join(", ")
-    })
+    list(parsed, "exported", "Consumer Peers", |row| row.consumers.peers.join(", "))
 }
 
 fn imported(parsed: &Parsed) -> Outcome {
-    list(parsed, "imported", "Source Peer", |row| {
-        row["SourcePeer"].as_str().unwrap_or_default().to_owned()
-    })
+    list(parsed, "imported", "Source Peer", |row| row.source_peer.clone())
 }
 
 /// Prints the services of `/v1/KIND-services` with their peers.
-fn list(parsed: &Parsed, kind: &str, header: &str, peers: impl Fn(&Json) -> String) -> Outcome {
+fn list(
+    parsed: &Parsed,
+    kind: &str,
+    header: &str,
+    peers: impl Fn(&SharedService) -> String,
+) -> Outcome {
     let format = parsed.text(FORMAT).unwrap_or("pretty");
     if !matches!(format, "pretty" | "json") {
         bail!("Invalid format, valid formats are {{pretty|json}}");
@@ -140,14 +156,12 @@ fn list(parsed: &Parsed, kind: &str, header: &str, peers: impl Fn(&Json) -> Stri
             parsed.text(FILTER).map(|filter| ("filter", filter)).into_iter().collect();
         let found =
             client.document(&[&format!("{kind}-services")], &filter, &query_options(parsed)).await;
-        let found = found.with_context(|| format!("Error reading {kind} services"))?;
+        let found: List<Document<SharedService>> =
+            found.with_context(|| format!("Error reading {kind} services"))?;
         if format == "json" {
-            return Ok(Report::line(pretty_json(&found, b"    ")));
+            return Ok(Report::line(pretty_json(&to_value(&found), b"    ")));
         }
-        let rows = found.as_array().into_iter().flatten();
-        let rows: Vec<_> = rows
-            .map(|row| vec![row["Service"].as_str().unwrap_or_default().to_owned(), peers(row)])
-            .collect();
+        let rows: Vec<_> = found.iter().map(|row| vec![row.service.clone(), peers(row)]).collect();
         Ok(Report::line(match rows.is_empty() {
             true => format!("No {kind} services found"),
             false => table(&["Service", header], &rows),

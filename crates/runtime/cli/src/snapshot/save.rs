@@ -46,16 +46,16 @@ async fn with_suffixes(client: &Client, path: &Path, wanted: &str) -> Result<Pat
     if wanted.is_empty() {
         return Ok(path.to_owned());
     }
-    let about = client.agent_self().await.context("Error querying Consul agent")?;
-    let config = &about["Config"];
+    let about = client.agent_info().await.context("Error querying Consul agent")?;
+
     let mut name =
         path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
     for part in wanted.split(',') {
         let value = match part.trim() {
-            "version" => config["Version"].as_str().unwrap_or_default(),
-            "dc" => config["Datacenter"].as_str().unwrap_or_default(),
-            "node" => config["NodeName"].as_str().unwrap_or_default(),
-            "status" if about["Stats"]["consul"]["leader"] == "true" => "leader",
+            "version" => about.config.version.as_str(),
+            "dc" => &about.config.datacenter,
+            "node" => &about.config.node_name,
+            "status" if about.is_leader() => "leader",
             "status" => "follower",
             other => {
                 bail!("-append-filename: {other:?} is none of version, dc, node, status");
