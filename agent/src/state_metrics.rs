@@ -2,11 +2,12 @@
 //! the Raft log.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use model::Keyword as _;
 use model::{EntryKind, Key};
+use parking_lot::Mutex;
 use raft::node::RaftNode;
 use state::View;
 use telemetry::Gauge;
@@ -19,7 +20,7 @@ pub(crate) async fn follow(raft: RaftNode, datacenter: String) {
     let latest = Arc::new(Mutex::new(Vec::new()));
     let shown = latest.clone();
     telemetry::collect(move |gauges| {
-        gauges.extend_from_slice(&shown.lock().unwrap_or_else(PoisonError::into_inner));
+        gauges.extend_from_slice(&shown.lock());
     });
     let mut ages = LogAges::default();
     loop {
@@ -31,7 +32,7 @@ pub(crate) async fn follow(raft: RaftNode, datacenter: String) {
         if raft.is_leader() {
             gauges.push(Gauge::new("raft.leader.oldestLogAge", age.as_millis() as f64));
         }
-        *latest.lock().unwrap_or_else(PoisonError::into_inner) = gauges;
+        *latest.lock() = gauges;
         tokio::time::sleep(INTERVAL).await;
     }
 }

@@ -10,12 +10,13 @@ use std::net::Ipv4Addr;
 use std::os::fd::AsFd as _;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, setns, unshare};
+use parking_lot::Mutex;
 use tun_rs::{DeviceBuilder, SyncDevice};
 
 use crate::LoopbackAddress;
@@ -81,12 +82,12 @@ impl Wan {
 
     /// Drops all packets from one site to another. The other direction is not affected.
     pub fn cut(&self, from: usize, to: usize) {
-        self.cuts.lock().unwrap_or_else(PoisonError::into_inner).insert((from, to));
+        self.cuts.lock().insert((from, to));
     }
 
     /// Restores all links.
     pub fn heal(&self) {
-        self.cuts.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.cuts.lock().clear();
     }
 }
 
@@ -152,7 +153,7 @@ fn carry(
         // The third byte of an IPv4 address is the site; all other packets are dropped.
         let site =
             buffer[..length].get(18).copied().filter(|_| buffer[0] >> 4 == 4).map(usize::from);
-        let is_cut = |to| cuts.lock().unwrap_or_else(PoisonError::into_inner).contains(&(from, to));
+        let is_cut = |to| cuts.lock().contains(&(from, to));
         if let Some(to) = site.filter(|to| !is_cut(*to))
             && let Some(way) = ways.get(to.wrapping_sub(1))
         {

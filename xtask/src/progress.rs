@@ -1,10 +1,10 @@
 //! Progress output: one line per step, with its duration. Steps can run at the same time.
 
 use std::io::Write;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Name of the step whose line is not finished, if any.
 static OPEN: Mutex<Option<String>> = Mutex::new(None);
@@ -25,7 +25,7 @@ pub fn long_step<T>(name: &str, minutes: u32, work: impl FnOnce() -> Result<T>) 
 
 /// Ends an unfinished line. Other steps and stages print nothing until the guard is dropped.
 pub fn lock_output() -> MutexGuard<'static, Option<String>> {
-    let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut open = OPEN.lock();
     if open.take().is_some() {
         println!();
     }
@@ -41,7 +41,7 @@ fn begin(name: &str) {
 }
 
 fn end(name: &str, duration: Duration, is_ok: bool) {
-    let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut open = OPEN.lock();
     if open.as_deref() != Some(name) {
         if open.take().is_some() {
             println!();

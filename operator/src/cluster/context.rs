@@ -1,7 +1,7 @@
 //! Shared state and errors of the reconciliations of clusters.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kube::runtime::events::{Recorder, Reporter};
@@ -10,6 +10,7 @@ use kube::{Client, ResourceExt};
 use operator_access::{Trust, mesh};
 use operator_api::ConsulCluster;
 use operator_api::names::{MANAGER, Names};
+use parking_lot::Mutex;
 use thiserror::Error;
 
 use crate::cluster::build::{Defaults, display_name};
@@ -118,7 +119,7 @@ impl Context {
     /// Stores messages for the next status of a cluster.
     pub fn remember(&self, what: &str, cluster: &ConsulCluster, messages: Vec<String>) {
         let key = format!("{what} {}", cluster.uid().unwrap_or_default());
-        let mut all = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.messages.lock();
         if messages.is_empty() {
             all.remove(&key);
             return;
@@ -132,12 +133,7 @@ impl Context {
     /// Returns the stored messages of a cluster.
     pub fn stored_messages(&self, what: &str, cluster: &ConsulCluster) -> Vec<String> {
         let key = format!("{what} {}", cluster.uid().unwrap_or_default());
-        self.messages
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&key)
-            .cloned()
-            .unwrap_or_default()
+        self.messages.lock().get(&key).cloned().unwrap_or_default()
     }
 
     /// Reports whether a condition of a cluster has lasted for `span`. Each call passes its current
@@ -150,7 +146,7 @@ impl Context {
         span: Duration,
     ) -> bool {
         let key = format!("{what} {}", cluster.uid().unwrap_or_default());
-        let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.times.lock();
         if !holds {
             times.remove(&key);
             return false;
@@ -164,7 +160,7 @@ impl Context {
     /// Returns whether a periodic task is due for a cluster, and restarts its interval.
     pub fn is_due(&self, what: &str, cluster: &ConsulCluster, interval: Duration) -> bool {
         let key = format!("{what} {}", cluster.uid().unwrap_or_default());
-        let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.times.lock();
         if times.get(&key).is_some_and(|last| last.elapsed() < interval) {
             return false;
         }

@@ -1,7 +1,6 @@
 //! Observed state: the cluster's workloads, pods and volumes, and the status of its servers.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod, Service};
@@ -12,6 +11,7 @@ use operator_api::Agentless;
 use operator_api::DatacenterStatus;
 use operator_api::names::Names;
 use operator_api::resources::quantity;
+use parking_lot::Mutex;
 
 use crate::cluster::consul::{self, OwnView};
 use crate::connect::{Access, client_of};
@@ -230,11 +230,11 @@ pub struct KnownIds(Mutex<HashMap<String, String>>);
 
 impl KnownIds {
     fn get(&self, uid: &str) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(uid).cloned()
+        self.0.lock().get(uid).cloned()
     }
 
     fn put(&self, uid: &str, id: &str) {
-        let mut ids = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ids = self.0.lock();
         if ids.len() >= IDS_MAX {
             ids.clear();
         }

@@ -2,7 +2,7 @@
 //! The node proxies read them there.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -21,6 +21,7 @@ use model::mesh_pod;
 use operator_access::mesh::holder;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
+use parking_lot::Mutex;
 use sidecar_injector::tokens::{self, AclServers};
 use thiserror::Error;
 use tokio::sync::mpsc;
@@ -100,13 +101,13 @@ impl Context {
 
     /// Returns all known pods.
     fn pods(&self) -> Vec<Arc<Pod>> {
-        let lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let lists = self.lists.lock().clone();
         lists.map(|lists| lists.pods.state()).unwrap_or_default()
     }
 
     /// Remembers whether a cluster has registered pods.
     fn note(&self, uid: String, is_clean: bool) {
-        let mut clean = self.clean.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clean = self.clean.lock();
         if is_clean {
             clean.insert(uid)
         } else {
@@ -179,7 +180,7 @@ async fn report_outside_callers(context: &Context) {
 
 async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::Result<Requeue> {
     let uid = cluster.uid().unwrap_or_default();
-    let is_clean = || context.clean.lock().unwrap_or_else(PoisonError::into_inner).contains(&uid);
+    let is_clean = || context.clean.lock().contains(&uid);
     let is_enabled = context.has_mesh(&cluster);
     if cluster.spec.hibernate
         || cluster.spec.paused
@@ -291,11 +292,9 @@ async fn synchronize_tokens(
 /// Returns all pods in the mesh with their instances.
 async fn desired(context: &Context, cluster: &ConsulCluster) -> Result<Desired, MeshError> {
     let services = context.watches.full_list().await.ok_or(MeshError::NoFullList)?;
-    let lists = Arc::clone(
-        context.lists.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| {
-            Arc::new(start_lists(&context.resources, &context.watches.waker()))
-        }),
-    );
+    let lists = Arc::clone(context.lists.lock().get_or_insert_with(|| {
+        Arc::new(start_lists(&context.resources, &context.watches.waker()))
+    }));
     let ready = async {
         lists.pods.wait_until_ready().await.ok()?;
         match &lists.namespaces {

@@ -1,10 +1,10 @@
 //! Metrics of the operator, in the Prometheus text format.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use model::prometheus::MetricsText;
+use parking_lot::Mutex;
 
 /// Maximum number of time series; further labels are counted as `other`.
 const LABELS_MAX: usize = 64;
@@ -51,12 +51,12 @@ impl Metrics {
 
     /// Records whether this replica is the leader.
     pub fn leads(&self, leads: bool) {
-        let mut series = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut series = self.0.lock();
         series.insert(("concord_operator_is_leader", String::new()), f64::from(u8::from(leads)));
     }
 
     fn add(&self, name: &'static str, label: &str, amount: f64) {
-        let mut series = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut series = self.0.lock();
         let is_known = series.contains_key(&(name, label.to_owned()));
         let label = if is_known || series.len() < LABELS_MAX { label } else { "other" };
         *series.entry((name, label.to_owned())).or_default() += amount;
@@ -64,7 +64,7 @@ impl Metrics {
 
     /// Returns all metrics in the text format.
     pub fn text(&self) -> String {
-        let series = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let series = self.0.lock();
         let mut text = MetricsText::default();
         for (name, kind, help) in METRICS {
             text.family(name, kind, Some(help));

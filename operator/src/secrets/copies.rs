@@ -1,7 +1,8 @@
 //! In-memory copies of the clusters' Secrets, used to restore deleted ones.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::data::Data;
 
@@ -16,7 +17,7 @@ pub struct SecretCopies(Mutex<HashMap<(String, String), Data>>);
 impl SecretCopies {
     /// Stores the content of a Secret.
     pub fn put(&self, cluster: &str, name: &str, data: &Data) {
-        let mut copies = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut copies = self.0.lock();
         let location = (cluster.to_owned(), name.to_owned());
         if copies.get(&location) == Some(data) {
             return;
@@ -29,7 +30,7 @@ impl SecretCopies {
 
     /// Returns the last known content of a Secret.
     pub fn get(&self, cluster: &str, name: &str) -> Option<Data> {
-        let copies = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let copies = self.0.lock();
         copies.get(&(cluster.to_owned(), name.to_owned())).cloned()
     }
 }

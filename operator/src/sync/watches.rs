@@ -2,7 +2,7 @@
 //! catalog and health.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Client, Error, QueryOptions};
@@ -12,6 +12,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::runtime::reflector::{self, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kubernetes_catalog::services::FullList;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -66,7 +67,6 @@ impl Watches {
         let lists = Arc::clone(
             self.lists
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner)
                 .get_or_insert_with(|| Arc::new(start_lists(&self.resources, &self.wake))),
         );
         let ready = async {
@@ -84,7 +84,7 @@ impl Watches {
     /// Watches the Consul cluster of the sync with this UID. Restarts the watch if the client has
     /// changed.
     pub(crate) fn watch_consul(&self, uid: &str, consul: &Client) {
-        let mut catalogs = self.catalogs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut catalogs = self.catalogs.lock();
         let is_same = catalogs.get(uid).is_some_and(|(known, task)| {
             !task.0.is_finished() && format!("{known:?}") == format!("{consul:?}")
         });
@@ -96,7 +96,7 @@ impl Watches {
 
     /// Stops the watch of a deleted sync.
     pub(crate) fn forget(&self, uid: &str) {
-        self.catalogs.lock().unwrap_or_else(PoisonError::into_inner).remove(uid);
+        self.catalogs.lock().remove(uid);
     }
 }
 

@@ -6,8 +6,9 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::http::{self, Response};
 use crate::{Agent, Program, eventually};
@@ -60,14 +61,14 @@ pub fn run_all(program: &Program, dir: &Path, update: bool) -> Report {
             scope.spawn(|| {
                 while let Some(file) = files.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let (cases, failures) = run_file(program, file, update);
-                    let mut report = report.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut report = report.lock();
                     report.cases += cases;
                     report.failures.extend(failures);
                 }
             });
         }
     });
-    report.into_inner().unwrap_or_else(PoisonError::into_inner)
+    report.into_inner()
 }
 
 fn collect(dir: &Path, files: &mut Vec<PathBuf>) {

@@ -2,8 +2,8 @@
 //! `tests::conformance` for how to add cases.
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tests::Program;
 use tests::conformance::run_all;
 
@@ -14,7 +14,7 @@ static TURN: Mutex<()> = Mutex::new(());
 fn check(program: &Program) {
     let dir = Path::new("data/conformance");
     let update = std::env::var_os("UPDATE").is_some();
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = TURN.lock();
     let report = run_all(program, dir, update);
     println!("{} cases, {} differences", report.cases, report.failures.len());
     assert!(report.failures.is_empty(), "{}", report.failures.join("\n"));

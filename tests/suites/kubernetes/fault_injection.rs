@@ -11,8 +11,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::Read as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -22,6 +22,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use kube::client::Body;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -231,19 +232,16 @@ impl Proxy {
 
     /// Starts the operators that are not running.
     fn start_missing(&self) {
-        for operator in self.operators.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
+        for operator in self.operators.lock().iter_mut() {
             if !operator.as_mut().is_some_and(|running| matches!(running.try_wait(), Ok(None))) {
-                *operator =
-                    self.command.lock().unwrap_or_else(PoisonError::into_inner).spawn().ok();
+                *operator = self.command.lock().spawn().ok();
                 self.starts.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
 
     fn kill(&self) {
-        for operator in
-            self.operators.lock().unwrap_or_else(PoisonError::into_inner).iter_mut().flatten()
-        {
+        for operator in self.operators.lock().iter_mut().flatten() {
             // The operator may have exited.
             let _ = operator.kill();
             let _ = operator.wait();
@@ -310,7 +308,7 @@ impl Proxy {
         {
             return None;
         }
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let mut times_seen = |of: &dyn Fn(&mut DefaultHasher)| {
             let mut hasher = DefaultHasher::new();
             of(&mut hasher);

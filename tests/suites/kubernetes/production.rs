@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
@@ -11,6 +10,7 @@ use operator::cluster::build::monitors::service_monitor;
 use operator::secrets::acl::Purpose;
 use operator_api::ConsulCluster;
 use operator_api::names::{Names, PORT_HTTP, PORT_HTTPS};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::capture::Capture;
@@ -66,7 +66,7 @@ pub fn anonymous_is_limited(environment: &Environment) -> Result<()> {
 /// Applies the example to the running cluster while clients write, and starts the capture.
 pub fn applied(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
-    *CAPTURE.lock().unwrap_or_else(PoisonError::into_inner) = Some(Capture::start(environment)?);
+    *CAPTURE.lock() = Some(Capture::start(environment)?);
     tokens(environment)?;
     let plain = api(environment, None)?;
     send(&environment.node_namespace, "GET", &plain, &format!("/v1/kv/a?token={CONTROL}"), "")?;
@@ -258,7 +258,7 @@ fn tokens(environment: &Environment) -> Result<Vec<String>> {
     let agent = read("agent")?;
     let dns = Purpose::Dns.secret(&model::Token::new(&*agent)).secret().to_owned();
     let all = vec![read("bootstrap")?, read("metrics")?, agent, dns];
-    TOKENS.lock().unwrap_or_else(PoisonError::into_inner).extend(all.clone());
+    TOKENS.lock().extend(all.clone());
     Ok(all)
 }
 
@@ -306,11 +306,11 @@ pub fn tokens_replaced(environment: &Environment, old: &[String]) -> Result<()> 
 
 /// Searches the capture for tokens, and deletes the cluster.
 pub fn finished(environment: &Environment) -> Result<()> {
-    let capture = CAPTURE.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let capture = CAPTURE.lock().take();
     cluster_deleted(environment)?;
     environment.kubectl.run(&["delete", "secrets", "-l", "app.kubernetes.io/instance=consul"])?;
     let captured = capture.context("no capture was started")?.stop()?;
-    let mut tokens = TOKENS.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let mut tokens = TOKENS.lock().clone();
     tokens.insert(TOKEN.to_owned());
     ensure!(captured.uuids.contains(CONTROL), "the capture missed a request in plain text");
     let found: Vec<_> = tokens.intersection(&captured.uuids).collect();

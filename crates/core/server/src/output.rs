@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 use std::io::{self, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use model::Json;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Serialize, Serializer};
 use state::Excess;
 
@@ -111,7 +111,7 @@ impl Output {
         }
         let capacity = (length + added.max(length)).min(self.bytes_max);
         if capacity > self.bytes_max / CONCURRENT_RESPONSE_PART && self.turn.is_none() {
-            self.turn = Some(LARGE.lock().unwrap_or_else(PoisonError::into_inner));
+            self.turn = Some(LARGE.lock());
         }
         self.bytes.reserve_exact(capacity - length);
         Ok(())

@@ -9,13 +9,14 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use arc_swap::ArcSwapOption;
 use bounded_cache::{KEY_BYTES_MAX, key_bytes};
 use bytes::Bytes;
 use model::CheckServiceNode;
+use parking_lot::{Mutex, RwLock};
 use state::{Watches, weight};
 
 use crate::limits::{CACHED_RESULTS_MAX, SHARED_BYTES_MAX, SHARED_ROW_BYTES};
@@ -121,7 +122,7 @@ impl Shared {
     /// gets an entry that is not in the cache.
     pub(crate) fn slot(&self, key: &ReadKey) -> Arc<Slot> {
         let shard = &self.shards[self.hasher.hash_one(key) as usize % SHARDS];
-        if let Some(slot) = shard.read().unwrap_or_else(PoisonError::into_inner).get(key) {
+        if let Some(slot) = shard.read().get(key) {
             return Arc::clone(slot);
         }
         let bytes = key_bytes(key);
@@ -129,10 +130,10 @@ impl Shared {
             return Arc::default();
         }
         let is_enough = |responses| responses < CACHED_RESULTS_MAX / SHARDS;
-        if !is_enough(shard.read().unwrap_or_else(PoisonError::into_inner).len()) {
+        if !is_enough(shard.read().len()) {
             evict(shard, is_enough);
         }
-        let mut map = shard.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = shard.write();
         let create = || Arc::new(Slot { key: Some(self.reserve(bytes)), ..Slot::default() });
         Arc::clone(map.entry(key.clone()).or_insert_with(create))
     }
@@ -167,7 +168,7 @@ impl Shared {
                 .is_some_and(|it| it.result.has_rows() && !it.watches.are_fresh())
         };
         for shard in &self.shards {
-            let map = shard.read().unwrap_or_else(PoisonError::into_inner);
+            let map = shard.read();
             let dropped =
                 Vec::from_iter(map.values().filter(is_outdated).map(|it| it.cached.swap(None)));
             // Freeing them can take long.
@@ -187,7 +188,7 @@ impl Shared {
         if let Some(result) = slot.fresh() {
             return Ok(result);
         }
-        let _one_at_a_time = slot.evaluating.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = slot.evaluating.lock();
         if let Some(result) = slot.fresh() {
             return Ok(result);
         }
@@ -212,7 +213,7 @@ impl Shared {
 
 /// Evicts entries that no query is using: outdated ones first, and then all of them if necessary.
 fn evict(shard: &Shard, is_enough: impl Fn(usize) -> bool) {
-    let mut map = shard.write().unwrap_or_else(PoisonError::into_inner);
+    let mut map = shard.write();
     map.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_fresh());
     if !is_enough(map.len()) {
         map.retain(|_, slot| Arc::strong_count(slot) > 1);

@@ -6,8 +6,8 @@
 //! what the API server returned after the last apply.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -25,14 +25,14 @@ impl Applied {
     /// Reports whether `desired` was applied before and the object has not changed since.
     pub fn is_current(&self, desired: &Value, live: &impl Serialize) -> bool {
         let Some((uid, state)) = fingerprint(live) else { return false };
-        let objects = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let objects = self.0.lock();
         objects.get(&uid).is_some_and(|known| *known == [hash(desired), state])
     }
 
     /// Stores what the API server returned when `desired` was applied.
     pub fn note(&self, desired: &Value, returned: &impl Serialize) {
         let Some((uid, state)) = fingerprint(returned) else { return };
-        let mut objects = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut objects = self.0.lock();
         if objects.len() >= OBJECTS_MAX {
             objects.clear();
         }

@@ -12,11 +12,12 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use model::mesh_pod;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{setsockopt, sockopt};
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use rustix::net::{
     AddressFamily, SocketAddrUnix, SocketFlags, SocketType, accept_with, bind, listen, socket_with,
@@ -224,7 +225,7 @@ impl Helper {
             Task::Enter(pod) => {
                 let namespace =
                     received.pop().ok_or_else(|| io::Error::other("the namespace is missing"))?;
-                self.namespaces().insert(pod.to_owned(), namespace.into());
+                self.namespaces.lock().insert(pod.to_owned(), namespace.into());
                 if self.refusing.is_some() {
                     // The pod may start before it is registered.
                     self.enter(pod)?;
@@ -307,13 +308,13 @@ impl Helper {
         if listeners_at(OUTBOUND_PORT)? == 1 {
             netfilter::stop_redirecting()?;
         }
-        self.namespaces().remove(pod);
+        self.namespaces.lock().remove(pod);
         Ok(())
     }
 
     /// Lets a pod accept all connections again. Returns false if it does not run.
     fn release(&self, pod: &str) -> io::Result<bool> {
-        let known = self.namespaces().get(pod).map(File::try_clone).transpose()?;
+        let known = self.namespaces.lock().get(pod).map(File::try_clone).transpose()?;
         let Some(namespace) = known.map_or_else(|| find(pod), |known| Ok(Some(known)))? else {
             return Ok(false);
         };
@@ -334,14 +335,9 @@ impl Helper {
         self.plugin.as_ref().filter(|(plugin, _)| is_current(plugin))
     }
 
-    /// Returns the known network namespaces by the UID of their pod.
-    fn namespaces(&self) -> MutexGuard<'_, HashMap<String, File>> {
-        self.namespaces.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Enters the network namespace of a pod with this thread.
     fn enter(&self, pod: &str) -> io::Result<()> {
-        let mut known = self.namespaces();
+        let mut known = self.namespaces.lock();
         if !known.contains_key(pod) {
             let namespace = find(pod)?
                 .ok_or_else(|| io::Error::other("no process of the pod runs on this node"))?;

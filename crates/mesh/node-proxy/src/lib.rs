@@ -26,10 +26,11 @@ mod unserved;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::Client;
+use parking_lot::{Mutex, RwLock};
 use proxy::CentralConfig;
 use proxy::follow::{Resource, follow_text};
 use proxy::metrics::Metrics;
@@ -92,10 +93,7 @@ pub async fn run(
             is_new
         });
         let addresses = Arc::new(pods.destinations());
-        let before = std::mem::replace(
-            &mut *shared.pods.write().unwrap_or_else(PoisonError::into_inner),
-            Arc::clone(&pods),
-        );
+        let before = std::mem::replace(&mut *shared.pods.write(), Arc::clone(&pods));
         pods.report_invalid_ports(&before);
         shared.destinations.send_if_modified(|known| {
             std::mem::replace(&mut known.addresses, addresses) != known.addresses

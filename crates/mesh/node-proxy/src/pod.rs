@@ -2,9 +2,10 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::RwLock;
 use proxy::follow::pause;
 use proxy::limits::TRIES_MAX;
 use proxy::metrics::Purpose;
@@ -35,8 +36,7 @@ pub(crate) async fn serve(
     stop: CancellationToken,
     left: DropGuard,
 ) {
-    let Pod { service, namespace, ports, .. } =
-        pod.read().unwrap_or_else(PoisonError::into_inner).clone();
+    let Pod { service, namespace, ports, .. } = pod.read().clone();
     let Some((ipv4, ipv6)) = stop.run_until_cancelled(join(&node, &uid, &ports, joining)).await
     else {
         // The helper may know the network namespace, which may exist no longer.
@@ -133,7 +133,7 @@ impl PodProxy {
 
     /// Returns the address in the pod that a caller asks for with a server name.
     fn target(&self, caller: IpAddr, server_name: &str) -> Result<SocketAddr, &'static str> {
-        let pod = self.pod.read().unwrap_or_else(PoisonError::into_inner);
+        let pod = self.pod.read();
         let port =
             port_of(server_name).or(pod.port).ok_or("the service of the pod has no valid port")?;
         if pod.is_envoys(port) {
@@ -185,7 +185,7 @@ impl PodProxy {
         address: SocketAddr,
         mut instances: Vec<proxy::Instance>,
     ) -> Result<(), ConnectionError> {
-        let ejected = || self.node.ejected.lock().unwrap_or_else(PoisonError::into_inner);
+        let ejected = || self.node.ejected.lock();
         {
             let mut ejected = ejected();
             ejected.retain(|_, since| since.elapsed() < EJECTION);
@@ -214,8 +214,7 @@ impl PodProxy {
         mut stream: TcpStream,
         destination: SocketAddr,
     ) -> Result<(), ConnectionError> {
-        let has_envoy =
-            self.pod.read().unwrap_or_else(PoisonError::into_inner).ports.envoy.is_some();
+        let has_envoy = self.pod.read().ports.envoy.is_some();
         // Envoy gets its configuration from an agent, which is outside of the mesh.
         if !(has_envoy && AGENT_PORTS.contains(&destination.port())) {
             self.identity.protections().check_outside().await?;

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -84,17 +85,13 @@ impl Serving {
         Self { node, name: name.to_owned(), stop, tasks, state: Mutex::new(state) }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts and stops serving pods after a change.
     pub(crate) fn update(&self) {
         let pods = self.node.pods();
-        let State { served, leaving, starting, joining, .. } = &mut *self.state();
+        let State { served, leaving, starting, joining, .. } = &mut *self.state.lock();
         leaving.retain(|_, left| !left.is_cancelled());
         served.retain(|uid, served| {
-            let mut pod = served.pod.write().unwrap_or_else(PoisonError::into_inner);
+            let mut pod = served.pod.write();
             let next =
                 pods.all.get(uid).filter(|next| next.node == self.name && pod.continues_as(next));
             match next {
@@ -141,9 +138,7 @@ impl Serving {
             }
         }
         *joining = None;
-        let services = served.values().map(|served| {
-            served.pod.read().unwrap_or_else(PoisonError::into_inner).service.clone()
-        });
+        let services = served.values().map(|served| served.pod.read().service.clone());
         self.node.retain_identities(&services.collect());
     }
 
@@ -161,7 +156,7 @@ impl Serving {
     ) -> io::Result<()> {
         tracing::debug!(target: "agent::proxy", pod = uid, "a pod waits for the mesh");
         let former = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.starting.insert(uid.to_owned(), None);
             state
                 .served
@@ -174,7 +169,10 @@ impl Serving {
             left.cancelled().await;
         }
         let entered = self.node.sockets.enter(uid, network).await;
-        self.state().starting.insert(uid.to_owned(), entered.is_ok().then(|| namespace.to_owned()));
+        self.state
+            .lock()
+            .starting
+            .insert(uid.to_owned(), entered.is_ok().then(|| namespace.to_owned()));
         self.update();
         let mut joined = self.node.joined.subscribe();
         let is_served = entered.is_ok()
@@ -182,7 +180,7 @@ impl Serving {
                 .await
                 .is_ok();
         let is_ours = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.starting.remove(uid);
             state.served.contains_key(uid)
         };
@@ -216,7 +214,7 @@ impl Serving {
     /// Notes an attempt of a pod to start without its registration. Returns the time since the
     /// first one.
     fn held_for(&self, uid: &str) -> Duration {
-        let (held, now) = (&mut self.state().held, Instant::now());
+        let (held, now) = (&mut self.state.lock().held, Instant::now());
         held.retain(|_, (_, last)| last.elapsed() < UNREGISTERED_MAX);
         let (first, last) = held.entry(uid.to_owned()).or_insert((now, now));
         *last = now;
@@ -225,7 +223,7 @@ impl Serving {
 
     /// Waits until no pod is served any more.
     pub(crate) async fn end(&self) {
-        self.state().joining = None;
+        self.state.lock().joining = None;
         self.tasks.close();
         self.tasks.wait().await;
     }

@@ -1,10 +1,11 @@
 //! State that all pods of a node share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use client::Client;
+use parking_lot::{Mutex, RwLock};
 use proxy::metrics::Metrics;
 use proxy::{CentralConfig, Identity};
 use tokio::sync::watch;
@@ -39,12 +40,12 @@ pub(crate) struct NodeProxy {
 impl NodeProxy {
     /// Returns the pods of the mesh.
     pub(crate) fn pods(&self) -> Arc<Pods> {
-        Arc::clone(&self.pods.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.pods.read())
     }
 
     /// Returns a service that pods of this node represent.
     pub(crate) fn identity(&self, service: &str) -> Arc<Identity> {
-        let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut identities = self.identities.lock();
         Arc::clone(
             identities
                 .entry(service.to_owned())
@@ -54,7 +55,7 @@ impl NodeProxy {
 
     /// Drops the certificates of other services than these.
     pub(crate) fn retain_identities(&self, services: &BTreeSet<String>) {
-        let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut identities = self.identities.lock();
         identities.retain(|service, _| services.contains(service));
     }
 }

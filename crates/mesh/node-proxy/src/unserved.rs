@@ -6,8 +6,8 @@
 //! the servers may have lost their data.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{ENDED_INTERVAL, RELEASE_INTERVAL};
@@ -19,7 +19,7 @@ pub(crate) struct Unserved(Mutex<BTreeMap<String, (String, Instant)>>);
 
 impl Unserved {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (String, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn insert(&self, uid: &str, namespace: &str) {

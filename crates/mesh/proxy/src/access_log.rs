@@ -2,10 +2,11 @@
 //! Envoy.
 
 use std::io::Write;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use model::{ACCESS_LOG_FIELDS, AccessLogKind, AccessLogs};
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use stored_file::LogFile;
 
@@ -173,9 +174,9 @@ impl AccessLog {
             Target::None => Ok(()),
             Target::Stdout => std::io::stdout().write_all(line().as_bytes()),
             Target::Stderr => std::io::stderr().write_all(line().as_bytes()),
-            Target::File(_) => self.file.as_ref().map_or(Ok(()), |file| {
-                file.lock().unwrap_or_else(PoisonError::into_inner).append(line().as_bytes())
-            }),
+            Target::File(_) => {
+                self.file.as_ref().map_or(Ok(()), |file| file.lock().append(line().as_bytes()))
+            }
         };
     }
 }

@@ -1,13 +1,14 @@
 //! The identity of the proxy: the leaf certificate of its service and the roots of the mesh, always
 //! current.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use client::Client;
 use client::tls::{Authorities, Names, ServerTrust, provider};
 use connect_ca::{Identity, IssuedCertificate};
 use model::CaRoots;
 use model::entry::{MeshTls, TlsParameters, TlsVersion};
+use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, NamedGroup, ServerConfig, SupportedProtocolVersion};
@@ -57,7 +58,7 @@ impl Certificates {
         let (sender, current) = watch::channel(None);
         let task = async move {
             let state = Mutex::new((None::<CaRoots>, None::<IssuedCertificate>, None));
-            let lock = || state.lock().unwrap_or_else(PoisonError::into_inner);
+            let lock = || state.lock();
             let publish = || {
                 let (Some(roots), Some(leaf), Some(settings)) = &*lock() else { return };
                 match build(roots, leaf, settings) {

@@ -5,9 +5,10 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use client::Client;
+use parking_lot::Mutex;
 use rustls::server::Acceptor;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -161,7 +162,7 @@ struct Followed {
 impl Destinations {
     /// Returns the instances of a destination, which are followed from now on.
     fn find(&self, destination: &Destination) -> Arc<Instances> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let now = Instant::now();
         if let Some(followed) = known.get_mut(destination) {
             followed.used = now;
@@ -190,6 +191,6 @@ impl Destinations {
     /// Stops following a destination without instances, because callers can request arbitrary
     /// names.
     fn forget(&self, destination: &Destination) {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).remove(destination);
+        self.known.lock().remove(destination);
     }
 }

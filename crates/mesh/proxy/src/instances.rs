@@ -2,12 +2,13 @@
 //! prepared query. Those in other datacenters can be behind mesh gateways.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Client, QueryOptions};
 use model::entry::ServiceResolver;
 use model::{ChainTarget, CheckServiceNode, DiscoveryChain};
+use parking_lot::Mutex;
 use rand::seq::SliceRandom as _;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -116,12 +117,8 @@ impl Instances {
         (instances, task)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn set(&self, target: &str, instances: Vec<Instance>) {
-        self.lock().found.insert(target.to_owned(), instances);
+        self.state.lock().found.insert(target.to_owned(), instances);
         self.updates.send_replace(());
     }
 
@@ -142,7 +139,7 @@ impl Instances {
                     (target.clone(), AbortOnDropHandle::new(tokio::spawn(task)))
                 });
             }
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.found.retain(|id, _| chain.targets.contains_key(id));
             state.chain = chain;
         })
@@ -269,7 +266,7 @@ impl Instances {
     }
 
     fn choose(&self) -> Candidates {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let now = Instant::now();
         state.ejected.retain(|_, until| *until > now);
         let route = chain::route(&state.chain, rand::random());
@@ -290,7 +287,7 @@ impl Instances {
 
     /// Uses an instance that could not be reached only if there is no other, for a while.
     pub(crate) fn eject(&self, address: &str) {
-        self.lock().ejected.insert(address.to_owned(), Instant::now() + EJECTION);
+        self.state.lock().ejected.insert(address.to_owned(), Instant::now() + EJECTION);
     }
 }
 

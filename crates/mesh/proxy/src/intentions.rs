@@ -2,10 +2,11 @@
 //! the agent or the servers. Open connections of callers that are no longer allowed are closed.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use client::{Client, Method, QueryOptions};
 use model::{ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -92,7 +93,7 @@ impl Intentions {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Admits a connection of a service; `None` if an intention denies it.

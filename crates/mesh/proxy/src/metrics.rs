@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use http_body_util::Full;
@@ -18,6 +18,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use model::MeshTraffic;
 use model::prometheus::{self, MetricsText};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -112,13 +113,13 @@ impl Metrics {
     /// Returns the counters of a listener of a service.
     #[must_use]
     pub fn of(&self, service: &str, purpose: Purpose) -> Arc<Counters> {
-        let mut all = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.counters.lock();
         Arc::clone(all.entry((service.to_owned(), purpose)).or_default())
     }
 
     /// Counts a connection from one service to another, which was allowed or denied.
     pub fn count_call(&self, source: &str, destination: &str, is_allowed: bool) {
-        let mut traffic = self.traffic.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut traffic = self.traffic.lock();
         let calls = traffic.calls.entry((source.to_owned(), destination.to_owned())).or_default();
         if is_allowed {
             calls.allowed += 1;
@@ -129,13 +130,13 @@ impl Metrics {
 
     /// Replaces the callers outside of the mesh, by their address and the called service.
     pub fn set_outside(&self, outside: BTreeMap<(String, String), u64>) {
-        self.traffic.lock().unwrap_or_else(PoisonError::into_inner).outside = outside;
+        self.traffic.lock().outside = outside;
     }
 
     /// Returns all metrics in Prometheus's text format.
     #[must_use]
     pub fn text(&self) -> String {
-        let all = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.counters.lock();
         let mut text = MetricsText::default();
         let mut write = |families: &[Family], labels: fn(&Purpose) -> Option<Labels<'_>>| {
             for (name, kind, value) in families {
@@ -157,7 +158,7 @@ impl Metrics {
         write(&INTENTION_FAMILIES, |purpose| {
             (*purpose == Purpose::Public).then(|| vec![("envoy_rbac_prefix", "connect_authz")])
         });
-        text.finish() + &self.traffic.lock().unwrap_or_else(PoisonError::into_inner).to_metrics()
+        text.finish() + &self.traffic.lock().to_metrics()
     }
 }
 

@@ -2,11 +2,12 @@
 //! enforces are refused.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use model::entry::{Mesh, Protocol, ServiceDefaults};
 use model::protection::{Enforcer, Program, limit, setting};
 use model::{MergedProxy, Open, ProxySettings, ServiceKind, merge_central_config, upstream_config};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::central::{CentralConfig, Decoded, Entries};
@@ -69,8 +70,7 @@ impl Protections {
 
     /// Replaces the settings of the proxy's registration.
     pub(crate) fn set_registered(&self, registered: Arc<ProxySettings>) {
-        *self.state.lock().unwrap_or_else(PoisonError::into_inner) =
-            State { registered, effective: None };
+        *self.state.lock() = State { registered, effective: None };
     }
 
     /// Returns the settings, which are decoded and merged once after each change. Settings that
@@ -78,8 +78,7 @@ impl Protections {
     async fn current(&self) -> Result<Arc<Effective>, ConnectionError> {
         let entries = timeout(HANDSHAKE_TIMEOUT, self.central.current()).await.ok().flatten();
         let entries = entries.ok_or(ConnectionError::UnknownEntries)?;
-        let State { registered, effective } =
-            &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let State { registered, effective } = &mut *self.state.lock();
         effective.take_if(|(version, _)| *version < entries.version);
         let (_, settings) = effective.get_or_insert_with(|| {
             (entries.version, Effective::new(&self.service, registered, entries))
@@ -128,7 +127,7 @@ impl Protections {
         upstream: Option<String>,
         limit: Option<u64>,
     ) -> Result<Permit, ConnectionError> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         open.retain(|_, counter| Arc::strong_count(counter) > 1);
         let counter = open.entry(upstream).or_default();
         match limit {

@@ -1,11 +1,12 @@
 //! Requests to Vault, and the token for them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::fetch::{self, Authorities, Sent};
 use http::{HeaderName, HeaderValue};
 use model::Json;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
@@ -95,7 +96,7 @@ impl VaultConnector {
                         AuthMethod in connect.ca_config of all servers";
             return Err(VaultError::Settings(text.to_owned()));
         }
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         current.take_if(|(access, _)| *access != settings.access);
         let (_, lease) =
             current.get_or_insert_with(|| (settings.access.clone(), SharedLease::default()));

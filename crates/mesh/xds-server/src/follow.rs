@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use backend::authentication::account;
@@ -13,6 +13,7 @@ use backend::retry;
 use budget::{Exhausted, Pool, Share, Transit, Trust, run_expensive};
 use bytes::Bytes;
 use model::{EntryKind, IntentionSide, QueryExecution, Token};
+use parking_lot::{Mutex, MutexGuard};
 use server::request::{
     Action, Body, Cluster, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource,
     ReadOptions, Request, RequestError, Response, Rows,
@@ -56,7 +57,7 @@ impl FollowedInputs {
         source: &Source,
         pool: &'static Pool,
     ) -> Result<Arc<Input>, Exhausted> {
-        let mut inputs = lock(&self.by_source);
+        let mut inputs = self.by_source.lock();
         if let Some(input) = inputs.get(source).and_then(Weak::upgrade) {
             return Ok(input);
         }
@@ -129,7 +130,7 @@ struct InputState {
 
 impl Input {
     fn state(&self) -> MutexGuard<'_, InputState> {
-        lock(&self.state)
+        self.state.lock()
     }
 }
 
@@ -273,12 +274,8 @@ enum Found {
 
 impl Drop for InputQuery {
     fn drop(&mut self) {
-        lock(&self.shared.inputs.documents).remove(self.item);
+        self.shared.inputs.documents.lock().remove(self.item);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl InputQuery {
@@ -305,7 +302,7 @@ impl InputQuery {
                         tracing::warn!(target: "agent::xds", %service, input = ?key, %error, "cannot read a part of a proxy's configuration, will retry");
                     }
                     if retry::is_refusal(&error) || !self.source.key.is_essential() {
-                        let streams = lock(&self.state).set(Value::Unreadable);
+                        let streams = self.state.lock().set(Value::Unreadable);
                         self.shared.inputs.wake(&streams).await;
                     }
                     let pause = retry::pause(failures, RETRY_FIRST, RETRY_MAX);
@@ -325,7 +322,7 @@ impl InputQuery {
             Found::Json(json) => {
                 last.is_large = json.len() > LARGE_DOCUMENT_BYTES;
                 let hash = Some(self.shared.inputs.hasher.hash_one(&json));
-                let is_kept = matches!(lock(&self.state).value, Some(Value::Known(_)));
+                let is_kept = matches!(self.state.lock().value, Some(Value::Known(_)));
                 if std::mem::replace(&mut last.hash, hash) == hash && is_kept {
                     return Ok(Vec::new());
                 }
@@ -339,7 +336,7 @@ impl InputQuery {
     /// documents give way to it.
     fn store(&mut self, document: Document) -> Vec<Arc<Notify>> {
         let bytes = document.bytes();
-        let mut ledger = lock(&self.shared.inputs.documents);
+        let mut ledger = self.shared.inputs.documents.lock();
         ledger.remove(self.item);
         self.item.bytes = bytes;
         let mut displaced = Vec::new();
@@ -349,9 +346,9 @@ impl InputQuery {
         }
         let mut streams = Vec::new();
         if !displaced.iter().any(|state| Arc::ptr_eq(state, &self.state)) {
-            streams = lock(&self.state).set(Value::Known(document));
+            streams = self.state.lock().set(Value::Known(document));
         }
-        streams.extend(displaced.iter().flat_map(|state| lock(state).set(Value::TooLarge)));
+        streams.extend(displaced.iter().flat_map(|state| state.lock().set(Value::TooLarge)));
         streams
     }
 

@@ -1,9 +1,10 @@
 //! Status of the connected proxies: their identity, configuration and rejected resources.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use model::Json;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Map, json};
 use tokio::sync::{mpsc, oneshot};
 use xds::{Kind, Session, Snapshot, TooLarge};
@@ -70,7 +71,7 @@ impl Connected {
 
 impl Proxies {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Entry>> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
+        self.streams.lock()
     }
 
     /// Returns the number of connected proxies.

@@ -2,12 +2,13 @@
 //! background keeps each result up to date. A result that is no longer requested expires.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use model::Token;
+use parking_lot::Mutex;
 use server::request::{
     Action, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request, RequestError, Response,
     Rows,
@@ -197,7 +198,7 @@ impl ResponseCache {
     /// Returns the number of cached results.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.entries.lock().len()
     }
 
     /// Returns whether the cache is empty.
@@ -209,7 +210,7 @@ impl ResponseCache {
     /// Returns a receiver for the result of a query, and starts the background query if necessary.
     fn follow(&self, backend: &Backend, key: &Key) -> Option<watch::Receiver<LatestResult>> {
         let now = self.started.elapsed().as_secs();
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(key).filter(|entry| !entry.task.is_finished()) {
             entry.used.store(now, Ordering::Relaxed);
             return Some(entry.seen.clone());
@@ -459,9 +460,8 @@ mod tests {
     async fn a_flood_of_names_neither_grows_the_cache_nor_pushes_out_what_is_used() {
         let backend = Backend::new(Arc::new(SilentServer));
         let mut cache = ResponseCache::default();
-        let is_cached = |cache: &ResponseCache, name: &str| {
-            cache.entries.lock().expect("no thread panicked").contains_key(&key(name))
-        };
+        let is_cached =
+            |cache: &ResponseCache, name: &str| cache.entries.lock().contains_key(&key(name));
         for number in 0..ENTRIES_MAX + 100 {
             let is_followed = cache.follow(&backend, &key(&format!("x{number}"))).is_some();
             assert_eq!(is_followed, number < ENTRIES_MAX, "{number}");

@@ -3,8 +3,10 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Number of parts of a connection. A request that shares a connection with others can take parts.
 pub const PARTS_PER_CONNECTION: usize = 8;
@@ -44,7 +46,7 @@ impl ConnectionLimiter {
     /// Returns a permit for parts of a connection, or `None` if the address would exceed the limit.
     pub fn take_parts(self: &Arc<Self>, address: IpAddr, parts: usize) -> Option<ConnectionPermit> {
         let max = self.max.load(Ordering::Relaxed).saturating_mul(PARTS_PER_CONNECTION);
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let taken = open.get(&address).copied().unwrap_or(0) + parts;
         if max > 0 && taken > max {
             return None;
@@ -56,7 +58,7 @@ impl ConnectionLimiter {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut open = self.limiter.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.limiter.open.lock();
         if let Entry::Occupied(mut entry) = open.entry(self.address) {
             *entry.get_mut() -= self.parts;
             if *entry.get() == 0 {
@@ -86,9 +88,6 @@ mod tests {
         limiter.set_max(1);
         drop(taken);
         assert!(limiter.take(one).is_some());
-        assert!(
-            limiter.open.lock().expect("no panic").is_empty(),
-            "closed connections leave no entries"
-        );
+        assert!(limiter.open.lock().is_empty(), "closed connections leave no entries");
     }
 }

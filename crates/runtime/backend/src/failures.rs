@@ -1,7 +1,8 @@
 //! Summaries of frequent failures, so that they do not flood the log.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Minimum interval between warnings about one kind of failure.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -25,7 +26,7 @@ impl Failures {
 
     /// Counts a failure. Returns the number to report if a warning is due.
     pub fn add(&self, now: Instant) -> Option<u64> {
-        let mut unreported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unreported = self.0.lock();
         unreported.count += 1;
         if unreported.warned_at.is_some_and(|at| now.duration_since(at) < WARNING_INTERVAL) {
             return None;

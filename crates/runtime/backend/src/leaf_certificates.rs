@@ -3,13 +3,14 @@
 //! changes, as long as it is still requested.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use connect_ca::Identity;
 use model::Token;
+use parking_lot::Mutex;
 use server::request::RequestError;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -130,9 +131,7 @@ impl LeafCertCache {
     #[must_use]
     pub fn expiries(&self) -> HashMap<String, SystemTime> {
         let mut first: HashMap<String, SystemTime> = HashMap::new();
-        for ((service, ..), entry) in
-            self.entries.lock().unwrap_or_else(PoisonError::into_inner).iter()
-        {
+        for ((service, ..), entry) in self.entries.lock().iter() {
             if let Some(Ok(leaf)) = &*entry.seen.borrow() {
                 first
                     .entry(service.clone())
@@ -146,7 +145,7 @@ impl LeafCertCache {
     /// Returns the number of certificates.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.entries.lock().len()
     }
 
     /// Returns whether the cache is empty.
@@ -164,7 +163,7 @@ impl LeafCertCache {
     ) -> Result<watch::Receiver<LatestLeaf>, RequestError> {
         let now = self.started.elapsed().as_secs();
         let key = (service.to_owned(), host_names.to_vec(), token.clone());
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(&key).filter(|entry| !entry.task.is_finished()) {
             entry.used.store(now, Ordering::Relaxed);
             if matches!(&*entry.seen.borrow(), Some(Ok(leaf)) if leaf.ends <= SystemTime::now()) {

@@ -133,7 +133,7 @@ pub fn tcp(address: SocketAddr) -> io::Result<TcpListener> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -153,7 +153,7 @@ mod tests {
     async fn failures_and_connections_in_the_reserve_are_skipped() {
         let results = [Err(io::ErrorKind::Other.into()), Ok((i32::MAX, "late")), Ok((3, "early"))];
         let results = Mutex::new(results.into_iter());
-        let next = || std::future::ready(results.lock().unwrap().next().unwrap());
+        let next = || std::future::ready(results.lock().next().unwrap());
         assert_eq!(Callers::Clients.accept("test", next).await, (3, "early"));
     }
 

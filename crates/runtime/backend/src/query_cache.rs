@@ -4,11 +4,12 @@
 //! since its execution, and the caller limits it. With ACLs, a query is also executed again after
 //! `acl.token_ttl`, because its token may have lost access.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bounded_cache::BoundedCache;
 use model::{QueryExecution, Token};
+use parking_lot::Mutex;
 use server::request::{ExecuteQuery, ReadMeta};
 
 /// Maximum memory of the cached results, in bytes.
@@ -77,11 +78,11 @@ impl QueryCache {
         token_ttl: Option<Duration>,
     ) -> Option<Execution> {
         let entry = self.0.get(&Key::new(datacenter, token, query))?;
-        let checked = *entry.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        let checked = *entry.checked.lock();
         if token_ttl.is_some_and(|ttl| checked.elapsed() >= ttl) {
             return None;
         }
-        let mut used = entry.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = entry.used.lock();
         if used.elapsed() >= IDLE_MAX
             || max_age.is_some_and(|max| entry.execution.at.elapsed() > max)
         {
@@ -97,7 +98,7 @@ impl QueryCache {
         let key = Key::new(datacenter, token, query);
         match self.0.get(&key) {
             Some(entry) if is_outage => {
-                *entry.checked.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+                *entry.checked.lock() = Instant::now();
             }
             _ => self.0.remove_if(&key, |_| true),
         }

@@ -1,12 +1,12 @@
 //! Rate limits for requests from this agent to the servers (`limits.rpc_rate`) and for requests to
 //! this server (`limits.request_limits`). They can be changed by a reload.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use config::{Limits, RequestLimits};
 use model::agentless::{Request as Agentless, SharedChange};
+use parking_lot::Mutex;
 use server::acl::AclQuery;
 use server::request::{Action, Cluster, ErrorKind, Query, Request, RequestError};
 
@@ -28,7 +28,7 @@ impl Bucket {
 
     /// Takes one token if available.
     fn take(&self, now: Instant) -> bool {
-        let mut level = self.level.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut level = self.level.lock();
         let came = now.saturating_duration_since(level.1).as_secs_f64() * self.rate;
         *level = ((level.0 + came).min(self.size), now);
         let has_one = level.0 >= 1.0;

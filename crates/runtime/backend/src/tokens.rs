@@ -2,11 +2,11 @@
 //! persisted in the data directory.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::SystemTime;
 
 use config::AclTokens;
 use model::{Timestamp, Token};
+use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -115,7 +115,7 @@ impl Tokens {
     }
 
     fn get(&self, kind: Kind) -> Token {
-        let inner = self.inner.read().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.read();
         let (set, configured) = match kind {
             Kind::Default => (&inner.set.default, &inner.configured.default),
             Kind::Agent => match &inner.replaced {
@@ -155,12 +155,7 @@ impl Tokens {
     /// Returns the secret of the management token that the leader creates; empty if there is none.
     #[must_use]
     pub fn initial_management(&self) -> Token {
-        self.inner
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .configured
-            .initial_management
-            .clone()
+        self.inner.read().configured.initial_management.clone()
     }
 
     /// Returns the token for DNS queries.
@@ -188,26 +183,26 @@ impl Tokens {
     /// # Errors
     /// Returns an error if the token cannot be persisted. In this case it is not set either.
     pub fn set(&self, kind: Kind, token: Token) -> Result<(), PersistError> {
-        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut set = self.inner.read().unwrap_or_else(PoisonError::into_inner).set.clone();
+        let file = self.file.lock();
+        let mut set = self.inner.read().set.clone();
         *set.slot(kind) = Some(token);
         if let Some(file) = &*file {
             write(file, &set)
                 .map_err(|cause| PersistError { path: file.display().to_string(), cause })?;
         }
-        self.inner.write().unwrap_or_else(PoisonError::into_inner).set = set;
+        self.inner.write().set = set;
         Ok(())
     }
 
     /// Uses `new` as long as the configured agent token is `old`, also after a reload.
     pub fn replace_agent(&self, old: Token, new: Token) {
-        self.inner.write().unwrap_or_else(PoisonError::into_inner).replaced = Some((old, new));
+        self.inner.write().replaced = Some((old, new));
     }
 
     /// Applies the tokens of a new configuration. Tokens that were set over HTTP still take
     /// precedence.
     pub fn configure(&self, configured: AclTokens) {
-        self.inner.write().unwrap_or_else(PoisonError::into_inner).configured = configured;
+        self.inner.write().configured = configured;
     }
 }
 

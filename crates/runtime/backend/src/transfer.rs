@@ -5,11 +5,12 @@
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use model::{ServerId, Token};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use server::request::RequestError;
 use tokio::sync::mpsc;
@@ -110,7 +111,7 @@ impl Default for Transfers {
 
 impl Transfers {
     fn with<R>(&self, act: impl FnOnce(&mut HashMap<u64, Open>) -> R) -> R {
-        act(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.open.lock())
     }
 
     fn open(&self, way: TransferKind) -> Result<u64, RequestError> {

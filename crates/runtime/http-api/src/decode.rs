@@ -7,7 +7,8 @@
 //! than was meant.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 pub use lenient::Error as DecodeError;
 use lenient::{Decoder, Node};
@@ -119,7 +120,7 @@ fn warn_once(field: &Decoder<'_>) -> Result<(), DecodeError> {
     {
         return Ok(());
     }
-    let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut seen = SEEN.lock();
     if seen.len() < UNKNOWN_FIELDS_MAX && !seen.contains(field.name()) {
         seen.insert(field.name().to_owned());
         drop(seen);

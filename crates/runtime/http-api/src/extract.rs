@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -15,6 +14,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use http_body_util::BodyExt;
 pub use lenient::parse_bool;
 use model::{NodeName, TextMap, Token, parse_duration};
+use parking_lot::Mutex;
 use server::acl::Caller;
 use server::request::{
     Action, Body as ResultBody, Cluster, Consistency, Form, Page, Query as ServerQuery, ReadMeta,
@@ -399,7 +399,7 @@ impl Call<'_> {
 
     /// Takes the body for reading it incrementally with [`next_frame`].
     pub fn take_stream(&mut self) -> Body {
-        std::mem::take(self.body.get_mut().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(self.body.get_mut())
     }
 
     /// Reads the body up to `max` bytes. `too_large` creates the error message for a larger body or

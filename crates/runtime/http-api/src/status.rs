@@ -1,6 +1,5 @@
 //! `/v1/status`, and the readiness endpoint of this agent.
 
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
@@ -41,7 +40,7 @@ pub async fn ready(call: &mut Call<'_>) -> HttpResult {
         // Servers of earlier versions do not know this request.
         response = call.send_to("", Action::Cluster(Cluster::Availability)).await.or(response);
     }
-    let reported = *call.state.agent.leader_reported.lock().unwrap_or_else(PoisonError::into_inner);
+    let reported = *call.state.agent.leader_reported.lock();
     let leader_exists = reported.is_some_and(|at| at.elapsed() < REPORT_LIFETIME);
     let ready = |text| Reply::text(StatusCode::OK, text);
     let unready = |reason: &str| Reply::text(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned());
@@ -65,7 +64,6 @@ pub async fn ready(call: &mut Call<'_>) -> HttpResult {
 /// Records that the cluster has a leader; not in Consul. A server that reaches no other one cannot
 /// know whether it is cut off or the last one, but an observer such as the operator can.
 pub async fn cut_off(call: &mut Call<'_>) -> HttpResult {
-    *call.state.agent.leader_reported.lock().unwrap_or_else(PoisonError::into_inner) =
-        Some(Instant::now());
+    *call.state.agent.leader_reported.lock() = Some(Instant::now());
     Ok(Reply::empty(StatusCode::OK))
 }

@@ -4,7 +4,7 @@
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::ArcSwap;
@@ -13,6 +13,7 @@ use client::dial::Reach;
 use client::tls::TlsSettings;
 use futures::future::BoxFuture;
 use model::{CheckId, Node, NodeService, ServiceId, Status, Token};
+use parking_lot::{Mutex, MutexGuard};
 use server::acl::Caller;
 use server::acl::objects::WriteSet;
 use server::request::{Request, RequestError, Response};
@@ -200,9 +201,7 @@ impl LocalAgent {
     }
 
     fn lock(&self) -> MutexGuard<'_, Registry> {
-        // A panic can only have left a complete entry in or out of the registry, so it can still be
-        // used.
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+        self.registry.lock()
     }
 
     /// Returns the number of running TTL checks and of all other running checks.

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use agentless::flapping::FlapDamper;
 use agentless::thresholds::Thresholds;
 use client::dial::Reach;
 use model::{CheckId, HealthCheck, Status, Token};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -82,10 +83,6 @@ impl Runner {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<CheckId, RunningCheck>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts a check and replaces one with the same ID. Must be called within a Tokio runtime.
     pub fn start(
         &self,
@@ -95,7 +92,7 @@ impl Runner {
         output_max: usize,
         now: Instant,
     ) {
-        let mut all = self.lock();
+        let mut all = self.running.lock();
         all.remove(id);
         let running = match spec.probe() {
             Ok(Probe::Ttl(ttl)) => RunningCheck::Ttl(Ttl::new(ttl, now)),
@@ -226,7 +223,7 @@ impl Runner {
 
     fn update_aliases(&self) {
         let Some(local) = self.local.upgrade() else { return };
-        let all = self.lock();
+        let all = self.running.lock();
         let aliases = Vec::from_iter(all.values().filter_map(|running| match running {
             RunningCheck::LocalAlias(alias) => Some(alias),
             RunningCheck::Ttl(_) | RunningCheck::Task { .. } => None,
@@ -252,7 +249,7 @@ impl Runner {
     /// catalog.
     pub fn continue_from(&self, catalog: &[Arc<HealthCheck>]) {
         let Some(local) = self.local.upgrade() else { return };
-        let mut all = self.lock();
+        let mut all = self.running.lock();
         for check in catalog {
             if let Some(RunningCheck::Task { is_undecided: true, .. }) = all.get(&check.check_id)
                 && let Ok(status) = check.status.as_str().parse()
@@ -272,7 +269,7 @@ impl Runner {
     /// Sets the result of a task, unless it was stopped or replaced.
     fn report(&self, id: &CheckId, reporter: u64, outcome: &Outcome) {
         let Some(local) = self.local.upgrade() else { return };
-        let mut all = self.lock();
+        let mut all = self.running.lock();
         if let Some(RunningCheck::Task { generation, is_undecided, .. }) = all.get_mut(id)
             && *generation == reporter
         {
@@ -283,12 +280,12 @@ impl Runner {
 
     /// Stops a check if it is running.
     pub fn stop(&self, id: &CheckId) {
-        self.lock().remove(id);
+        self.running.lock().remove(id);
     }
 
     /// Restarts the TTL of a check. Returns `None` if it is not a TTL check.
     pub fn refresh_ttl(&self, id: &CheckId, output: &str, now: Instant) -> Option<Duration> {
-        match self.lock().get_mut(id)? {
+        match self.running.lock().get_mut(id)? {
             RunningCheck::Ttl(ttl) => Some(ttl.refresh(output, now)),
             RunningCheck::LocalAlias(_) | RunningCheck::Task { .. } => None,
         }
@@ -297,7 +294,7 @@ impl Runner {
     /// Returns the number of running TTL checks and of all other running checks.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
-        let running = self.lock();
+        let running = self.running.lock();
         let ttls =
             running.values().filter(|running| matches!(running, RunningCheck::Ttl(_))).count();
         (ttls, running.len() - ttls)
@@ -322,7 +319,7 @@ impl Runner {
     fn expire_due(&self, now: Instant) -> Option<Instant> {
         let local = self.local.upgrade()?;
         let mut next: Option<Instant> = None;
-        for (id, running) in self.lock().iter_mut() {
+        for (id, running) in self.running.lock().iter_mut() {
             let RunningCheck::Ttl(ttl) = running else { continue };
             if let Some(text) = ttl.expire(now) {
                 tracing::warn!(target: "agent::checks", check = %id, "missed its TTL, is now critical");

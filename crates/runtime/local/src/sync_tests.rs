@@ -2,10 +2,11 @@
 //! failures.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Node, NodeServices, Registration, Token};
+use parking_lot::Mutex;
 use server::request::{
     Action, Body, ErrorKind, ReadMeta, Request, RequestError, Response, Rows, Write,
 };
@@ -116,7 +117,7 @@ async fn agent(
     let local = LocalAgent::open(settings(), data_dir, &[], &[], None).await.expect("opens");
     let catalog = Arc::clone(catalog);
     let call: super::ServerCall = Arc::new(move |request| {
-        let response = catalog.lock().expect("no test panics while it holds this").call(request);
+        let response = catalog.lock().call(request);
         Box::pin(std::future::ready(response))
     });
     tokio::spawn(sync::run(Arc::clone(&local), call, Box::new(|| 1)));
@@ -127,7 +128,7 @@ async fn agent(
 /// Waits until the catalog matches the condition.
 async fn until(catalog: &Mutex<Catalog>, wanted: impl Fn(&Catalog) -> bool) {
     let reached = async {
-        while !wanted(&catalog.lock().expect("no test panics while it holds this")) {
+        while !wanted(&catalog.lock()) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
@@ -146,7 +147,7 @@ async fn changes_reach_a_catalog_whose_records_are_too_large_to_read() {
     until(&catalog, |c| c.checks.get("service:web").is_some_and(|status| status == "passing"))
         .await;
     // A refused registration makes each further pass a full one.
-    catalog.lock().expect("no panic").is_full = true;
+    catalog.lock().is_full = true;
     local
         .register_service(&service(r#"{"Name":"db"}"#), &anyone(), false)
         .await
@@ -182,7 +183,7 @@ async fn registrations_are_synchronized_when_servers_return() {
         .register_service(&service(r#"{"Name":"web"}"#), &anyone(), false)
         .await
         .expect("registered");
-    catalog.lock().expect("not poisoned").unreachable = false;
+    catalog.lock().unreachable = false;
     local.sync_now();
     until(&catalog, |c| c.services.contains("web")).await;
 }
@@ -199,10 +200,10 @@ async fn a_rejected_service_does_not_block_the_others() {
         let spec = service(&format!(r#"{{"Name":"{name}"}}"#));
         local.register_service(&spec, &anyone(), false).await.expect("registered");
     }
-    catalog.lock().expect("not poisoned").unreachable = false;
+    catalog.lock().unreachable = false;
     local.sync_now();
     until(&catalog, |c| c.services.len() == 2).await;
-    assert!(!catalog.lock().expect("not poisoned").services.contains("b"));
+    assert!(!catalog.lock().services.contains("b"));
 }
 
 #[tokio::test]
@@ -212,7 +213,7 @@ async fn a_service_is_removed_after_its_token_was_deleted() {
     let web = service(r#"{"Name":"web","Token":"secret"}"#);
     local.register_service(&web, &anyone(), false).await.expect("registered");
     until(&catalog, |c| c.services.contains("web")).await;
-    catalog.lock().expect("not poisoned").deleted_token = Some(Token::new("secret"));
+    catalog.lock().deleted_token = Some(Token::new("secret"));
     assert!(local.deregister_service(&"web".into(), &anyone()).await.expect("removed"));
     until(&catalog, |c| c.services.is_empty()).await;
 }
@@ -299,10 +300,10 @@ async fn many_initial_registrations_need_few_writes() {
         let spec = service(&format!(r#"{{"Name":"s{at}","Check":{{"TTL":"1h"}}}}"#));
         local.register_service(&spec, &anyone(), false).await.expect("registered");
     }
-    catalog.lock().expect("not poisoned").unreachable = false;
+    catalog.lock().unreachable = false;
     local.sync_now();
     until(&catalog, |c| c.services.len() == 200 && c.checks.len() == 200).await;
-    let writes = catalog.lock().expect("not poisoned").writes;
+    let writes = catalog.lock().writes;
     assert!(writes <= 5, "200 services took {writes} writes");
 }
 
@@ -313,7 +314,7 @@ async fn servers_that_lost_their_state_get_everything_again() {
     let spec = service(r#"{"Name":"web","Check":{"TTL":"1h"}}"#);
     local.register_service(&spec, &anyone(), false).await.expect("registered");
     until(&catalog, |c| c.checks.contains_key("service:web")).await;
-    *catalog.lock().expect("not poisoned") = Catalog::default();
+    *catalog.lock() = Catalog::default();
     local.sync_now();
     until(&catalog, |c| c.services.contains("web") && c.checks.contains_key("service:web")).await;
 }
@@ -329,12 +330,12 @@ async fn changes_during_a_partition_are_synchronized_afterwards() {
         .await
         .expect("registered");
     until(&catalog, |c| c.services.len() == 2).await;
-    catalog.lock().expect("not poisoned").unreachable = true;
+    catalog.lock().unreachable = true;
     for status in ["passing", "critical", "warning"] {
         local.update_ttl(&"service:web".into(), status, "", &anyone()).await.expect("a TTL check");
     }
     local.deregister_service(&"gone".into(), &anyone()).await.expect("removed");
-    catalog.lock().expect("not poisoned").unreachable = false;
+    catalog.lock().unreachable = false;
     local.sync_now();
     let is_current =
         |c: &Catalog| c.checks.get("service:web").is_some_and(|status| status == "warning");
@@ -353,7 +354,7 @@ async fn assert_synced(
     if started.elapsed() >= crate::limits::CATALOG_WAIT_MAX {
         until(catalog, &wanted).await;
     }
-    let catalog = catalog.lock().expect("not poisoned");
+    let catalog = catalog.lock();
     assert!(wanted(&catalog), "{catalog:?}");
 }
 
@@ -389,7 +390,7 @@ async fn registering_does_not_wait_long_for_servers_that_do_not_answer() {
     tokio::time::timeout(Duration::from_secs(30), local.wait_for_sync())
         .await
         .expect("it gives up by itself");
-    assert!(catalog.lock().expect("not poisoned").services.is_empty());
+    assert!(catalog.lock().services.is_empty());
 }
 
 #[tokio::test]
@@ -444,7 +445,7 @@ async fn health_reaches_the_catalog_while_a_change_of_its_service_is_rejected() 
     let mut web = service(r#"{"Name":"web","Check":{"TTL":"1h","Status":"passing"}}"#);
     local.register_service(&web, &anyone(), false).await.expect("registered");
     until(&catalog, |c| c.checks.contains_key("service:web")).await;
-    catalog.lock().expect("not poisoned").is_full = true;
+    catalog.lock().is_full = true;
     web.port = 81;
     local.register_service(&web, &anyone(), false).await.expect("registered");
     local.update_ttl(&"service:web".into(), "critical", "", &anyone()).await.expect("updated");

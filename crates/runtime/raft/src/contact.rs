@@ -4,13 +4,12 @@
 //! lease has been over, so that a follower is never more certain than its leader.
 
 use std::ops::Range;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::survey_state::lock;
 use crate::types::{LogId, Vote};
 
 /// Age of a state that no leader has confirmed since the server started. It exceeds each limit that
@@ -72,12 +71,12 @@ pub(crate) struct Contact {
 impl Contact {
     /// Returns the evidence about the newest leader.
     pub fn leader(&self) -> Option<Confirmation> {
-        lock(&self.evidence).leader
+        self.evidence.lock().leader
     }
 
     /// Adds evidence about a leader. Returns whether the leader is new.
     pub fn confirm(&self, new: Confirmation) -> bool {
-        match &mut lock(&self.evidence).leader {
+        match &mut self.evidence.lock().leader {
             Some(known) if known.vote == new.vote => {
                 known.until = known.until.max(new.until);
                 known.is_established |= new.is_established;
@@ -106,7 +105,7 @@ impl Contact {
     /// Returns the committed entry for a request that is sent now. A follower takes it to be current,
     /// but openraft reads it before it waits for a retry.
     pub fn newest_commit(&self, vote: Vote, committed: Option<LogId>) -> Option<LogId> {
-        match &mut lock(&self.evidence).sent {
+        match &mut self.evidence.lock().sent {
             Some((known, newest)) if *known == vote => {
                 *newest = committed.max(*newest);
                 *newest
@@ -118,7 +117,7 @@ impl Contact {
 
     /// Records when the supervisor runs next, unless this server stalls.
     pub fn expect_wake_up(&self, now: Instant, due: Option<Instant>) {
-        let mut evidence = lock(&self.evidence);
+        let mut evidence = self.evidence.lock();
         evidence.detect_stall(now);
         evidence.sleep = due.map(|due| now..due.max(now));
     }
@@ -126,24 +125,24 @@ impl Contact {
     /// Returns the earliest arrival of a request that is read now. After a stall, it can be from a
     /// leader that was replaced long ago.
     pub fn arrival(&self, now: Instant) -> Instant {
-        let mut evidence = lock(&self.evidence);
+        let mut evidence = self.evidence.lock();
         evidence.detect_stall(now);
         evidence.stall.as_ref().filter(|it| now < it.end + BACKLOG_TIME).map_or(now, |it| it.start)
     }
 
     /// Records a request that postpones the next election.
     pub fn note_message(&self) {
-        lock(&self.evidence).message = Some(Instant::now());
+        self.evidence.lock().message = Some(Instant::now());
     }
 
     /// Returns the time of the last such request.
     pub fn last_message(&self) -> Option<Instant> {
-        lock(&self.evidence).message
+        self.evidence.lock().message
     }
 
     /// Records that no entry after `committed` was acknowledged at the time `at`.
     pub fn note_progress(&self, committed: LogId, at: Instant, applied: Option<LogId>) {
-        let mut evidence = lock(&self.evidence);
+        let mut evidence = self.evidence.lock();
         // The request was delayed, or comes from a replaced leader.
         if Some(committed) < evidence.committed {
             return;
@@ -160,7 +159,7 @@ impl Contact {
 
     /// Returns the time since the state was last known to have all acknowledged writes.
     pub fn state_age(&self, applied: Option<LogId>) -> Duration {
-        let evidence = lock(&self.evidence);
+        let evidence = self.evidence.lock();
         let reached = evidence.awaited.filter(|(awaited, _)| applied >= Some(*awaited));
         evidence.complete.max(reached.map(|(_, at)| at)).map_or(UNKNOWN_AGE, |at| at.elapsed())
     }

@@ -1,7 +1,7 @@
 //! Health of the servers as seen by the leader, for autopilot and the membership manager.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use model::version::CONSUL_API_VERSION;
@@ -10,6 +10,7 @@ use model::{
     ServerState, format_duration,
 };
 use openraft::{Instant as _, LogIdOptionExt};
+use parking_lot::Mutex;
 use rpc::directory::KnownServer;
 use rpc::limits::LAG_MAX;
 use tokio::time::Instant;
@@ -43,7 +44,7 @@ impl RaftNode {
         // An idle leader has no contact between two heartbeats.
         let heartbeat = Timeouts::new(self.settings().multiplier).heartbeat;
         let contact_max = config.last_contact_threshold.saturating_add(2 * heartbeat);
-        let mut memory = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut memory = self.memory.lock();
         if memory.0 != metrics.current_term {
             *memory = (metrics.current_term, BTreeMap::new());
         }
@@ -101,7 +102,7 @@ impl RaftNode {
 
     /// Returns the time for which the leader of this term has seen a server as unhealthy.
     pub(crate) fn unhealthy_for(&self, term: u64, id: &ServerId) -> Duration {
-        let memory = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
+        let memory = self.memory.lock();
         let change = memory.1.get(id).filter(|change| memory.0 == term && !change.is_healthy);
         change.map_or(Duration::ZERO, |change| change.at.elapsed())
     }

@@ -1,7 +1,7 @@
 //! Handler for Raft requests from other servers.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use openraft::errors::Fatal;
 use openraft::raft::{
     SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
 };
+use parking_lot::Mutex;
 use rpc::message::{self, Method};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,7 +28,7 @@ use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
 use super::storage::Storage;
 use super::storage::rejoin::Rejoin;
-use super::survey_state::{Link, Status, Survey, lock};
+use super::survey_state::{Link, Status, Survey, };
 use super::types::{LogId, TypeConfig, Vote};
 use super::{blocking, metrics};
 
@@ -130,7 +131,7 @@ impl Inbound {
     pub async fn handle(&self, method: Method, mut payload: Bytes) -> Bytes {
         let sender = ClusterId::detach(&mut payload);
         if let Err(error) = self.check_cluster(method, sender) {
-            let mut logged = lock(&self.other_cluster_logged);
+            let mut logged = self.other_cluster_logged.lock();
             if logged.is_none_or(|at| at.elapsed() >= OTHER_CLUSTER_PAUSE) {
                 *logged = Some(Instant::now());
                 tracing::error!(target: "agent::server", "{error}");

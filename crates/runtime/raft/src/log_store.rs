@@ -9,12 +9,13 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, RangeBounds};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{Stream, TryStreamExt as _, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{LogIdOptionExt, OptionalSend};
+use parking_lot::Mutex;
 use state::limits::{ENCODED, Limit};
 use tokio::sync::{mpsc, oneshot};
 
@@ -168,10 +169,6 @@ struct Disk {
     space: Arc<Space>,
 }
 
-fn lock(memory: &Mutex<LogIndex>) -> std::sync::MutexGuard<'_, LogIndex> {
-    memory.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn stopped() -> io::Error {
     io::Error::other("the Raft log has stopped after an error")
 }
@@ -186,7 +183,7 @@ impl LogStore {
 
     /// Returns the index of the newest entry that is not within the last `bytes` of the log.
     pub(crate) fn last_beyond(&self, bytes: u64) -> Option<u64> {
-        let (log, mut sum) = (lock(&self.memory), 0);
+        let (log, mut sum) = (self.memory.lock(), 0);
         let mut is_beyond = |size: u64| {
             sum += size;
             sum > bytes
@@ -250,13 +247,13 @@ impl LogStore {
 
     /// Returns [`LogMetadata::needed`].
     pub(crate) fn needed(&self) -> u64 {
-        lock(&self.memory).marks.needed
+        self.memory.lock().marks.needed
     }
 
     /// Sets it. It becomes durable with the next entry. While the queue is full, the caller must repeat
     /// this.
     pub(crate) fn set_needed(&self, needed: u64) {
-        let marks = &mut lock(&self.memory).marks;
+        let marks = &mut self.memory.lock().marks;
         if marks.needed != needed
             && self.disk.iter().all(|disk| disk.jobs.try_send(Job::Needed(needed)).is_ok())
         {
@@ -288,17 +285,17 @@ impl LogStore {
 
     /// Returns the ID of the last entry.
     pub(crate) fn last(&self) -> Option<LogId> {
-        lock(&self.memory).last
+        self.memory.lock().last
     }
 
     /// Returns the time since the start of the write that is in progress; zero without one.
     pub(crate) fn pending_write(&self) -> Duration {
-        lock(&self.memory).writing_since.map_or(Duration::ZERO, |since| since.elapsed())
+        self.memory.lock().writing_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Returns the duration of the longest write that has ended since the last call.
     pub(crate) fn take_longest_write(&self) -> Duration {
-        std::mem::take(&mut lock(&self.memory).longest_write)
+        std::mem::take(&mut self.memory.lock().longest_write)
     }
 
     /// Writes further entries to new files.
@@ -321,7 +318,7 @@ impl LogStore {
     /// Returns the size of the entries in memory, in bytes, for statistics.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        lock(&self.memory).tail_bytes
+        self.memory.lock().tail_bytes
     }
 
     async fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -343,8 +340,8 @@ impl LogStore {
             }
             // The segment was purged while it was being read. Purged entries do not have to be
             // found.
-            Err(_) if lock(&self.memory).marks.first() > first => {
-                let from = lock(&self.memory).marks.first();
+            Err(_) if self.memory.lock().marks.first() > first => {
+                let from = self.memory.lock().marks.first();
                 let (_, end) = bounds(&range);
                 Box::pin(self.read(from..end, bytes_max)).await
             }
@@ -358,7 +355,7 @@ impl LogStore {
         range: &impl RangeBounds<u64>,
         bytes_max: usize,
     ) -> (Vec<(u64, Position)>, Vec<Entry>) {
-        let memory = lock(&self.memory);
+        let memory = self.memory.lock();
         let (start, end) = bounds(range);
         let start = start.max(memory.positions_first);
         let end = end.min(memory.last.next_index());
@@ -433,7 +430,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
         // After a start, openraft renews the lease of a committed vote.
         let keeps_lease = !fault_injection::has(fault_injection::InjectedBug::ForgottenLease);
-        Ok(lock(&self.memory)
+        Ok(self.memory.lock()
             .marks
             .vote
             .map(|it| Vote { committed: it.committed && keeps_lease, ..it }))
@@ -444,7 +441,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let memory = lock(&self.memory);
+        let memory = self.memory.lock();
         Ok(LogState { last_purged_log_id: memory.marks.purged, last_log_id: memory.last })
     }
 
@@ -458,17 +455,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.send(Job::Vote(*vote, sender)).await?;
             done.await.map_err(|_| stopped())??;
         }
-        lock(&self.memory).marks.vote = Some(*vote);
+        self.memory.lock().marks.vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        lock(&self.memory).marks.committed = committed;
+        self.memory.lock().marks.committed = committed;
         self.send(Job::Committed(committed)).await
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(lock(&self.memory).marks.committed)
+        Ok(self.memory.lock().marks.committed)
     }
 
     async fn append<I>(
@@ -482,7 +479,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let (started, entries) = (Instant::now(), entries.into_iter().collect::<Vec<Entry>>());
         {
-            let mut memory = lock(&self.memory);
+            let mut memory = self.memory.lock();
             for entry in &entries {
                 memory.push(entry.clone());
             }
@@ -497,7 +494,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.next_index();
-        if from >= lock(&self.memory).last.next_index() {
+        if from >= self.memory.lock().last.next_index() {
             return Ok(());
         }
         if self.disk.is_some() {
@@ -506,14 +503,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.send(Job::Truncate(from, sender)).await?;
             done.await.map_err(|_| stopped())??;
         }
-        let mut memory = lock(&self.memory);
+        let mut memory = self.memory.lock();
         memory.truncate(from);
         memory.last = last.max(memory.marks.purged);
         Ok(())
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        lock(&self.memory).purge(upto);
+        self.memory.lock().purge(upto);
         self.send(Job::Purge(upto)).await
     }
 }
@@ -585,7 +582,7 @@ impl StartingWriter {
             self.writer = space.unless_full(Writer::open(&mut self.log))?;
         };
         while let Some(job) = log_writer.queue.recv().await {
-            lock(&log_writer.memory).writing_since = Some(Instant::now());
+            log_writer.memory.lock().writing_since = Some(Instant::now());
             wait_for_simulated_disk().await;
             while fault_injection::is_disk_full(dir.path()) {
                 space.set_full(Some(&"the simulated disk is full"));
@@ -615,12 +612,12 @@ impl LogWriter {
     fn run(mut self) {
         let mut group_commit = GroupCommit::default();
         while let Some(job) = self.queue.blocking_recv() {
-            group_commit.gather(|| lock(&self.memory).unwritten());
-            let (begun, before) = (Instant::now(), lock(&self.memory).written());
+            group_commit.gather(|| self.memory.lock().unwritten());
+            let (begun, before) = (Instant::now(), self.memory.lock().written());
             if self.write_batch(job).is_break() {
                 return;
             }
-            let memory = lock(&self.memory);
+            let memory = self.memory.lock();
             let written = memory.written().saturating_sub(before) as usize;
             group_commit.learn(written, memory.unwritten(), begun.elapsed());
         }
@@ -629,7 +626,7 @@ impl LogWriter {
     /// Writes a job and those queued behind it, syncs once, and notifies all waiting callers.
     fn write_batch(&mut self, job: Job) -> ControlFlow<()> {
         let Self { writer, queue, memory, positions, waiters } = self;
-        let started = *lock(memory).writing_since.get_or_insert_with(Instant::now);
+        let started = *memory.lock().writing_since.get_or_insert_with(Instant::now);
         let mut closing = None;
         let mut next = Some(job);
         let mut taken = 0;
@@ -646,7 +643,7 @@ impl LogWriter {
         let result = written.and_then(|()| if has_work { writer.commit() } else { Ok(()) });
         metrics::stored(positions.len(), started);
         {
-            let mut memory = lock(memory);
+            let mut memory = memory.lock();
             for (index, position) in positions.drain(..) {
                 memory.add_position(index, position);
             }

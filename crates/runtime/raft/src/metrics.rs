@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::Mutex;
 use telemetry::traces::{self, Kind, Span};
 use telemetry::{Counter, Timer};
 
@@ -97,7 +97,7 @@ pub(super) fn replicated(peer: PeerId, entries: usize, started: Instant) {
 /// Records the duration of applying an entry, if tracing is enabled.
 pub(super) fn applied(index: u64, took: Duration) {
     if traces::is_on() {
-        let mut all = APPLIED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = APPLIED.lock();
         if all.len() == APPLIED_MAX {
             all.pop_front();
         }
@@ -111,7 +111,7 @@ pub(super) fn trace_applied(index: u64) {
         return;
     }
     let span = Span::part("raft.apply", Kind::Internal);
-    let all = APPLIED.lock().unwrap_or_else(PoisonError::into_inner);
+    let all = APPLIED.lock();
     let found = all.iter().rev().find(|(other, ..)| *other == index).copied();
     drop(all);
     match found {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use model::{NodeName, ServerId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, LinearizableReadError, RaftError};
 use openraft::{ChangeMembers, LogIdOptionExt as _, Raft, RaftMetrics, ReadPolicy, ServerState};
+use parking_lot::{Mutex, MutexGuard};
 use rpc::directory::Directory;
 use rpc::limits;
 use rpc::pool::ConnectionPool;
@@ -28,7 +29,7 @@ use super::health::HealthHistory;
 use super::inbound::Inbound;
 use super::leadership::Leadership;
 use super::lease::Lease;
-use super::lock::DataDirLock;
+use super::::DataDirLock;
 use super::log_store::LogStore;
 use super::metrics;
 use super::network::Network;
@@ -653,7 +654,7 @@ impl RaftNode {
     /// Returns the servers that left the configuration, with the time of the removal. Followers
     /// record them as well, so that a new leader does not add a removed server again.
     pub fn removals(&self) -> MutexGuard<'_, BTreeMap<Uuid, Instant>> {
-        self.removals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.removals.lock()
     }
 
     /// Transfers leadership to the given voter, or to the one with the most complete log, and waits
@@ -681,7 +682,7 @@ impl RaftNode {
         let mut targets: Vec<PeerId> = others.filter(|id| to.is_none_or(|to| to == id.0)).collect();
         // In an idle cluster, a failed server has all entries too.
         let heard = metrics.heartbeat.unwrap_or_default();
-        let unfit = super::survey_state::lock(&self.survey.unfit).clone();
+        let unfit = super::survey_state::self.survey.unfit.lock().clone();
         targets.sort_by_key(|id| {
             let heard = heard.get(id).copied().flatten();
             let is_fit = !unfit.contains(id)
@@ -753,7 +754,7 @@ impl RaftNode {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         self.log.close().await;
-        drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.lock.lock().take());
     }
 }
 

@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use crate::cluster_id::ClusterId;
 use crate::node::{ProposeError, RaftNode};
-use crate::survey_state::{Link, Reach, Status, lock};
+use crate::survey_state::{Link, Reach, Status, };
 use crate::types::{PeerId, StoredMembership, TypeConfig};
 
 /// Number of surveys in a row that must call for a transfer. The counts of other servers can be one
@@ -131,17 +131,17 @@ impl RaftNode {
                 .any(|it| it.server != own && is_majority(it.members, members));
             let is_unfit = has_loss && has_successor && metrics.state.is_leader();
             blocked = if is_unfit || (!has_progress && blocks) { blocked + 1 } else { 0 };
-            *lock(&self.survey.stuck) = (blocked >= SURVEYS_MIN).then_some(metrics.vote);
+            *self.survey.stuck.lock() = (blocked >= SURVEYS_MIN).then_some(metrics.vote);
 
             let unfit = (members.nodes().zip(&reached))
                 .filter(|(_, status)| status.as_ref().is_some_and(|it| it.reach.is_none()));
-            *lock(&self.survey.unfit) = unfit.map(|((id, _), _)| *id).collect();
+            *self.survey.unfit.lock() = unfit.map(|((id, _), _)| *id).collect();
 
             let mut reached: Vec<Status> = reached.into_iter().flatten().collect();
             reached.iter_mut().for_each(|it| it.reach = it.reach.filter(|it| it.server != own));
             let is_able = is_voter
                 && !(has_loss || self.is_lagging() || self.is_disk_full() || self.is_rejoining());
-            *lock(&self.survey.reach) =
+            *self.survey.reach.lock() =
                 is_able.then_some(Reach { server: own, members: reached.len() });
 
             let misses_member = self.members().iter().any(|member| member.silence.is_some());

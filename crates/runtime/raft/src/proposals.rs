@@ -4,12 +4,13 @@
 //! No timer is involved: a single writer is only delayed by the tasks that are ready to run. Each
 //! command keeps its own entry and its own result.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::StreamExt as _;
 use openraft::Raft;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::raft::{WriteOption, WriteResponse};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::state_machine::StateMachine;
@@ -31,7 +32,7 @@ impl Proposals {
     pub async fn write(&self, raft: &Raft<TypeConfig, StateMachine>, command: Command) -> Written {
         let (sender, written) = oneshot::channel();
         let is_first = {
-            let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = self.0.lock();
             waiting.push((command, sender));
             waiting.len() == 1
         };
@@ -45,7 +46,7 @@ impl Proposals {
     /// Sends the waiting commands and returns their results. If Raft stops, the senders are dropped.
     async fn send_batch(self, raft: Raft<TypeConfig, StateMachine>) {
         tokio::task::yield_now().await;
-        let batch = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let batch = std::mem::take(&mut *self.0.lock());
         let (commands, senders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let Ok(mut results) = raft.client_write_many(commands, WriteOption::default()).await else {
             return;

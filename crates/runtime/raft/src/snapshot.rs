@@ -9,10 +9,11 @@ use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rpc::message;
 
 use super::private;
@@ -196,9 +197,6 @@ impl SnapshotStore {
         Ok(Self { dir, current: Arc::new(Mutex::new(current)), generation: Arc::default() })
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<(SnapshotMeta, SnapshotData)>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 
     /// Returns the number of times that the snapshot was replaced.
     pub(crate) fn generation(&self) -> u64 {
@@ -208,7 +206,7 @@ impl SnapshotStore {
     /// Returns the current snapshot.
     #[must_use]
     pub fn current(&self) -> Option<(SnapshotMeta, SnapshotData)> {
-        self.lock().clone()
+        self.current.lock().clone()
     }
 
     /// Writes a state with its metadata and makes it the current snapshot, unless a newer one
@@ -255,7 +253,7 @@ impl SnapshotStore {
         meta: &SnapshotMeta,
         data: SnapshotData,
     ) -> io::Result<(SnapshotMeta, SnapshotData)> {
-        let mut current = self.lock();
+        let mut current = self.current.lock();
         let is_older =
             current.as_ref().is_some_and(|(other, _)| other.last_log_id > meta.last_log_id);
         let data = match (data, &self.dir) {

@@ -7,9 +7,10 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use state::StoredChunk;
 
 use crate::blocking::RestoreThread;
@@ -52,19 +53,19 @@ impl Staging {
 
     /// Sets the thread for the last step of a restore.
     pub(crate) fn finish_on(&self, thread: Weak<RestoreThread>) {
-        *self.thread.lock().unwrap_or_else(PoisonError::into_inner) = thread;
+        *self.thread.lock() = thread;
     }
 
     /// Returns that thread while its restore is in progress.
     pub(crate) fn thread(&self) -> Option<Arc<RestoreThread>> {
-        self.thread.lock().unwrap_or_else(PoisonError::into_inner).upgrade()
+        self.thread.lock().upgrade()
     }
 
     /// Writes a chunk. Returns `None` if it must stay in memory.
     pub(crate) fn put(self: &Arc<Self>, bytes: &[u8]) -> Option<Arc<dyn StoredChunk>> {
         let path = self.dir.as_ref()?.join(NAME);
         let write = || -> io::Result<FileChunk> {
-            let mut current = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut current = self.file.lock();
             let (file, offset) = if let Some(file) = current.0.upgrade() {
                 (file, current.1)
             } else {
@@ -117,7 +118,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let staging = Staging::new(Some(dir.path().to_owned()));
         let [one, two] = [b"one", b"two"].map(|bytes| staging.put(bytes).unwrap());
-        let file = staging.file.lock().unwrap().0.clone();
+        let file = staging.file.lock().0.clone();
         file.upgrade().unwrap().write_all_at(b"x", 0).unwrap();
         assert_eq!(two.read().unwrap(), "two");
         assert!(staging.check().is_ok() && one.read().is_err() && staging.check().is_err());

@@ -19,7 +19,6 @@ use crate::inbound::WRITE_TIME_MAX;
 use crate::leadership::{LeaderState, Publisher, Route};
 use crate::node::RaftNode;
 use crate::settings::{READ_LEASE, Timeouts};
-use crate::survey_state::lock;
 use crate::types::{LogId, PeerId, StoredMembership, Vote, log_id};
 
 /// Interval of the warnings of a server that cannot fetch its state.
@@ -251,7 +250,7 @@ impl Supervisor<'_> {
         let silence_max = self.timeouts.doubt + self.timer.added(now) + first_writes;
         let is_cut_off = node.contact.overdue(sample.vote) >= silence_max;
         let is_stalled = node.log.pending_write() >= DISK_STALL_MAX && !node.log.is_full();
-        let is_stuck = *lock(&node.survey.stuck) == Some(sample.vote);
+        let is_stuck = *node.survey.stuck.lock() == Some(sample.vote);
         if sample.is_alone
             || !(is_cut_off || is_stalled || is_stuck)
             || fault_injection::has(InjectedBug::EndlessLeader)

@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use crate::log_store::ENTRY;
 use crate::node::{ProposeError, RaftNode};
-use crate::survey_state::{Comparison, Digest, Status, lock};
+use crate::survey_state::{Comparison, Digest, Status, };
 use crate::types::{Peer, PeerId};
 
 /// Delay before a new leader repeats a survey whose result it could not write yet.
@@ -75,7 +75,7 @@ impl RaftNode {
     /// Returns the last comparison of states that this server has made as the leader.
     #[must_use]
     pub fn comparison(&self) -> Comparison {
-        lock(&self.survey.comparison).clone()
+        self.survey.comparison.lock().clone()
     }
 
     /// Returns the form of a command that all servers apply in the same way.
@@ -224,7 +224,7 @@ impl RaftNode {
                 _ = leadership.wait_for(|state| !state.is_local) => {}
                 () = self.survey_regularly() => {}
             }
-            *lock(&self.survey.comparison) = Comparison::default();
+            *self.survey.comparison.lock() = Comparison::default();
         }
     }
 
@@ -252,7 +252,7 @@ impl RaftNode {
 
     fn record(&self, comparison: Option<Comparison>) {
         let Some(new) = comparison else { return };
-        let mut last = lock(&self.survey.comparison);
+        let mut last = self.survey.comparison.lock();
         // A server that has not finished its digest yet has not recovered.
         let is_incomplete =
             new.compared < last.compared && new.diverged.len() < last.diverged.len();

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use model::version::CONCORD_VERSION;
+use parking_lot::{Mutex};
 use rpc::pool::ConnectionPool;
 use serde::{Deserialize, Serialize};
 use state::Level;
@@ -92,10 +93,6 @@ pub(crate) struct Survey {
     pub was_asked: AtomicBool,
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Survey {
     pub fn new(level: Level, pool: ConnectionPool) -> Arc<Self> {
         Arc::new(Self {
@@ -123,26 +120,26 @@ impl Survey {
         Status {
             level: self.level,
             version: CONCORD_VERSION.to_owned(),
-            digest: lock(&self.digest).clone(),
+            digest: self.digest.lock().clone(),
             link: Link::None,
             can_store: false,
             last: None,
-            reach: *lock(&self.reach),
+            reach: *self.reach.lock(),
         }
     }
 
     /// Schedules the digest of the state at a checkpoint.
     pub fn checkpoint(&self, state: state::Snapshot) {
-        *lock(&self.pending) = Some(state);
+        *self.pending.lock() = Some(state);
         self.has_pending.notify_one();
     }
 
     pub(super) async fn compute_digests(&self) {
         loop {
             self.has_pending.notified().await;
-            let Some(state) = lock(&self.pending).take() else { continue };
+            let Some(state) = self.pending.lock().take() else { continue };
             match run_blocking(move || digest(&state)).await.and_then(|digest| digest) {
-                Ok(digest) => *lock(&self.digest) = Some(digest),
+                Ok(digest) => *self.digest.lock() = Some(digest),
                 Err(error) => {
                     tracing::warn!(target: "agent::server", %error, "failed to compute the state digest");
                 }

@@ -7,12 +7,13 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use budget::limits::{MESSAGE_FREE_BYTES, REQUEST_BYTES_MAX};
 use budget::{Charge, Exhausted, MemoryBudget, Share, Transit};
 use bytes::{Buf as _, Bytes, BytesMut};
 use model::Token;
+use parking_lot::Mutex;
 use server::request::{ErrorKind, RequestError};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
@@ -304,7 +305,7 @@ impl RunningCall {
 
 /// Removes a call from the list of its connection. No budget counts the list, so it shrinks again.
 fn forget(tasks: &Mutex<HashMap<u64, RunningCall>>, call: u64) -> Option<RunningCall> {
-    let mut tasks = tasks.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut tasks = tasks.lock();
     let needed = 2 * tasks.len().max(limits::WRITE_QUEUE_FRAMES);
     if tasks.capacity() > 2 * needed {
         tasks.shrink_to(needed);
@@ -322,7 +323,7 @@ struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.values().for_each(RunningCall::abort);
     }
 }
@@ -341,7 +342,7 @@ impl Running {
     /// Cancels the reads, waits for the responses to the writes, and refuses all other calls. No
     /// call may begin afterwards.
     async fn drain(&self) {
-        for call in self.tasks.lock().unwrap_or_else(PoisonError::into_inner).values() {
+        for call in self.tasks.lock().values() {
             if !message::is_write(call.request.method, &call.request.payload) {
                 call.abort();
             }
@@ -374,7 +375,7 @@ impl Running {
         let (replies, on_list) = (self.replies.clone(), self.tasks.clone());
         // The lock is held until the task is in the list. Otherwise a short task could try to
         // remove itself before it is added.
-        let mut list = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut list = self.tasks.lock();
         let task = tokio::spawn(async move {
             let _permit = permit;
             let reply = reply(&frame, response.await, charge);

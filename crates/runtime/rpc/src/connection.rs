@@ -6,12 +6,13 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use budget::limits::MESSAGE_FREE_BYTES;
 use budget::{Share, Transit};
 use bytes::{Buf as _, Bytes, BytesMut};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot};
@@ -82,7 +83,7 @@ impl Shared {
     fn with_waiting<R>(&self, act: impl FnOnce(&mut Option<PendingCalls>) -> R) -> R {
         // The map stays valid if a thread panics while holding the lock, because entries are only
         // inserted and removed.
-        act(&mut self.waiting.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
+        act(&mut self.waiting.lock())
     }
 
     fn close(&self, reason: &str) {

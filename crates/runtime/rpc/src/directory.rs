@@ -7,9 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use model::{MemberStatus, NodeName, ServerId};
+use parking_lot::Mutex;
 use stored_file::Durability;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -85,7 +86,7 @@ impl Directory {
     }
 
     fn with_table<R>(&self, act: impl FnOnce(&mut Table) -> R) -> R {
-        act(&mut self.table.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.table.lock())
     }
 
     /// Replaces the servers known from gossip. `servers` contains all servers of this datacenter,

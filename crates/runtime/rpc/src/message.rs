@@ -2,12 +2,12 @@
 //! encodes.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use budget::Transit;
 use bytes::Bytes;
 use model::agentless::{self, SharedChange};
+use parking_lot::Mutex;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize as _, Serialize};
 use server::output::Output;
@@ -142,7 +142,7 @@ pub fn pong(availability: Availability, argument: &[u8]) -> Bytes {
         return encode(&availability);
     }
     let pad = || [&encode(&availability)[..], &[0; limits::LARGE_PROBE_BYTES]].concat().into();
-    let mut padded = PADDED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut padded = PADDED.lock();
     padded.entry(availability).or_insert_with(pad).clone()
 }
 

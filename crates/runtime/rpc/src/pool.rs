@@ -6,10 +6,11 @@
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use server::request::Availability;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
@@ -115,11 +116,11 @@ impl ConnectionPool {
 
     /// Sets the addresses of the servers that support TLS.
     pub fn set_tls_servers(&self, addresses: HashSet<SocketAddr>) {
-        *self.take_tls.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
+        *self.take_tls.lock() = addresses;
     }
 
     fn with_slots<R>(&self, act: impl FnOnce(&mut HashMap<Target, Slot>) -> R) -> R {
-        act(&mut self.slots.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.slots.lock())
     }
 
     /// Returns the connection to a target, and opens it if necessary.
@@ -130,8 +131,7 @@ impl ConnectionPool {
             return Ok(connection.clone());
         }
         *open = None;
-        let takes_tls =
-            self.take_tls.lock().unwrap_or_else(PoisonError::into_inner).contains(&target.address);
+        let takes_tls = self.take_tls.lock().contains(&target.address);
         let opened = match self.tls.dial(takes_tls, self.datacenter.as_deref()) {
             Ok(dial) => {
                 let (connection_kind, server) = (target.connection_kind, target.server);

@@ -5,11 +5,12 @@
 //! therefore checks a server whose requests wait or fail, and avoids it while another one is better.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
 use model::{MemberStatus, ServerId};
+use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use server::request::Availability;
@@ -58,7 +59,7 @@ impl Selection {
     }
 
     fn with_state<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
-        act(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.state.lock())
     }
 
     /// Returns the available servers: those that are alive according to gossip or, if there are

@@ -4,12 +4,13 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gossip::{
     CommandError, GossipCore, KeyChange, Member, Output, PoolEvent, QueryId, QueryRequest,
     QueryResponses, StreamId, Time, WireError,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, broadcast, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -69,8 +70,7 @@ impl Shared {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // A panic during one call does not invalidate the core's state for the next one.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     pub(super) fn read<T>(&self, look: impl FnOnce(&GossipCore) -> T) -> T {

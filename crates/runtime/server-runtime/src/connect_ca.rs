@@ -1,11 +1,12 @@
 //! State of the Connect CA on one server: the rate limit for signatures, and the connection to
 //! Vault.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use connect_ca::{CaSettings, DISABLED};
 use model::{CaProvider, Json, MeshCa};
+use parking_lot::Mutex;
 use server::request::{MeshWrite, RequestError, Write};
 use tokio::time::Instant;
 use vault_ca::{Vault, VaultConnector, VaultError};
@@ -73,7 +74,7 @@ impl ConnectCa {
             return Some(now);
         }
         let gap = Duration::try_from_secs_f64(settings.requests_per_second.recip()).ok()?;
-        let mut next = self.next_turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next_turn.lock();
         let saved = now.checked_sub(Duration::from_secs(1)).unwrap_or(now);
         let turn = next.unwrap_or(saved).max(saved);
         if turn > now + TURN_WAIT_MAX {

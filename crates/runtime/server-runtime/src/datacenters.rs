@@ -8,12 +8,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{DatacenterCoordinates, MemberStatus, NodeCoordinate, NodeName, ServerId};
+use parking_lot::Mutex;
 use rpc::connection::CallError;
 use rpc::directory::KnownServer;
 use rpc::frame::ConnectionKind;
@@ -63,7 +64,7 @@ fn target(server: &KnownServer, connection_kind: ConnectionKind) -> Target {
 
 impl RemoteDatacenter {
     fn with_state<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
-        act(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.state.lock())
     }
 
     fn update(&self, servers: Vec<KnownServer>) {
@@ -222,7 +223,7 @@ impl Datacenters {
         &self,
         act: impl FnOnce(&mut BTreeMap<String, Arc<RemoteDatacenter>>) -> R,
     ) -> R {
-        act(&mut self.remotes.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.remotes.lock())
     }
 
     /// Keeps the datacenters and their servers up to date with the WAN pool. Never returns.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Once, PoisonError};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -344,7 +344,7 @@ impl Server {
         let is_listed = |id| offer.servers.contains(&id);
         let is_initialized =
             self.raft.is_initialized() || !self.raft.supported_candidate().is_none_or(is_listed);
-        let mut accepted = self.offer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accepted = self.offer.lock();
         // A server that is not listed only confirms that it is empty.
         let accepts = !is_initialized
             && (!is_listed(self.raft.settings().id) || accepted.accept(offer, Instant::now()));

@@ -1,10 +1,10 @@
 //! State that a server has in memory during a migration from Consul. The `migration` module works
 //! on it.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use migration::Source;
+use parking_lot::Mutex;
 use server::request::RequestError;
 use tokio::sync::{Notify, RwLock, mpsc, oneshot};
 use tokio::time::Instant;

@@ -2,7 +2,6 @@
 //! tokens, and reports the replication status.
 
 use std::borrow::Cow;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use backend::tokens::now;
@@ -149,11 +148,7 @@ impl Server {
     /// Returns an error if the source was rebuilt. What it lacks was not deleted, and may only
     /// exist here.
     pub(crate) async fn check_source(&self, source: &str, id: DataId) -> Result<(), ProposeError> {
-        self.replicator()
-            .seen_ids
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(source.to_owned(), id);
+        self.replicator().seen_ids.lock().insert(source.to_owned(), id);
         self.record_first_id(source, id).await?;
         let known = self.raft.reader().load().data_id(source);
         if known == id || known == DataId::default() {
@@ -168,13 +163,7 @@ impl Server {
 
     /// Accepts the identity that [`Server::check_source`] has last refused.
     pub(super) async fn accept_source(&self, source: &str) -> Result<(), ProposeError> {
-        let seen = self
-            .replicator()
-            .seen_ids
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(source)
-            .copied();
+        let seen = self.replicator().seen_ids.lock().get(source).copied();
         let known = self.raft.reader().load().data_id(source);
         let Some(id) = seen.filter(|id| *id != known) else {
             let text = format!(

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use backend::tokens::now;
 use config::{Config, DownPolicy};
 use model::{DataId, Key, ReplicationProgress};
+use parking_lot::Mutex;
 use rpc::limits;
 use server::replication::{Primary, ReplicatedKind};
 
@@ -34,7 +34,7 @@ pub struct ReplicationGuard<'a>(&'a Replicator);
 
 impl Drop for ReplicationGuard<'_> {
     fn drop(&mut self) {
-        self.0.states.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.0.states.lock().clear();
     }
 }
 
@@ -75,7 +75,7 @@ impl Replicator {
         (of, source): &(ReplicatedKind, String),
         change: impl FnOnce(&mut ReplicationProgress),
     ) {
-        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut states = self.states.lock();
         let new = || ReplicationProgress {
             name: of.name(),
             source_datacenter: source.clone(),
@@ -117,7 +117,7 @@ impl Replicator {
     /// completed for longer than one request waits for changes.
     #[must_use]
     pub fn states(&self) -> Vec<ReplicationProgress> {
-        let states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        let states = self.states.lock();
         let (time, started) = (now().0, self.started.load(Ordering::Relaxed));
         let lag = |state: &ReplicationProgress| {
             let since =

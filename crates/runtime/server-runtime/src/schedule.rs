@@ -1,9 +1,10 @@
 //! Holder of the [`Board`] of the current term.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use agentless::{Board, Settings};
 use model::NodeName;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 /// State of a server for the checks that the cluster runs.
@@ -31,7 +32,7 @@ impl Schedule {
 
     /// Runs a function on the board. A later term starts with a new one, so all TTLs start again.
     pub(crate) fn with_board<T>(&self, term: u64, work: impl FnOnce(&mut Board) -> T) -> T {
-        let mut slot = self.board.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.board.lock();
         slot.take_if(|(own, _)| *own < term);
         let (_, board) = slot.get_or_insert_with(|| (term, Board::new(Arc::clone(&self.settings))));
         let result = work(board);
@@ -43,14 +44,14 @@ impl Schedule {
 
     /// Drops the board at the end of a leadership.
     pub(crate) fn clear(&self) {
-        self.board.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.board.lock().take();
         self.written.send_replace(());
     }
 
     /// Returns the number of checks that this server schedules, and that of their runners.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
-        let slot = self.board.lock().unwrap_or_else(PoisonError::into_inner);
+        let slot = self.board.lock();
         slot.as_ref().map_or((0, 0), |(_, board)| board.counts())
     }
 }

@@ -1,7 +1,7 @@
 //! State of a server, and its construction. `routing` handles its requests.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use backend::rate_limit::Rates;
@@ -9,6 +9,7 @@ use backend::tokens::now;
 use backend::transfer::Transfers;
 use budget::{Exhausted, Transit};
 use model::{NodeName, Token};
+use parking_lot::Mutex;
 use raft::node::{ProposeError, RaftNode};
 use rpc::directory::Directory;
 use rpc::limits;

@@ -1,6 +1,6 @@
 //! Writes on the leader: validates them, proposes their commands, and converts the outcomes.
 
-use std::sync::{LazyLock, PoisonError};
+use std::sync::LazyLock;
 
 use budget::{Pool, Transit};
 use model::{EntryKind, KvVerb, Token, TxnOp, TxnRead};
@@ -22,10 +22,7 @@ static BEHIND_SLOW_WRITES: LazyLock<Pool> = LazyLock::new(|| Pool::of_slots(32))
 impl Server {
     /// Returns the commands for the coordinates received since the last call.
     pub fn take_coordinates(&self) -> Vec<state::Command> {
-        self.coordinates
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take(&self.raft.reader().load())
+        self.coordinates.lock().take(&self.raft.reader().load())
     }
 
     /// Checks the cost of a command that is already authorized, and proposes it.
@@ -134,10 +131,7 @@ impl Server {
         };
         if let Write::Coordinate(coordinate) = write {
             // Validated like any write, but proposed later in a batch with those of other nodes.
-            self.coordinates
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push(coordinate.clone());
+            self.coordinates.lock().push(coordinate.clone());
             return Attempt::Done(Ok(Response::Written(true)));
         }
         let started = std::time::Instant::now();

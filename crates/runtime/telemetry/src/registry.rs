@@ -2,11 +2,12 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use parking_lot::{Mutex, RwLock};
 
 use super::limits::{LABEL_CHARS_MAX, SERIES_MAX};
 use super::names::{Naming, PrefixFilter};
@@ -87,7 +88,7 @@ impl Registry {
     /// Replaces the filter for metric names.
     pub fn set_filter(&self, filter: PrefixFilter) {
         self.filter.store(Arc::new(filter));
-        for series in self.series.read().unwrap_or_else(PoisonError::into_inner).values() {
+        for series in self.series.read().values() {
             series.admit(self.admits(&series.name));
         }
     }
@@ -102,7 +103,7 @@ impl Registry {
     }
 
     pub(super) fn add_source(&self, source: Source) {
-        self.sources.lock().unwrap_or_else(PoisonError::into_inner).push(source);
+        self.sources.lock().push(source);
     }
 
     /// Returns the series for a name and labels, or `None` if it is filtered out or the limit is
@@ -121,7 +122,7 @@ impl Registry {
                 key.push(SEPARATOR);
                 key.extend_from_slice(part.as_bytes());
             }
-            let all = self.series.read().unwrap_or_else(PoisonError::into_inner);
+            let all = self.series.read();
             if let Some(series) = all.get(key) {
                 return Some(series.clone());
             }
@@ -129,7 +130,7 @@ impl Registry {
             if !self.admits(name) {
                 return None;
             }
-            let mut all = self.series.write().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.series.write();
             if all.len() >= SERIES_MAX && !all.contains_key(key) {
                 self.dropped.fetch_add(1, Ordering::Relaxed);
                 return None;
@@ -143,7 +144,7 @@ impl Registry {
     /// Returns all series, sorted by name and labels.
     #[must_use]
     pub fn all_series(&self) -> Vec<Arc<Series>> {
-        let all = self.series.read().unwrap_or_else(PoisonError::into_inner);
+        let all = self.series.read();
         let mut list: Vec<_> =
             all.values().filter(|series| series.is_admitted()).cloned().collect();
         drop(all);
@@ -155,7 +156,7 @@ impl Registry {
     #[must_use]
     pub fn gauges(&self) -> Vec<Gauge> {
         let mut gauges = Vec::new();
-        for source in self.sources.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for source in self.sources.lock().iter() {
             source(&mut gauges);
         }
         let dropped = self.dropped.load(Ordering::Relaxed);

@@ -1,8 +1,9 @@
 //! Series of values with the same name and labels.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
 
 use super::limits::INTERVAL;
 use super::quantiles::Reservoir;
@@ -134,7 +135,7 @@ impl Series {
             return;
         }
         let interval = interval_of(now);
-        let mut values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut values = self.values.lock();
         if values.window.interval != interval {
             let old = std::mem::replace(&mut values.window, Window::new(interval));
             values.before = Some(old);
@@ -151,7 +152,7 @@ impl Series {
     /// Returns the summary of one interval, if it has values and is recent enough.
     #[must_use]
     pub fn summary(&self, interval: u64) -> Option<Summary> {
-        let values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
+        let values = self.values.lock();
         let windows = [Some(&values.window), values.before.as_ref()];
         let found = windows.into_iter().flatten().find(|window| window.interval == interval)?;
         (found.summary.count > 0).then_some(found.summary)
@@ -160,7 +161,7 @@ impl Series {
     /// Returns the summary since the start.
     #[must_use]
     pub fn total(&self) -> Summary {
-        self.values.lock().unwrap_or_else(PoisonError::into_inner).total
+        self.values.lock().total
     }
 
     /// Returns quantiles of the current interval, or of the previous one if it has no values yet;
@@ -168,7 +169,7 @@ impl Series {
     #[must_use]
     pub fn quantiles(&self, shares: &[f64], now: SystemTime) -> Vec<f64> {
         let interval = interval_of(now);
-        let values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
+        let values = self.values.lock();
         let recent = [Some(&values.window), values.before.as_ref()];
         let window = recent.into_iter().flatten().find(|window| window.interval + 1 >= interval);
         shares
@@ -180,7 +181,7 @@ impl Series {
     /// Returns the interval of the last value.
     #[must_use]
     pub fn last_interval(&self) -> u64 {
-        self.values.lock().unwrap_or_else(PoisonError::into_inner).window.interval
+        self.values.lock().window.interval
     }
 }
 

@@ -5,9 +5,10 @@
 
 use std::fmt::Write as _;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::mpsc;
@@ -65,7 +66,7 @@ impl Sender {
         let Some(queues) = self.0.get() else { return };
         let (name, labels) = (series.name.clone(), series.labels.clone());
         let event = Arc::new(Event { kind: series.kind, name, labels, value });
-        for queue in queues.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for queue in queues.lock().iter() {
             // The queue is full because the sink is slow: drop the value.
             let _ = queue.try_send(event.clone());
         }
@@ -74,7 +75,7 @@ impl Sender {
     fn listen(&self) -> mpsc::Receiver<Arc<Event>> {
         let (sender, receiver) = mpsc::channel(SINK_EVENTS_MAX);
         let queues = self.0.get_or_init(Mutex::default);
-        queues.lock().unwrap_or_else(PoisonError::into_inner).push(sender);
+        queues.lock().push(sender);
         receiver
     }
 }

@@ -4,9 +4,10 @@
 use std::future::poll_fn;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::pin::pin;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use std::task::Poll;
 
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
@@ -61,7 +62,7 @@ pub async fn run_expensive<F: Future>(trust: Trust, caller: impl Hash, work: F) 
         let step =
             poll_fn(|cx| Poll::Ready(tokio::task::block_in_place(|| work.as_mut().poll(cx)))).await;
         if is_limited {
-            let mut paid = PAID_UNTIL.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut paid = PAID_UNTIL.lock();
             *paid = Some(
                 paid.map_or(started, |paid| paid.max(started))
                     + started.elapsed() * EXPENSIVE_CORE_PART,
@@ -82,7 +83,7 @@ pub async fn run_expensive<F: Future>(trust: Trust, caller: impl Hash, work: F) 
 
 /// Returns the time at which the next unauthenticated step can start; `None` if it can start now.
 fn next_start() -> Option<Instant> {
-    let paid = (*PAID_UNTIL.lock().unwrap_or_else(PoisonError::into_inner))?;
+    let paid = (*PAID_UNTIL.lock())?;
     paid.checked_sub(EXPENSIVE_BURST).filter(|next| *next > Instant::now())
 }
 

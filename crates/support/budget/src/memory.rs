@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Limits on the bytes that callers can hold. A charge succeeds while both limits are not yet
 /// reached, so a single large item always fits into an unused budget.
@@ -46,7 +48,7 @@ impl Charge {
     /// Adds bytes. Returns false, and adds nothing, if a limit is reached.
     #[must_use]
     pub fn add(&mut self, bytes: usize) -> bool {
-        let mut used = self.budget.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.budget.used.lock();
         let of_address =
             self.address.and_then(|address| used.by_address.get(&address)).copied().unwrap_or(0);
         if used.total >= self.budget.total_max || of_address >= self.budget.per_address_max {
@@ -63,7 +65,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        let mut used = self.budget.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.budget.used.lock();
         used.total -= self.bytes;
         if let Some(Entry::Occupied(mut entry)) =
             self.address.map(|address| used.by_address.entry(address))
@@ -90,7 +92,7 @@ mod tests {
         drop(one);
         assert!(three.add(1));
         drop((two, three));
-        let used = budget.used.lock().unwrap();
+        let used = budget.used.lock();
         assert_eq!((used.total, used.by_address.len()), (0, 0));
     }
 }

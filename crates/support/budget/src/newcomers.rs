@@ -6,10 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -84,7 +85,7 @@ impl Newcomers {
     /// Adds a connection. Its task must end when [`Newcomer::dismissed`] returns.
     #[must_use]
     pub fn admit(self: &Arc<Self>, address: IpAddr) -> Newcomer {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         if let Some((address, number)) = open.replaced_by(address, self.limits)
             && let Some(replaced) = open.remove(address, number)
         {
@@ -131,11 +132,7 @@ impl Newcomer {
     }
 
     fn leave(&self) {
-        self.all
-            .open
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(self.address, self.number);
+        self.all.open.lock().remove(self.address, self.number);
     }
 }
 
@@ -166,7 +163,7 @@ mod tests {
         let flood: Vec<Newcomer> = (0..100).map(|_| from(2)).collect();
         assert_eq!(flood.iter().position(|it| !it.replaced.is_cancelled()), Some(97));
         drop(flood);
-        assert!(all.open.lock().unwrap().by_address.is_empty());
+        assert!(all.open.lock().by_address.is_empty());
     }
 
     #[tokio::test]

@@ -5,10 +5,11 @@
 //! a client that does not read.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::limits::{LEASE_CHUNK_BYTES, LEASE_SIZE_FACTOR, LEASE_TIME, MESSAGE_FREE_BYTES};
 use crate::pool::Exhausted;
@@ -68,10 +69,6 @@ impl AsRef<[u8]> for Pinned {
     }
 }
 
-fn lock(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
-    ledger.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Responses {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { bytes_max, ledger: Arc::default() }
@@ -110,7 +107,7 @@ impl Responses {
         }
         // Evicted bytes are freed after the lock is released.
         let mut evicted = Vec::new();
-        let mut ledger = lock(&self.ledger);
+        let mut ledger = self.ledger.lock();
         let known = ledger.entries.get(&key).map(|entry| entry.pins > 0);
         let added = if known == Some(true) { 0 } else { length };
         let pins = ledger.pinned + added <= pinned_max;
@@ -179,7 +176,7 @@ impl Lease {
     /// Returns an error if the response was taken back.
     pub fn next_chunk(&mut self) -> Result<Bytes, Exhausted> {
         let range = self.sent..self.sent + self.remaining().min(LEASE_CHUNK_BYTES);
-        let chunk = match lock(&self.ledger).entries.get(&self.key) {
+        let chunk = match self.ledger.lock().entries.get(&self.key) {
             Some(entry) if entry.id == self.id => entry.bytes.slice(range),
             _ => return Err(Exhausted),
         };
@@ -191,7 +188,7 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         let _freed_without_the_lock = {
-            let ledger = &mut *lock(&self.ledger);
+            let ledger = &mut *self.ledger.lock();
             let Some(entry) = ledger.entries.get_mut(&self.key).filter(|it| it.id == self.id)
             else {
                 return;
@@ -234,6 +231,6 @@ mod tests {
         assert!(budget.hold(megabytes(1)).is_ok());
         let left = leases.into_iter().flat_map(|mut lease| lease.next_chunk());
         assert_eq!(left.count(), 1);
-        assert_eq!(lock(&budget.ledger).used, 0);
+        assert_eq!(budget.ledger.lock().used, 0);
     }
 }

@@ -3,11 +3,12 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::agentless::{Forbidden, TargetRules};
 use model::valid::Host;
+use parking_lot::Mutex;
 use rustls::{CertificateError, ClientConfig};
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
@@ -186,7 +187,7 @@ impl CheckTls {
     }
 
     fn config(&self, skip_verify: bool, h2: bool) -> Result<Arc<ClientConfig>, TlsError> {
-        let mut configs = self.configs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut configs = self.configs.lock();
         let slot = &mut configs[usize::from(skip_verify)][usize::from(h2)];
         if let Some(config) = slot {
             return Ok(Arc::clone(config));

@@ -5,10 +5,10 @@
 //! locked by its session, which shows that it is alive.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use model::{Key, KvEntry, SessionBehavior, SessionId, format_duration};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -173,7 +173,7 @@ impl Contender {
 
     /// Renews the session. Returns when it is lost.
     async fn renew(&self) {
-        let last_renewal = || self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
+        let last_renewal = || self.renewed.lock();
         let mut pause = (SESSION_TTL / 2).saturating_sub(last_renewal().elapsed());
         loop {
             let renewed = *last_renewal();

@@ -1,9 +1,10 @@
 //! A token that can be replaced while clients use it.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use http::HeaderValue;
 use model::Token;
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use crate::error::ACL_NOT_FOUND;
@@ -29,13 +30,13 @@ impl SharedToken {
     pub fn replace(&self, token: &Token) -> Result<(), AddressError> {
         let mut value = HeaderValue::from_str(token.secret()).map_err(|_| AddressError::Token)?;
         value.set_sensitive(true);
-        *self.0.current.write().unwrap_or_else(PoisonError::into_inner) = Some(value);
+        *self.0.current.write() = Some(value);
         Ok(())
     }
 
     /// Returns the value of the header; `None` before the first token.
     pub(crate) fn current(&self) -> Option<HeaderValue> {
-        self.0.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.current.read().clone()
     }
 
     /// Checks the response to a request with this token.

@@ -1,7 +1,7 @@
 //! Connections and single requests. Idle connections are reused.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -11,6 +11,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use model::{Token, format_duration};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 
@@ -375,14 +376,14 @@ impl Client {
     }
 
     fn take_idle(&self) -> Option<SendRequest<RequestBody>> {
-        let mut idle = self.shared.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.shared.idle.lock();
         idle.retain(|connection| !connection.is_closed());
         let ready = idle.iter().position(SendRequest::is_ready)?;
         Some(idle.swap_remove(ready))
     }
 
     fn return_to_pool(&self, connection: SendRequest<RequestBody>) {
-        let mut idle = self.shared.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.shared.idle.lock();
         if !connection.is_closed() && idle.len() < IDLE_MAX {
             idle.push(connection);
         }

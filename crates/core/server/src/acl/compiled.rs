@@ -2,9 +2,10 @@
 //! rules share one copy, also those that a cache has forgotten.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use acl::Authorizer;
+use parking_lot::Mutex;
 
 use crate::limits::{COMPILED_BYTES_MIN, COMPILED_BYTES_PER_BYTE, LARGE_RULES_BYTES, TOKEN_RULES};
 use crate::request::{ErrorKind, RequestError};
@@ -54,7 +55,7 @@ impl CompiledRules {
             length += part.len();
         }
         let key = digest.finish().as_ref().to_vec();
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock();
         if let Some(compiled) = all.get(&key).and_then(Weak::upgrade) {
             return Ok(compiled);
         }

@@ -5,14 +5,15 @@
 //! permissions.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use acl::{Authorizer, Level, Resource, Rules, Syntax};
 use model::{
     ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclLink, AclToken, NodeIdentity, ServiceIdentity,
     TemplatedPolicy, Timestamp, Token,
 };
+use parking_lot::RwLock;
 use state::{Source, Table, View};
 
 use super::compiled::{Compiled, CompiledRules};
@@ -355,7 +356,7 @@ impl Guard {
         }
         let index = view.index_of(Source::Tables(TABLES));
         let (cached, remote_updates) = {
-            let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
+            let cache = self.cache.read();
             (
                 cache.by_secret.get(secret).filter(|_| cache.index == index).cloned(),
                 cache.remote_updates,
@@ -386,7 +387,7 @@ impl Guard {
         until: Timestamp,
     ) {
         self.remote_tokens.insert(secret.clone(), token, until);
-        let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.write();
         cache.remote_updates += 1;
         cache.by_secret.remove(secret);
         if *secret == Token::new(ANONYMOUS_SECRET) {
@@ -422,7 +423,7 @@ impl Guard {
             return Err(if is_bootstrapped { not_found() } else { not_bootstrapped() });
         }
         let policies = Policies::of(view, token.as_deref(), &self.settings.datacenter)?;
-        let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.write();
         if cache.index < index
             || cache.by_secret.len() >= CALLERS_MAX
             || cache.rules_bytes > self.cache_bytes_max
@@ -604,9 +605,9 @@ mod tests {
         let guard = Guard::new(AclSettings { enabled: true, ..AclSettings::off() });
         let (view, secret) = (state::Store::new().reader().view(), Token::new("remote"));
         let index = view.index_of(Source::Tables(TABLES));
-        let before = guard.cache.read().unwrap().remote_updates;
+        let before = guard.cache.read().remote_updates;
         guard.insert_remote_token(&secret, Some(Arc::default()), Timestamp::default());
         guard.find(&view, &secret, index, before).expect("known");
-        assert!(guard.cache.read().unwrap().by_secret.is_empty());
+        assert!(guard.cache.read().by_secret.is_empty());
     }
 }

@@ -5,10 +5,10 @@
 //! but never shorter.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use model::LockDelay;
+use parking_lot::Mutex;
 use state::{Command, Source, Table, View};
 
 use crate::limits::{LOCK_DELAY_GRANULARITY, LOCK_DELAY_RETENTION};
@@ -31,14 +31,10 @@ impl LockClock {
         Self::default()
     }
 
-    fn seen(&self) -> MutexGuard<'_, VecDeque<DelayStart>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records new delays. Call this whenever the delays change. `now` is a monotonic time.
     pub fn observe(&self, now: Duration, view: &View) {
         let newest = view.index_of(Source::Tables(&[Table::LockDelays]));
-        let mut seen = self.seen();
+        let mut seen = self.0.lock();
         // Entries of this age are longer than the maximum delay.
         while seen.front().is_some_and(|first| first.at + LOCK_DELAY_RETENTION < now)
             && seen.len() > 1
@@ -63,7 +59,7 @@ impl LockClock {
     /// Returns whether a delay has expired.
     #[must_use]
     pub fn is_over(&self, now: Duration, delay: &LockDelay) -> bool {
-        let seen = self.seen();
+        let seen = self.0.lock();
         let first = seen.partition_point(|seen| seen.index < delay.index);
         seen.get(first).is_some_and(|seen| seen.at + Duration::from_nanos(delay.nanos) <= now)
     }
@@ -72,7 +68,7 @@ impl LockClock {
     #[must_use]
     pub fn reap(&self, now: Duration, view: &View) -> Option<Command> {
         let oldest = view.lock_delays().map(|delay| delay.index).min()?;
-        let seen = self.seen();
+        let seen = self.0.lock();
         let long_ago =
             seen.iter().take_while(|seen| seen.at + LOCK_DELAY_RETENTION <= now).last()?;
         (long_ago.index >= oldest).then_some(Command::ReapLockDelays { index: long_ago.index })

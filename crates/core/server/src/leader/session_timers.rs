@@ -5,10 +5,10 @@
 //! session that is about to be destroyed.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use model::{Session, SessionId, parse_duration};
+use parking_lot::Mutex;
 use state::View;
 
 use crate::limits::SESSION_GRACE;
@@ -59,14 +59,10 @@ impl SessionTimers {
         Self(Mutex::new(Timers { expiry, ..Timers::default() }))
     }
 
-    fn timers(&self) -> MutexGuard<'_, Timers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts the leadership of a term, unless it has already started. The TTL of all sessions
     /// restarts.
     pub fn begin(&self, term: u64, now: Duration, view: &View) {
-        let mut timers = self.timers();
+        let mut timers = self.0.lock();
         if timers.term != term {
             *timers = Timers { term, expiry: timers.expiry, ..Timers::default() };
             for session in view.sessions() {
@@ -78,7 +74,7 @@ impl SessionTimers {
     /// Synchronizes the timers with the existing sessions, including those that other servers
     /// created or destroyed.
     pub fn compare(&self, now: Duration, view: &View) {
-        let mut timers = self.timers();
+        let mut timers = self.0.lock();
         for session in view.sessions() {
             if !timers.deadlines.contains_key(&session.id) && !timers.expired.contains(&session.id)
             {
@@ -99,7 +95,7 @@ impl SessionTimers {
     /// Before [`Self::begin`] of the term, this has no effect: no session expires until then, and
     /// all of them start with their full TTL.
     pub fn renew(&self, term: u64, now: Duration, session: &Session) -> bool {
-        let mut timers = self.timers();
+        let mut timers = self.0.lock();
         if timers.term == term {
             if timers.expired.contains(&session.id) {
                 return false;
@@ -113,7 +109,7 @@ impl SessionTimers {
     /// is unknown.
     #[must_use]
     pub fn remaining(&self, term: u64, now: Duration, id: &str) -> Option<Duration> {
-        let timers = self.timers();
+        let timers = self.0.lock();
         let deadline = timers.deadlines.get(id).filter(|_| timers.term == term)?;
         Some(deadline.ttl_ends.saturating_sub(now))
     }
@@ -121,13 +117,13 @@ impl SessionTimers {
     /// Returns the time at which the next session expires.
     #[must_use]
     pub fn next(&self) -> Option<Duration> {
-        self.timers().order.first().map(|(deadline, _)| *deadline)
+        self.0.lock().order.first().map(|(deadline, _)| *deadline)
     }
 
     /// Returns the sessions to destroy: all existing ones that have expired, now or earlier.
     #[must_use]
     pub fn expired(&self, term: u64, now: Duration, view: &View) -> Vec<SessionId> {
-        let mut timers = self.timers();
+        let mut timers = self.0.lock();
         if timers.term != term {
             return Vec::new();
         }
@@ -145,7 +141,7 @@ impl SessionTimers {
     /// Returns the number of timers.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.timers().deadlines.len()
+        self.0.lock().deadlines.len()
     }
 
     /// Returns whether there are no timers.

@@ -3,7 +3,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use filter::Filter;
 use md5::{Digest as _, Md5};
@@ -11,6 +10,7 @@ use model::entry::Permission;
 use model::{
     ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Intention, IntentionSide, Json, Open, WILDCARD,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use state::View;
 
@@ -74,7 +74,7 @@ impl List {
             bytes += weight(&intention);
             limit.check("the list of intentions", bytes)?;
             if turn.is_none() && bytes > (bytes_max / CONCURRENT_RESPONSE_PART) as u64 {
-                turn = Some(LONG.lock().unwrap_or_else(PoisonError::into_inner));
+                turn = Some(LONG.lock());
             }
             found.push(intention);
         }

@@ -4,9 +4,9 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use model::Json;
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::{NAME, PluginConfig};
@@ -35,7 +35,7 @@ impl Installation {
     /// Installs the plugin, changes its settings, or restores it after the network of the node was
     /// configured again. Without namespaces, it is removed.
     pub(crate) fn set(&self, settings: &PluginConfig) -> io::Result<()> {
-        let mut is_current = self.is_current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_current = self.is_current.lock();
         let Directories { programs, configuration } = &self.directories;
         let program = programs.join(NAME);
         if settings.namespaces.is_empty() {

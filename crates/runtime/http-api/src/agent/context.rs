@@ -1,12 +1,13 @@
 //! Context of the agent endpoints, created by the composition root.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use local::LocalAgent;
 use local::events::Events;
 use model::{Json, TextMap};
+use parking_lot::Mutex;
 use serf::Pool;
 use serf::join::Resolver;
 

@@ -5,7 +5,7 @@
 mod layers;
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::extract::{Request, State};
@@ -19,6 +19,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{HeaderName, HeaderValue};
 use http::{HeaderMap, Method, StatusCode, Version};
+use parking_lot::Mutex;
 use telemetry::Timer;
 use telemetry::audit::precedes_secret;
 use telemetry::traces::{Parent, Span};

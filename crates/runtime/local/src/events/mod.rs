@@ -2,8 +2,9 @@
 //! and neither stored nor replicated. Each agent buffers the recent events that match it.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serf::user_event::{self, FireError, NAME_PREFIX, UserEvent, fire};
 use serf::{Pool, PoolEvent};
 use tokio::sync::broadcast::error::RecvError;
@@ -41,7 +42,8 @@ impl Events {
     /// Returns the buffered events, oldest first, optionally filtered by name.
     #[must_use]
     pub fn list(&self, name: &str) -> Vec<Arc<UserEvent>> {
-        self.recent()
+        self.recent
+            .lock()
             .iter()
             .filter(|event| name.is_empty() || event.name == name)
             .cloned()
@@ -54,15 +56,9 @@ impl Events {
         self.count.subscribe()
     }
 
-    fn recent(&self) -> MutexGuard<'_, VecDeque<Arc<UserEvent>>> {
-        // The lock only protects single push and pop operations, so a panic cannot leave the buffer
-        // inconsistent.
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn remember(&self, event: UserEvent) {
         {
-            let mut recent = self.recent();
+            let mut recent = self.recent.lock();
             if recent.len() >= REMEMBERED_MAX {
                 recent.pop_front();
             }

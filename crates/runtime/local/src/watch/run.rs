@@ -1,11 +1,12 @@
 //! Execution of watches: retries with backoff, and replacement of an agent's watches on reload.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::dial::CheckTls;
 use client::{AddressError, Client};
 use model::{Json, Token};
+use parking_lot::Mutex;
 use serde_json::Map;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -68,7 +69,7 @@ impl Watches {
         connect: impl FnOnce() -> Result<Client, E>,
         tls: &Arc<CheckTls>,
     ) -> Result<(), E> {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         running.clear();
         if planned.is_empty() {
             return Ok(());

@@ -10,9 +10,10 @@
 //! The promises only concern the former cluster. If an administrator has removed the files, the
 //! server can take part in a new one.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use fault_injection::InjectedBug;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -153,7 +154,7 @@ impl Rejoin {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut Option<(RaftFiles, Forgotten)>) -> T) -> T {
-        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.0.lock())
     }
 
     /// Returns whether the server still lacks entries that it may have acknowledged.

@@ -3,12 +3,13 @@
 //! is logged and the previous configuration stays in use.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use client::tls::TlsError;
 use config::{Tls, TlsProtocol};
+use parking_lot::Mutex;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -122,7 +123,7 @@ impl AgentTls {
     pub fn reload(&self, settings: &Tls) -> Result<(), TlsError> {
         let now = stamps(settings);
         let current = build::all(&self.role, settings, &self.given.load());
-        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = now;
+        *self.seen.lock() = now;
         self.current.store(Arc::new(current?));
         self.settings.store(Arc::new(settings.clone()));
         Ok(())
@@ -136,7 +137,7 @@ impl AgentTls {
             expiry::warn(&self.current.load().presented, &mut warned);
             tokio::time::sleep(interval).await;
             let settings = self.settings.load_full();
-            if *self.seen.lock().unwrap_or_else(PoisonError::into_inner) == stamps(&settings) {
+            if *self.seen.lock() == stamps(&settings) {
                 continue;
             }
             match self.reload(&settings) {

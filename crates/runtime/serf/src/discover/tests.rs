@@ -1,8 +1,9 @@
 //! Tests of each provider with a local server that implements its API.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -46,7 +47,7 @@ impl Server {
 
     /// Returns the number of requests that contain all these parts.
     fn count(&self, parts: &[&str]) -> usize {
-        let requests = self.requests.lock().expect("requests");
+        let requests = self.requests.lock();
         requests.iter().filter(|request| parts.iter().all(|part| request.contains(part))).count()
     }
 }
@@ -72,7 +73,7 @@ async fn serve(stream: TcpStream, routes: &[Route], host: &str, seen: &Mutex<Vec
     let (_, head, body) =
         routes.iter().find(|(line, ..)| request.starts_with(line)).unwrap_or(&missing);
     let body = body.replace("HOST", host);
-    seen.lock().expect("requests").push(request);
+    seen.lock().push(request);
     let response = format!(
         "HTTP/1.1 {head}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
         body.len()

@@ -12,7 +12,7 @@ use state::{Command, MigrationStep, Records};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Progress, SwitchOrder, applied, lock};
+use super::{Progress, SwitchOrder, applied};
 use crate::server::Server;
 
 /// Error for a source in the configuration of a cluster that is in use.
@@ -43,15 +43,15 @@ impl Server {
 
     async fn follow(&self) {
         let (sender, mut orders) = mpsc::channel(1);
-        *lock(&self.migrator.switches) = Some(sender);
-        *lock(&self.migrator.progress) = Progress::default();
+        *self.migrator.switches.lock() = Some(sender);
+        *self.migrator.progress.lock() = Progress::default();
         while !self.owns_data() {
             let started = Instant::now();
             if self.migration_phase() != Some(MigrationPhase::Aborted) {
                 self.report(self.catch_up().await.err());
                 self.sessions.reap_lock_delays(&self.raft).await;
             }
-            let Progress { last_error, is_refused, .. } = lock(&self.migrator.progress).clone();
+            let Progress { last_error, is_refused, .. } = self.migrator.progress.lock().clone();
             let took = started.elapsed();
             let pause = if !last_error.is_empty() && !is_refused {
                 PAUSE_MIN
@@ -73,7 +73,7 @@ impl Server {
     /// Records the result of a comparison, and logs it if it has changed.
     fn report(&self, error: Option<RequestError>) {
         let text = error.map(|error| error.message).unwrap_or_default();
-        let mut progress = lock(&self.migrator.progress);
+        let mut progress = self.migrator.progress.lock();
         if !text.is_empty() && progress.last_error.is_empty() {
             tracing::warn!(target: "agent::migration", error = text, "failed to follow Consul, will retry");
         } else if text.is_empty() && !progress.last_error.is_empty() {
@@ -90,7 +90,7 @@ impl Server {
         let size_max = self.raft.reader().load().replacement_size_max(self.quota);
         let size_max = size_max.min(budget::Transit::get().restore_bytes_max / COPIES);
         let opened = self.migrator.source()?.snapshot(size_max).await;
-        lock(&self.migrator.progress).is_refused =
+        self.migrator.progress.lock().is_refused =
             opened.as_ref().is_err_and(migration::SourceError::is_about_data);
         let opened = opened.map_err(|error| RequestError::failed(error.to_string()))?;
         let (source_index, left_out) =
@@ -124,7 +124,7 @@ impl Server {
         if version == 0 {
             tracing::info!(target: "agent::migration", records, index = source_index, "copied the state of Consul");
         }
-        let mut progress = lock(&self.migrator.progress);
+        let mut progress = self.migrator.progress.lock();
         let last_error = std::mem::take(&mut progress.last_error);
         *progress = Progress {
             resumed: progress.resumed,
@@ -238,7 +238,7 @@ impl Server {
                 session.name, session.node
             )));
         }
-        let left_out = lock(&self.migrator.progress).left_out.join(", ");
+        let left_out = self.migrator.progress.lock().left_out.join(", ");
         if !left_out.is_empty() && !is_partial {
             return Err(RequestError::failed(format!(
                 "this data would be lost: {left_out}; use -partial to accept that"

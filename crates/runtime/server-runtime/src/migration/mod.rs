@@ -7,11 +7,11 @@
 mod follow;
 mod forward;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use migration::Source;
 use model::{MemberStatus, MigrationPhase, MigrationStatus, Token, TxnOp};
+use parking_lot::Mutex;
 use raft::node::ProposeError;
 use serf::member_tags::{self, AgentKind};
 use server::request::migration::{Forwarded, MigrationReply, MigrationRequest};
@@ -30,10 +30,6 @@ impl Migrator {
         let text = "the leader cannot reach Consul: add the migration block to the configuration of all servers";
         self.source.as_ref().ok_or_else(|| RequestError::failed(text))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn aborted() -> RequestError {
@@ -154,7 +150,7 @@ impl Server {
     }
 
     fn waiting(&self) -> String {
-        let cause = &lock(&self.migrator.progress).last_error;
+        let cause = &self.migrator.progress.lock().last_error;
         format!(
             "waiting for the first copy of Consul's state{}{cause}",
             if cause.is_empty() { "" } else { ": " }
@@ -197,7 +193,7 @@ impl Server {
             (MigrationRequest::Follow, MigrationPhase::Aborted) => {
                 // The last comparison is from before the abort.
                 let resumed = Some(Instant::now());
-                *lock(&self.migrator.progress) = Progress { resumed, ..Progress::default() };
+                *self.migrator.progress.lock() = Progress { resumed, ..Progress::default() };
                 self.take_step(MigrationStep::Resume).await?;
             }
             (MigrationRequest::Abort, _) => self.abort().await?,
@@ -237,7 +233,7 @@ impl Server {
         pause_max: Duration,
     ) -> Result<Duration, ProposeError> {
         let (done, result) = oneshot::channel();
-        let orders = lock(&self.migrator.switches).clone().ok_or(ProposeError::NotLeader)?;
+        let orders = self.migrator.switches.lock().clone().ok_or(ProposeError::NotLeader)?;
         orders
             .send(SwitchOrder { is_partial, pause_max, done })
             .await
@@ -269,7 +265,7 @@ impl Server {
 
     fn migration_status(&self) -> MigrationStatus {
         let stored = self.raft.reader().load().migration().unwrap_or_default();
-        let progress = lock(&self.migrator.progress).clone();
+        let progress = self.migrator.progress.lock().clone();
         let is_following = stored.phase == MigrationPhase::Following;
         MigrationStatus {
             phase: stored.phase,

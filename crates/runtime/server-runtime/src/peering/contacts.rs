@@ -1,8 +1,8 @@
 //! Contacts with the clusters that dial this one.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Last contact to each cluster that dials this one, by peering ID.
@@ -15,10 +15,7 @@ pub struct PeerContacts {
 
 impl PeerContacts {
     pub(crate) fn note(&self, id: &str) {
-        self.last
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(id.to_owned(), Instant::now());
+        self.last.lock().insert(id.to_owned(), Instant::now());
     }
 
     /// Records that the dialer of a peering has been notified of its end.
@@ -36,8 +33,7 @@ impl PeerContacts {
     /// Returns the time of the last message, or `since` if it is later or there was no message.
     #[must_use]
     pub fn last(&self, id: &str, since: Instant) -> Instant {
-        let last_contact =
-            self.last.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied();
+        let last_contact = self.last.lock().get(id).copied();
         last_contact.map_or(since, |last_contact| last_contact.max(since))
     }
 }

@@ -1,9 +1,9 @@
 //! Imported services for which this cluster had no room.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use model::ServiceName;
+use parking_lot::{Mutex, MutexGuard};
 use server::limits::EXPORTED_SERVICES_MAX;
 use server::request::peering::ImportedVersions;
 use tokio::time::Instant;
@@ -39,7 +39,7 @@ impl DeferredImports {
     }
 
     fn current(&self) -> MutexGuard<'_, HashMap<String, (Instant, ImportedVersions)>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, (since, versions)| since.elapsed() < DEFERRAL && !versions.is_empty());
         all
     }

@@ -2,9 +2,10 @@
 //!
 //! A client that reads too slowly loses lines and receives their number; it never blocks the agent.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tracing::Level;
 
@@ -62,19 +63,19 @@ impl Monitors {
         let dropped = Arc::new(AtomicU64::new(0));
         let room = Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
         let watcher = Watcher { verbosity, json, lines: sender, room, dropped: dropped.clone() };
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(watcher);
+        self.0.lock().push(watcher);
         Monitor { lines, dropped }
     }
 
     /// Returns the most verbose level of all streams, and removes closed ones.
     pub(super) fn max_level(&self) -> Option<Verbosity> {
-        let mut watchers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watchers = self.0.lock();
         watchers.retain(|watcher| !watcher.lines.is_closed());
         watchers.iter().map(|watcher| watcher.verbosity).max()
     }
 
     pub(super) fn broadcast(&self, target: &str, level: &Level, line: &Line) {
-        let watchers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let watchers = self.0.lock();
         for watcher in watchers.iter().filter(|watcher| watcher.verbosity.admits(target, level)) {
             let text = if watcher.json { line.json() } else { line.text().trim_start().to_owned() };
             let bytes = u32::try_from(text.capacity()).unwrap_or(u32::MAX);

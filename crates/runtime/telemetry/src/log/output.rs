@@ -1,9 +1,9 @@
 //! Destinations of log events: the writer thread and the monitors.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
@@ -43,15 +43,15 @@ impl Output {
     }
 
     pub(super) fn set_verbosity(&self, verbosity: Verbosity) {
-        *self.verbosity.lock().unwrap_or_else(PoisonError::into_inner) = verbosity;
+        *self.verbosity.lock() = verbosity;
     }
 
     pub(super) fn verbosity(&self) -> Verbosity {
-        *self.verbosity.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.verbosity.lock()
     }
 
     fn admits_again(&self, location: (&'static str, Option<u32>)) -> bool {
-        self.repeats.lock().unwrap_or_else(PoisonError::into_inner).admits(location, Instant::now())
+        self.repeats.lock().admits(location, Instant::now())
     }
 
     /// Returns the most verbose level of the log and its monitors.

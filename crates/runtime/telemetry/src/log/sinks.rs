@@ -42,9 +42,11 @@ impl<W: Write> Sinks<W> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::sync::mpsc::{Receiver, sync_channel};
-    use std::sync::{Arc, Mutex};
     use std::time::Duration;
+
+    use parking_lot::Mutex;
 
     use super::super::output::write_to;
     use super::*;
@@ -57,7 +59,7 @@ mod tests {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             // Once the sender is dropped, every write succeeds immediately.
             let _ = self.0.recv();
-            self.1.lock().unwrap().push_str(std::str::from_utf8(bytes).unwrap());
+            self.1.lock().push_str(std::str::from_utf8(bytes).unwrap());
             Ok(bytes.len())
         }
 
@@ -76,10 +78,10 @@ mod tests {
             lines.put(Line::lost(1));
         }
         assert!(!lines.flush(Duration::from_millis(100)));
-        assert_eq!(*text.lock().unwrap(), "", "nothing could be written");
+        assert_eq!(*text.lock(), "", "nothing could be written");
         drop(let_go);
         assert!(lines.flush(Duration::from_secs(60)));
-        let text = text.lock().unwrap();
+        let text = text.lock();
         let lost = WAITING_MAX + 11 - text.lines().count();
         assert!((9..=10).contains(&lost), "one was on its way: {lost}");
         assert!(

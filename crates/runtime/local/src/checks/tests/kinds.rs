@@ -2,7 +2,7 @@
 //! other nodes. The servers are small implementations on loopback.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use ::http::{HeaderMap, Request, Response as HttpResponse};
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use model::{HealthCheck, Node};
+use parking_lot::Mutex;
 use server::request::{Action, Body, ErrorKind, Query, ReadMeta, RequestError, Response, Rows};
 use tokio::net::{UdpSocket, UnixListener};
 use tokio_rustls::TlsAcceptor;
@@ -222,7 +223,7 @@ async fn daemon(
 ) -> HttpResponse<Full<Bytes>> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.expect("a whole body").to_bytes();
-    let args = || args.lock().expect("no test panics while it holds this");
+    let args = || args.lock();
     let (status, response) = match path.as_str() {
         "/containers/web/exec" => {
             let command: model::Json = serde_json::from_slice(&body).expect("JSON");
