@@ -576,8 +576,7 @@ fn start_interfaces(
 ) -> Result<Arc<dns_server::Current>> {
     let audit =
         config.audit.as_ref().map(Audit::open).transpose().context("cannot open the audit log")?;
-    let policy = http_api::Policy::new(&config.http, config.acl.default_allow)
-        .map_err(anyhow::Error::msg)?;
+    let policy = http_api::Policy::new(&config.http, config.acl.default_allow)?;
     let state = Arc::new(HttpState {
         backend: backend.clone(),
         agent,
@@ -601,13 +600,7 @@ fn start_interfaces(
         has_coordinates: !config.disable_coordinates,
         pretty_always: config.dev_mode,
         ui: config.ui.enabled.then(|| http_api::Ui::new(ui_settings(config))),
-        metrics_proxy: config
-            .ui
-            .metrics
-            .as_ref()
-            .map(http_api::MetricsProxy::new)
-            .transpose()
-            .map_err(anyhow::Error::msg)?,
+        metrics_proxy: config.ui.metrics.as_ref().map(http_api::MetricsProxy::new).transpose()?,
         audit,
         limits: http_api::Limits {
             kv_value_bytes_max: config.limits.kv_max_value_size,

@@ -108,8 +108,9 @@ impl ParsedEntry {
 ///
 /// # Errors
 /// Returns the syntax error with its line.
-pub fn parse_document(text: &str) -> Result<Value, String> {
-    hcl::parse(text).map(|document| Value::Object(document.root)).map_err(|error| error.to_string())
+pub fn parse_document(text: &str) -> Result<Value, EntryError> {
+    let document = hcl::parse(text).map_err(|error| EntryError::Syntax(error.to_string()))?;
+    Ok(Value::Object(document.root))
 }
 
 /// Reads an entry from a file's text, HCL or JSON.
@@ -117,8 +118,7 @@ pub fn parse_document(text: &str) -> Result<Value, String> {
 /// # Errors
 /// Fails when the text has a syntax error or is not a config entry.
 pub fn parse_entry(text: &str) -> Result<ParsedEntry, EntryError> {
-    let document = hcl::parse(text).map_err(|error| EntryError::Syntax(error.to_string()))?;
-    read_entry(&Value::Object(document.root))
+    read_entry(&parse_document(text)?)
 }
 
 /// Reads an entry from JSON: names in any case or with underscores, numbers and texts for each

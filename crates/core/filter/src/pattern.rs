@@ -12,11 +12,16 @@ use crate::limits::{
     REGEX_BYTE_WORK, REGEX_BYTES_MAX, REGEX_CACHE_BYTES_MAX, REGEX_GROUP_BYTES_MAX,
 };
 
+/// Reason why a regular expression cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidPattern(pub(crate) String);
+
 /// Compiles an expression, without its groups.
 ///
 /// # Errors
 /// Returns a message in Go's format, such as `error parsing regexp: missing closing ]: ...`.
-pub fn compile(pattern: &str) -> Result<Pattern, String> {
+pub fn compile(pattern: &str) -> Result<Pattern, InvalidPattern> {
     compile_alone(pattern, WhichCaptures::Implicit)
 }
 
@@ -24,14 +29,14 @@ pub fn compile(pattern: &str) -> Result<Pattern, String> {
 ///
 /// # Errors
 /// See [`compile`]. An expression with many groups must be smaller.
-pub fn compile_with_groups(pattern: &str) -> Result<Pattern, String> {
+pub fn compile_with_groups(pattern: &str) -> Result<Pattern, InvalidPattern> {
     compile_alone(pattern, WhichCaptures::All)
 }
 
-fn compile_alone(pattern: &str, captures: WhichCaptures) -> Result<Pattern, String> {
+fn compile_alone(pattern: &str, captures: WhichCaptures) -> Result<Pattern, InvalidPattern> {
     Compiler::default()
         .build(pattern, captures)
-        .map_err(|reason| format!("error parsing regexp: {reason}"))
+        .map_err(|reason| InvalidPattern(format!("error parsing regexp: {reason}")))
 }
 
 /// Compiled regular expression.
@@ -227,7 +232,7 @@ mod tests {
     #[test]
     fn groups_cannot_multiply_the_size_of_an_expression() {
         let pattern = format!("{}|(?:b{{1000}}){{5}}", "()".repeat(1000));
-        assert!(compile_with_groups(&pattern).unwrap_err().contains("use fewer groups"));
+        assert!(compile_with_groups(&pattern).unwrap_err().0.contains("use fewer groups"));
         assert_eq!(compile(&pattern).unwrap().groups("b"), [Some("")]);
         assert!(compile_with_groups(r"^(.{1,63})\.(.{1,63})\.(\w+)$").is_ok());
     }
@@ -262,7 +267,7 @@ mod tests {
             ("a{2,1}", "invalid repeat count: `{2,1}`"),
             ("\\", "trailing backslash at end of expression: ``"),
         ] {
-            assert_eq!(compile(pattern).unwrap_err(), format!("error parsing regexp: {wanted}"));
+            assert_eq!(compile(pattern).unwrap_err().0, format!("error parsing regexp: {wanted}"));
         }
         assert!(compile("^a.*$").is_ok());
         assert!(compile("(((a{1000}){1000}){1000})").is_err());

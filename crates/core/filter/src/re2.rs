@@ -7,7 +7,7 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 use crate::cost::CompileCost;
 use crate::go_syntax::translate;
 use crate::limits::{RE2_INSTRUCTIONS_MAX, RE2_REPETITIONS_MAX, RE2_SPELLED_CLASS_MAX};
-use crate::pattern::refusal;
+use crate::pattern::{InvalidPattern, refusal};
 
 fn parse(pattern: &str) -> Result<Hir, String> {
     let translated = translate(pattern);
@@ -27,15 +27,16 @@ pub fn work(pattern: &str) -> u64 {
 ///
 /// # Errors
 /// Returns the cause in Go's format.
-pub fn check(pattern: &str) -> Result<(), String> {
+pub fn check(pattern: &str) -> Result<(), InvalidPattern> {
     if let Some(part) = foreign_syntax(pattern) {
-        return Err(format!("invalid or unsupported syntax: `{part}`"));
+        return Err(InvalidPattern(format!("invalid or unsupported syntax: `{part}`")));
     }
-    match instructions(&parse(pattern)?, 1) {
-        None => Err(format!("repetitions must multiply to at most {RE2_REPETITIONS_MAX}")),
-        Some(count) if count > RE2_INSTRUCTIONS_MAX => Err("expression is too large".to_owned()),
-        Some(_) => Ok(()),
-    }
+    let cause = match instructions(&parse(pattern).map_err(InvalidPattern)?, 1) {
+        None => format!("repetitions must multiply to at most {RE2_REPETITIONS_MAX}"),
+        Some(count) if count > RE2_INSTRUCTIONS_MAX => "expression is too large".to_owned(),
+        Some(_) => return Ok(()),
+    };
+    Err(InvalidPattern(cause))
 }
 
 /// Returns a part that the parser accepts and RE2 does not: some escapes, flags and classes, and a

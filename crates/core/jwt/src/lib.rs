@@ -18,5 +18,5 @@ pub use claims::{Expectations, check_claims};
 pub use error::JwtError;
 pub use keys::{Keys, PublicKey};
 pub use limits::{KEYS_MAX, LIST_MAX, TOKEN_BYTES_MAX};
-pub use mapping::{Mapped, Mappings};
+pub use mapping::{DuplicateVariable, Mapped, Mappings};
 pub use token::Unverified;

@@ -26,18 +26,26 @@ pub struct Mapped {
     pub lists: BTreeMap<String, Vec<String>>,
 }
 
+/// Variable to which several claims are mapped.
+#[derive(Debug, thiserror::Error)]
+#[error("{setting} contains multiple mappings for key {name:?}")]
+pub struct DuplicateVariable {
+    setting: &'static str,
+    name: String,
+}
+
 impl Mappings {
     /// Checks that no two claims are mapped to the same variable.
     ///
     /// # Errors
-    /// Returns a message that names the duplicate variable.
-    pub fn check(&self) -> Result<(), String> {
+    /// Returns an error that names the duplicate variable.
+    pub fn check(&self) -> Result<(), DuplicateVariable> {
         for (what, mappings) in
             [("ClaimMappings", &self.values), ("ListClaimMappings", &self.lists)]
         {
             let mut seen = BTreeSet::new();
             if let Some(twice) = mappings.values().find(|name| !seen.insert(*name)) {
-                return Err(format!("{what} contains multiple mappings for key {twice:?}"));
+                return Err(DuplicateVariable { setting: what, name: twice.clone() });
             }
         }
         Ok(())

@@ -211,15 +211,23 @@ pub struct KvCopy {
     pub time: Timestamp,
 }
 
+/// Move of a tree of keys into itself.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot move \"{from}\" to \"{to}\", which is a part of it")]
+pub struct MoveIntoItself {
+    from: Key,
+    to: Key,
+}
+
 impl KvCopy {
     /// Checks the conditions that do not depend on the stored keys.
     ///
     /// # Errors
-    /// Returns the message for the client if a tree would be moved into itself.
-    pub fn validate(&self) -> Result<(), String> {
+    /// Returns an error if a tree would be moved into itself.
+    pub fn validate(&self) -> Result<(), MoveIntoItself> {
         let Self { from, to, is_move, .. } = self;
         if *is_move && to.starts_with(from) {
-            return Err(format!("cannot move \"{from}\" to \"{to}\", which is a part of it"));
+            return Err(MoveIntoItself { from: from.clone(), to: to.clone() });
         }
         Ok(())
     }

@@ -98,7 +98,9 @@ pub use intention::{
     InvalidName, WILDCARD, qualified_name, same_name, split_name,
 };
 pub use json::{Blob, Json, json_items, to_json, to_value, write_json};
-pub use kv::{KvChange, KvCopy, KvEntry, KvPosition, KvSince, KvVerb, TimedKvEntry};
+pub use kv::{
+    KvChange, KvCopy, KvEntry, KvPosition, KvSince, KvVerb, MoveIntoItself, TimedKvEntry,
+};
 pub use kv_history::{KvHistoryLimits, KvVersion};
 pub use locality::{Locality, LocalityPolicy, Proximity};
 pub use member::{AgentMember, MemberStatus};

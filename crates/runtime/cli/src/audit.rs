@@ -35,7 +35,7 @@ fn run(parsed: &Parsed) -> Outcome {
         return Err(usage_error("expected the files to check"));
     }
     let paths: Vec<PathBuf> = parsed.args.iter().map(PathBuf::from).collect();
-    let checked = verify(&paths).map_err(anyhow::Error::msg)?;
+    let checked = verify(&paths)?;
     let mut lines = Vec::new();
     for file in &checked {
         let (first, last) = (file.first, file.last.sequence);

@@ -54,7 +54,6 @@ fn run(parsed: &Parsed) -> Outcome {
     for (which, filter) in [("node", &event.node), ("service", &event.service), ("tag", &event.tag)]
     {
         pattern::compile(filter)
-            .map_err(anyhow::Error::msg)
             .with_context(|| format!("Failed to compile {which} filter regexp"))?;
     }
     if !event.tag.is_empty() && event.service.is_empty() {

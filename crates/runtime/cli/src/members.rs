@@ -47,10 +47,8 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let pattern = parsed.value(STATUS).unwrap_or(".*");
     let failed = "Failed to compile status regexp";
-    filter::pattern::compile(pattern).map_err(anyhow::Error::msg).context(failed)?;
-    let pattern = filter::pattern::compile(&format!("^{pattern}$"))
-        .map_err(anyhow::Error::msg)
-        .context(failed)?;
+    filter::pattern::compile(pattern).context(failed)?;
+    let pattern = filter::pattern::compile(&format!("^{pattern}$")).context(failed)?;
     with_agent(parsed, async |client| {
         let segment = parsed.text(SEGMENT).unwrap_or("_all");
         let found = client

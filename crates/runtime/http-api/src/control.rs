@@ -19,6 +19,17 @@ pub enum ControlRequest {
 #[derive(Clone, Debug)]
 pub struct ControlHandle(mpsc::Sender<ControlRequest>);
 
+/// Reason why the configuration was not reloaded.
+#[derive(Debug, thiserror::Error)]
+pub enum ReloadError {
+    /// The agent takes no more requests.
+    #[error("the agent is stopping")]
+    Stopping,
+    /// The new configuration has these problems.
+    #[error("{0}")]
+    Invalid(String),
+}
+
 impl ControlHandle {
     /// Creates a handle and its receiver.
     #[must_use]
@@ -40,11 +51,10 @@ impl ControlHandle {
     ///
     /// # Errors
     /// If the configuration is invalid. The current one remains in effect.
-    pub async fn reload(&self) -> Result<(), String> {
+    pub async fn reload(&self) -> Result<(), ReloadError> {
         let (done, reloaded) = oneshot::channel();
-        let stopping = || "the agent is stopping".to_owned();
-        self.0.send(ControlRequest::Reload(done)).await.map_err(|_| stopping())?;
-        reloaded.await.map_err(|_| stopping())?
+        self.0.send(ControlRequest::Reload(done)).await.map_err(|_| ReloadError::Stopping)?;
+        reloaded.await.map_err(|_| ReloadError::Stopping)?.map_err(ReloadError::Invalid)
     }
 }
 

@@ -584,10 +584,25 @@ pub fn unexpected(response: &Response) -> Failure {
     Failure::internal(format!("unexpected type of response from the server: {kind}"))
 }
 
-/// Parses a whole number without a sign.
-pub fn parse_u64(text: &str) -> Result<u64, String> {
-    if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(format!("{text:?} is not a whole number"));
+/// Text that is no whole number of 64 bits.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidNumber {
+    #[error("{0:?} is not a whole number")]
+    Syntax(String),
+    #[error("{0:?} is out of range")]
+    Range(String),
+}
+
+impl From<InvalidNumber> for Failure {
+    fn from(error: InvalidNumber) -> Self {
+        Self::internal(error.to_string())
     }
-    text.parse().map_err(|_| format!("{text:?} is out of range"))
+}
+
+/// Parses a whole number without a sign.
+pub fn parse_u64(text: &str) -> Result<u64, InvalidNumber> {
+    if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(InvalidNumber::Syntax(text.to_owned()));
+    }
+    text.parse().map_err(|_| InvalidNumber::Range(text.to_owned()))
 }

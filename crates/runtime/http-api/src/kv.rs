@@ -169,7 +169,7 @@ fn key(call: &Call<'_>) -> Result<Key, Failure> {
 
 /// Parses an optional numeric parameter.
 fn number(call: &Call<'_>, name: &str) -> Result<Option<u64>, Failure> {
-    call.query.get(name).map(|text| parse_u64(text).map_err(Failure::internal)).transpose()
+    call.query.get(name).map(|text| parse_u64(text).map_err(Failure::from)).transpose()
 }
 
 /// Parses `?at-index`.

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::extract::Call;
 use super::limits::METRICS_PROXY_TIMEOUT;
+use super::policy::{InvalidHeader, configured_header};
 use super::reply::{Failure, HttpResult, Reply};
 
 /// Parameters of this agent, which are not forwarded because they may contain the caller's token.
@@ -29,20 +30,17 @@ impl MetricsProxy {
     ///
     /// # Errors
     /// If a header is invalid. The message contains its name, but not its value.
-    pub fn new(settings: &UiMetrics) -> Result<Self, String> {
+    pub fn new(settings: &UiMetrics) -> Result<Self, InvalidHeader> {
         let header = |(name, value): &(String, String)| {
-            let wrong = |what: &str| {
-                format!("ui_config.metrics_proxy.add_headers: {name:?}: the {what} cannot be sent")
-            };
-            let parsed: HeaderName = name.parse().map_err(|_| wrong("name"))?;
-            let mut value = HeaderValue::from_str(value).map_err(|_| wrong("value"))?;
+            let (parsed, mut value) =
+                configured_header("ui_config.metrics_proxy.add_headers", name, value)?;
             value.set_sensitive(true);
             Ok((parsed, value))
         };
         Ok(Self {
             base_url: settings.base_url.clone(),
             paths: settings.paths.clone(),
-            headers: settings.headers.iter().map(header).collect::<Result<_, String>>()?,
+            headers: settings.headers.iter().map(header).collect::<Result<_, _>>()?,
         })
     }
 

@@ -19,19 +19,34 @@ pub struct Policy {
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
+/// Configured header that HTTP forbids. The message has its name, but not its value.
+#[derive(Debug, thiserror::Error)]
+#[error("{setting}: {name:?}: the {part} cannot be sent")]
+pub struct InvalidHeader {
+    setting: &'static str,
+    name: String,
+    part: &'static str,
+}
+
+/// Parses a header of a setting.
+pub(crate) fn configured_header(
+    setting: &'static str,
+    name: &str,
+    value: &str,
+) -> Result<(HeaderName, HeaderValue), InvalidHeader> {
+    let wrong = |part| InvalidHeader { setting, name: name.to_owned(), part };
+    Ok((name.parse().map_err(|_| wrong("name"))?, value.parse().map_err(|_| wrong("value"))?))
+}
+
 impl Policy {
     /// Parses the settings. `allows_by_default` is the ACL default policy, which every response
     /// contains as a header.
     ///
     /// # Errors
     /// If a header is invalid; the message contains its name.
-    pub fn new(settings: &Http, allows_by_default: bool) -> Result<Self, String> {
+    pub fn new(settings: &Http, allows_by_default: bool) -> Result<Self, InvalidHeader> {
         let header = |(name, value): (&String, &String)| {
-            let wrong = |what: &str| {
-                format!("http_config.response_headers: {name:?}: the {what} cannot be sent")
-            };
-            let parsed: HeaderName = name.parse().map_err(|_| wrong("name"))?;
-            Ok((parsed, HeaderValue::from_str(value).map_err(|_| wrong("value"))?))
+            configured_header("http_config.response_headers", name, value)
         };
         let default = HeaderValue::from_static(if allows_by_default { "allow" } else { "deny" });
         let configured = settings.response_headers.iter().map(header);
@@ -45,7 +60,7 @@ impl Policy {
                 .collect(),
             headers: std::iter::once(Ok((DEFAULT_ACL_POLICY, default)))
                 .chain(configured)
-                .collect::<Result<_, String>>()?,
+                .collect::<Result<_, _>>()?,
         })
     }
 
@@ -125,7 +140,10 @@ mod tests {
             ..Http::default()
         };
         assert!(
-            Policy::new(&settings, true).unwrap_err().contains("\"a b\": the name cannot be sent")
+            Policy::new(&settings, true)
+                .unwrap_err()
+                .to_string()
+                .contains("\"a b\": the name cannot be sent")
         );
         let mut headers = HeaderMap::new();
         policy().add_headers(&mut headers);

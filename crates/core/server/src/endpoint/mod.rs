@@ -505,7 +505,8 @@ pub fn prepare_write(
             Command::RegisterAll(registrations.iter().map(prepare).collect::<Result<_, _>>()?)
         }
         Write::KvCopy(copy) => {
-            copy.validate().map_err(|text| RequestError::new(ErrorKind::BadRequest, text))?;
+            copy.validate()
+                .map_err(|error| RequestError::new(ErrorKind::BadRequest, error.to_string()))?;
             Command::KvCopy(KvCopy { time: context.time.whole_milliseconds(), ..copy.clone() })
         }
         Write::Mesh(write) => mesh::prepare(view, write, context.time)?,

@@ -84,7 +84,7 @@ fn unlock(draft: &mut Draft, index: u64, change: KvChange) -> Outcome {
 /// expiration times are copied. Locks are not transferred, and those of moved keys are released.
 pub(crate) fn apply_copy(draft: &mut Draft, index: u64, copy: &KvCopy) -> Result<bool, Rejection> {
     let KvCopy { from, to, is_move, time } = copy;
-    copy.validate().map_err(Rejection::Invalid)?;
+    copy.validate().map_err(|error| Rejection::Invalid(error.to_string()))?;
     let originals: Vec<Arc<KvEntry>> =
         draft.tables.kv.prefix(from).take(COPIED_KEYS_MAX + 1).map(Arc::clone).collect();
     if originals.len() > COPIED_KEYS_MAX {

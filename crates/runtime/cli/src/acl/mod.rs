@@ -211,7 +211,7 @@ fn templated_policies_of(
 /// Parses templated policies in HCL or JSON: blocks such as
 /// `TemplatedPolicy "NAME" { Name = "web" }`.
 fn templated_policies_in(text: &str) -> Result<Vec<TemplatedPolicy>> {
-    let document = config::parse_document(text).map_err(anyhow::Error::msg)?;
+    let document = config::parse_document(text)?;
     let mut policies = Vec::new();
     for (key, blocks) in document.as_object().into_iter().flatten() {
         if !key.eq_ignore_ascii_case("TemplatedPolicy") {

@@ -111,7 +111,6 @@ impl Job {
             [("node", &event.node), ("service", &event.service), ("tag", &event.tag)]
         {
             pattern::compile(filter)
-                .map_err(anyhow::Error::msg)
                 .with_context(|| format!("Failed to compile {which} filter regexp"))?;
         }
         Ok(Self {

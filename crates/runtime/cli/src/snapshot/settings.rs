@@ -168,8 +168,7 @@ struct FileBucket {
 }
 
 fn read_file(path: &str) -> Result<FileAgent> {
-    let root =
-        config::parse_document(&std::fs::read_to_string(path)?).map_err(anyhow::Error::msg)?;
+    let root = config::parse_document(&std::fs::read_to_string(path)?)?;
     let file: File = serde_json::from_value(unblocked(root))?;
     Ok(file.snapshot_agent)
 }

@@ -203,6 +203,6 @@ pub async fn force_leave(call: &Call<'_>) -> HttpResult {
 pub async fn reload(call: &Call<'_>) -> HttpResult {
     match call.state.agent.control.reload().await {
         Ok(()) => done(),
-        Err(reason) => Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, reason)),
+        Err(reason) => Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, reason.to_string())),
     }
 }

@@ -31,7 +31,7 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
 fn cas_of(call: &Call<'_>) -> Result<Option<u64>, Failure> {
     match call.query.text("cas") {
         "" => Ok(None),
-        text => parse_u64(text).map(Some).map_err(Failure::internal),
+        text => Ok(Some(parse_u64(text)?)),
     }
 }
 

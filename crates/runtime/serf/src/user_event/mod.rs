@@ -62,7 +62,7 @@ pub enum FireError {
         /// Name of the filter.
         which: &'static str,
         /// Cause of the error.
-        cause: String,
+        cause: pattern::InvalidPattern,
     },
     /// The gossip pool rejected the event.
     #[error("{}", model::multi_error(&[format!("error broadcasting event to segment \"\": {}", .0)]))]

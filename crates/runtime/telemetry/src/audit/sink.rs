@@ -177,7 +177,8 @@ mod tests {
         assert_eq!(checked.last().map(|file| file.last.sequence), Some(35));
         // A single file is valid on its own, but a missing file between others is detected.
         verify(&files[1..2]).expect("whole");
-        let error = verify(&[files[0].clone(), files[2].clone()]).expect_err("one is missing");
+        let error =
+            verify(&[files[0].clone(), files[2].clone()]).expect_err("one is missing").to_string();
         assert!(error.contains("is missing"), "{error}");
     }
 

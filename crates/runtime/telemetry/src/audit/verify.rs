@@ -74,16 +74,21 @@ pub(super) fn read_link(line: &str) -> Result<Link, String> {
     Ok(Link { sequence, hash: hash.to_owned() })
 }
 
+/// Unreadable file or invalid line, with its place and the reason.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct BrokenChain(String);
+
 /// Verifies files, oldest first. The first file may start at any position of the chain; all others
 /// must continue it.
 ///
 /// # Errors
 /// Returns the first invalid line and the reason.
-pub fn verify(paths: &[PathBuf]) -> Result<Vec<Checked>, String> {
+pub fn verify(paths: &[PathBuf]) -> Result<Vec<Checked>, BrokenChain> {
     let mut before: Option<Link> = None;
     let mut found = Vec::new();
     for path in paths {
-        let file = check(path, &mut before)?;
+        let file = check(path, &mut before).map_err(BrokenChain)?;
         found.extend(file);
     }
     Ok(found)
@@ -156,7 +161,7 @@ mod tests {
     fn verified(lines: &[String]) -> Result<Vec<Checked>, String> {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), lines.concat()).expect("written");
-        verify(&[file.path().to_owned()])
+        verify(&[file.path().to_owned()]).map_err(|error| error.0)
     }
 
     #[test]
