@@ -9,7 +9,7 @@ use super::command::{Command, Run, Shared, flag_list};
 use super::flags::{Flag, Parsed, ValueKind, parse as parse_flags};
 use super::sources::{check_data_dir, host, read};
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "agent",
     synopsis: "Runs a Consul agent",

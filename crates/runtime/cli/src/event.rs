@@ -22,7 +22,7 @@ const TAG: Flag = Flag::new(
     "Regular expression for service tags. Requires -service.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "event",
     synopsis: "Fire a new event",

@@ -8,7 +8,7 @@ use super::flags::Parsed;
 /// Bytes of a gossip key: AES-256.
 const KEY_SIZE: usize = 32;
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "keygen",
     synopsis: "Generates a new encryption key",

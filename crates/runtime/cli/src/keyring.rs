@@ -39,7 +39,7 @@ const REMOVE: Flag = Flag::new(
 const USE: Flag =
     Flag::new("use", ValueKind::Text("string"), "Make this installed key the primary key.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "keyring",
     synopsis: "Manages gossip layer encryption keys",

@@ -60,7 +60,7 @@ const TIMEOUT: Flag = Flag::new(
 const TRY: Flag = Flag::new("try", ValueKind::Text("duration"), "Old name of -timeout.");
 const VERBOSE: Flag = Flag::new("verbose", ValueKind::Bool, "Show progress.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "lock",
     synopsis: "Execute a command holding a lock",

@@ -7,7 +7,7 @@ use super::connect::with_agent;
 use super::flags::Parsed;
 use super::input::too_many;
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "log-level",
     synopsis: "Shows or changes the log level of a running agent",

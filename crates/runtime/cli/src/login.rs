@@ -64,7 +64,7 @@ const OIDC_CALLBACK_LISTEN_ADDR: Flag = Flag::new(
     "Address for the redirect from the browser. Defaults to localhost:8550.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "login",
     synopsis: "Login to Consul using an auth method",

@@ -6,7 +6,7 @@ use super::command::{Command, Outcome, Report, Run, Shared};
 use super::connect::{query_options, with_agent};
 use super::flags::Parsed;
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "logout",
     synopsis: "Destroy a Consul token created with login",

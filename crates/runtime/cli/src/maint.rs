@@ -22,7 +22,7 @@ const SERVICE: Flag = Flag::new(
     "ID of a service on this agent, instead of the whole node.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "maint",
     synopsis: "Controls node or service maintenance mode",

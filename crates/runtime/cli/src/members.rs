@@ -33,7 +33,7 @@ const STATUS: Flag =
     Flag::new("status", ValueKind::Text("string"), "Regular expression for the status.");
 const WAN: Flag = Flag::new("wan", ValueKind::Bool, "List the members of the WAN pool.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "members",
     synopsis: "Lists the members of a Consul cluster",

@@ -17,7 +17,7 @@ const LOG_LEVEL: Flag = Flag::new(
     "Minimum level: trace, debug, info, warn or err. Defaults to info.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "monitor",
     synopsis: "Stream logs from a Consul agent",

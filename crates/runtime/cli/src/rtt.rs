@@ -14,7 +14,7 @@ const WAN: Flag = Flag::new(
     "Measure between servers, including those of other datacenters.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "rtt",
     synopsis: "Estimates network round trip time between nodes",

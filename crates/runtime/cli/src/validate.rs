@@ -16,7 +16,7 @@ const CONFIG_FORMAT: Flag = Flag::new(
 const QUIET: Flag =
     Flag::new("quiet", ValueKind::Bool, "Print nothing if the configuration is valid.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "validate",
     synopsis: "Validate config files/directories",

@@ -10,7 +10,7 @@ use super::flags::{Flag, Parsed, ValueKind};
 const FORMAT: Flag =
     Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "version",
     synopsis: "Prints the version",

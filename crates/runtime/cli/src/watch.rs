@@ -40,7 +40,7 @@ const TYPE: Flag = Flag::new(
     "key, keyprefix, services, nodes, service, checks or event.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "watch",
     synopsis: "Watch for changes in Consul",

@@ -3,7 +3,7 @@
 use model::{ConfigEntry, EntryKind};
 use serde_json::{Value, json};
 
-use super::Conversion;
+use super::{Conversion, Impact};
 
 const GROUP: &str = "consul.hashicorp.com/";
 
@@ -29,7 +29,11 @@ pub(super) fn convert(resource: &Value, cluster: &str, conversion: &mut Conversi
     let kind = resource["kind"].as_str().unwrap_or_default();
     let input = format!("{kind} {}", resource["metadata"]["name"].as_str().unwrap_or_default());
     if !resource["apiVersion"].as_str().is_some_and(|version| version.starts_with(GROUP)) {
-        return conversion.lose(input, "it is not a resource of consul-k8s", false);
+        return conversion.report_unsupported(
+            input,
+            "it is not a resource of consul-k8s",
+            Impact::Feature,
+        );
     }
     let Some((_, kind)) = KINDS.iter().find(|(known, _)| *known == kind) else {
         let is_harmless = matches!(kind, "PeeringAcceptor" | "PeeringDialer" | "Registration");
@@ -37,24 +41,24 @@ pub(super) fn convert(resource: &Value, cluster: &str, conversion: &mut Conversi
     };
     let parsed = match read(resource, *kind) {
         Ok(parsed) => parsed,
-        Err(error) => return conversion.lose(input, error, true),
+        Err(error) => return conversion.report_unsupported(input, error, Impact::Security),
     };
     let (kind, name, fields) = (parsed.entry.kind(), &parsed.entry.name, &parsed.entry.body);
     if let Some(refusal) =
         parsed.refusal().or_else(|| model::protection::entry_refusal(&parsed.entry))
     {
-        return conversion.lose(input, refusal, true);
+        return conversion.report_unsupported(input, refusal, Impact::Security);
     }
     let own_name = resource_name(&parsed.entry);
     if conversion.resources.iter().any(|other| other["metadata"]["name"] == own_name) {
-        return conversion.lose(
+        return conversion.report_unsupported(
             input,
             format!("another resource also declares {kind}/{name}; merge them"),
-            true,
+            Impact::Security,
         );
     }
     if let Some(warning) = parsed.warning() {
-        conversion.lose(format!("a part of {input}"), warning, false);
+        conversion.report_unsupported(format!("a part of {input}"), warning, Impact::Feature);
     }
     let spec =
         json!({"cluster": {"name": cluster}, "kind": kind.as_str(), "name": name, "entry": fields});

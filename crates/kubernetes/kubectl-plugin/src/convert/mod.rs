@@ -21,8 +21,16 @@ struct Loss {
     /// Path of a value, or kind and name of a resource. Never a value, which may be a secret.
     input: String,
     advice: String,
-    /// True if the loss could grant access, weaken encryption or remove a limit.
-    is_protective: bool,
+    impact: Impact,
+}
+
+/// Consequence of leaving an input out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Impact {
+    /// A feature is missing.
+    Feature,
+    /// It could grant access, weaken encryption or remove a limit.
+    Security,
 }
 
 /// Converted resources, and what they lack.
@@ -38,8 +46,13 @@ impl Conversion {
         self.resources.push(resource);
     }
 
-    fn lose(&mut self, input: impl Into<String>, advice: impl Into<String>, is_protective: bool) {
-        let loss = Loss { input: input.into(), advice: advice.into(), is_protective };
+    fn report_unsupported(
+        &mut self,
+        input: impl Into<String>,
+        advice: impl Into<String>,
+        impact: Impact,
+    ) {
+        let loss = Loss { input: input.into(), advice: advice.into(), impact };
         if !self.losses.contains(&loss) {
             self.losses.push(loss);
         }
@@ -102,19 +115,20 @@ fn merge(target: &mut Value, value: Value) {
 }
 
 fn render(conversion: &Conversion, is_partial: bool) -> Result<String> {
-    let list = |prefix: &str, is_protective: bool| {
-        let losses = conversion.losses.iter().filter(|loss| loss.is_protective == is_protective);
+    let list = |prefix: &str, impact: Impact| {
+        let losses = conversion.losses.iter().filter(|loss| loss.impact == impact);
         let lines = losses
             .map(|loss| format!("{}: {}", loss.input, loss.advice).replace(char::is_control, " "));
         lines.map(|line| format!("{prefix}{line}\n")).collect::<Vec<_>>().concat()
     };
-    let protective = list("  ", true);
+    let protective = list("  ", Impact::Security);
     ensure!(
         is_partial || protective.is_empty(),
         "these settings cannot be converted, and their loss could grant access, weaken encryption or remove a limit:\n\
          {protective}Remove them, or pass --partial to convert the rest."
     );
-    let mut text = list("# NOT CONVERTED, SECURITY: ", true) + &list("# Not converted: ", false);
+    let mut text = list("# NOT CONVERTED, SECURITY: ", Impact::Security)
+        + &list("# Not converted: ", Impact::Feature);
     for resource in &conversion.resources {
         write!(text, "---\n{}", serde_yaml::to_string(resource)?)?;
     }

@@ -6,7 +6,7 @@ use operator_api::ConsulClusterSpec;
 use operator_api::extra_config::reserved;
 use serde_json::{Value, json};
 
-use super::{Conversion, merge};
+use super::{Conversion, Impact, merge};
 
 /// Values that only move: the path in the chart, and that in the spec of a `ConsulCluster`.
 const MOVED: &[(&str, &str)] = &[
@@ -206,7 +206,11 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
     for (from, to) in EMBEDDED {
         match input.take(from) {
             Some(Value::String(text)) if text.contains("{{ ") => {
-                conversion.lose(*from, "it is a Helm template", from.ends_with("extraConfig"));
+                conversion.report_unsupported(
+                    *from,
+                    "it is a Helm template",
+                    if from.ends_with("extraConfig") { Impact::Security } else { Impact::Feature },
+                );
             }
             Some(Value::String(text)) => {
                 let value = serde_json::from_str(&text).or_else(|_| serde_yaml::from_str(&text));
@@ -236,10 +240,10 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
         config.retain(|key, _| reserved(key).is_none());
         for key in managed {
             let is_protective = ["acl", "tls", "encrypt", "ports", "client_addr"].contains(&key);
-            conversion.lose(
+            conversion.report_unsupported(
                 format!("{agents}.extraConfig.{key}"),
                 "the operator manages this setting",
-                is_protective,
+                if is_protective { Impact::Security } else { Impact::Feature },
             );
         }
     }
@@ -277,10 +281,10 @@ fn mesh(input: &mut Input, spec: &mut Value, conversion: &mut Conversion) -> Res
     input.take("connectInject.cni.enabled");
     let joins_all = input.flag("connectInject.default")?.unwrap_or(false);
     let advice = "pods only join the mesh in namespaces with the label concord.dev/mesh=enabled";
-    conversion.lose(
+    conversion.report_unsupported(
         if joins_all { "connectInject.default" } else { "the selection of pods for the mesh" },
         advice,
-        joins_all,
+        if joins_all { Impact::Security } else { Impact::Feature },
     );
     Ok(())
 }
@@ -326,7 +330,11 @@ fn catalog_sync(input: &mut Input, cluster: &str, conversion: &mut Conversion) -
     if input.flag("syncCatalog.syncClusterIPServices")? == Some(false) {
         let advice = "Services of all types are synchronized; select them with annotations";
         let is_disclosing = spec["toConsul"]["enabled"] == true;
-        conversion.lose("syncCatalog.syncClusterIPServices", advice, is_disclosing);
+        conversion.report_unsupported(
+            "syncCatalog.syncClusterIPServices",
+            advice,
+            if is_disclosing { Impact::Security } else { Impact::Feature },
+        );
     }
     set(
         &mut spec,
@@ -358,7 +366,11 @@ fn report(value: &Value, path: &[&str], conversion: &mut Conversion) {
             let depth = start.split_terminator('.').count().max(2).min(path.len());
             let is_protective = *is_protective && *value != false;
             let input = if is_protective { whole } else { path[..depth].join(".") };
-            conversion.lose(input, *advice, is_protective);
+            conversion.report_unsupported(
+                input,
+                *advice,
+                if is_protective { Impact::Security } else { Impact::Feature },
+            );
         }
     }
 }

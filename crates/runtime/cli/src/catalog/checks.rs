@@ -15,7 +15,7 @@ use crate::output::table;
 const NODE: Flag = Flag::new("node", ValueKind::Text("name"), "Only checks of this node.");
 const SERVICE: Flag = Flag::new("service", ValueKind::Text("name"), "Only checks of this service.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "catalog checks",
     synopsis: "Lists the checks that the cluster runs",

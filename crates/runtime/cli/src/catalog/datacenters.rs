@@ -7,7 +7,7 @@ use crate::connect::with_agent;
 use crate::flags::Parsed;
 use crate::input::too_many;
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "catalog datacenters",
     synopsis: "Lists all known datacenters",

@@ -7,7 +7,7 @@ pub mod services;
 
 use super::command::{Command, Run, Shared};
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "catalog",
     synopsis: "Interact with the catalog",

@@ -27,7 +27,7 @@ const NODE_META: Flag = Flag::new(
 const SERVICE: Flag =
     Flag::new("service", ValueKind::Text("id or name"), "Only nodes that run this service.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "catalog nodes",
     synopsis: "Lists all nodes in the given datacenter",

@@ -21,7 +21,7 @@ const NODE_META: Flag = Flag::new(
 );
 const TAGS: Flag = Flag::new("tags", ValueKind::Bool, "Also show tags.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "catalog services",
     synopsis: "Lists all registered services in a datacenter",

@@ -52,7 +52,7 @@ const OUTPUT: Flag = Flag::new(
     "Name of the archive, without .tar.gz, or of the directory.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "debug",
     synopsis: "Records a debugging archive for operators",

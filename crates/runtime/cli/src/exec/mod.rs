@@ -60,7 +60,7 @@ const WAIT_REPL: Flag = Flag::new(
     "Time for replication before the agents are notified. Defaults to 200ms.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "exec",
     synopsis: "Executes a command on Consul nodes",

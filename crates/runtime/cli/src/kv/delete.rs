@@ -16,7 +16,7 @@ const MODIFY_INDEX: Flag = Flag::new("modify-index", ValueKind::Uint, "ModifyInd
 const RECURSE: Flag =
     Flag::new("recurse", ValueKind::Bool, "Delete all keys with the given prefix.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "kv delete",
     synopsis: "Removes data from the KV store",

@@ -10,7 +10,7 @@ use crate::flags::Parsed;
 use crate::input::too_many;
 use crate::output::pretty_json;
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "kv export",
     synopsis: "Exports a tree from the KV store as JSON",

@@ -23,7 +23,7 @@ const RECURSE: Flag =
 const SEPARATOR: Flag =
     Flag::new("separator", ValueKind::Text("string"), "Separator for -keys. Defaults to /.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "kv get",
     synopsis: "Retrieves or lists data from the KV store",

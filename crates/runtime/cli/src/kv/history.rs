@@ -12,7 +12,7 @@ use crate::output::table;
 
 const BASE64: Flag = Flag::new("base64", ValueKind::Bool, "Print values in base64.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "kv history",
     synopsis: "Lists past versions of a key",

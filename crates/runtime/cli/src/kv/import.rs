@@ -12,7 +12,7 @@ use crate::input::{data, too_many};
 
 const PREFIX: Flag = Flag::new("prefix", ValueKind::Text("string"), "Prefix to add to each key.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "kv import",
     synopsis: "Imports a tree stored as JSON to the KV store",

@@ -13,7 +13,7 @@ use model::Key;
 
 use super::command::{Command, Run, Shared};
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "kv",
     synopsis: "Interact with the key-value store",

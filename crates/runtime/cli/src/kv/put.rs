@@ -27,7 +27,7 @@ const TTL: Flag =
 const SESSION: Flag =
     Flag::new("session", ValueKind::Text("string"), "Session for -acquire and -release.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "kv put",
     synopsis: "Sets or updates data in the KV store",

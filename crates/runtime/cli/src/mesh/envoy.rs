@@ -142,7 +142,7 @@ const WAIT: Flag = Flag::new(
     "With -node-name: longest wait for the registration. Defaults to 0s.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "connect envoy",
     synopsis: "Runs or Configures Envoy as a Connect proxy",

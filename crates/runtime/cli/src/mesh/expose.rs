@@ -22,7 +22,7 @@ const PROTOCOL: Flag =
 const SERVICE: Flag =
     Flag::new("service", ValueKind::Text("string"), "Name of the service. Required.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "connect expose",
     synopsis: "Expose a service of the mesh through an ingress gateway",

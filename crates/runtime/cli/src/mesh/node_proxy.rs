@@ -86,7 +86,7 @@ const HELPER_SOCKET: Flag = Flag::new(
     "Socket between the proxy and its helper. Defaults to /run/concord/helper.sock.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "connect node-proxy",
     synopsis: "Connects the pods of a Kubernetes node with the mesh",

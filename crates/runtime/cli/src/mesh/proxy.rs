@@ -71,7 +71,7 @@ const UPSTREAM: Flag = Flag::new(
     "Service to reach, as name:port or name:address:port. May be repeated.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "connect proxy",
     synopsis: "Runs a Consul Connect proxy",

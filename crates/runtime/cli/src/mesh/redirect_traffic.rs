@@ -78,7 +78,7 @@ const PROXY_OUTBOUND_PORT: Flag = Flag::new(
 );
 const PROXY_UID: Flag = Flag::new("proxy-uid", ValueKind::Uint, "User ID of the proxy. Required.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "connect redirect-traffic",
     synopsis: "Redirects traffic to a transparent proxy",

@@ -9,7 +9,7 @@ pub mod usage;
 
 use super::command::{Command, Run, Shared};
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "operator",
     synopsis: "Provides cluster-level tools for Consul operators",

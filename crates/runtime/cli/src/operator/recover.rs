@@ -23,7 +23,7 @@ const PEER: Flag = Flag::new(
 const DRY_RUN: Flag = Flag::new("dry-run", ValueKind::Bool, "Only show the changes (default).");
 const YES: Flag = Flag::new("yes", ValueKind::Bool, "Apply the changes.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "operator raft recover",
     synopsis: "Recover a cluster that lost the majority of its servers",

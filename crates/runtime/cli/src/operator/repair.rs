@@ -15,7 +15,7 @@ const DATA_DIR: Flag =
     Flag::new("data-dir", ValueKind::Text("path"), "Data directory of the server.");
 const YES: Flag = Flag::new("yes", ValueKind::Bool, "Repair the files and accept the loss.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "operator raft repair",
     synopsis: "Show and repair damage in the Raft files of a server",

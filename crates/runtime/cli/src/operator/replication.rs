@@ -15,7 +15,7 @@ const ACCEPT: &str =
 
 const ACCEPT_SOURCE: Flag = Flag::new("accept-source", ValueKind::Text("datacenter"), ACCEPT);
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "operator replication",
     synopsis: "Display the replication status",

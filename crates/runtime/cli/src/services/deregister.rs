@@ -8,7 +8,7 @@ use crate::flags::{Flag, Parsed, ValueKind};
 
 const ID: Flag = Flag::new("id", ValueKind::Text("string"), "ID of the instance.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "services deregister",
     synopsis: "Deregister services with the local agent",

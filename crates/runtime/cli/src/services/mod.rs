@@ -10,7 +10,7 @@ use model::Json;
 use super::command::{Command, Run, Shared};
 use super::sources::read;
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "services",
     synopsis: "Interact with services",

@@ -29,7 +29,7 @@ const TAG: Flag =
 const TAGGED_ADDRESS: Flag =
     Flag::new("tagged-address", ValueKind::Text("lan=ip:port"), "Tagged address. May be repeated.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "services register",
     synopsis: "Register services with the local agent",

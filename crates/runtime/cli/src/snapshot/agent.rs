@@ -24,7 +24,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which a snapshot counts as failed, unless the interval is longer.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "snapshot agent",
     synopsis: "Periodically saves snapshots of Consul server state",

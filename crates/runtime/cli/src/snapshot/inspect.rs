@@ -32,7 +32,7 @@ const KVDETAILS: Flag =
 const KVFILTER: Flag =
     Flag::new("kvfilter", ValueKind::Text("string"), "Key prefix for -kvdetails.");
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "snapshot inspect",
     synopsis: "Displays information about a Consul snapshot file",

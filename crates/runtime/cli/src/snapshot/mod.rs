@@ -17,7 +17,7 @@ use super::command::{Command, Run, Shared};
 use super::flags::Parsed;
 use super::input::too_many;
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "snapshot",
     synopsis: "Saves, restores and inspects snapshots of Consul servers",

@@ -18,7 +18,7 @@ use crate::flags::Parsed;
 /// Bytes read and sent at once.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "snapshot restore",
     synopsis: "Restores snapshot of Consul server state",

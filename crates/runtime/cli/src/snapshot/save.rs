@@ -19,7 +19,7 @@ const APPEND_FILENAME: Flag = Flag::new(
     "Values to add to the file name, separated by commas: version, dc, node, status.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "snapshot save",
     synopsis: "Saves snapshot of Consul server state",

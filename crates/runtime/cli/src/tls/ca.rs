@@ -37,7 +37,7 @@ const NAME_CONSTRAINT: Flag = Flag::new(
             be added later.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const CREATE: Command = Command {
     name: "tls ca create",
     synopsis: "Create a new consul CA",

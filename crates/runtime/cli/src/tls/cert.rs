@@ -60,7 +60,7 @@ const SERVER: Flag = Flag::new(
     "Create a certificate for servers. Agents with this certificate can act as servers.",
 );
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const CREATE: Command = Command {
     name: "tls cert create",
     synopsis: "Create a new certificate",

@@ -6,7 +6,7 @@ mod files;
 
 use super::command::{Command, Run, Shared};
 
-/// The row.
+/// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
     name: "tls",
     synopsis: "Builtin helpers for creating CAs and certificates",
