@@ -7,12 +7,12 @@ use client::tls::TlsSettings;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ListParams};
 use model::Token;
-use operator_access::Trust;
 use operator_api::ConsulCluster;
 use operator_api::names::{Names, PORT_HTTP, PORT_HTTPS};
 use thiserror::Error;
 use tokio::sync::OnceCell;
 
+use crate::access::Trust;
 use crate::kubernetes::diagnosis::is_ready;
 use crate::kubernetes::lookup::Lookup as _;
 

@@ -4,6 +4,7 @@
 //! functions: `cluster::build`, `cluster::plan` and `cluster::status`. `custom_resources` starts
 //! the controllers of all other resources.
 
+pub mod access;
 pub mod backup;
 pub mod cluster;
 pub mod connect;
@@ -11,6 +12,7 @@ pub mod custom_resources;
 pub mod install;
 pub mod kubernetes;
 pub mod mesh;
+pub mod objects;
 pub mod operation;
 pub mod process;
 pub mod resources;

@@ -11,6 +11,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::wait::{await_condition, conditions};
 use kube::{Client, ResourceExt};
+use operator::access::{Trust, authors, rules, trust};
 use operator::cluster::build::Defaults;
 use operator::cluster::controller;
 use operator::cluster::node_data;
@@ -24,7 +25,6 @@ use operator::process::metrics::Metrics;
 use operator::process::scope::Scope;
 use operator::process::shutdown;
 use operator::resources::ResourceContext;
-use operator_access::{Trust, authors, rules, trust};
 use operator_api::crds;
 use operator_api::names::MANAGER;
 use operator_api::objects::USER;

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::Store;
 use kube::{Client, ResourceExt};
-use operator_access::{Trust, mesh};
 use operator_api::ConsulCluster;
 use operator_api::names::{MANAGER, Names};
 use parking_lot::Mutex;
 use thiserror::Error;
 
+use crate::access::{Trust, mesh};
 use crate::cluster::build::{Defaults, display_name};
 use crate::cluster::diagnosis::explain_cluster;
 use crate::cluster::fetch::{KnownIds, Observed};

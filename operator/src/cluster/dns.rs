@@ -8,11 +8,11 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, PostParams};
 use kube::runtime::reflector::Store;
 use kube::{Client, ResourceExt};
-use operator_access::Trust;
-use operator_access::coredns::{self, CorefileError};
 use operator_api::{ConsulCluster, CoreDns, CoreDnsMode};
 use thiserror::Error;
 
+use crate::access::Trust;
+use crate::access::coredns::{self, CorefileError};
 use crate::cluster::build::display_name;
 use crate::kubernetes::api_error::error_message;
 use crate::kubernetes::lookup::Lookup as _;

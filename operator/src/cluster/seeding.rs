@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use consul_objects::{self as objects, Access, DesiredState, ObjectLocation};
 use kube::api::{Api, DeleteParams, ListParams, PostParams};
 use kube::{Resource, ResourceExt};
 use operator_api::backup::ConsulRestoreSpec;
@@ -22,6 +21,7 @@ use super::plan::{PlanState, is_lost, time_seconds};
 use crate::backup::work::{awaits_cluster, is_over, problem};
 use crate::connect::LazyClient;
 use crate::kubernetes::lookup::Lookup as _;
+use crate::objects::{self, Access, DesiredState, ObjectLocation};
 use crate::secrets::acl::EMPTY_STATE_MARKER as MARKER;
 
 /// Time in seconds after which a failed restore is repeated.

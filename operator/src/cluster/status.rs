@@ -1,7 +1,6 @@
 //! Status of a cluster, derived from the observed state. Pure: the time is an argument.
 
 use agent_certificates::{Certificates, Invalid};
-use operator_access::{exposure, mesh};
 use operator_api::names::Names;
 use operator_api::status::Endpoints;
 use operator_api::{Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, ServerStatus};
@@ -10,6 +9,7 @@ use super::build::{Defaults, image, version};
 use super::consul::OwnView;
 use super::fetch::Observed;
 use super::plan::{Plan, PlanState, has_survivors, is_lost, time_text};
+use crate::access::{exposure, mesh};
 use crate::secrets::acl::READ_POLICY;
 
 /// Message of a condition that needs the report of a leader.

@@ -14,8 +14,6 @@ use k8s_openapi::api::rbac::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubernetes_catalog::pods::LABEL;
-use operator_access::authors;
-use operator_access::rules::{cluster_rules, core_dns_rules, lease_rules, rules};
 use operator_api::names::MANAGER;
 use operator_api::objects::{
     self, Labels, container_port, env, env_from_field, http_probe, labels, named_port,
@@ -24,6 +22,8 @@ use operator_api::objects::{
 use operator_api::{Resources, crds};
 use serde_json::Value;
 
+use crate::access::authors;
+use crate::access::rules::{cluster_rules, core_dns_rules, lease_rules, rules};
 use crate::mesh::webhook;
 
 /// Namespace of the operator in `operator.yaml`.

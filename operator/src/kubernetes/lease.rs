@@ -16,7 +16,7 @@ use kube::{Client, ResourceExt};
 use crate::kubernetes::lookup::Lookup as _;
 
 /// Name of the Lease.
-pub const NAME: &str = operator_access::rules::LEASE;
+pub const NAME: &str = crate::access::rules::LEASE;
 /// Time for which a Lease is valid without a renewal.
 const DURATION: Duration = Duration::from_secs(15);
 /// Time after which a holder that could not renew the Lease stops; shorter than [`DURATION`].

@@ -18,7 +18,6 @@ use kubernetes_catalog::node_access::{NodeServices, add_services};
 use kubernetes_catalog::pods::{LABEL, MESH, NODE, instances};
 use kubernetes_catalog::{Instances, annotations};
 use model::mesh_pod;
-use operator_access::mesh::holder;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use parking_lot::Mutex;
@@ -26,6 +25,7 @@ use sidecar_injector::tokens::{self, AclServers};
 use thiserror::Error;
 use tokio::sync::mpsc;
 
+use crate::access::mesh::holder;
 use crate::connect::{ConnectError, connect, response_limit};
 use crate::mesh::node_access::{AccessError, IssuerCache, NodeAccess};
 use crate::mesh::outside_callers;

@@ -27,7 +27,7 @@ use crate::secrets::authority::{CertificateAuthority, Leaf, Subject};
 use crate::secrets::texts;
 
 /// Name of the webhook's configuration, its Service and the Secret with its CA.
-pub const NAME: &str = operator_access::rules::WEBHOOK;
+pub const NAME: &str = crate::access::rules::WEBHOOK;
 /// Name of the webhook in its configuration.
 pub const WEBHOOK: &str = "sidecar-injector.concord.dev";
 /// Port on which each replica serves.
@@ -115,7 +115,7 @@ impl Certificate {
 async fn settings(client: &Client, scope: &Scope) -> Result<InjectorSettings, String> {
     let clusters = Api::<ConsulCluster>::all(client.clone()).list(&ListParams::default()).await;
     let clusters = clusters.map_err(|error| format!("cannot list the ConsulClusters: {error}"))?;
-    let cluster = operator_access::mesh::holder(&scope.trust, &clusters.items)
+    let cluster = crate::access::mesh::holder(&scope.trust, &clusters.items)
         .ok_or("no ConsulCluster has a mesh: set spec.mesh.enabled, or remove the annotation that asks for Envoy")?;
     let (spec, names) = (&cluster.spec, Names::of(cluster));
     let (agent, (scheme, port)) = (names.agent_host(), spec.tls.http.simplest());

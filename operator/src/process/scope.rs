@@ -1,7 +1,6 @@
 //! Settings of the operator that all its controllers share.
 
-use operator_access::Trust;
-
+use crate::access::Trust;
 use crate::cluster::build::Defaults;
 
 /// Namespaces and settings of the operator.

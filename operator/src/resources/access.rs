@@ -6,11 +6,11 @@ use client::Client;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;
 use model::Token;
-use operator_access::NotPermitted;
 use operator_api::{ClusterRef, ConsulCluster};
 use thiserror::Error;
 
 use super::ResourceContext;
+use crate::access::NotPermitted;
 use crate::connect::{Access, ConnectError};
 use crate::kubernetes::lookup::Lookup as _;
 

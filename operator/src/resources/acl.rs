@@ -1,6 +1,5 @@
 //! Policies, roles, auth methods, binding rules, and tokens whose secrets are stored in Kubernetes.
 
-use consul_objects::{Access, DesiredState, ObjectLocation};
 use kube::ResourceExt;
 use kubernetes_catalog::node_access::METHOD;
 use operator_api::{
@@ -11,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::desired::{DesiredObject, SpecError, common_parts};
 use super::secrets::{Input, Prerequisite};
+use crate::objects::{Access, DesiredState, ObjectLocation};
 
 /// Returns the common fields of roles and tokens in Consul's API.
 fn acl_fields(

@@ -1,11 +1,11 @@
 //! `ConsulConfigEntry`: a config entry of any kind.
 
-use consul_objects::{DesiredState, ObjectLocation};
 use operator_api::ConsulConfigEntry;
 use serde_json::Value;
 
 use super::desired::{DesiredObject, SpecError, common_parts};
 use super::secrets::Input;
+use crate::objects::{DesiredState, ObjectLocation};
 
 impl DesiredObject for ConsulConfigEntry {
     common_parts!();

@@ -16,13 +16,13 @@ use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource, ResourceExt};
-use operator_access::Trust;
 use operator_api::names::MANAGER;
 use operator_api::{ClusterRef, ConsulCluster};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use crate::access::Trust;
 use crate::cluster::build::Defaults;
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::finalizers;

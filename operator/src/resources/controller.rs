@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consul_objects::{self as objects, Decision, LiveObject, ObjectLocation, decide, teams};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use kube::runtime::controller::Action as Requeue;
@@ -21,6 +20,7 @@ use super::desired::{DesiredObject, SpecError};
 use super::revocation::Issuance;
 use super::secrets::{Input, Prerequisite, PrerequisiteError, resolve};
 use crate::kubernetes::lookup::Lookup as _;
+use crate::objects::{self, Decision, LiveObject, ObjectLocation, decide, teams};
 
 /// Finalizer that keeps an object until it is deleted in Consul.
 const FINALIZER: &str = "concord.dev/in-consul";

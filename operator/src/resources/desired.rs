@@ -1,11 +1,11 @@
 //! Common parts of all resources for data in Consul.
 
-use consul_objects::DesiredState;
 use kubernetes_catalog::node_access::METHOD;
 use operator_api::{ClusterRef, DeclaredStatus, SyncOptions};
 
 use super::context::NamespacedResource;
 use super::secrets::{Input, Prerequisite};
+use crate::objects::DesiredState;
 
 /// Reason why a spec declares no valid object.
 #[derive(Debug, thiserror::Error)]

@@ -1,11 +1,11 @@
 //! `ConsulExternalService`: an instance without an agent, whose check the servers run.
 
-use consul_objects::{DesiredState, external};
 use kube::ResourceExt as _;
 use operator_api::ConsulExternalService;
 
 use super::desired::{DesiredObject, SpecError, common_parts};
 use super::secrets::Input;
+use crate::objects::{DesiredState, external};
 
 impl DesiredObject for ConsulExternalService {
     common_parts!();

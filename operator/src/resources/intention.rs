@@ -1,6 +1,5 @@
 //! `ConsulIntention`: an intention, which allows or denies connections between services.
 
-use consul_objects::{DesiredState, ObjectLocation};
 use model::Json;
 use operator_api::ConsulIntention;
 use operator_api::intention::Permission;
@@ -8,6 +7,7 @@ use serde_json::json;
 
 use super::desired::{DesiredObject, SpecError, common_parts};
 use super::secrets::Input;
+use crate::objects::{DesiredState, ObjectLocation};
 
 impl DesiredObject for ConsulIntention {
     common_parts!();

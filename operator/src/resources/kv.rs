@@ -1,10 +1,10 @@
 //! `ConsulKV`: a key in the KV store, with its value in the spec, in a Secret or in a ConfigMap.
 
-use consul_objects::DesiredState;
 use operator_api::ConsulKV;
 
 use super::desired::{DesiredObject, SpecError, common_parts};
 use super::secrets::{Input, Prerequisite};
+use crate::objects::DesiredState;
 
 impl DesiredObject for ConsulKV {
     common_parts!();

@@ -2,7 +2,7 @@
 //! one-time operations.
 //!
 //! Each refers to a `ConsulCluster` in its namespace or to any other cluster by its address. Pure
-//! functions determine the next action (`consul_objects::decide`, `operation::next`); the
+//! functions determine the next action (`crate::objects::decide`, `operation::next`); the
 //! controllers do the IO.
 
 pub mod access;

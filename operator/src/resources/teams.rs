@@ -1,15 +1,15 @@
 //! Permission of a namespace to declare objects for its own services in the cluster of another one.
 
-use consul_objects::{DesiredState, teams};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::Api;
-use operator_access::mesh::delegates;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
 
 use super::ResourceContext;
 use super::access::AccessError;
+use crate::access::mesh::delegates;
 use crate::kubernetes::lookup::Lookup as _;
+use crate::objects::{DesiredState, teams};
 
 /// Checks that an object only concerns services of the namespace `team`. The error does not
 /// disclose whether the cluster exists.

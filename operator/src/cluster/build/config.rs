@@ -4,7 +4,6 @@
 use config::{Format, Host, Inputs, Source};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use operator_access::coredns;
 use operator_api::names::SECRET_FILE;
 use operator_api::objects::{metadata, some};
 use operator_api::resources::quantity;
@@ -14,6 +13,7 @@ use operator_api::{
 use serde_json::{Map, Value, json};
 
 use super::input::Input;
+use crate::access::coredns;
 use crate::kubernetes::hash::hash;
 use operator_api::names::{
     CLUSTER_META, Names, PORT_DNS, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN,

@@ -17,12 +17,12 @@ mod intentions;
 mod merge;
 mod policy_rules;
 pub(crate) mod sameness;
+pub(crate) mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use filter::Filter;
-use mesh_views::status::Statuses;
 use model::entry::Protocol;
 use model::{
     CaConfiguration, CaRoots, ChainResponse, EntryKind, Intention, IntentionSide, Json, Open,
@@ -36,6 +36,7 @@ pub(crate) use merge::merge;
 use crate::acl::{Caller, denied, mesh as permissions};
 use crate::cost::{Repetition, weight};
 use crate::limits::INTENTION_ROW_BYTES;
+use crate::mesh::views::status::Statuses;
 use crate::output::{Document, Sequence};
 use crate::request::RequestError;
 

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use mesh_views::exports::{Exporter, mesh_gateways};
 use model::{CheckServiceNode, ImportedService, ServiceName};
 use state::{Source, Table, View, Watches};
 
@@ -13,6 +12,7 @@ use crate::limits::{
     EXPORTED_SERVICES_MAX, WHOLE_MESSAGE,
 };
 use crate::mesh;
+use crate::mesh::views::exports::{Exporter, mesh_gateways};
 use crate::request::peering::{Exports, ImportedVersions};
 
 impl Exports {

@@ -2,7 +2,7 @@
 
 use operator_api::{DeclaredStatus, SyncOptions};
 
-use crate::{DesiredState, LiveObject};
+use crate::objects::{DesiredState, LiveObject};
 
 /// Next action for an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::ObjectLocation;
+    use crate::objects::ObjectLocation;
 
     fn key(value: &str) -> DesiredState {
         DesiredState::value("a", value.as_bytes().to_vec(), 0)
@@ -138,7 +138,11 @@ mod tests {
         );
         let stored =
             serde_json::json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"});
-        let live = LiveObject { id: String::new(), index: 7, body: crate::Body::Document(stored) };
+        let live = LiveObject {
+            id: String::new(),
+            index: 7,
+            body: crate::objects::Body::Document(stored),
+        };
         assert_eq!(
             decide(&desired, Some(&live), &status(7, 1), 1, &SyncOptions::default()),
             Decision::Nothing

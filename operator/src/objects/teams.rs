@@ -4,7 +4,7 @@
 
 use model::Json;
 
-use crate::{Body, DesiredState, LiveObject, ObjectLocation};
+use crate::objects::{Body, DesiredState, LiveObject, ObjectLocation};
 
 /// Metadata key of a config entry with its namespace.
 const NAMESPACE: &str = "concord-namespace";

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kube::ResourceExt as _;
 use operator_api::{AclPolicy, Anonymous, ConsulCluster, ConsulClusterSpec, Delegation, Plaintext};
 
-use crate::Trust;
+use crate::access::Trust;
 
 /// Condition that only the cluster with the mesh has.
 pub const CONDITION: &str = "MeshSecure";
@@ -103,7 +103,7 @@ pub fn gaps(spec: &ConsulClusterSpec) -> Vec<(&'static str, String)> {
     all.into_iter()
         .filter(|(applies, ..)| *applies)
         .map(|(_, reason, message)| (reason, message.to_owned()))
-        .chain(crate::exposure::of_extra_config(spec))
+        .chain(crate::access::exposure::of_extra_config(spec))
         .collect()
 }
 

@@ -11,7 +11,7 @@ use operator_api::crds;
 use operator_api::objects::{Labels, labels, metadata, some, strings, to_json};
 use serde_json::Value;
 
-use crate::rules::rule;
+use crate::access::rules::rule;
 
 /// Resources whose spec becomes a pod.
 const WITH_PODS: [&str; 4] =

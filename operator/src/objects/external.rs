@@ -10,7 +10,7 @@ use operator_api::duration::Span;
 use operator_api::external_service::{CheckProtocol, ConsulExternalServiceSpec, ExternalCheck};
 use serde_json::json;
 
-use crate::{Body, DesiredState, LiveObject, ObjectLocation};
+use crate::objects::{Body, DesiredState, LiveObject, ObjectLocation};
 
 /// ID of the instance, and of its check.
 const ID: &str = "external";
