@@ -8,7 +8,7 @@ use hickory_resolver::TokioResolver;
 use rand::Rng as _;
 use tokio::sync::Notify;
 
-use crate::{Pool, discover};
+use crate::Pool;
 
 /// Maximum number of addresses per join entry; further ones are ignored.
 const ADDRESSES_PER_ENTRY_MAX: usize = 64;
@@ -31,7 +31,7 @@ pub enum JoinError {
     },
     /// Discovery through a provider failed.
     #[error("{0}")]
-    Provider(Box<discover::DiscoverError>),
+    Provider(Box<cloud::DiscoverError>),
     /// The name cannot be resolved.
     #[error("Failed to resolve {host}: lookup {host}: {cause}")]
     Unresolved {
@@ -76,7 +76,7 @@ impl Resolver {
         let Some(provider) = Provider::parse(entry) else {
             return self.resolve_address(entry).await;
         };
-        let found = discover::addresses(&provider)
+        let found = cloud::addresses(&provider)
             .await
             .map_err(|error| JoinError::Provider(Box::new(error)))?;
         let mut addresses = Vec::new();

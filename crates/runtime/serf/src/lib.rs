@@ -7,7 +7,6 @@
 
 mod changes;
 pub mod coordinates;
-pub mod discover;
 mod driver;
 mod event_log;
 pub mod join;
