@@ -60,7 +60,7 @@ const AREAS: &[Area] = &[
     },
     Area {
         name: "certificates",
-        files: &["crates/mesh/connect-ca/src/{identity,leaf}.rs"],
+        files: &["crates/core/connect-ca/src/{identity,leaf}.rs"],
         package: "connect-ca",
         ..UNIT_TESTS
     },

@@ -1,6 +1,8 @@
 //! Rules for dependencies between the project's crates and for the dependencies of pure crates,
 //! checked with `cargo metadata`.
 
+use std::path::Path;
+
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
@@ -299,6 +301,30 @@ const PURE: &[&str] = &[
 const IMPURE: &[&str] =
     &["tokio", "hyper", "axum", "socket2", "openraft", "kube", "sled", "reqwest"];
 
+/// Folders of `crates/`, each with those whose crates it may use.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("support", &[]),
+    ("core", &["support"]),
+    ("clients", &["core", "support"]),
+    ("kubernetes", &["clients", "core", "support"]),
+    ("mesh", &["clients", "core", "support"]),
+    ("runtime", &["mesh", "clients", "core", "support"]),
+];
+
+/// Returns the folder of `crates/` that contains a crate; `None` for a program.
+fn layer_of<'a>(root: &Path, dir: &'a Path) -> Option<&'a str> {
+    dir.strip_prefix(root.join("crates")).ok()?.iter().next()?.to_str()
+}
+
+/// Returns whether a dependency points to a higher layer, or to an unknown one.
+fn points_upward(from: Option<&str>, to: Option<&str>) -> bool {
+    let Some(from) = from else { return false };
+    let allows = |(layer, lower): &(&str, &[&str])| {
+        *layer == from && to.is_some_and(|to| to == from || lower.contains(&to))
+    };
+    !LAYERS.iter().any(allows)
+}
+
 pub(super) fn check() -> Result<Vec<Violation>> {
     let text = tools::run(tools::cargo().args([
         "metadata",
@@ -310,7 +336,7 @@ pub(super) fn check() -> Result<Vec<Violation>> {
     let metadata: Value = serde_json::from_str(&text).context("cargo metadata")?;
     let packages = metadata["packages"].as_array().context("cargo metadata has no packages")?;
     let ours: Vec<&str> = packages.iter().filter_map(|package| package["name"].as_str()).collect();
-    let mut violations = Vec::new();
+    let (mut violations, root) = (Vec::new(), tools::root());
     for package in packages {
         let name = package["name"].as_str().unwrap_or_default();
         let Some((_, allowed)) = ALLOWED.iter().find(|(crate_name, _)| *crate_name == name) else {
@@ -319,6 +345,7 @@ pub(super) fn check() -> Result<Vec<Violation>> {
             ));
             continue;
         };
+        let layer = |path: &Value| Some(layer_of(&root, Path::new(path.as_str()?))?.to_owned());
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let used = dependency["name"].as_str().unwrap_or_default();
             let only_tests = dependency["kind"].as_str() == Some("dev");
@@ -327,10 +354,32 @@ pub(super) fn check() -> Result<Vec<Violation>> {
                     "{name} -> {used}: this arrow does not exist in ARCHITECTURE.md"
                 ));
             }
+            let (from, to) = (layer(&package["manifest_path"]), layer(&dependency["path"]));
+            if ours.contains(&used) && points_upward(from.as_deref(), to.as_deref()) {
+                violations.push(format!("{name} -> {used}: this points to a higher layer"));
+            }
             if PURE.contains(&name) && IMPURE.contains(&used) && !only_tests {
                 violations.push(format!("{name} is pure and must not depend on {used}"));
             }
         }
     }
     Ok(violations)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dependencies_only_point_to_lower_layers() {
+        let layer = |dir| layer_of(Path::new("/repo"), Path::new(dir));
+        let (core, mesh) = (layer("/repo/crates/core/model"), layer("/repo/crates/mesh/xds"));
+        let (program, unknown) = (layer("/repo/cli"), layer("/repo/crates/new/crate"));
+        for (from, to) in [(core, core), (mesh, core), (program, mesh)] {
+            assert!(!points_upward(from, to), "{from:?} {to:?}");
+        }
+        for (from, to) in [(core, mesh), (mesh, program), (unknown, core)] {
+            assert!(points_upward(from, to), "{from:?} {to:?}");
+        }
+    }
 }

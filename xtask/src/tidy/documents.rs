@@ -28,6 +28,7 @@ pub(super) fn check() -> Vec<Violation> {
 fn looks_like_path(span: &str) -> bool {
     const DIRS: &[&str] = &[
         "agent/",
+        "cli/",
         "operator/",
         "crates/",
         "charts/",

@@ -208,7 +208,7 @@ mod tests {
     fn raw_snapshots_are_read_with_the_file_beside_them() {
         let dir = tempfile::tempdir().unwrap();
         let raw = dir.path().join(RAW);
-        std::fs::write(&raw, include_bytes!("../../../../../fuzz/corpus/snapshot/consul")).unwrap();
+        std::fs::write(&raw, include_bytes!("../../../fuzz/corpus/snapshot/consul")).unwrap();
         let error = open(&raw).err().unwrap();
         assert!(error.to_string().contains("meta.json"), "{error:?}");
         let meta =

@@ -2,7 +2,7 @@
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let path = "../../../docs/cli.md";
+    let path = "../docs/cli.md";
     let page = cli::reference();
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &page).unwrap();
