@@ -28,7 +28,6 @@ mod parallel;
 mod processes;
 mod programs;
 mod progress;
-mod reference;
 mod release;
 mod runner;
 mod shell;
@@ -78,12 +77,6 @@ enum Command {
 
     /// Generate the resource definitions, their reference and operator.yaml.
     Crds {
-        /// Only compare.
-        #[arg(long)]
-        check: bool,
-    },
-    /// Generate docs/configuration.md from the schema.
-    Reference {
         /// Only compare.
         #[arg(long)]
         check: bool,
@@ -174,8 +167,6 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Audit => supply_chain::audit(),
         Command::Crds { check: true } => crds::compare(),
         Command::Crds { check: false } => crds::write(),
-        Command::Reference { check: true } => reference::compare(),
-        Command::Reference { check: false } => reference::write(),
         Command::Ui => ui::build(),
         Command::Sbom => supply_chain::write_bills(),
         Command::Alerts => alerts::run_command(),

@@ -11,8 +11,8 @@ use crate::debian::{self, Server};
 use crate::fetch::{self, Needs};
 use crate::stage::{self, Log, Outcome};
 use crate::{
-    clients, crds, go_client, kubernetes, local, mesh, operator, parallel, reference, runner,
-    standalone, supply_chain, tidy, tools, ui,
+    clients, crds, go_client, kubernetes, local, mesh, operator, parallel, runner, standalone,
+    supply_chain, tidy, tools, ui,
 };
 
 const USAGE: &str = "\
@@ -268,8 +268,7 @@ fn build(log: &Log) -> Result<()> {
 }
 
 fn generated(_: &Log) -> Result<()> {
-    crds::compare()?;
-    reference::compare()
+    crds::compare()
 }
 
 fn unit(log: &Log) -> Result<()> {

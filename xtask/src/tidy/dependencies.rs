@@ -258,7 +258,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kubectl-plugin", &["config", "model", "operator-api"]),
     ("kubernetes-catalog", &["model", "operator-api"]),
     ("telemetry", &["client", "config", "model", "stored-file"]),
-    ("xtask", &["config"]),
+    ("xtask", &[]),
     ("acl", &["hcl"]),
     ("cloud", &["client", "config", "model"]),
     ("client", &["bounded-cache", "model"]),

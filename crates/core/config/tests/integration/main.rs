@@ -2,4 +2,5 @@
 
 mod corpus;
 mod random;
+mod reference;
 mod render;

@@ -1,18 +1,13 @@
-//! `cargo xtask reference`: writes `docs/configuration.md` from the schema of the configuration.
-//! With `--check`, it only compares them.
+//! Checks that `docs/configuration.md` matches the schema. `UPDATE=1` rewrites it.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
 
-use anyhow::{Result, bail};
 use config::PROVIDERS;
 use config::schema::{
     CHECK, Field, FieldKind, HEADER, Kind, RENAMED, SERVICE, Setting, Support, WATCH, settings,
 };
 
-use crate::tools;
-
-const HEAD: &str = "<!-- Generated from the schema by `cargo xtask reference`. Do not edit. -->
+const HEAD: &str = "<!-- Generated from the schema by `UPDATE=1 cargo test -p config reference`. Do not edit. -->
 
 # Configuration
 
@@ -62,23 +57,16 @@ const OLD: &str = "
 |---|---|
 ";
 
-/// Writes the page.
-pub fn write() -> Result<()> {
-    std::fs::write(path(), page())?;
-    println!("  wrote {}", path().display());
-    Ok(())
-}
-
-/// Fails when the page is not up to date.
-pub fn compare() -> Result<()> {
-    if std::fs::read_to_string(path()).ok() == Some(page()) {
-        return Ok(());
+#[test]
+fn the_page_of_settings_is_current() {
+    let (path, page) = ("../../../docs/configuration.md", page());
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, &page).unwrap();
     }
-    bail!("docs/configuration.md is outdated; run `cargo xtask reference`")
-}
-
-fn path() -> PathBuf {
-    tools::root().join("docs/configuration.md")
+    assert!(
+        std::fs::read_to_string(path).is_ok_and(|written| written == page),
+        "docs/configuration.md is stale; run `UPDATE=1 cargo test -p config reference`"
+    );
 }
 
 fn page() -> String {
