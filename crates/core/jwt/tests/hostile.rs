@@ -271,7 +271,7 @@ fn claims_are_mapped_to_variables() {
     assert_eq!((mapped.lists["names"].len(), mapped.lists.get("none")), (1, None));
     let twice = Mappings { values: map(&[("a", "x"), ("b", "x")]), ..Mappings::default() };
     assert_eq!(
-        twice.check(),
+        twice.check().map_err(|error| error.to_string()),
         Err("ClaimMappings contains multiple mappings for key \"x\"".to_owned())
     );
     for claim in ["groups", "deep"] {

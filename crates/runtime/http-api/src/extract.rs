@@ -587,8 +587,10 @@ pub fn unexpected(response: &Response) -> Failure {
 /// Text that is no whole number of 64 bits.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidNumber {
+    /// It has other characters than digits, or none.
     #[error("{0:?} is not a whole number")]
     Syntax(String),
+    /// It is too large.
     #[error("{0:?} is out of range")]
     Range(String),
 }

@@ -95,6 +95,7 @@ mod tests {
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
                 .collect(),
         })
+        .map_err(|error| error.to_string())
     }
 
     #[test]

@@ -28,7 +28,7 @@ use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
 use super::storage::Storage;
 use super::storage::rejoin::Rejoin;
-use super::survey_state::{Link, Status, Survey, };
+use super::survey_state::{Link, Status, Survey};
 use super::types::{LogId, TypeConfig, Vote};
 use super::{blocking, metrics};
 

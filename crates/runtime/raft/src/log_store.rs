@@ -430,7 +430,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
         // After a start, openraft renews the lease of a committed vote.
         let keeps_lease = !fault_injection::has(fault_injection::InjectedBug::ForgottenLease);
-        Ok(self.memory.lock()
+        Ok(self
+            .memory
+            .lock()
             .marks
             .vote
             .map(|it| Vote { committed: it.committed && keeps_lease, ..it }))

@@ -29,7 +29,7 @@ use super::health::HealthHistory;
 use super::inbound::Inbound;
 use super::leadership::Leadership;
 use super::lease::Lease;
-use super::::DataDirLock;
+use super::lock::DataDirLock;
 use super::log_store::LogStore;
 use super::metrics;
 use super::network::Network;
@@ -682,7 +682,7 @@ impl RaftNode {
         let mut targets: Vec<PeerId> = others.filter(|id| to.is_none_or(|to| to == id.0)).collect();
         // In an idle cluster, a failed server has all entries too.
         let heard = metrics.heartbeat.unwrap_or_default();
-        let unfit = super::survey_state::self.survey.unfit.lock().clone();
+        let unfit = self.survey.unfit.lock().clone();
         targets.sort_by_key(|id| {
             let heard = heard.get(id).copied().flatten();
             let is_fit = !unfit.contains(id)

@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use crate::cluster_id::ClusterId;
 use crate::node::{ProposeError, RaftNode};
-use crate::survey_state::{Link, Reach, Status, };
+use crate::survey_state::{Link, Reach, Status};
 use crate::types::{PeerId, StoredMembership, TypeConfig};
 
 /// Number of surveys in a row that must call for a transfer. The counts of other servers can be one

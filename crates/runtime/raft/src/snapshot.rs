@@ -197,7 +197,6 @@ impl SnapshotStore {
         Ok(Self { dir, current: Arc::new(Mutex::new(current)), generation: Arc::default() })
     }
 
-
     /// Returns the number of times that the snapshot was replaced.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Relaxed)

@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use crate::log_store::ENTRY;
 use crate::node::{ProposeError, RaftNode};
-use crate::survey_state::{Comparison, Digest, Status, };
+use crate::survey_state::{Comparison, Digest, Status};
 use crate::types::{Peer, PeerId};
 
 /// Delay before a new leader repeats a survey whose result it could not write yet.

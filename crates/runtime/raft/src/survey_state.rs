@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use model::version::CONCORD_VERSION;
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use rpc::pool::ConnectionPool;
 use serde::{Deserialize, Serialize};
 use state::Level;

@@ -3,10 +3,10 @@
 
 use model::{Blob, EntryKind, KvVerb, ObjectVerb, Registration, TxnOp};
 use serde_json::{Value, json};
-use server::acl::{Caller, table};
+use server::acl::table;
 use server::endpoint::Prepared;
 use server::request::{ErrorKind, MeshWrite, QueryChange, Response, Write};
-use state::{Authorization, Command, Outcome};
+use state::{Command, Outcome};
 
 use crate::common::{Fixture, kv};
 use crate::permitted_requests::{SESSION, caller, entry, fixture, from, needs};

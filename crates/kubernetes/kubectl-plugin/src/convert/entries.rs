@@ -37,7 +37,8 @@ pub(super) fn convert(resource: &Value, cluster: &str, conversion: &mut Conversi
     }
     let Some((_, kind)) = KINDS.iter().find(|(known, _)| *known == kind) else {
         let is_harmless = matches!(kind, "PeeringAcceptor" | "PeeringDialer" | "Registration");
-        return conversion.lose(input, "Concord has no such resource", !is_harmless);
+        let impact = if is_harmless { Impact::Feature } else { Impact::Security };
+        return conversion.report_unsupported(input, "Concord has no such resource", impact);
     };
     let parsed = match read(resource, *kind) {
         Ok(parsed) => parsed,

@@ -4,8 +4,8 @@
 use config::{Tls, TlsProtocol};
 use tokio::net::TcpListener;
 
-use super::super::Role;
 use super::super::test_pki::TestCa;
+use super::super::{Role, reason};
 use super::*;
 
 fn agent(
