@@ -108,8 +108,17 @@ async fn send_request(probe: &GrpcProbe, tls: &CheckTls) -> Result<u64, tonic::S
 }
 
 /// Removes the details of the status from headers and trailers. `tonic` panics if they are invalid.
+/// It also takes a status in the headers for the last word, whatever else the response says.
 fn without_details(mut response: Response<Incoming>) -> Response<Body> {
     response.headers_mut().remove(tonic::Status::GRPC_STATUS_DETAILS);
+    if response.status() != http::StatusCode::OK {
+        let failure =
+            format!("the server answered with HTTP status {}", response.status().as_u16());
+        return tonic::Status::unknown(failure).into_http();
+    }
+    if response.headers().get(tonic::Status::GRPC_STATUS).is_some_and(|code| code == "0") {
+        response.headers_mut().remove(tonic::Status::GRPC_STATUS);
+    }
     response.map(|body| {
         Body::new(body.map_frame(|mut frame| {
             if let Some(trailers) = frame.trailers_mut() {
@@ -122,9 +131,16 @@ fn without_details(mut response: Response<Incoming>) -> Response<Body> {
 
 /// Returns the state in a response, which must have exactly one valid message.
 async fn serving_state(mut messages: Streaming<HealthCheckResponse>) -> Result<u64, tonic::Status> {
-    match (messages.message().await?, messages.message().await?) {
+    let malformed = || tonic::Status::internal("the response is not one HealthCheckResponse");
+    // The errors of the decoder quote bytes of the body.
+    let hide_body = |error: tonic::Status| match error.code() {
+        tonic::Code::Internal | tonic::Code::OutOfRange => malformed(),
+        _ => error,
+    };
+    let first = messages.message().await.map_err(hide_body)?;
+    match (first, messages.message().await.map_err(hide_body)?) {
         (Some(response), None) => Ok(response.status),
-        _ => Err(tonic::Status::internal("the response is not one HealthCheckResponse")),
+        _ => Err(malformed()),
     }
 }
 
@@ -141,6 +157,32 @@ mod tests {
         let body = Full::new(Bytes::copy_from_slice(bytes));
         let messages = Streaming::new_empty(ProstDecoder::new(Default::default()), body);
         serving_state(messages).now_or_never().expect("the body is complete").ok()
+    }
+
+    #[tokio::test]
+    async fn a_failure_anywhere_in_the_response_counts() {
+        for (http, header, trailer, passes) in
+            [(200, None, 0, true), (503, None, 0, false), (200, Some(0), 14, false)]
+        {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let probe = GrpcProbe { target: listener.local_addr().unwrap().to_string(), tls: None };
+            tokio::spawn(async move {
+                let (stream, _) = listener.accept().await.unwrap();
+                let mut connection = h2::server::handshake(stream).await.unwrap();
+                while let Some(Ok((_, mut respond))) = connection.accept().await {
+                    let status = |code: u16| {
+                        http::HeaderMap::from_iter([(tonic::Status::GRPC_STATUS, code.into())])
+                    };
+                    let mut head = Response::builder().status(http).body(()).unwrap();
+                    *head.headers_mut() = header.map(status).unwrap_or_default();
+                    let mut body = respond.send_response(head, false).unwrap();
+                    body.send_data(Bytes::from_static(&[0, 0, 0, 0, 2, 8, 1]), false).unwrap();
+                    body.send_trailers(status(trailer)).unwrap();
+                }
+            });
+            let outcome = run(&probe, &crate::checks::tests::tls()).await;
+            assert_eq!(outcome.status == Status::Passing, passes, "{}", outcome.output);
+        }
     }
 
     #[test]

@@ -42,7 +42,7 @@ fn probe_of(url: &str) -> HttpProbe {
     HttpProbe { url: url.to_owned(), method: "GET".to_owned(), ..HttpProbe::default() }
 }
 
-fn tls() -> CheckTls {
+pub(super) fn tls() -> CheckTls {
     CheckTls::new(TlsSettings::default())
 }
 
