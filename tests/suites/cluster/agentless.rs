@@ -562,6 +562,16 @@ fn a_repeated_removal_of_a_check_spares_other_replicas() {
     let created =
         http::request(replicas[0].api, "PUT", "/v1/session/create", &[], session.as_bytes());
     assert_ne!(created.unwrap().status, 200);
+    // The check also goes with its instance.
+    for (number, replica) in replicas.iter().enumerate() {
+        let (id, check) = (format!("y-{number}"), json!({"CheckID": "y-ttl", "TTL": "1h"}));
+        replica.put(REGISTER, &json!({"Name": "y", "ID": id, "Address": id, "Check": check}));
+    }
+    replicas[0].put("/v1/agent/service/deregister/y-0", &Value::Null);
+    for verb in ["pass", "deregister"] {
+        let path = format!("/v1/agent/check/{verb}/y-ttl");
+        replicas[0].refused(&path, &Value::Null, (404, "Unknown check"));
+    }
     // A proxy can run on the host of a replica, and still passes on the heartbeats of others.
     for (id, address) in [("u-1", "10.0.0.1".to_owned()), ("u-2", replicas[1].ip.to_string())] {
         let check = json!({"TTL": "1h"});

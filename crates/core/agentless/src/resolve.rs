@@ -66,20 +66,29 @@ impl Departures {
         let caller = caller.unwrap_or(&service.address);
         // The address of a proxy can also be that of later instances. With a host name, a proxy
         // cannot be recognized; a 404 for it does less harm than the removal of another replica.
-        let index = match is_other_host(caller, &service.address) {
-            false => u64::MAX,
-            true if view.shared_instances_with(&service.id).nth(1).is_some() => view.index(),
-            true => return,
-        };
-        let key = Self::key(service, caller);
-        self.insert(key, index, &service.address);
+        let is_proxy = is_other_host(caller, &service.address);
+        let index = if is_proxy { view.index() } else { u64::MAX };
+        if !is_proxy || view.shared_instances_with(&service.id).nth(1).is_some() {
+            self.insert(Self::key(service, caller), index, &service.address);
+        }
+        // Replicas with different IDs can have checks with the same one.
+        for check in instance.checks.iter().filter(|it| !it.service_id.is_empty()) {
+            let is_derived = check.check_id.starts_with(&format!("service:{}", service.id));
+            if !is_proxy && !is_derived || Self::has_namesake(view, check) {
+                self.insert(Self::check_key(check, caller), index, &check.node);
+            }
+        }
     }
 
     /// Records that a caller is about to remove a check whose ID other instances have too.
     pub fn add_check(&mut self, view: &View, check: &HealthCheck, caller: &str) {
-        if view.shared_checks_with(&check.check_id).nth(1).is_some() {
+        if Self::has_namesake(view, check) {
             self.insert(Self::check_key(check, caller), view.index(), &check.node);
         }
+    }
+
+    fn has_namesake(view: &View, check: &HealthCheck) -> bool {
+        view.shared_checks_with(&check.check_id).nth(1).is_some()
     }
 
     fn insert(&mut self, key: u64, index: u64, place: &str) {
