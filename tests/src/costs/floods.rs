@@ -152,3 +152,44 @@ fn assert_one_is_refused_and_writes_work(agent: &Agent, waiting: &[TcpStream]) {
     let response = agent.request("PUT", &write, &[b'['; 1500]).expect("a response");
     assert_eq!(response.status, 200, "{}", response.text());
 }
+
+/// Begins 600 requests with heads of 120 KB in each version of HTTP, and completes none of them.
+///
+/// # Panics
+/// Panics when the server keeps them all, or stops serving others.
+pub fn unfinished_heads(agent: &Agent) {
+    let http1 = format!("GET /v1/kv/a HTTP/1.1\r\nX:{}", " ".repeat(120_000)).into_bytes();
+    let frame = |kind: u8, payload: &[u8]| {
+        [
+            &(payload.len() as u32).to_be_bytes()[1..],
+            &[kind, 0, 0, 0, 0, u8::from(kind != 4)],
+            payload,
+        ]
+        .concat()
+    };
+    // The preface, empty settings, and the start of a field with 131,071 bytes.
+    let mut http2 = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame(4, b"")[..]].concat();
+    http2.extend(frame(1, b"\x00\x01x\x7f\x80\xff\x07"));
+    http2.extend(frame(9, &[b'a'; 16_000]).repeat(4));
+    for start in [http1, http2] {
+        let begin = |number: usize| {
+            let from = Ipv4Addr::new(127, 0, 0, 2 + (number / 100) as u8);
+            let mut stream = wire::connect_from(from, agent.address().port(8500), TIMEOUT)
+                .expect("the server runs");
+            // The server may refuse it early.
+            let _ = stream.write_all(&start);
+            stream.set_nonblocking(true).expect("a socket");
+            stream
+        };
+        let mut open = Vec::from_iter((0..600).map(begin));
+        let is_open = |stream: &mut TcpStream| {
+            let end = std::io::copy(stream, &mut std::io::sink());
+            end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+        };
+        eventually("the end of half of the connections", TIMEOUT / 2, || {
+            open.retain_mut(is_open);
+            if open.len() <= 300 { Ok(()) } else { Err(format!("{} are open", open.len())) }
+        });
+        root(agent, "PUT", "/v1/kv/a", &Value::Null);
+    }
+}

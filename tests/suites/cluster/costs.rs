@@ -111,6 +111,11 @@ fn unread_responses_do_not_add_up() {
 }
 
 #[test]
+fn unfinished_heads_do_not_add_up() {
+    floods::unfinished_heads(&small_server());
+}
+
+#[test]
 fn idle_queries_do_not_hold_up_writes() {
     floods::idle_queries(&small_server());
 }

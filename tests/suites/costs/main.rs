@@ -72,6 +72,7 @@ fn three_small_servers_survive_attacks_and_a_full_state() {
     for server in [leader, &cluster.servers[cluster.follower()]] {
         floods::unread_responses(server);
         floods::unfinished_uploads(server);
+        floods::unfinished_heads(server);
     }
     report("floods", &cluster);
     let writes = scenario::fill(leader, quota);

@@ -23,6 +23,15 @@ pub const READ_AHEAD_BYTES: usize = 8 * 1024;
 pub const HTTP1_BUFFER_BYTES: usize = 12 * 1024;
 /// Memory of the router and its layers for a pending request, in bytes.
 pub const ROUTER_BYTES: usize = 3 * 1024;
+/// Memory of an open connection, and what TLS and HTTP/2 add to it, in bytes.
+pub const CONNECTION_BYTES: usize = 16 * 1024;
+/// See [`CONNECTION_BYTES`].
+pub const TLS_CONNECTION_BYTES: usize = 24 * 1024;
+/// See [`CONNECTION_BYTES`].
+pub const HTTP2_CONNECTION_BYTES: usize = 48 * 1024;
+/// Maximum size of one read of HTTP/1.1, in bytes. A read that fills the first buffer of the HTTP
+/// library makes it keep a larger one. A head that fits into one read needs no budget.
+pub const READ_BYTES_MAX: usize = 8 * 1024 - 1;
 /// Maximum number of open connections.
 pub const CONNECTIONS_MAX: usize = 20_000;
 /// Maximum number of concurrent requests on one HTTP/2 connection. Go clients open another

@@ -52,6 +52,12 @@ pub const CALL_BYTES_MIN: usize = 4 << 20;
 /// Divisor of the memory that gives the budget for small blocking queries and open streams.
 pub const WAITING_PART: usize = 4;
 
+/// Divisor of the memory that gives the budget for open HTTP connections.
+pub const CONNECTIONS_PART: usize = 3;
+
+/// Divisor of the memory that gives the budget for reading large heads of HTTP requests.
+pub const HEADS_PART: usize = 16;
+
 /// Divisor of the memory that gives the budget for other small requests.
 pub const RUNNING_PART: usize = 8;
 

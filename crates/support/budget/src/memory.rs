@@ -61,20 +61,29 @@ impl Charge {
         self.bytes += bytes;
         true
     }
-}
 
-impl Drop for Charge {
-    fn drop(&mut self) {
+    /// Returns all bytes to the budget.
+    pub fn release(&mut self) {
+        let bytes = std::mem::take(&mut self.bytes);
+        if bytes == 0 {
+            return;
+        }
         let mut used = self.budget.used.lock();
-        used.total -= self.bytes;
+        used.total -= bytes;
         if let Some(Entry::Occupied(mut entry)) =
             self.address.map(|address| used.by_address.entry(address))
         {
-            *entry.get_mut() -= self.bytes;
+            *entry.get_mut() -= bytes;
             if *entry.get() == 0 {
                 entry.remove();
             }
         }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.release();
     }
 }
 

@@ -3,15 +3,16 @@
 //! Each stage of a request has its own pool, so that a request never waits for memory that it holds.
 
 use std::hash::Hash;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use crate::limits::{
-    ALIASES_PART, CACHE_BYTES_MAX, CACHE_PART, CALL_BYTES_MIN, CALL_PART, DECODED_FREE_BYTES,
-    FREE_STEPS, FURTHER_QUERIES_PART, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MESSAGE_FREE_BYTES,
-    PERMISSIONS_BYTES_MAX, PERMISSIONS_PART, PROXY_BYTES_MAX, PROXY_INPUTS_PART, PROXY_PART,
-    QUEUED_STEPS, REPLIES_PART, REQUEST_OVERHEAD_BYTES, REQUESTS_PART, RESPONSES_PART,
-    RUNNING_PART, WAITING_PART,
+    ALIASES_PART, CACHE_BYTES_MAX, CACHE_PART, CALL_BYTES_MIN, CALL_PART, CONNECTIONS_PART,
+    DECODED_FREE_BYTES, FREE_STEPS, FURTHER_QUERIES_PART, HEADS_PART, MEMORY_BYTES_DEFAULT,
+    MEMORY_BYTES_MIN, MESSAGE_FREE_BYTES, PERMISSIONS_BYTES_MAX, PERMISSIONS_PART, PROXY_BYTES_MAX,
+    PROXY_INPUTS_PART, PROXY_PART, QUEUED_STEPS, REPLIES_PART, REQUEST_OVERHEAD_BYTES,
+    REQUESTS_PART, RESPONSES_PART, RUNNING_PART, WAITING_PART,
 };
+use crate::memory::MemoryBudget;
 use crate::pool::{Exhausted, Pool, Share};
 use crate::responses::Responses;
 
@@ -19,6 +20,10 @@ static TRANSIT: OnceLock<Transit> = OnceLock::new();
 
 /// Budgets of this process.
 pub struct Transit {
+    /// Buffers that each open HTTP connection has.
+    pub connections: Arc<MemoryBudget>,
+    /// Buffers for large heads of HTTP requests, whose caller is not known yet.
+    pub heads: Arc<MemoryBudget>,
     /// Bodies and frames of requests. Nobody waits for this pool, because unread data would hold up
     /// the other requests of its connection.
     pub received: Pool,
@@ -128,6 +133,8 @@ impl Transit {
         let memory = usize::try_from(memory.max(MEMORY_BYTES_MIN)).unwrap_or(usize::MAX);
         let pool = || Pool::new(memory / REQUESTS_PART, DECODED_FREE_BYTES);
         Self {
+            connections: MemoryBudget::new(usize::MAX, memory / CONNECTIONS_PART),
+            heads: MemoryBudget::new(memory / HEADS_PART / 2, memory / HEADS_PART),
             received: Pool::new(2 * (memory / REQUESTS_PART), MESSAGE_FREE_BYTES),
             decoded: pool(),
             running: Pool::with_reserves(memory / RUNNING_PART),

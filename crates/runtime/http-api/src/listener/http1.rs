@@ -1,19 +1,26 @@
 //! HTTP/1.1 (RFC 9112).
 
+use std::error::Error as _;
+use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 
 use axum::body::Body;
+use budget::Transit;
 use bytes::Bytes;
 use futures::FutureExt as _;
-use http::Request;
+use http::header::CONNECTION;
+use http::{HeaderValue, Request};
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::AsyncWriteExt as _;
+use tokio::time::timeout;
 
 use super::raw_target::Escaping;
-use super::{Server, close, is_blocking};
+use super::{NO_MEMORY, Server, close, is_blocking};
+use crate::limits::REFUSAL_WAIT;
 use crate::sockets::Wire;
 
 impl Server {
@@ -26,6 +33,11 @@ impl Server {
     ) {
         if let Err(error) = self.serve_requests(&mut stream, received, peer).await {
             tracing::debug!(%error, ?peer, "HTTP connection ended");
+            let cause = error.source().and_then(|it| it.downcast_ref::<io::Error>());
+            if cause.is_some_and(|it| it.kind() == io::ErrorKind::OutOfMemory) {
+                // The client may have disconnected.
+                let _ = timeout(REFUSAL_WAIT, stream.write_all(NO_MEMORY)).await;
+            }
         }
         close(stream).await;
     }
@@ -37,12 +49,20 @@ impl Server {
         received: Bytes,
         peer: Option<SocketAddr>,
     ) -> hyper::Result<()> {
-        let (stream, progress) = Escaping::new(stream, received);
+        let memory = Transit::get().heads.open(peer.map(|it| it.ip()));
+        let (stream, progress) = Escaping::new(stream, received, memory);
         let progress = &progress;
         let service = service_fn(move |request: Request<Incoming>| {
             progress.report_body(request.body().size_hint().exact());
             progress.set_waiting(is_blocking(&request) && request.body().is_end_stream());
-            self.handle(request.map(Body::new), peer).inspect(|_| progress.set_waiting(false))
+            self.handle(request.map(Body::new), peer).map(|mut answer| {
+                progress.set_waiting(false);
+                // Only the end of the connection frees its large buffer.
+                if let Some(response) = answer.as_mut().ok().filter(|_| progress.has_large_head()) {
+                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                answer
+            })
         });
         let connection = Builder::new()
             .title_case_headers(true)

@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::Response;
 use backend::connection_limit::ConnectionLimiter;
-use budget::Trust;
+use budget::{Transit, Trust};
 use bytes::BytesMut;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either, Map};
@@ -30,8 +30,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::extract::{Client, token_of};
 use super::limits::{
-    CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
-    REFUSAL_WAIT, REFUSALS_MAX, STOP_WAIT,
+    CONNECTION_BYTES, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT,
+    LINGER_BYTES_MAX, LINGER_WAIT, REFUSAL_WAIT, REFUSALS_MAX, STOP_WAIT, TLS_CONNECTION_BYTES,
 };
 use super::query::Query;
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
@@ -170,6 +170,7 @@ impl Server {
 
     async fn serve_accepted(self: Arc<Self>, accepted: Accepted, permit: OwnedSemaphorePermit) {
         let _permit = permit;
+        let mut memory = Transit::get().connections.open(None);
         match accepted {
             // Unix sockets are protected by their permissions and have no client address for the
             // connection limit.
@@ -178,9 +179,14 @@ impl Server {
                 let Some(_permit) = self.limiter.take(peer.ip()) else {
                     // The rejection is not encrypted even if TLS is enabled, because a handshake
                     // would be too expensive.
-                    Box::pin(refuse(stream, &self.refusals)).await;
+                    Box::pin(refuse(stream, &self.refusals, TOO_MANY)).await;
                     return;
                 };
+                if !memory.add(CONNECTION_BYTES + tls.as_ref().map_or(0, |_| TLS_CONNECTION_BYTES))
+                {
+                    Box::pin(refuse(stream, &self.refusals, NO_MEMORY)).await;
+                    return;
+                }
                 if let Err(error) = stream.set_nodelay(true) {
                     tracing::debug!(%error, %peer, "cannot set TCP_NODELAY");
                 }
@@ -304,19 +310,23 @@ async fn close<S: Wire>(mut stream: S) {
     let _ = tokio::time::timeout(LINGER_WAIT, unread).await;
 }
 
-/// Answers a connection above the limit of its client. Without a permit of `refusals`, it is closed
-/// at once, and the client may see a reset instead.
-async fn refuse<S: Wire>(mut stream: S, refusals: &Semaphore) {
-    const ANSWER: &[u8] =
-        b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
-        Your IP is issuing too many concurrent connections, please rate limit your calls\n";
+const TOO_MANY: &[u8] =
+    b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
+    Your IP is issuing too many concurrent connections, please rate limit your calls\n";
+const NO_MEMORY: &[u8] =
+    b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
+    Connections or large request headers use up their part of the memory: try again later\n";
+
+/// Answers a connection above a limit. Without a permit of `refusals`, it is closed at once, and the
+/// client may see a reset instead.
+async fn refuse<S: Wire>(mut stream: S, refusals: &Semaphore, answer: &[u8]) {
     let permit = refusals.try_acquire();
     if permit.is_ok() {
         // Clients discard a response that arrives before they have sent a request.
         let _ = timeout(REFUSAL_WAIT, stream.read_u8()).await;
     }
     // Ignore errors, because the client may have disconnected.
-    let _ = stream.write_all(ANSWER).await;
+    let _ = stream.write_all(answer).await;
     if permit.is_ok() {
         close(stream).await;
     } else {

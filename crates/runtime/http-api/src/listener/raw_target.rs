@@ -6,17 +6,21 @@
 //! The library decides how a body is framed, and reports it through [`Progress`]. Bodies are passed
 //! on unchanged. The library rejects malformed chunks, except for a bare line feed in the trailer,
 //! which is rejected here.
+//!
+//! Only a large head makes the read buffer of the library grow, and is charged to a budget here.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
+use budget::Charge;
 use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::limits::READ_AHEAD_BYTES;
+use crate::limits::{READ_AHEAD_BYTES, READ_BYTES_MAX};
 
 /// Values of [`Progress::body_length`] that the library does not accept as lengths.
 const UNKNOWN: u64 = u64::MAX;
@@ -32,12 +36,18 @@ pub(super) struct Progress {
     /// Length of the body that follows the last request head.
     body_length: AtomicU64,
     is_waiting: AtomicBool,
+    has_large_head: AtomicBool,
 }
 
 impl Progress {
     /// Reports the length of a request whose head was just parsed; `None` if it is chunked.
     pub(super) fn report_body(&self, length: Option<u64>) {
         self.body_length.store(length.unwrap_or(CHUNKED), Ordering::Relaxed);
+    }
+
+    /// Returns whether a head has made the read buffer grow.
+    pub(super) fn has_large_head(&self) -> bool {
+        self.has_large_head.load(Ordering::Relaxed)
     }
 
     fn take_body(&self) -> Part {
@@ -144,15 +154,39 @@ pub(super) struct Escaping<S> {
     escape: Bytes,
     /// Received bytes that were not passed on yet.
     held: Bytes,
+    /// Bytes of the current head that were passed on.
+    head_bytes: usize,
+    memory: Charge,
 }
 
 impl<S> Escaping<S> {
     /// Wraps a connection from which `received` was already read. The server must report each
     /// request to the [`Progress`].
-    pub(super) fn new(stream: S, received: Bytes) -> (Self, Arc<Progress>) {
-        let shared = Arc::new(Progress { body_length: UNKNOWN.into(), is_waiting: false.into() });
-        let (progress, escape) = (Arc::clone(&shared), Bytes::new());
-        (Self { stream, part: Part::Method, progress, escape, held: received }, shared)
+    pub(super) fn new(stream: S, received: Bytes, memory: Charge) -> (Self, Arc<Progress>) {
+        let shared = Arc::new(Progress {
+            body_length: UNKNOWN.into(),
+            is_waiting: false.into(),
+            has_large_head: false.into(),
+        });
+        let (progress, escape, part) = (Arc::clone(&shared), Bytes::new(), Part::Method);
+        (Self { stream, part, progress, escape, held: received, head_bytes: 0, memory }, shared)
+    }
+
+    /// Charges the bytes of a read that has ended in a head.
+    fn charge(&mut self, length: usize) -> io::Result<()> {
+        use Part::{HeadEnd, Line, LineStart, Method, Target};
+        if !matches!(self.part, Method | Target | Line | LineStart | HeadEnd) {
+            return Ok(());
+        }
+        self.head_bytes += length;
+        if self.head_bytes > READ_BYTES_MAX {
+            self.progress.has_large_head.store(true, Ordering::Relaxed);
+            // The buffer grows by doubling.
+            if !self.memory.add(2 * length) {
+                return Err(io::ErrorKind::OutOfMemory.into());
+            }
+        }
+        Ok(())
     }
 
     fn pass_held(&mut self, buffer: &mut ReadBuf<'_>) {
@@ -176,6 +210,22 @@ impl<S> Escaping<S> {
 }
 
 impl<S: AsyncRead + Unpin> Escaping<S> {
+    /// Reads into an empty buffer.
+    fn poll_escaped(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.held.is_empty() && self.escape.is_empty() {
+            ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+            let end = self.part.pass(buffer.filled());
+            self.held = Bytes::copy_from_slice(&buffer.filled()[end..]);
+            buffer.set_filled(end);
+        }
+        self.pass_held(buffer);
+        Poll::Ready(Ok(()))
+    }
+
     /// Reads ahead without passing anything on. Completes when the client has disconnected.
     fn poll_disconnect(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.held.len() < READ_AHEAD_BYTES {
@@ -206,19 +256,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
             return this.poll_disconnect(cx);
         }
         if this.part == Part::HeadEnd {
-            this.part = this.progress.take_body();
+            (this.part, this.head_bytes) = (this.progress.take_body(), 0);
         }
-        if this.held.is_empty() && this.escape.is_empty() {
-            let start = buffer.filled().len();
-            ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
-            let end = start + this.part.pass(&buffer.filled()[start..]);
-            if end == buffer.filled().len() {
-                return Poll::Ready(Ok(()));
-            }
-            this.held = Bytes::copy_from_slice(&buffer.filled()[end..]);
-            buffer.set_filled(end);
-        }
-        this.pass_held(buffer);
+        let mut limited = [MaybeUninit::uninit(); READ_BYTES_MAX];
+        let mut limited = ReadBuf::uninit(&mut limited[..buffer.remaining().min(READ_BYTES_MAX)]);
+        ready!(this.poll_escaped(cx, &mut limited))?;
+        this.charge(limited.filled().len())?;
+        buffer.put_slice(limited.filled());
         Poll::Ready(Ok(()))
     }
 }

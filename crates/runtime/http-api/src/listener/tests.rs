@@ -99,7 +99,7 @@ async fn too_many_connections_of_one_client_are_refused_with_a_reason() {
 async fn a_refusal_is_sent_after_the_request_has_begun() {
     let (mut client, stream) = tokio::io::duplex(4096);
     let refusals = Semaphore::new(1);
-    let mut refusal = std::pin::pin!(refuse(stream, &refusals));
+    let mut refusal = std::pin::pin!(refuse(stream, &refusals, TOO_MANY));
     assert!(refusal.as_mut().now_or_never().is_none());
     assert!(client.read_u8().now_or_never().is_none());
     client.write_all(OK).await.expect("connected");
@@ -111,9 +111,9 @@ async fn a_refusal_is_sent_after_the_request_has_begun() {
 async fn only_a_limited_number_of_refused_connections_stay_open() {
     let [(_silent, first), (mut client, second)] = [(); 2].map(|()| tokio::io::duplex(4096));
     let refusals = Semaphore::new(1);
-    let mut waiting = std::pin::pin!(refuse(first, &refusals));
+    let mut waiting = std::pin::pin!(refuse(first, &refusals, TOO_MANY));
     assert!(waiting.as_mut().now_or_never().is_none());
-    assert!(refuse(second, &refusals).now_or_never().is_some());
+    assert!(refuse(second, &refusals, TOO_MANY).now_or_never().is_some());
     let mut text = String::new();
     client.read_to_string(&mut text).await.expect("a response");
     assert!(text.starts_with("HTTP/1.1 429 "), "{text}");

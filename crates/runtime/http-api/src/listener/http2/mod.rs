@@ -34,9 +34,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::Server;
 use crate::limits::{
-    HEAD_BYTES_MAX, HTTP2_CONNECTION_WINDOW, HTTP2_DROP_BYTES, HTTP2_REFUSALS_MAX,
-    HTTP2_REQUEST_BYTES, HTTP2_SMALL_BODY_BYTES, HTTP2_STREAMS_MAX, HTTP2_TRUST_WAIT,
-    HTTP2_UNSENT_BYTES_MAX, HTTP2_UNSENT_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
+    HEAD_BYTES_MAX, HTTP2_CONNECTION_BYTES, HTTP2_CONNECTION_WINDOW, HTTP2_DROP_BYTES,
+    HTTP2_REFUSALS_MAX, HTTP2_REQUEST_BYTES, HTTP2_SMALL_BODY_BYTES, HTTP2_STREAMS_MAX,
+    HTTP2_TRUST_WAIT, HTTP2_UNSENT_BYTES_MAX, HTTP2_UNSENT_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
 };
 use crate::sockets::Wire;
 
@@ -58,6 +58,10 @@ impl Server {
         received: &[u8],
         peer: Option<SocketAddr>,
     ) {
+        let mut memory = Transit::get().connections.open(None);
+        if !memory.add(HTTP2_CONNECTION_BYTES) {
+            return tracing::debug!(?peer, "no memory for an HTTP/2 connection");
+        }
         // Each request holds a receiver, and changes the value when it starts.
         let activity = watch::Sender::new(());
         let (server, requests) = (Arc::clone(self), activity.clone());
@@ -85,7 +89,8 @@ impl Server {
             .max_send_buf_size(PART_BYTES)
             .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
             .max_header_list_size(u32::try_from(self.head_bytes()).unwrap_or(u32::MAX));
-        let stream = TokioIo::new(raw_path::escaping(stream, received));
+        let heads = Transit::get().heads.open(peer.map(|it| it.ip()));
+        let stream = TokioIo::new(raw_path::escaping(stream, received, heads, self.head_bytes()));
         let mut connection = pin!(builder.serve_connection(stream, service));
         let closing = async {
             tokio::select! {

@@ -8,6 +8,7 @@
 
 use std::io;
 
+use budget::Charge;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use httlib_huffman::DecoderSpeed;
 use tokio_util::codec::{Decoder, FramedRead};
@@ -21,16 +22,27 @@ const FRAME_HEAD_BYTES: usize = 9;
 /// Maximum size of a frame's payload; the server does not raise the default.
 const PAYLOAD_BYTES_MAX: usize = 16_384;
 const TYPE_HEADERS: u8 = 1;
+const TYPE_CONTINUATION: u8 = 9;
+const FLAG_END_HEADERS: u8 = 0x04;
 const FLAG_PADDED: u8 = 0x08;
 const FLAG_PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 /// Indexes of `:path` in the static table.
 const PATH_INDEXES: [usize; 2] = [4, 5];
 
-/// Returns the connection with escaped paths. `received` was already read from it.
-pub(super) fn escaping<S: Wire>(stream: S, received: &[u8]) -> impl Wire + use<S> {
+/// Returns the connection with escaped paths. `received` was already read from it. `memory` is
+/// charged while a head of at most `head_bytes_max` waits for further frames.
+pub(super) fn escaping<S: Wire>(
+    stream: S,
+    received: &[u8],
+    memory: Charge,
+    head_bytes_max: usize,
+) -> impl Wire + use<S> {
     let (reader, writer) = tokio::io::split(stream);
-    let mut frames = FramedRead::new(reader, Frames { unchanged: PREFACE.len() });
+    let mut frames = FramedRead::new(
+        reader,
+        Frames { unchanged: PREFACE.len(), memory, head_bytes_max, ends_head: false },
+    );
     frames.read_buffer_mut().extend_from_slice(received);
     tokio::io::join(StreamReader::new(frames), writer)
 }
@@ -39,6 +51,10 @@ pub(super) fn escaping<S: Wire>(stream: S, received: &[u8]) -> impl Wire + use<S
 struct Frames {
     /// Number of bytes before the next frame.
     unchanged: usize,
+    memory: Charge,
+    head_bytes_max: usize,
+    /// True if these bytes complete a head of several frames.
+    ends_head: bool,
 }
 
 impl Decoder for Frames {
@@ -47,19 +63,32 @@ impl Decoder for Frames {
 
     fn decode(&mut self, input: &mut BytesMut) -> io::Result<Option<Bytes>> {
         if self.unchanged == 0 {
-            let Some(&[high, middle, low, kind, ..]) = input.get(..FRAME_HEAD_BYTES) else {
+            let Some(&[high, middle, low, kind, flags, ..]) = input.get(..FRAME_HEAD_BYTES) else {
                 return Ok(None);
             };
             let payload = u32::from_be_bytes([0, high, middle, low]) as usize;
             let length = FRAME_HEAD_BYTES + payload;
-            if kind == TYPE_HEADERS && payload <= PAYLOAD_BYTES_MAX {
-                let frame = (input.len() >= length).then(|| input.split_to(length).freeze());
-                return Ok(frame.map(|frame| with_escaped_path(&frame).unwrap_or(frame)));
+            let is_escaped = kind == TYPE_HEADERS && payload <= PAYLOAD_BYTES_MAX;
+            if is_escaped && input.len() < length {
+                return Ok(None);
+            }
+            let is_last = flags & FLAG_END_HEADERS != 0;
+            // Compression lets a small frame fill the whole list of fields.
+            if kind == TYPE_HEADERS && !is_last && !self.memory.add(3 * self.head_bytes_max) {
+                return Err(io::ErrorKind::OutOfMemory.into());
+            }
+            self.ends_head = kind == TYPE_CONTINUATION && is_last;
+            if is_escaped {
+                let frame = input.split_to(length).freeze();
+                return Ok(Some(with_escaped_path(&frame).unwrap_or(frame)));
             }
             self.unchanged = length;
         }
         let length = self.unchanged.min(input.len());
         self.unchanged -= length;
+        if self.unchanged == 0 && self.ends_head {
+            self.memory.release();
+        }
         Ok((length > 0).then(|| input.split_to(length).freeze()))
     }
 }
@@ -179,7 +208,9 @@ mod tests {
     }
 
     fn passed(input: &[u8], piece: usize) -> Vec<u8> {
-        let (mut frames, mut buffer) = (Frames { unchanged: 0 }, BytesMut::new());
+        let memory = budget::MemoryBudget::new(usize::MAX, usize::MAX).open(None);
+        let (mut frames, mut buffer) =
+            (Frames { unchanged: 0, memory, head_bytes_max: 0, ends_head: false }, BytesMut::new());
         let mut output = Vec::new();
         for bytes in input.chunks(piece) {
             buffer.extend_from_slice(bytes);
