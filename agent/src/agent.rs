@@ -281,13 +281,14 @@ async fn use_new_settings(
     parts.local.reload(&services, &checks).await.map_err(|error| error.to_string())?;
     parts.watches.replace(&config).map_err(|error| error.to_string())?;
     for setting in settings.changed(&new) {
-        match setting.reloadable {
-            true => tracing::info!(target: "agent::agent", key = setting.key, "Setting changed"),
-            false => tracing::warn!(
+        if setting.reloadable {
+            tracing::info!(target: "agent::agent", key = setting.key, "Setting changed")
+        } else {
+            tracing::warn!(
                 target: "agent::agent",
                 key = setting.key,
                 "Setting changed in the configuration; restart the agent to apply it"
-            ),
+            )
         }
     }
     *settings = new;

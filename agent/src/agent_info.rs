@@ -62,20 +62,22 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
         expose_ports: config.ports.exposed.0..=config.ports.exposed.1,
         tokens,
         flap_half_life: config.check_flap_half_life,
-        restricted_reach: match config.server && config.agentless.shares_services {
-            true => Reach::Within(crate::sharing::targets(config)),
-            false => Reach::Remote,
+        restricted_reach: if config.server && config.agentless.shares_services {
+            Reach::Within(crate::sharing::targets(config))
+        } else {
+            Reach::Remote
         },
-        check_tls: match config.tls.for_checks {
-            true => TlsSettings {
+        check_tls: if config.tls.for_checks {
+            TlsSettings {
                 ca_file: config.tls.internal_rpc.ca_file.clone(),
                 ca_path: config.tls.internal_rpc.ca_path.clone(),
                 cert_file: config.tls.internal_rpc.cert_file.clone(),
                 key_file: config.tls.internal_rpc.key_file.clone(),
                 server_name: config.tls.server_name.clone(),
                 ..TlsSettings::default()
-            },
-            false => TlsSettings::default(),
+            }
+        } else {
+            TlsSettings::default()
         },
     }
 }

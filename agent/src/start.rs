@@ -148,17 +148,16 @@ pub(crate) async fn start(
         config.data_dir.as_ref().map(|dir| dir.join("servers.json")),
     );
     // A server must accept RPC requests before gossip announces it.
-    let server = match config.server {
-        true => {
-            let network = ServerNetwork {
-                connections: &connections,
-                directory: &directory,
-                tls: &tls,
-                peer_sockets,
-            };
-            Some(RunningServer::start(&config, &id, network, &rates, proxies).await?)
-        }
-        false => None,
+    let server = if config.server {
+        let network = ServerNetwork {
+            connections: &connections,
+            directory: &directory,
+            tls: &tls,
+            peer_sockets,
+        };
+        Some(RunningServer::start(&config, &id, network, &rates, proxies).await?)
+    } else {
+        None
     };
     let backend = match &server {
         Some(server) => server.backend(),

@@ -234,12 +234,11 @@ pub fn run(all: &[Command], words: &[String], start: StartAgent) -> ExitCode {
     let (command, rest) = find(all, words);
     let wants_help = words.iter().take_while(|word| *word != "--").any(|word| is_help(word));
     let Some(command) = command else {
-        return match wants_help {
-            true => finish(&Report::line(usage(all))),
-            false => {
-                let err = format!("{}{}\n", usage(all), suggestion(all, "", words.first()));
-                finish(&Report { err, code: EXIT_NO_COMMAND, ..Report::default() })
-            }
+        return if wants_help {
+            finish(&Report::line(usage(all)))
+        } else {
+            let err = format!("{}{}\n", usage(all), suggestion(all, "", words.first()));
+            finish(&Report { err, code: EXIT_NO_COMMAND, ..Report::default() })
         };
     };
     if wants_help {

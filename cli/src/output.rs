@@ -25,13 +25,9 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let widths: Vec<usize> = (0..header.len()).map(width).collect();
     let line = |row: &Vec<String>| {
         let last = row.len().saturating_sub(1);
-        let padded =
-            row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| {
-                match column == last {
-                    true => cell.clone(),
-                    false => format!("{cell:width$}  "),
-                }
-            });
+        let padded = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| {
+            if column == last { cell.clone() } else { format!("{cell:width$}  ") }
+        });
         padded.collect::<String>()
     };
     all.into_iter().map(line).collect::<Vec<_>>().join("\n")

@@ -89,9 +89,10 @@ fn show(nodes: &[Node], detailed: bool) -> String {
         }
         row
     };
-    let header: &[&str] = match detailed {
-        true => &["Node", "ID", "Address", "DC", "TaggedAddresses", "Meta"],
-        false => &["Node", "ID", "Address", "DC"],
+    let header: &[&str] = if detailed {
+        &["Node", "ID", "Address", "DC", "TaggedAddresses", "Meta"]
+    } else {
+        &["Node", "ID", "Address", "DC"]
     };
     table(header, &nodes.iter().map(row).collect::<Vec<_>>())
 }

@@ -159,12 +159,11 @@ async fn follow(job: &Job, client: &Client) -> Outcome {
         _ = terminated.recv() => true,
     };
     bundle.finish().context(failed)?;
-    let err = match stopped {
-        true => {
-            "==> Error encountered during collection: stopping collection due to shutdown signal\n"
-                .to_owned()
-        }
-        false => String::new(),
+    let err = if stopped {
+        "==> Error encountered during collection: stopping collection due to shutdown signal\n"
+            .to_owned()
+    } else {
+        String::new()
     };
     Ok(Report { err, ..Report::line(format!("    Saved debug archive: {}", job.product())) })
 }

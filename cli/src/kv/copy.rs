@@ -43,13 +43,15 @@ fn run(parsed: &Parsed, is_move: bool) -> Outcome {
     let to = super::key_to_write(to).with_context(|| format!("Error! Did not {verb} keys"))?;
     let datacenter = parsed.value(DATACENTER).unwrap_or_default();
     with_agent(parsed, async |client| {
-        let result = match is_move {
-            true => client.kv_move(&from, &to, datacenter).await,
-            false => client.kv_copy(&from, &to, datacenter).await,
+        let result = if is_move {
+            client.kv_move(&from, &to, datacenter).await
+        } else {
+            client.kv_copy(&from, &to, datacenter).await
         };
-        match result.with_context(|| format!("Error! Did not {verb} keys"))? {
-            true => Ok(Report::line(format!("Success! {done} keys with prefix: {from} to: {to}"))),
-            false => Err(anyhow!("Error! No keys with prefix: {from}")),
+        if result.with_context(|| format!("Error! Did not {verb} keys"))? {
+            Ok(Report::line(format!("Success! {done} keys with prefix: {from} to: {to}")))
+        } else {
+            Err(anyhow!("Error! No keys with prefix: {from}"))
         }
     })
 }

@@ -57,9 +57,10 @@ fn run(parsed: &Parsed) -> Outcome {
             return Ok(Report::line(format!("Success! Deleted keys with prefix: {key}")));
         }
         let done = client.kv_delete(&key, index, datacenter).await;
-        match done.with_context(|| format!("Error deleting key {key}"))? {
-            true => Ok(Report::line(format!("Success! Deleted key: {key}"))),
-            false => Err(anyhow!("Error! Did not delete key {key}: CAS failed")),
+        if done.with_context(|| format!("Error deleting key {key}"))? {
+            Ok(Report::line(format!("Success! Deleted key: {key}")))
+        } else {
+            Err(anyhow!("Error! Did not delete key {key}: CAS failed"))
         }
     })
 }

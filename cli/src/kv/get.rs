@@ -105,9 +105,10 @@ async fn one(client: &Client, parsed: &Parsed, argument: &str) -> Outcome {
 }
 
 fn value(parsed: &Parsed, row: &KvEntry) -> Vec<u8> {
-    match parsed.is_set(BASE64) {
-        true => base64::engine::general_purpose::STANDARD.encode(&row.value.0).into_bytes(),
-        false => row.value.0.to_vec(),
+    if parsed.is_set(BASE64) {
+        base64::engine::general_purpose::STANDARD.encode(&row.value.0).into_bytes()
+    } else {
+        row.value.0.to_vec()
     }
 }
 

@@ -28,9 +28,10 @@ pub const COMMAND: Command = Command {
 
 /// Returns the key for a write. A leading slash is an error, because no key starts with one.
 fn key_to_write(argument: &str) -> Result<Key> {
-    match argument.starts_with('/') {
-        true => Err(anyhow!("Invalid key. Key must not begin with a '/': {argument}")),
-        false => Ok(Key::from(argument)),
+    if argument.starts_with('/') {
+        Err(anyhow!("Invalid key. Key must not begin with a '/': {argument}"))
+    } else {
+        Ok(Key::from(argument))
     }
 }
 

@@ -185,9 +185,12 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Document<Intention>>> {
         let read = |path: &String| {
             let text = std::fs::read_to_string(path)
                 .map_err(|error| anyhow!("Error: open {path}: {}", os_error_text(&error)))?;
-            serde_json::from_str(&text).map_err(|error| match error.is_eof() {
-                true => anyhow!("Error: unexpected EOF"),
-                false => anyhow!("Error: {error}"),
+            serde_json::from_str(&text).map_err(|error| {
+                if error.is_eof() {
+                    anyhow!("Error: unexpected EOF")
+                } else {
+                    anyhow!("Error: {error}")
+                }
             })
         };
         return parsed.args.iter().map(read).collect();
@@ -228,12 +231,10 @@ fn create(parsed: &Parsed) -> Outcome {
         for intention in &wanted {
             let text = describe(intention);
             let failed = |verb: &str| format!("Error {verb} intention {text:?}");
-            let old = match parsed.is_set(REPLACE) {
-                true => {
-                    find(&client, parsed, &end(intention, Source), &end(intention, Destination))
-                        .await
-                }
-                false => Ok(None),
+            let old = if parsed.is_set(REPLACE) {
+                find(&client, parsed, &end(intention, Source), &end(intention, Destination)).await
+            } else {
+                Ok(None)
             };
             if let Some(old) = old.with_context(|| failed("replacing"))? {
                 replace(&client, parsed, &old, intention)
@@ -300,9 +301,10 @@ fn check(parsed: &Parsed) -> Outcome {
                 return Ok(Report { err, code: 2, ..Report::default() });
             }
         };
-        match verdict.allowed {
-            true => Ok(Report::line("Allowed")),
-            false => Ok(Report { code: 1, ..Report::line("Denied") }),
+        if verdict.allowed {
+            Ok(Report::line("Allowed"))
+        } else {
+            Ok(Report { code: 1, ..Report::line("Denied") })
         }
     })
 }

@@ -142,11 +142,10 @@ fn set_config(parsed: &Parsed) -> Outcome {
         let old = client.autopilot_config(&query_options(parsed)).await.context(QUERY_FAILED)?;
         let new = changed(old, parsed)?;
         let datacenter = parsed.value(DATACENTER).unwrap_or_default();
-        match client.set_autopilot_config(&new, datacenter).await.context(setting)? {
-            true => Ok(Report::line("Configuration updated!")),
-            false => {
-                Err(anyhow!("Configuration could not be atomically updated, please try again"))
-            }
+        if client.set_autopilot_config(&new, datacenter).await.context(setting)? {
+            Ok(Report::line("Configuration updated!"))
+        } else {
+            Err(anyhow!("Configuration could not be atomically updated, please try again"))
         }
     })
 }

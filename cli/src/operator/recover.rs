@@ -101,10 +101,7 @@ fn lines(own: Uuid, recovery: &Recovery, is_dry: bool) -> Vec<String> {
             .iter()
             .map(|it| format!("  {}  {}  {}", it.id, it.address, vote(!it.non_voter))),
     );
-    lines.push(match is_dry {
-        true => "Nothing was changed. Run it again with -yes to do this, with the same -peer list on every remaining server."
-            .to_owned(),
-        false => "Done. When it is done on every remaining server, start them.".to_owned(),
-    });
+    lines.push(if is_dry { "Nothing was changed. Run it again with -yes to do this, with the same -peer list on every remaining server."
+    .to_owned() } else { "Done. When it is done on every remaining server, start them.".to_owned() });
     lines
 }

@@ -51,9 +51,12 @@ fn lines(repair: &Repair, is_dry: bool) -> Vec<String> {
         repair.snapshot_index.map(|index| format!("Kept:    the snapshot up to index {index}")),
     );
     lines.push(format!("Kept:    {} log entries", repair.entries_kept));
-    lines.extend(repair.lost.iter().map(|lost| match lost.start() == lost.end() {
-        true => format!("Lost:    the entry with index {}", lost.start()),
-        false => format!("Lost:    the entries with indexes {} to {}", lost.start(), lost.end()),
+    lines.extend(repair.lost.iter().map(|lost| {
+        if lost.start() == lost.end() {
+            format!("Lost:    the entry with index {}", lost.start())
+        } else {
+            format!("Lost:    the entries with indexes {} to {}", lost.start(), lost.end())
+        }
     }));
     if !repair.is_end_known {
         lines.push("Unknown: whether entries after the last readable one are lost".to_owned());
@@ -70,13 +73,10 @@ fn lines(repair: &Repair, is_dry: bool) -> Vec<String> {
                        and nothing is lost. After a repair, all other servers must start with empty data directories.";
         lines.push(warning.to_owned());
     }
-    lines.push(match is_dry {
-        true => {
-            "Nothing was changed. Run the command again with -yes to repair the files.".to_owned()
-        }
-        false => {
-            format!("Done. The damaged files are in {}. Start the server.", repair.folder.display())
-        }
+    lines.push(if is_dry {
+        "Nothing was changed. Run the command again with -yes to repair the files.".to_owned()
+    } else {
+        format!("Done. The damaged files are in {}. Start the server.", repair.folder.display())
     });
     lines
 }

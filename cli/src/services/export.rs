@@ -162,9 +162,10 @@ fn list(
             return Ok(Report::line(pretty_json(&to_value(&found), b"    ")));
         }
         let rows: Vec<_> = found.iter().map(|row| vec![row.service.clone(), peers(row)]).collect();
-        Ok(Report::line(match rows.is_empty() {
-            true => format!("No {kind} services found"),
-            false => table(&["Service", header], &rows),
+        Ok(Report::line(if rows.is_empty() {
+            format!("No {kind} services found")
+        } else {
+            table(&["Service", header], &rows)
         }))
     })
 }

@@ -29,11 +29,12 @@ fn from_files(paths: &[String]) -> Result<Vec<Json>> {
         sources.extend(read(path, None).context("Error")?.sources);
     }
     let services = config::services(&sources).map_err(anyhow::Error::msg).context("Error")?;
-    match services.is_empty() {
-        true => Err(anyhow!(
+    if services.is_empty() {
+        Err(anyhow!(
             "Error: the files define no service; a definition is service {{ ... }} in a .hcl or .json file"
-        )),
-        false => Ok(services),
+        ))
+    } else {
+        Ok(services)
     }
 }
 

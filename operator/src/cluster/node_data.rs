@@ -26,9 +26,10 @@ pub fn take_over(dir: &Path, created: &str, valid_since: &str) -> Result<(), Err
     if before.is_some_and(|before| before.ends_with('Z') && *before < *valid_since) {
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
-            match entry.file_type()?.is_dir() {
-                true => std::fs::remove_dir_all(entry.path())?,
-                false => std::fs::remove_file(entry.path())?,
+            if entry.file_type()?.is_dir() {
+                std::fs::remove_dir_all(entry.path())?
+            } else {
+                std::fs::remove_file(entry.path())?
             }
         }
     }

@@ -196,9 +196,10 @@ impl Store<'_> {
 
     async fn pair(&self, cluster: &ConsulCluster, names: TlsSecrets) -> Result<Pair, SecretError> {
         let server = self.fetch(&names.server).await?.unwrap_or_default();
-        let client = match cluster.spec.client.enabled {
-            true => Some(self.fetch(&names.client).await?.unwrap_or_default()),
-            false => None,
+        let client = if cluster.spec.client.enabled {
+            Some(self.fetch(&names.client).await?.unwrap_or_default())
+        } else {
+            None
         };
         Ok(Pair { server: (names.server, server), client: client.map(|data| (names.client, data)) })
     }

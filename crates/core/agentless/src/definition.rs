@@ -231,9 +231,10 @@ pub fn check_external(view: &View, write: &Write, rules: &TargetRules) -> Result
                 }
                 TxnOp::Check { verb: ObjectVerb::Set | ObjectVerb::Cas, check } => {
                     let is_external = written.get(&check.node.to_lowercase()).copied();
-                    match is_external.unwrap_or_else(|| is_stored_external(&check.node)) {
-                        true => check_new(&check.node, check),
-                        false => Ok(()),
+                    if is_external.unwrap_or_else(|| is_stored_external(&check.node)) {
+                        check_new(&check.node, check)
+                    } else {
+                        Ok(())
                     }
                 }
                 _ => Ok(()),

@@ -103,9 +103,10 @@ impl Runner {
     }
 
     pub(crate) fn push(&mut self, task: Task) {
-        match task.is_slow {
-            true => self.slow.waiting.entry(task.service).or_default().push_back(task),
-            false => self.quick.push_back(task),
+        if task.is_slow {
+            self.slow.waiting.entry(task.service).or_default().push_back(task)
+        } else {
+            self.quick.push_back(task)
         }
     }
 

@@ -88,9 +88,10 @@ pub(crate) fn auto_config(reader: &mut Reader<'_>) -> AutoConfigSettings {
         (false, true) => Some(AutoConfigMethod::Token),
         (false, false) => None,
     };
-    let (names, addresses) = match is_configured {
-        true => ("auto_config.dns_sans", "auto_config.ip_sans"),
-        false => ("auto_encrypt.dns_san", "auto_encrypt.ip_san"),
+    let (names, addresses) = if is_configured {
+        ("auto_config.dns_sans", "auto_config.ip_sans")
+    } else {
+        ("auto_encrypt.dns_san", "auto_encrypt.ip_san")
     };
     let authorizer = reader.flag("auto_config.authorization.enabled").then(|| {
         let given =
@@ -125,9 +126,10 @@ pub(crate) fn check(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec
         let wrong = texts.iter().filter(|text| text.parse::<IpAddr>().is_err());
         warnings.extend(wrong.map(|text| format!("Cannot parse ip {text:?} from {key_path}")));
     }
-    match config.server {
-        true => check_server(reader, config, warnings),
-        false => check_client(reader, config, warnings),
+    if config.server {
+        check_server(reader, config, warnings)
+    } else {
+        check_client(reader, config, warnings)
     }
 }
 

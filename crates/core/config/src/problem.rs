@@ -62,9 +62,12 @@ impl fmt::Display for Problems {
             ));
         }
         if !values.is_empty() {
-            blocks.push(list(&values, |p| match p.origin.source.is_empty() {
-                true => p.text.clone(),
-                false => format!("{} ({})", p.text, p.origin),
+            blocks.push(list(&values, |p| {
+                if p.origin.source.is_empty() {
+                    p.text.clone()
+                } else {
+                    format!("{} ({})", p.text, p.origin)
+                }
             }));
         }
         f.write_str(&blocks.join("\n"))

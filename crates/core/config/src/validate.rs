@@ -595,9 +595,10 @@ fn limits(reader: &mut Reader<'_>) -> Limits {
         rpc_max_burst: reader.at_least_zero("limits.rpc_max_burst"),
         requests: request_limits(reader),
         kv_max_value_size,
-        txn_max_req_len: match reader.is_set("limits.txn_max_req_len") {
-            true => reader.size("limits.txn_max_req_len", 1),
-            false => kv_max_value_size,
+        txn_max_req_len: if reader.is_set("limits.txn_max_req_len") {
+            reader.size("limits.txn_max_req_len", 1)
+        } else {
+            kv_max_value_size
         },
         txn_max_ops: reader.size("limits.txn_max_ops", 1),
         kv_history_versions,

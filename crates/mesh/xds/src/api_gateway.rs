@@ -423,9 +423,10 @@ fn repeated_header(header: &HeaderMatch) -> HeaderMatch {
         _ if !regex.is_empty() => regex.clone(),
         _ => return header.clone(),
     };
-    let regex = match is_host(name) {
-        true => format!(r"(?i:{value})\.*(?::\C*)?"),
-        false => format!(r"(?:\C*, *)?(?:{value})(?: *,\C*)?"),
+    let regex = if is_host(name) {
+        format!(r"(?i:{value})\.*(?::\C*)?")
+    } else {
+        format!(r"(?:\C*, *)?(?:{value})(?: *,\C*)?")
     };
     HeaderMatch { name: name.clone(), regex, ..HeaderMatch::default() }
 }

@@ -163,13 +163,11 @@ impl Policy {
         if self.others != Rule::Deny {
             let named: Vec<Json> = self.callers.keys().map(|name| caller(Some(name))).collect();
             let nested = |inner, field| with(json!({}), field, inner);
-            let others = match named.is_empty() {
-                true => caller(None),
-                false => {
-                    let unnamed =
-                        ["ids", "or_ids", "not_id"].into_iter().fold(named.into(), nested);
-                    ["ids", "and_ids"].into_iter().fold(vec![caller(None), unnamed].into(), nested)
-                }
+            let others = if named.is_empty() {
+                caller(None)
+            } else {
+                let unnamed = ["ids", "or_ids", "not_id"].into_iter().fold(named.into(), nested);
+                ["ids", "and_ids"].into_iter().fold(vec![caller(None), unnamed].into(), nested)
             };
             add(WILDCARD, &self.others, others);
         }
@@ -559,9 +557,8 @@ mod tests {
 
     fn compares(matcher: &Json, value: &str) -> bool {
         let (way, given) = matcher.as_object().and_then(|it| it.iter().next()).expect("a matcher");
-        let folded = |text: &str| match matcher["ignore_case"] == true {
-            true => text.to_lowercase(),
-            false => text.to_owned(),
+        let folded = |text: &str| {
+            if matcher["ignore_case"] == true { text.to_lowercase() } else { text.to_owned() }
         };
         let part = folded(given.as_str().unwrap_or_default());
         match way.as_str() {

@@ -70,12 +70,10 @@ impl Policy {
         let is_prefix = |prefix: &String| {
             path.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix.as_bytes()))
         };
-        match self.blocked.iter().any(is_prefix) {
-            true => Err(Failure::new(
-                StatusCode::FORBIDDEN,
-                "Endpoint is blocked by agent configuration",
-            )),
-            false => Ok(()),
+        if self.blocked.iter().any(is_prefix) {
+            Err(Failure::new(StatusCode::FORBIDDEN, "Endpoint is blocked by agent configuration"))
+        } else {
+            Ok(())
         }
     }
 

@@ -526,9 +526,10 @@ impl KeyStream {
         // A deleted key may represent a recursive delete. The remaining keys then determine which
         // ones were deleted.
         let is_tree = |key: &Key| under(key).any(|other| other != key);
-        let left = match changes.deleted.iter().any(|(key, _)| is_tree(key)) {
-            true => self.source.known_keys(&self.prefix).await?,
-            false => BTreeSet::new(),
+        let left = if changes.deleted.iter().any(|(key, _)| is_tree(key)) {
+            self.source.known_keys(&self.prefix).await?
+        } else {
+            BTreeSet::new()
         };
         let mut changed: BTreeSet<&Key> = changes.entries.iter().map(|entry| &entry.key).collect();
         let mut events = Vec::new();

@@ -159,11 +159,10 @@ impl Runner {
                     thresholds.take(outcome.status, current.unwrap_or(Status::Critical))
                 {
                     let held = damper.take(status, Instant::now());
-                    let output = match held == status {
-                        true => outcome.output,
-                        false => {
-                            format!("Flapping, held at {held} until stable: {}", outcome.output)
-                        }
+                    let output = if held == status {
+                        outcome.output
+                    } else {
+                        format!("Flapping, held at {held} until stable: {}", outcome.output)
                     };
                     local.runner.report(&id, generation, &Outcome { status: held, output });
                 }

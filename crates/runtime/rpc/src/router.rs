@@ -291,11 +291,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_blocking_query_gives_up_its_only_server_when_that_is_frozen() {
-        let pool =
-            ConnectionPool::with_transport(|_, method, _, _| match method == Method::Ping as u8 {
-                true => Box::pin(async { Err(CallError::Lost("timeout".to_owned())) }),
-                false => Box::pin(std::future::pending()),
-            });
+        let pool = ConnectionPool::with_transport(|_, method, _, _| {
+            if method == Method::Ping as u8 {
+                Box::pin(async { Err(CallError::Lost("timeout".to_owned())) })
+            } else {
+                Box::pin(std::future::pending())
+            }
+        });
         let directory = Directory::new(pool.clone(), None);
         directory.update_from_gossip(vec![server("a", "10.0.0.1:8300")]);
         let router = Router::new("dc1", pool, directory).with_hold(Duration::from_secs(1));

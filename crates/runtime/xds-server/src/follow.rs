@@ -284,12 +284,10 @@ impl InputQuery {
         let (mut last, mut failures, token) = (Last::default(), 0, self.source.token.clone());
         loop {
             // Many large results would otherwise occupy all threads that serve requests.
-            let read = match last.is_large {
-                true => {
-                    Box::pin(run_expensive(Trust::Authenticated, &token, self.refresh(&mut last)))
-                        .await
-                }
-                false => self.refresh(&mut last).await,
+            let read = if last.is_large {
+                Box::pin(run_expensive(Trust::Authenticated, &token, self.refresh(&mut last))).await
+            } else {
+                self.refresh(&mut last).await
             };
             match read {
                 Ok(streams) => {

@@ -32,9 +32,10 @@ pub fn server(input: &Input<'_>) -> ConfigMap {
     let plan_state = input.plan_state;
     // After the cluster was bootstrapped, a server without data may only join. Otherwise, empty
     // servers could bootstrap a second cluster.
-    let mut bootstrap = match plan_state.forbids_bootstrap() {
-        true => json!({}),
-        false => json!({"bootstrap_expect": plan_state.size_or(input.spec().server.replicas)}),
+    let mut bootstrap = if plan_state.forbids_bootstrap() {
+        json!({})
+    } else {
+        json!({"bootstrap_expect": plan_state.size_or(input.spec().server.replicas)})
     };
     if let Some(recovery) = &plan_state.recovery {
         bootstrap["recover_raft"] = json!({"id": recovery.id, "peers": recovery.peers});

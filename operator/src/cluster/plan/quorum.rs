@@ -105,9 +105,10 @@ fn recover(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
         .filter(is_old)
         .map(|pod| pod.name.clone())
         .collect();
-    let step = match pods.is_empty() {
-        true => Step::wait(RECOVER, "AwaitLeader", "", "the remaining servers to elect a leader"),
-        false => Step::new(RECOVER, "RestartSurvivors", "", Action::Restart { pods }),
+    let step = if pods.is_empty() {
+        Step::wait(RECOVER, "AwaitLeader", "", "the remaining servers to elect a leader")
+    } else {
+        Step::new(RECOVER, "RestartSurvivors", "", Action::Restart { pods })
     };
     (Some(step), None)
 }

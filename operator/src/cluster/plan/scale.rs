@@ -99,9 +99,10 @@ pub fn resize(inputs: &PlanInputs<'_>) -> Option<Step> {
         return Some(shrink(inputs, &inputs.name(size - 1)));
     }
     if size < desired {
-        return Some(match inputs.all_well() {
-            true => Step::resize(UP, "", desired),
-            false => Step::wait(UP, "AwaitServers", "", &inputs.awaited()),
+        return Some(if inputs.all_well() {
+            Step::resize(UP, "", desired)
+        } else {
+            Step::wait(UP, "AwaitServers", "", &inputs.awaited())
         });
     }
     let voters = i32::try_from(inputs.observed.voters()).unwrap_or(i32::MAX);

@@ -193,9 +193,10 @@ impl TlsSettings {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(refused)?;
-        let trust = match self.skip_verify {
-            true => ServerTrust::any(provider),
-            false => ServerTrust::new(provider, self.authorities()?, Names::OfHost),
+        let trust = if self.skip_verify {
+            ServerTrust::any(provider)
+        } else {
+            ServerTrust::new(provider, self.authorities()?, Names::OfHost)
         };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust));
         let mut config = match (&self.cert_file, &self.key_file) {

@@ -73,12 +73,10 @@ impl GossipCore {
             encryption.keyring.keys().iter().map(|key| STANDARD.encode(key)).collect();
         let primary = all.first().cloned().unwrap_or_default();
         for count in (0..=all.len()).rev() {
-            let message = match count == all.len() {
-                true => String::new(),
-                false => format!(
-                    "Truncated key list response, showing first {count} of {} keys",
-                    all.len()
-                ),
+            let message = if count == all.len() {
+                String::new()
+            } else {
+                format!("Truncated key list response, showing first {count} of {} keys", all.len())
             };
             let keys = all[..count].to_vec();
             let payload =

@@ -9,11 +9,12 @@ use crate::request::RequestError;
 
 /// Returns an error if an ID is not a UUID, with the text of Consul's state store.
 pub(super) fn check_id(kind: &str, id: &str) -> Result<(), RequestError> {
-    match is_uuid(id) {
-        true => Ok(()),
-        false => Err(RequestError::failed(format!(
+    if is_uuid(id) {
+        Ok(())
+    } else {
+        Err(RequestError::failed(format!(
             "failed acl {kind} lookup: index error: UUID must be 36 characters"
-        ))),
+        )))
     }
 }
 

@@ -16,9 +16,12 @@ pub(super) fn all(view: &View, segment: Option<&str>) -> Rows {
 /// Returns the coordinates of a node, with the name in the request's spelling.
 pub(super) fn of_node(view: &View, node: &NodeName, segment: Option<&str>) -> Rows {
     let wanted = |row: &&Arc<NodeCoordinate>| segment.is_none_or(|segment| row.segment == segment);
-    let named = |row: &Arc<NodeCoordinate>| match row.node == *node {
-        true => Arc::clone(row),
-        false => Arc::new(NodeCoordinate { node: node.clone(), ..NodeCoordinate::clone(row) }),
+    let named = |row: &Arc<NodeCoordinate>| {
+        if row.node == *node {
+            Arc::clone(row)
+        } else {
+            Arc::new(NodeCoordinate { node: node.clone(), ..NodeCoordinate::clone(row) })
+        }
     };
     Rows::Coordinates(view.coordinates_of(node).filter(wanted).map(named).collect())
 }

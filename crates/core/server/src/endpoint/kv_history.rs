@@ -38,9 +38,10 @@ pub(super) fn at(
     index: u64,
     is_recurse: bool,
 ) -> Result<Rows, RequestError> {
-    let found = match is_recurse {
-        true => view.kv_under_at(key, index, |key| caller.allows(Resource::Key, key, Level::Read)),
-        false => view.kv_at(key, index).map(|entry| entry.into_iter().collect()),
+    let found = if is_recurse {
+        view.kv_under_at(key, index, |key| caller.allows(Resource::Key, key, Level::Read))
+    } else {
+        view.kv_at(key, index).map(|entry| entry.into_iter().collect())
     };
     found.map(Rows::Kv).map_err(refused)
 }

@@ -61,9 +61,12 @@ pub(super) fn prepare(
     let excess = view.txn_cost(&prepared).err();
     if !caller.is_unrestricted() {
         let is_ordinary = registration::applies_to_txn(&prepared);
-        let authorize = |written: &_| match is_ordinary {
-            true => registration::authorize(caller, written, view),
-            false => objects::authorize(caller, written),
+        let authorize = |written: &_| {
+            if is_ordinary {
+                registration::authorize(caller, written, view)
+            } else {
+                objects::authorize(caller, written)
+            }
         };
         let may_try = |written: &_| excess.is_none() && authorize(written).is_ok();
         for (op_index, written) in

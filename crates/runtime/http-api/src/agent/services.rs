@@ -159,12 +159,13 @@ pub async fn service_maintenance(call: &Call<'_>) -> HttpResult {
     }
     let enable = enable_of(call)?;
     let local = &call.state.agent.local;
-    let change = || match enable {
-        true => {
+    let change = || {
+        if enable {
             let check = local.shared_maintenance(&id, call.query.text("reason"));
             SharedChange::RegisterCheck(Box::new(ProbedCheck::from(&check)))
+        } else {
+            SharedChange::EndMaintenance(id.clone())
         }
-        false => SharedChange::EndMaintenance(id.clone()),
     };
     if shared::change(call, Named::Service(&id), change).await? {
         return done();

@@ -124,9 +124,10 @@ impl Fetched {
         let (head, mut body) = self.response.into_parts();
         let encoding =
             head.headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes).unwrap_or_default();
-        let mut output = match self.decompresses && encoding.eq_ignore_ascii_case(b"gzip") {
-            true => Output::Gzip(Box::new(GzDecoder::new(Tail::new(limit)))),
-            false => Output::Plain(Tail::new(limit)),
+        let mut output = if self.decompresses && encoding.eq_ignore_ascii_case(b"gzip") {
+            Output::Gzip(Box::new(GzDecoder::new(Tail::new(limit))))
+        } else {
+            Output::Plain(Tail::new(limit))
         };
         let mut total = 0;
         while let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await {

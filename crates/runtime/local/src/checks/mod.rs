@@ -74,9 +74,10 @@ impl CheckContext {
     ) -> Outcome {
         let is_program =
             matches!(action, Action::Script(_) | Action::Docker { .. } | Action::OsService(_));
-        let own = match is_program {
-            true => &self.programs,
-            false => &self.reserves[self.hasher.hash_one(token) as usize % POOL_LANES],
+        let own = if is_program {
+            &self.programs
+        } else {
+            &self.reserves[self.hasher.hash_one(token) as usize % POOL_LANES]
         };
         // The semaphores are never closed, so this always returns a permit.
         let _turn = tokio::select! {

@@ -83,9 +83,10 @@ fn authorities(
     settings: &TlsProtocol,
     more: &[CertificateDer<'static>],
 ) -> Result<Authorities, TlsError> {
-    let mut found = match settings.has_authorities() {
-        true => read_authorities(settings.ca_file.as_deref(), settings.ca_path.as_deref())?,
-        false => Authorities::default(),
+    let mut found = if settings.has_authorities() {
+        read_authorities(settings.ca_file.as_deref(), settings.ca_path.as_deref())?
+    } else {
+        Authorities::default()
     };
     for certificate in more {
         found.add(certificate.clone()).map_err(|error| refused(&error))?;

@@ -28,11 +28,12 @@ pub(super) async fn maintain_ca(context: &LeaderContext) {
         let view = context.raft.reader().view();
         let (given, now) = (Json::Object(context.mesh.ca_config.clone()), SystemTime::now());
         // Other tasks wait for the primary datacenter and for Vault.
-        let initialized = match context.local.replicator().is_from_primary()
+        let initialized = if context.local.replicator().is_from_primary()
             || context.mesh.ca_provider == CaProvider::Vault
         {
-            true => Ok(None),
-            false => connect_ca::initialize(&view, &given, Uuid::new_v4().to_string(), now),
+            Ok(None)
+        } else {
+            connect_ca::initialize(&view, &given, Uuid::new_v4().to_string(), now)
         };
         match initialized {
             Ok(Some(command)) => Some(command),

@@ -314,10 +314,11 @@ async fn ensure_acl(context: &LeaderContext) {
     let new_id = || uuid::Uuid::new_v4().to_string();
     let inputs = Context { now: now(), new_id: &new_id, reset_index: 0, datacenter: "" };
     let view = context.raft.reader().view();
-    let commands = match context.local.replicator().is_from_primary() {
+    let commands = if context.local.replicator().is_from_primary() {
         // All other objects are replicated from the primary datacenter.
-        true => acl::server_secret::renew(&view, &new_id, inputs.now).into_iter().collect(),
-        false => acl::write::initialize(&view, &context.tokens.initial_management(), &inputs),
+        acl::server_secret::renew(&view, &new_id, inputs.now).into_iter().collect()
+    } else {
+        acl::write::initialize(&view, &context.tokens.initial_management(), &inputs)
     };
     for command in commands.into_iter().chain(acl::write::reap(&view, inputs.now)) {
         if let Err(ProposeError::Failed(error)) =

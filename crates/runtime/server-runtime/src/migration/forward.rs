@@ -24,9 +24,10 @@ impl Server {
         token: &Token,
         request: &Forwarded,
     ) -> Result<MigrationReply, ProposeError> {
-        let reply = match request.is_read() {
-            true => self.forward_read(token, request).await?,
-            false => self.forward_write(token, request).await?,
+        let reply = if request.is_read() {
+            self.forward_read(token, request).await?
+        } else {
+            self.forward_write(token, request).await?
         };
         let Some(reply) = reply else { return Ok(MigrationReply::Switched) };
         let headers = reply.headers.iter().filter_map(|(name, value)| {

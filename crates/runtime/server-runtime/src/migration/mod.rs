@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use migration::Source;
 use model::{MemberStatus, MigrationPhase, MigrationStatus, Token, TxnOp};
-use parking_lot::Mutex;
 use raft::node::ProposeError;
 use serf::member_tags::{self, AgentKind};
 use server::request::migration::{Forwarded, MigrationReply, MigrationRequest};

@@ -156,9 +156,10 @@ async fn handshake(stream: TcpStream, shared: &Shared) -> Result<TlsStream<TcpSt
         return start.into_stream(configured).await.map_err(failed);
     }
     let identity = shared.certificate.current(&shared.server).await?;
-    let config = match is_peer {
-        true => tls_config(identity, ALPN, None)?,
-        false => tls_config(identity, HTTP2, shared.tls.grpc_client_verifier())?,
+    let config = if is_peer {
+        tls_config(identity, ALPN, None)?
+    } else {
+        tls_config(identity, HTTP2, shared.tls.grpc_client_verifier())?
     };
     start.into_stream(Arc::new(config)).await.map_err(failed)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use model::{KvChange, KvVerb, Registration};
+use model::{KvChange, KvVerb};
 use raft::node::ProposeError;
 use raft::settings::MULTIPLIER_MAX;
 use rpc::message::Method;

@@ -188,9 +188,10 @@ impl Reader<'_> {
 
     fn number(&mut self) -> Result<Value, WrongText> {
         let word = self.word(|letter| letter.is_ascii_digit() || letter == '.');
-        match word.contains('.') {
-            true => word.parse().map(Value::Real).map_err(|_| WrongText::Format),
-            false => word.parse().map(Value::Number).map_err(|_| WrongText::Format),
+        if word.contains('.') {
+            word.parse().map(Value::Real).map_err(|_| WrongText::Format)
+        } else {
+            word.parse().map(Value::Number).map_err(|_| WrongText::Format)
         }
     }
 
