@@ -12,7 +12,6 @@ use budget::threads::Protocol;
 use cli::agent::parse_with;
 use config::{AutoConfigMethod, Config, Loaded, Source};
 use model::version::{CONCORD_VERSION, CONSUL_API_VERSION};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use telemetry::log::{self, FileSettings, RotatingFile, Syslog};
 use tokio::runtime::Runtime;
 
@@ -115,7 +114,8 @@ fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
     for warning in &loaded.warnings {
         tracing::warn!(target: "agent::agent", "{warning}");
     }
-    if let Err(error) = raise_open_files() {
+    // The usual 1,024 are fewer than the connections that an agent accepts.
+    if let Err(error) = platform::raise_open_files(OPEN_FILES) {
         tracing::warn!(target: "agent::agent", %error, "cannot raise the limit of open files");
     }
     let workers = workers(loaded.config.server);
@@ -123,13 +123,6 @@ fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
     let runtime =
         runtime.worker_threads(workers).thread_stack_size(STACK_BYTES).enable_all().build();
     Ok((loaded, runtime.context("cannot start threads")?))
-}
-
-/// Raises the soft limit of open files. The usual 1,024 are fewer than the connections that an agent
-/// accepts.
-fn raise_open_files() -> nix::Result<()> {
-    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, soft.max(OPEN_FILES.min(hard)), hard)
 }
 
 /// Opens the log destinations.

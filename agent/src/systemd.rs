@@ -2,7 +2,6 @@
 //! `Type=notify-reload` wait for them. Does nothing if `NOTIFY_SOCKET` is not set.
 
 use std::ffi::OsString;
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -76,7 +75,7 @@ impl Notifier {
 
 fn open(name: &OsString) -> std::io::Result<(UnixDatagram, SocketAddr)> {
     let address = match name.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
+        Some(name) => platform::abstract_address(name)?,
         None => SocketAddr::from_pathname(name)?,
     };
     let socket = UnixDatagram::unbound()?;

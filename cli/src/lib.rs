@@ -1,6 +1,5 @@
 //! The command line: one file per command, one row per command here.
 
-use std::path::Path;
 use std::process::ExitCode;
 
 /// Replaces the macro of the standard library, which panics if the reader has gone, as in
@@ -116,6 +115,7 @@ pub static COMMANDS: &[Command] = &[
     mesh::ca::GET_CONFIG,
     mesh::ca::SET_CONFIG,
     mesh::envoy::COMMAND,
+    #[cfg(target_os = "linux")]
     mesh::node_proxy::COMMAND,
     mesh::proxy::COMMAND,
     mesh::redirect_traffic::COMMAND,
@@ -212,9 +212,10 @@ pub static COMMANDS: &[Command] = &[
 #[must_use]
 pub fn run(words: &[String], start: StartAgent) -> ExitCode {
     // The helper of the node proxy installs this program under another name.
+    #[cfg(target_os = "linux")]
     if std::env::args_os()
         .next()
-        .is_some_and(|program| Path::new(&program).ends_with(node_proxy::plugin::NAME))
+        .is_some_and(|program| std::path::Path::new(&program).ends_with(node_proxy::plugin::NAME))
     {
         return node_proxy::plugin::program::run();
     }

@@ -287,10 +287,10 @@ pub(crate) async fn end(
     descendants: &Descendants,
 ) -> std::io::Result<ExitStatus> {
     let started = Instant::now();
-    let mut signal = Some(Signal::SIGTERM);
+    let (mut signal, mut left) = (Some(Signal::SIGTERM), Vec::new());
     loop {
         let status = child.try_wait()?;
-        let left = descendants.reap_and_list(pid_of(child));
+        left = descendants.reap_and_list(pid_of(child), &left);
         if let Some(status) = status.filter(|_| left.is_empty()) {
             return Ok(status);
         }
@@ -312,7 +312,7 @@ pub(crate) async fn end(
 async fn wait(child: &mut Child, descendants: &Descendants) -> std::io::Result<ExitStatus> {
     let mut exits = signal(SignalKind::child())?;
     loop {
-        descendants.reap_and_list(pid_of(child));
+        descendants.reap_and_list(pid_of(child), &[]);
         tokio::select! {
             status = child.wait() => return status,
             _ = async { tokio::join!(exits.recv(), sleep(REAP_PAUSE)) } => {}
@@ -342,13 +342,11 @@ struct Signals(mpsc::UnboundedReceiver<Signal>);
 
 impl Signals {
     fn listen() -> std::io::Result<Self> {
-        const ALL: [Signal; 18] = [
+        const ALL: [Signal; 16] = [
             Signal::SIGABRT,
             Signal::SIGALRM,
             Signal::SIGIO,
             Signal::SIGPROF,
-            Signal::SIGPWR,
-            Signal::SIGSTKFLT,
             Signal::SIGSYS,
             Signal::SIGTRAP,
             Signal::SIGVTALRM,
@@ -364,11 +362,11 @@ impl Signals {
         ];
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut streams = Vec::new();
-        for kind in ALL {
+        for &kind in ALL.iter().chain(platform::OTHER_FATAL_SIGNALS) {
             streams.push((signal(SignalKind::from_raw(kind as i32))?, kind));
         }
         // Real-time signals would end this process too. Emulators reserve some of them.
-        for number in nix::libc::SIGRTMIN()..=nix::libc::SIGRTMAX() {
+        for number in platform::real_time_signals() {
             streams.extend(signal(SignalKind::from_raw(number)).map(|it| (it, Signal::SIGTERM)));
         }
         for (mut stream, kind) in streams {

@@ -99,7 +99,7 @@ pub fn host() -> Host {
     let interfaces = nix::ifaddrs::getifaddrs()
         .map(|all| all.filter_map(|entry| interface(&entry)).collect())
         .unwrap_or_default();
-    Host { name, interfaces, default_interface: default_interface().unwrap_or_default() }
+    Host { name, interfaces, default_interface: platform::default_interface().unwrap_or_default() }
 }
 
 fn interface(entry: &nix::ifaddrs::InterfaceAddress) -> Option<Interface> {
@@ -134,14 +134,4 @@ fn interface(entry: &nix::ifaddrs::InterfaceAddress) -> Option<Interface> {
     let mtu = fs::read_to_string(format!("/sys/class/net/{}/mtu", entry.interface_name));
     let mtu = mtu.ok().and_then(|text| text.trim().parse().ok()).unwrap_or_default();
     Some(Interface { prefix, mtu, flags, ..bare })
-}
-
-/// Returns the interface of the default route, from the kernel's IPv4 routing table.
-fn default_interface() -> Option<String> {
-    let table = fs::read_to_string("/proc/net/route").ok()?;
-    let mut routes = table.lines().skip(1).map(|line| line.split_whitespace());
-    routes.find_map(|mut fields| {
-        let (name, destination) = (fields.next()?, fields.next()?);
-        (destination == "00000000").then(|| name.to_owned())
-    })
 }

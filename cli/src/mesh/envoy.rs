@@ -1,6 +1,5 @@
 //! `consul connect envoy`: starts Envoy as the proxy of a service.
 
-use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::process::CommandExt as _;
@@ -10,7 +9,6 @@ use std::process;
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, QueryOptions};
 use model::Json;
-use nix::sys::memfd::{MFdFlags, memfd_create};
 use proxy::registration::{sidecar_of, with_defaults};
 use xds::bootstrap::{Bootstrap, Prometheus, PrometheusTls, bind_address};
 
@@ -216,10 +214,9 @@ fn run(parsed: &Parsed) -> Outcome {
 /// Replaces this process by Envoy. It only returns with an error.
 fn start(parsed: &Parsed, configuration: &[u8]) -> Outcome {
     let binary = parsed.text(ENVOY_BINARY).unwrap_or("envoy");
-    // The file is in memory, because it contains the token, and stays open in Envoy.
-    let file = memfd_create(c"envoy-bootstrap.json", MFdFlags::empty());
-    let mut file = std::fs::File::from(file.context("cannot create a file in memory")?);
-    file.write_all(configuration).context("cannot write the configuration for Envoy")?;
+    // The file has no name, because it contains the token.
+    let file = platform::inherited_file(configuration)
+        .context("cannot write the configuration for Envoy")?;
     let mut command = process::Command::new(binary);
     // Settings of Envoy can copy its environment into requests and logs.
     command.env_remove("CONSUL_HTTP_TOKEN").env_remove("CONSUL_HTTP_AUTH");

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::Client;
-use nix::sys::resource::Resource::RLIMIT_NOFILE;
-use nix::sys::resource::{getrlimit, setrlimit};
 use proxy::registration::{SelfRegistration, settings_of, sidecar_of};
 use proxy::{Inbound, ProxyConfig, Upstream, UpstreamKind};
 use telemetry::log;
@@ -137,9 +135,7 @@ pub(super) fn start(
         ..log::LogSettings::default()
     })?;
     // Each connection needs two descriptors, and the usual soft limit is 1,024.
-    if let Err(error) =
-        getrlimit(RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(RLIMIT_NOFILE, hard, hard))
-    {
+    if let Err(error) = platform::raise_open_files(u64::MAX) {
         tracing::warn!(target: "agent::proxy", %error, "cannot raise the limit of open files");
     }
     let workers = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);

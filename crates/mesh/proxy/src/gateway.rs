@@ -25,7 +25,7 @@ use crate::metrics::Purpose;
 use crate::monitor::Monitor;
 use crate::server_name::Destination;
 use crate::shared::Proxy;
-use crate::tunnel::{splice, tune};
+use crate::tunnel::tune;
 
 /// Accepts connections until `stop` is cancelled.
 pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, stop: CancellationToken) {
@@ -89,7 +89,7 @@ async fn handle(
                 // An end that breaks is the business of the applications.
                 let sent = hello.bytes.len() as u64;
                 drop(hello.bytes);
-                record.add_bytes(sent, splice(&mut caller, &mut stream).await);
+                record.add_bytes(sent, platform::splice(&mut caller, &mut stream).await);
                 return Ok(());
             }
             Ok(Err(error)) => cause = error.into(),

@@ -124,12 +124,3 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Draining<'_, S> {
         self.write((), |stream| Pin::new(stream).poll_shutdown(context))
     }
 }
-
-/// Copies between two plain connections without passing the bytes through this program, until both
-/// directions are closed. Returns the number of bytes from the first to the second, and back.
-///
-/// # Errors
-/// Fails when a connection breaks.
-pub async fn splice(first: &mut TcpStream, second: &mut TcpStream) -> io::Result<(u64, u64)> {
-    tokio_splice::zero_copy_bidirectional(first, second).await
-}

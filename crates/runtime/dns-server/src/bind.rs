@@ -4,7 +4,6 @@ use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
 use backend::listen;
-use nix::sys::socket::{setsockopt, sockopt};
 use socket2::Type;
 
 use super::limits::UDP_BUFFER_BYTES;
@@ -71,11 +70,7 @@ fn open_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     // A smaller buffer than requested only drops packets earlier under load.
     let _ = socket.set_recv_buffer_size(UDP_BUFFER_BYTES);
     let _ = socket.set_send_buffer_size(UDP_BUFFER_BYTES);
-    match address {
-        _ if !address.ip().is_unspecified() => {}
-        SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
-        SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
-    }
+    platform::report_destinations(&socket, address)?;
     socket.bind(&address.into())?;
     Ok(socket.into())
 }

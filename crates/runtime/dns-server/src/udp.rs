@@ -8,9 +8,9 @@
 //! Responses stay in the socket's send buffer while a link is congested or a neighbor does not
 //! respond. Half of that buffer is reserved for clients on this machine.
 
-use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{IpAddr, Ipv6Addr, Shutdown, SocketAddr, UdpSocket};
-use std::os::fd::{AsFd, AsRawFd};
+use std::io;
+use std::net::UdpSocket;
+use std::os::fd::AsFd;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,12 +20,7 @@ use backend::failures::Failures;
 use dns::Transport;
 use futures::FutureExt as _;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::socket::{
-    ControlMessage, ControlMessageOwned, MsgFlags, MultiHeaders, RecvMsg, SockaddrStorage,
-    recvmmsg, sendmmsg,
-};
-use nix::{cmsg_space, libc};
-use socket2::SockRef;
+use platform::{Inbox, Packet, send_from};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -53,46 +48,13 @@ impl Socket {
     }
 }
 
-/// Addresses of the client and, for a wildcard socket, the one that received the request.
-#[derive(Clone, Copy)]
-struct Route {
-    client: SocketAddr,
-    destination: Option<Destination>,
-}
-
-impl Route {
-    /// Returns whether the client is known to be on this machine.
-    fn is_local(self) -> bool {
-        let client = self.client.ip();
-        let is_loopback = |ip: IpAddr| ip.to_canonical().is_loopback();
-        is_loopback(client)
-            || self.destination.is_some_and(|it| it.ip == client || is_loopback(it.ip))
-    }
-}
-
-/// Address of this machine that received a request.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Destination {
-    ip: IpAddr,
-    /// Index of the interface for a link-local IPv6 address. For others it is 0, so that the
-    /// routing table decides.
-    interface: u32,
-}
-
-/// Request or response.
-struct Packet {
-    bytes: Vec<u8>,
-    route: Route,
-}
-
 /// Ends the threads of a socket when it is dropped.
 struct Closing(Arc<Socket>);
 
 impl Drop for Closing {
     fn drop(&mut self) {
         self.0.is_closed.store(true, Ordering::SeqCst);
-        // This wakes all readers, although it returns an error for a socket without a peer.
-        let _ = SockRef::from(&self.0.udp).shutdown(Shutdown::Read);
+        platform::wake_receivers(&self.0.udp);
     }
 }
 
@@ -120,7 +82,7 @@ pub(super) fn serve(
 
 /// Handles requests until the socket is closed.
 fn respond(server: &Current, socket: &Arc<Socket>, stop: &CancellationToken) {
-    let mut inbox = Inbox::new();
+    let mut inbox = Inbox::new(UDP_BATCH_MAX, UDP_REQUEST_BYTES_MAX);
     while !socket.is_closed.load(Ordering::SeqCst) {
         match inbox.receive(&socket.udp) {
             Ok(requests) => handle_batch(&server.load_full(), socket, stop, requests),
@@ -163,51 +125,6 @@ fn handle_batch(
     send(&socket.udp, responses);
 }
 
-/// Buffers for a batch of requests from one socket.
-struct Inbox {
-    buffers: Vec<[u8; UDP_REQUEST_BYTES_MAX]>,
-    /// The system shortens their lengths to those of the last address and control message, which
-    /// are the same for all packets of a socket.
-    headers: MultiHeaders<SockaddrStorage>,
-}
-
-impl Inbox {
-    fn new() -> Self {
-        let control = cmsg_space!(libc::in6_pktinfo);
-        Self {
-            buffers: vec![[0; UDP_REQUEST_BYTES_MAX]; UDP_BATCH_MAX],
-            headers: MultiHeaders::preallocate(UDP_BATCH_MAX, Some(control)),
-        }
-    }
-
-    /// Waits for a request, and returns it with those that have arrived after it.
-    fn receive(&mut self, socket: &UdpSocket) -> nix::Result<Vec<Packet>> {
-        let mut parts = Vec::from_iter(self.buffers.iter_mut().map(|it| [IoSliceMut::new(it)]));
-        let flags = MsgFlags::MSG_WAITFORONE;
-        let messages = recvmmsg(socket.as_raw_fd(), &mut self.headers, &mut parts, flags, None)?;
-        let packet = |message: RecvMsg<'_, '_, _>| {
-            Some(Packet { route: route_of(&message)?, bytes: message.iovs().next()?.to_vec() })
-        };
-        Ok(messages.filter_map(packet).collect())
-    }
-}
-
-fn route_of(message: &RecvMsg<'_, '_, SockaddrStorage>) -> Option<Route> {
-    let client = to_socket_address(message.address.as_ref()?)?;
-    let destination = message.cmsgs().ok()?.find_map(|control| match control {
-        ControlMessageOwned::Ipv4PacketInfo(info) => {
-            Some(Destination { ip: info.ipi_addr.s_addr.to_ne_bytes().into(), interface: 0 })
-        }
-        ControlMessageOwned::Ipv6PacketInfo(info) => {
-            let ip = Ipv6Addr::from(info.ipi6_addr.s6_addr);
-            let interface = if ip.is_unicast_link_local() { info.ipi6_ifindex } else { 0 };
-            Some(Destination { ip: ip.into(), interface })
-        }
-        _ => None,
-    });
-    Some(Route { client, destination })
-}
-
 /// Sends responses without blocking. One that cannot be sent is dropped, and its client retries.
 fn send(socket: &UdpSocket, mut responses: Vec<Packet>) {
     if responses.iter().any(|it| !it.route.is_local()) && is_half_full(socket) {
@@ -238,44 +155,11 @@ fn is_half_full(socket: &UdpSocket) -> bool {
     poll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
 }
 
-/// Sends responses until one fails. Returns their number, or the error of the first one.
-fn send_from(
-    socket: &UdpSocket,
-    source: Option<Destination>,
-    responses: &[Packet],
-) -> nix::Result<usize> {
-    let (v4, v6);
-    let (control, space) = match source {
-        None => None,
-        Some(Destination { ip: IpAddr::V4(ip), .. }) => {
-            let nowhere = libc::in_addr { s_addr: 0 };
-            let source = libc::in_addr { s_addr: u32::from_ne_bytes(ip.octets()) };
-            v4 = libc::in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: source, ipi_addr: nowhere };
-            Some((ControlMessage::Ipv4PacketInfo(&v4), cmsg_space!(libc::in_pktinfo)))
-        }
-        Some(Destination { ip: IpAddr::V6(ip), interface }) => {
-            let source = libc::in6_addr { s6_addr: ip.octets() };
-            v6 = libc::in6_pktinfo { ipi6_addr: source, ipi6_ifindex: interface };
-            Some((ControlMessage::Ipv6PacketInfo(&v6), cmsg_space!(libc::in6_pktinfo)))
-        }
-    }
-    .unzip();
-    let clients = responses.iter().map(|it| Some(SockaddrStorage::from(it.route.client)));
-    let clients = Vec::from_iter(clients);
-    let parts = Vec::from_iter(responses.iter().map(|it| [IoSlice::new(&it.bytes)]));
-    let mut headers = MultiHeaders::preallocate(responses.len(), space);
-    let (socket, flags) = (socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
-    Ok(sendmmsg(socket, &mut headers, &parts, &clients, control.as_slice(), flags)?.count())
-}
-
-fn to_socket_address(address: &SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = address.as_sockaddr_in().map(|v4| SocketAddr::from((v4.ip(), v4.port())));
-    v4.or_else(|| address.as_sockaddr_in6().map(|v6| SocketAddr::V6((*v6).into())))
-}
-
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
+    use std::net::{IpAddr, Ipv4Addr};
+
+    use platform::Route;
 
     use super::*;
     use crate::tests::{WAIT, backend_with, question, server};
@@ -298,7 +182,8 @@ mod tests {
                 client
             };
             let clients = Vec::from_iter((0..40).map(request));
-            let (mut inbox, mut packets) = (Inbox::new(), Vec::new());
+            let (mut inbox, mut packets) =
+                (Inbox::new(UDP_BATCH_MAX, UDP_REQUEST_BYTES_MAX), Vec::new());
             while packets.len() < clients.len() {
                 packets.extend(inbox.receive(&listener.udp).unwrap());
             }

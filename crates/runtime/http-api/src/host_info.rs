@@ -7,7 +7,6 @@ use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use model::Json;
-use nix::sys::statvfs::statvfs;
 use serde_json::{Map, json};
 use sysinfo::{ProcessRefreshKind, RefreshKind, System};
 
@@ -130,11 +129,8 @@ fn host() -> Result<Json, sysinfo::Error> {
 }
 
 fn disk(path: &str) -> Result<Json, String> {
-    let facts = statvfs(path).map_err(|error| format!("statvfs {path}: {error}"))?;
-    let block = facts.fragment_size();
-    let (total, free) = (facts.blocks() * block, facts.blocks_available() * block);
-    let used = (facts.blocks() - facts.blocks_free()) * block;
-    let (inodes, inodes_free) = (facts.files(), facts.files_free());
+    let platform::DiskUsage { total, used, free, inodes, inodes_free } =
+        platform::disk_usage(path.as_ref()).map_err(|error| format!("statvfs {path}: {error}"))?;
     Ok(json!({
         "path": path,
         "fstype": filesystem(path),

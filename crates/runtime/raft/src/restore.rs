@@ -169,8 +169,7 @@ impl RaftNode {
     /// Checks the free disk space before a restore, because a full disk stops all writes.
     fn check_space(&self, size: u64) -> Result<(), RequestError> {
         let Some(dir) = &self.settings.data_dir else { return Ok(()) };
-        let Ok(disk) = nix::sys::statvfs::statvfs(dir) else { return Ok(()) };
-        let free = disk.blocks_available().saturating_mul(disk.fragment_size());
+        let Ok(platform::DiskUsage { free, .. }) = platform::disk_usage(dir) else { return Ok(()) };
         let needed = size.saturating_mul(2).saturating_add(SPARE_BYTES);
         if free < needed {
             return Err(RequestError::failed(format!(

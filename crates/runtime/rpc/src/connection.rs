@@ -287,9 +287,10 @@ pub fn tune(stream: &TcpStream) -> std::io::Result<()> {
         .with_interval(limits::KEEPALIVE_INTERVAL)
         .with_retries(limits::KEEPALIVE_RETRIES);
     socket.set_tcp_keepalive(&keepalive)?;
-    socket.set_tcp_user_timeout(Some(
+    platform::set_user_timeout(
+        stream,
         limits::KEEPALIVE_IDLE + limits::KEEPALIVE_INTERVAL * limits::KEEPALIVE_RETRIES,
-    ))
+    )
 }
 
 /// Writes frames until the queue or the connection closes. Queued frames are combined into one
