@@ -11,6 +11,8 @@ use model::Json;
 use server::acl::login::{JwtMethod, KeySource};
 use tokio::time::Instant;
 
+use super::error::LoginError;
+
 /// Time for which keys are cached.
 const AGE_MAX: Duration = Duration::from_secs(600);
 /// Minimum time before keys are fetched again, regardless of the received tokens.
@@ -65,7 +67,7 @@ type IssuerKey = (String, Vec<u8>);
 pub struct Issuers {
     known: BoundedCache<IssuerKey, (Instant, Arc<IssuerMetadata>)>,
     /// Last failed fetch. Without it, each login would send a request to an overloaded issuer.
-    failures: BoundedCache<IssuerKey, (Instant, String)>,
+    failures: BoundedCache<IssuerKey, (Instant, Arc<LoginError>)>,
 }
 
 impl Default for Issuers {
@@ -81,8 +83,8 @@ impl Issuers {
         method: &JwtMethod,
         bearer: &str,
         now: i64,
-    ) -> Result<Json, String> {
-        let token = read(bearer)?;
+    ) -> Result<Json, LoginError> {
+        let token = Unverified::parse(bearer)?;
         let mut known = self.keys(&method.keys, Age::Cached).await?;
         let mut verified = known.keys.verify(&token, &method.algorithms);
         if verified == Err(JwtError::Signature)
@@ -93,17 +95,21 @@ impl Issuers {
             known = self.keys(&method.keys, Age::Fresh).await?;
             verified = known.keys.verify(&token, &method.algorithms);
         }
-        let claims = verified.map_err(|error| error.to_string())?;
+        let claims = verified?;
         let mut expected = method.expected.clone();
         if expected.issuer.is_empty() {
             expected.issuer.clone_from(&known.issuer);
         }
-        check_claims(claims, &expected, now).map_err(|error| error.to_string())?;
+        check_claims(claims, &expected, now)?;
         Ok(claims.clone())
     }
 
     /// Returns the keys of an issuer.
-    pub async fn keys(&self, source: &KeySource, age: Age) -> Result<Arc<IssuerMetadata>, String> {
+    pub async fn keys(
+        &self,
+        source: &KeySource,
+        age: Age,
+    ) -> Result<Arc<IssuerMetadata>, LoginError> {
         let key = match source {
             KeySource::Static(keys) => {
                 return Ok(Arc::new(IssuerMetadata {
@@ -124,7 +130,7 @@ impl Issuers {
         if let Some((since, failure)) = self.failures.get(&key)
             && since.elapsed() < age.longest().min(FETCH_INTERVAL_MIN)
         {
-            return Err(failure);
+            return Err(LoginError::Keys(failure));
         }
         let fetched = match source {
             KeySource::Static(_) => Ok(IssuerMetadata::default()),
@@ -133,36 +139,32 @@ impl Issuers {
             }
             KeySource::Discovery(url, ca) => discover(url, ca).await,
         };
-        let known = Arc::new(fetched.inspect_err(|failure| {
-            self.failures.insert(key.clone(), (Instant::now(), failure.clone()));
+        let known = Arc::new(fetched.map_err(|failure| {
+            let failure = Arc::new(failure);
+            self.failures.insert(key.clone(), (Instant::now(), Arc::clone(&failure)));
+            LoginError::Keys(failure)
         })?);
         self.known.insert(key, (Instant::now(), Arc::clone(&known)));
         Ok(known)
     }
 }
 
-async fn key_set(url: &str, ca: &str) -> Result<Keys, String> {
-    let set = fetch::json(url, ca, Credential::None, Sent::Nothing)
-        .await
-        .map_err(|error| error.to_string())?;
-    Keys::from_jwks(set.to_string().as_bytes()).map_err(|error| error.to_string())
+async fn key_set(url: &str, ca: &str) -> Result<Keys, LoginError> {
+    let set = fetch::json(url, ca, Credential::None, Sent::Nothing).await?;
+    Ok(Keys::from_jwks(set.to_string().as_bytes())?)
 }
 
-async fn discover(issuer: &str, ca: &str) -> Result<IssuerMetadata, String> {
+async fn discover(issuer: &str, ca: &str) -> Result<IssuerMetadata, LoginError> {
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-    let document = fetch::json(&url, ca, Credential::None, Sent::Nothing)
-        .await
-        .map_err(|error| error.to_string())?;
+    let document = fetch::json(&url, ca, Credential::None, Sent::Nothing).await?;
     let text = |name: &str| document[name].as_str().unwrap_or_default().to_owned();
     let says = text("issuer");
     if says != issuer {
-        return Err(format!(
-            "oidc: issuer did not match the issuer returned by provider, expected {issuer:?} got {says:?}"
-        ));
+        return Err(LoginError::OtherIssuer { expected: issuer.to_owned(), found: says });
     }
     let names = ["jwks_uri", "authorization_endpoint", "token_endpoint"];
     if let Some(name) = names.into_iter().find(|name| !is_endpoint(issuer, &text(name))) {
-        return Err(format!("oidc: the {name} of the provider must be an HTTPS URL"));
+        return Err(LoginError::UnprotectedEndpoint(name));
     }
     Ok(IssuerMetadata {
         keys: key_set(&text("jwks_uri"), ca).await?,
@@ -180,11 +182,6 @@ fn is_endpoint(issuer: &str, url: &str) -> bool {
     let is_unused = url.is_empty() || url.starts_with("urn:");
     let is_protected = url.starts_with("https://") || (is_plain(issuer) && is_plain(url));
     (is_unused || is_protected) && !url.contains(char::is_control)
-}
-
-/// Parses a token before anything is fetched for it.
-pub(super) fn read(bearer: &str) -> Result<Unverified, String> {
-    Unverified::parse(bearer).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use serde_json::json;
 use server::acl::Identity;
 use server::acl::login::KubernetesMethod;
 
-use super::issuer::read;
+use super::error::LoginError;
 
 /// Annotation of a service account that overrides its service name.
 const SERVICE_NAME: &str = "consul.hashicorp.com/service-name";
@@ -16,8 +16,8 @@ const SERVICE_NAME: &str = "consul.hashicorp.com/service-name";
 /// # Errors
 /// Returns an error if the token is invalid or not that of a service account, or if the API server
 /// does not respond.
-pub async fn review(method: &KubernetesMethod, bearer: &Token) -> Result<Identity, String> {
-    read(bearer.secret())?;
+pub async fn review(method: &KubernetesMethod, bearer: &Token) -> Result<Identity, LoginError> {
+    jwt::Unverified::parse(bearer.secret())?;
     let credential = || Credential::Bearer(method.service_account.secret());
     let url = format!("{}/apis/authentication.k8s.io/v1/tokenreviews", method.host);
     let body = json!({
@@ -25,26 +25,23 @@ pub async fn review(method: &KubernetesMethod, bearer: &Token) -> Result<Identit
         "kind": "TokenReview",
         "spec": {"token": bearer.secret()},
     });
-    let response = fetch::json(&url, &method.ca, credential(), Sent::Json(body.to_string()))
-        .await
-        .map_err(|error| error.to_string())?;
+    let response =
+        fetch::json(&url, &method.ca, credential(), Sent::Json(body.to_string())).await?;
     let (namespace, name, uid) = account(&response["status"])?;
     let url = format!("{}/api/v1/namespaces/{namespace}/serviceaccounts/{name}", method.host);
-    let object = fetch::json(&url, &method.ca, credential(), Sent::Nothing)
-        .await
-        .map_err(|error| error.to_string())?;
+    let object = fetch::json(&url, &method.ca, credential(), Sent::Nothing).await?;
     let annotated =
         object["metadata"]["annotations"][SERVICE_NAME].as_str().filter(|name| !name.is_empty());
     Ok(Identity::service_account(namespace, annotated.unwrap_or(name), uid))
 }
 
 /// Returns the namespace, name and UID of the service account in a response.
-fn account(status: &Json) -> Result<(&str, &str, &str), String> {
+fn account(status: &Json) -> Result<(&str, &str, &str), LoginError> {
     if let Some(error) = status["error"].as_str().filter(|error| !error.is_empty()) {
-        return Err(format!("lookup failed: {error}"));
+        return Err(LoginError::Review(error.to_owned()));
     }
     if status["authenticated"] != true {
-        return Err("lookup failed: service account jwt not valid".to_owned());
+        return Err(LoginError::NotAuthenticated);
     }
     let user = &status["user"];
     let parts: Vec<&str> = user["username"].as_str().unwrap_or_default().split(':').collect();
@@ -56,7 +53,7 @@ fn account(status: &Json) -> Result<(&str, &str, &str), String> {
         ["system", "serviceaccount", namespace, name] if fits(namespace) && fits(name) => {
             Ok((namespace, name, user["uid"].as_str().unwrap_or_default()))
         }
-        _ => Err("lookup failed: unexpected username format".to_owned()),
+        _ => Err(LoginError::NoServiceAccount),
     }
 }
 
@@ -69,8 +66,8 @@ mod tests {
         let user =
             |name: &str| json!({"authenticated": true, "user": {"username": name, "uid": "u"}});
         assert_eq!(
-            account(&user("system:serviceaccount:default:web")),
-            Ok(("default", "web", "u"))
+            account(&user("system:serviceaccount:default:web")).unwrap(),
+            ("default", "web", "u")
         );
         for name in [
             "admin",
@@ -88,7 +85,7 @@ mod tests {
             )
             .is_err()
         );
-        assert_eq!(account(&json!({"error": "no"})), Err("lookup failed: no".to_owned()));
+        assert_eq!(account(&json!({"error": "no"})).unwrap_err().to_string(), "lookup failed: no");
         assert!(account(&Json::Null).is_err());
     }
 }

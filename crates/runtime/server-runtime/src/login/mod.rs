@@ -4,6 +4,7 @@
 //! Logins are only processed by the leader, before anything is written to the log. The duration and
 //! the number of concurrent logins are limited, because the callers have no token yet.
 
+mod error;
 mod issuer;
 mod kubernetes;
 mod oidc;
@@ -22,6 +23,7 @@ use server::request::RequestError;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use error::LoginError;
 use issuer::Issuers;
 
 /// Timeout for a login, including all requests to the issuer.
@@ -58,19 +60,14 @@ impl Default for Logins {
 /// Applies the timeout and the concurrency limit.
 async fn bounded<T>(
     slots: &Semaphore,
-    work: impl Future<Output = Result<T, String>>,
+    work: impl Future<Output = Result<T, LoginError>>,
 ) -> Result<T, RequestError> {
     let work = async {
-        let _slot = slots.acquire().await.map_err(|error| error.to_string())?;
+        let _slot = slots.acquire().await;
         work.await
     };
-    let timed_out = |_| {
-        Err(format!(
-            "context deadline exceeded: the login took longer than {} s",
-            DEADLINE.as_secs()
-        ))
-    };
-    timeout(DEADLINE, work).await.unwrap_or_else(timed_out).map_err(RequestError::failed)
+    let result = timeout(DEADLINE, work).await.unwrap_or(Err(LoginError::Timeout(DEADLINE)));
+    result.map_err(|error| RequestError::failed(error.to_string()))
 }
 
 impl Logins {
@@ -93,12 +90,12 @@ impl Logins {
         let kind = Method::parse(method)?;
         bounded(&self.slots_of(method), async {
             match (login, &kind) {
-                (Login::Bearer { meta, .. }, _) if state::weight(meta) > META_BYTES_MAX => Err(
-                    format!("the metadata of the login exceeds {META_BYTES_MAX} bytes in memory"),
-                ),
+                (Login::Bearer { meta, .. }, _) if state::weight(meta) > META_BYTES_MAX => {
+                    Err(LoginError::LargeMetadata(META_BYTES_MAX))
+                }
                 (Login::Bearer { bearer, meta, .. }, Method::Jwt(jwt)) => {
                     let claims = self.issuers.verified(jwt, bearer.secret(), now).await?;
-                    let mapped = jwt.mappings.apply(&claims).map_err(|error| error.to_string())?;
+                    let mapped = jwt.mappings.apply(&claims)?;
                     Ok(LoginResult::Identity(mapped.into(), meta.clone()))
                 }
                 (Login::Bearer { bearer, meta, .. }, Method::Kubernetes(kubernetes)) => {
@@ -107,10 +104,7 @@ impl Logins {
                         meta.clone(),
                     ))
                 }
-                (Login::Bearer { .. }, Method::Oidc(_)) => Err(
-                    "an auth method of type \"oidc\" requires an interactive login: use -type=oidc"
-                        .to_owned(),
-                ),
+                (Login::Bearer { .. }, Method::Oidc(_)) => Err(LoginError::NotInteractive),
                 (Login::OidcUrl { redirect_uri, client_nonce, meta, .. }, Method::Oidc(oidc)) => {
                     let asked = oidc::AuthUrlRequest {
                         auth_method: &method.name,
@@ -135,10 +129,10 @@ impl Logins {
                 (
                     Login::OidcUrl { .. } | Login::OidcCallback { .. },
                     Method::Jwt(_) | Method::Kubernetes(_),
-                ) => Err(format!(
-                    "auth method {:?} is of type {:?}, not \"oidc\"",
-                    method.name, method.kind
-                )),
+                ) => Err(LoginError::NotOidc {
+                    name: method.name.clone(),
+                    kind: method.kind.clone(),
+                }),
             }
         })
         .await
@@ -159,28 +153,17 @@ impl Logins {
         bounded(&self.slots_of(method), async { self.check_source(&tokens).await }).await
     }
 
-    async fn check_source(&self, tokens: &JwtMethod) -> Result<(), String> {
-        let what = match &tokens.keys {
+    async fn check_source(&self, tokens: &JwtMethod) -> Result<(), LoginError> {
+        let (url_field, ca_field, ca) = match &tokens.keys {
             KeySource::Static(_) => return Ok(()),
-            KeySource::Url(_, ca) => {
-                (!ca.is_empty()).then_some(("JWKSCACert", ca, "JWKSURL")).ok_or("JWKSURL")
-            }
-            KeySource::Discovery(_, ca) => (!ca.is_empty())
-                .then_some(("OIDCDiscoveryCACert", ca, "OIDCDiscoveryURL"))
-                .ok_or("OIDCDiscoveryURL"),
+            KeySource::Url(_, ca) => ("JWKSURL", "JWKSCACert", ca),
+            KeySource::Discovery(_, ca) => ("OIDCDiscoveryURL", "OIDCDiscoveryCACert", ca),
         };
-        let what = match what {
-            Ok((field, ca, what)) => {
-                client::fetch::authorities(ca).map_err(|error| {
-                    format!("Invalid Auth Method: error checking {field}: {error}")
-                })?;
-                what
-            }
-            Err(what) => what,
-        };
+        if !ca.is_empty() {
+            client::fetch::authorities(ca)
+                .map_err(|error| LoginError::InvalidCa(ca_field, error))?;
+        }
         let fetched = self.issuers.keys(&tokens.keys, issuer::Age::Now).await;
-        fetched
-            .map(drop)
-            .map_err(|error| format!("Invalid Auth Method: error checking {what}: {error}"))
+        fetched.map(drop).map_err(|error| LoginError::InvalidUrl(url_field, error.into()))
     }
 }

@@ -11,6 +11,7 @@ use model::digest::sha256;
 use server::acl::Identity;
 use server::acl::login::OidcMethod;
 
+use super::error::LoginError;
 use super::issuer::{Age, Issuers};
 use super::oidc_state::{self, PendingLogin};
 
@@ -48,9 +49,9 @@ pub async fn url(
     asked: &AuthUrlRequest<'_>,
     secret: &Token,
     now: i64,
-) -> Result<String, String> {
+) -> Result<String, LoginError> {
     if !method.redirect_uris.iter().any(|allowed| allowed == asked.redirect_uri) {
-        return Err(format!("unauthorized redirect_uri: {}", asked.redirect_uri));
+        return Err(LoginError::RedirectUri(asked.redirect_uri.to_owned()));
     }
     let provider = issuers.keys(&method.tokens.keys, Age::Cached).await?;
     let begun = PendingLogin {
@@ -95,14 +96,12 @@ pub async fn callback(
     back: &CallbackRequest<'_>,
     secret: &Token,
     now: i64,
-) -> Result<(Identity, BTreeMap<String, String>), String> {
+) -> Result<(Identity, BTreeMap<String, String>), LoginError> {
     let begun = oidc_state::open(secret, back.state)
         .filter(|begun| begun.auth_method == back.auth_method && begun.until >= now)
-        .ok_or("expired or missing OAuth state: start the login again")?;
+        .ok_or(LoginError::State)?;
     if oidc_state::fingerprint(secret, back.client_nonce) != begun.client {
-        return Err(
-            "the client nonce does not match the one from the start of the login".to_owned()
-        );
+        return Err(LoginError::ClientNonce);
     }
     let provider = issuers.keys(&method.tokens.keys, Age::Cached).await?;
     let verifier = oidc_state::derived(secret, "verifier", &begun);
@@ -123,20 +122,17 @@ pub async fn callback(
         server::acl::login::KeySource::Static(_) => "",
     };
     let response = fetch::json(&provider.token_endpoint, ca, credential, Sent::Form(form)).await;
-    let response = response.map_err(|error| format!("error exchanging oidc code: {error}"))?;
-    let token = response["id_token"].as_str().ok_or("no id_token found in response")?;
+    let response = response.map_err(LoginError::Exchange)?;
+    let token = response["id_token"].as_str().ok_or(LoginError::NoIdToken)?;
     let claims = issuers.verified(&method.tokens, token, now).await?;
     if claims["nonce"].as_str() != Some(&*oidc_state::derived(secret, "nonce", &begun)) {
-        return Err("invalid ID token nonce".to_owned());
+        return Err(LoginError::TokenNonce);
     }
     // The user can remove `acr_values` from the login URL.
     let mut required = method.acr_values.iter().flat_map(|it| it.split_whitespace()).peekable();
     if required.peek().is_some() && !required.any(|it| claims["acr"] == it) {
-        return Err(
-            "the claim acr of the ID token is none of OIDCACRValues: log in with a required method"
-                .to_owned(),
-        );
+        return Err(LoginError::Acr);
     }
-    let mapped = method.tokens.mappings.apply(&claims).map_err(|error| error.to_string())?;
+    let mapped = method.tokens.mappings.apply(&claims)?;
     Ok((mapped.into(), begun.meta))
 }

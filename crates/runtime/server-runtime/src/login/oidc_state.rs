@@ -9,6 +9,8 @@ use model::Token;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
+use super::error::LoginError;
+
 /// Maximum length of the parameter, in bytes.
 const BYTES_MAX: usize = 8 << 10;
 
@@ -49,12 +51,12 @@ pub fn fingerprint(secret: &Token, client_nonce: &str) -> String {
 }
 
 /// Returns the `state` parameter for a login.
-pub fn seal(secret: &Token, begun: &PendingLogin) -> Result<String, String> {
-    let json = serde_json::to_vec(begun).map_err(|error| error.to_string())?;
+pub fn seal(secret: &Token, begun: &PendingLogin) -> Result<String, LoginError> {
+    let json = serde_json::to_vec(begun)?;
     let body = URL_SAFE_NO_PAD.encode(json);
     let sealed = format!("{body}.{}", tag(secret, "state", &body));
     if sealed.len() > BYTES_MAX {
-        return Err("the metadata of the login is too large".to_owned());
+        return Err(LoginError::LargeState);
     }
     Ok(sealed)
 }
