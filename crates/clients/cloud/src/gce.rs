@@ -26,8 +26,9 @@ const ASSERTION_SECONDS: u64 = 600;
 pub(super) enum CredentialsError {
     #[error(transparent)]
     Read(#[from] std::io::Error),
-    #[error(transparent)]
-    Json(#[from] serde_json::Error),
+    /// Has no cause, because the error of the decoder can quote the private key.
+    #[error("it must be a JSON object with the credentials of a service account or user")]
+    Format,
     #[error("it has no {0}")]
     Missing(&'static str),
     #[error("private_key is not an RSA key in PEM (PKCS #8)")]
@@ -166,7 +167,8 @@ async fn token(cloud: &Cloud<'_>) -> Result<String, ProviderError> {
 
 /// Returns the URL and the form that yield a token for a credentials file.
 fn token_request(path: &str) -> Result<(String, String), CredentialsError> {
-    let mut file: CredentialsFile = decode(&std::fs::read(path)?)?;
+    let mut file: CredentialsFile =
+        decode(&std::fs::read(path)?).map_err(|_| CredentialsError::Format)?;
     let url = file.token_uri.take().unwrap_or_else(|| TOKEN_URL.to_owned());
     let fields = grant(file, &url)?;
     Ok((url, fields))

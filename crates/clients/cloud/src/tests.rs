@@ -207,6 +207,18 @@ async fn instances_of_google_are_found_in_all_zones() {
 }
 
 #[tokio::test]
+async fn errors_do_not_quote_a_credentials_file_of_google() {
+    // `jq` without `-r` writes the file as one string.
+    let quoted = json!(json!({"private_key": "the secret"}).to_string());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), quoted.to_string()).unwrap();
+    let path = file.path().display();
+    let entry = format!("provider=gce tag_value=consul project_name=p1 credentials_file={path}");
+    let error = Server::start(Vec::new()).await.find(&entry, &[]).await.unwrap_err();
+    assert!(error.contains("credentials file") && !error.contains("the secret"), "{error}");
+}
+
+#[tokio::test]
 async fn interfaces_of_azure_are_found_by_tag_or_scale_set() {
     let interface = |ip: &str, tag: &str| json!({"tags": {"role": tag}, "properties": {"ipConfigurations": [{"properties": {"privateIPAddress": ip}}]}});
     let list = json!({"value": [interface("10.0.0.1", "consul"), interface("10.0.0.2", "x")], "nextLink": "http://HOST/next"});
