@@ -184,16 +184,29 @@ impl Bucket {
         timeout(TRANSFER_TIMEOUT, download).await.map_err(|_| S3Error::Timeout(name.to_owned()))?
     }
 
-    /// Returns the names of the objects directly below the prefix, without it.
+    /// Returns the names of the objects directly below the prefix, without it. Those that do not
+    /// begin with `start` can be missing.
     ///
     /// # Errors
     /// Returns the error of the store.
-    pub async fn list(&self) -> Result<Vec<String>, S3Error> {
+    pub async fn list(&self, start: &str) -> Result<Vec<String>, S3Error> {
+        // A policy may allow lists only for the exact prefix, so that comes first.
+        match self.list_below(&self.prefix).await {
+            // One foreign key such as `prefix//file` makes `object_store` refuse the whole list.
+            Err(S3Error::Store(object_store::Error::InvalidPath { .. })) => {
+                self.list_below(&format!("{}{start}", self.prefix)).await
+            }
+            listed => listed,
+        }
+    }
+
+    /// Returns the names of the objects whose keys begin with `prefix`.
+    async fn list_below(&self, prefix: &str) -> Result<Vec<String>, S3Error> {
         let mut names = Vec::new();
         let mut options =
             PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
         for _ in 0..LISTS_MAX {
-            let page = self.store.list_paginated(Some(&self.prefix), options.clone()).await?;
+            let page = self.store.list_paginated(Some(prefix), options.clone()).await?;
             let keys = page.result.objects.iter().map(|object| object.location.as_ref());
             names.extend(
                 keys.filter_map(|key: &str| Some(key.strip_prefix(&self.prefix)?.to_owned())),

@@ -79,7 +79,7 @@ impl Store {
     async fn list(&self) -> Result<Vec<String>> {
         match self {
             Self::Folder(dir) => list_dir(dir),
-            Self::Bucket(bucket, _) => bucket.list().await.map_err(anyhow::Error::msg),
+            Self::Bucket(bucket, _) => bucket.list(PREFIX).await.map_err(anyhow::Error::msg),
         }
     }
 

@@ -154,6 +154,22 @@ fn snapshots_go_to_a_bucket_and_the_oldest_go() {
 }
 
 #[test]
+fn a_foreign_object_with_an_unusual_name_does_not_stop_the_retention() {
+    let gateway = Gateway::start();
+    let server = Agent::server(&Program::ours(), &["-node=n1"]);
+    server.wait_until_registered("n1");
+    let own = gateway.bucket().join("consul-snapshot");
+    fs::create_dir(&own).expect("a folder");
+    // This store cannot hold a key with `//`, which has the same effect.
+    fs::write(own.join("a\tb"), "foreign").expect("it is written");
+    for _ in 0..3 {
+        let (is_ok, text) = printed(gateway.command(&server, SECRET).arg("-interval=0"));
+        assert!(is_ok, "{text}");
+    }
+    assert_eq!(snapshots(&own).len(), 2);
+}
+
+#[test]
 fn a_large_snapshot_is_stored_in_parts_and_restored() {
     let gateway = Gateway::start();
     let server = Agent::server(&Program::ours(), &["-node=n1"]);
