@@ -113,11 +113,8 @@ async fn put<T: Serialize + DeserializeOwned>(
 ) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set(DRY_RUN) {
-        let effect = client
-            .acl_dry_run(below, Some(&to_value(body)), &datacenter)
-            .await
-            .with_context(|| wrong.to_owned())?;
-        return Ok(report(parsed, &effect, || show::effect(&effect)));
+        let effect = dry_run(client, parsed, below, Some(&to_value(body))).await;
+        return effect.with_context(|| wrong.to_owned());
     }
     let saved = client.acl_put(below, body, &datacenter).await.with_context(|| wrong.to_owned())?;
     Ok(render(parsed, &saved, pretty))
@@ -133,12 +130,23 @@ async fn delete(
 ) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set(DRY_RUN) {
-        let effect =
-            client.acl_dry_run(below, None, &datacenter).await.with_context(|| wrong.to_owned())?;
-        return Ok(report(parsed, &effect, || show::effect(&effect)));
+        return dry_run(client, parsed, below, None).await.with_context(|| wrong.to_owned());
     }
     client.acl_delete(below, &datacenter).await.with_context(|| wrong.to_owned())?;
     Ok(Report::line(done))
+}
+
+/// Prints the effects of a write, or without a body those of a deletion.
+async fn dry_run(client: &Client, parsed: &Parsed, below: &[&str], body: Option<&Json>) -> Outcome {
+    // Consul ignores `?dry-run` and makes the change. It lacks this endpoint too.
+    let (pairs, options) = ([("resource", "operator"), ("access", "read")], query_options(parsed));
+    let probe = client.acl_read::<Json>(&["explain"], &pairs, &options).await;
+    if matches!(probe, Err(Error::Status { status: 404, .. })) {
+        bail!("this agent does not support -dry-run; use an agent of Concord");
+    }
+    probe?;
+    let effect = client.acl_dry_run(below, body, &options.datacenter).await?;
+    Ok(report(parsed, &effect, || show::effect(&effect)))
 }
 
 /// Returns the variables from `-var`.

@@ -93,3 +93,25 @@ fn an_agent_with_the_name_of_another_one_removes_nothing() {
     assert!(!ended.status.success(), "{}", ended.log);
     assert_eq!(instances()[0]["CreateIndex"], before[0]["CreateIndex"]);
 }
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn a_dry_run_changes_nothing_in_consul() {
+    let acl = r#"-hcl=primary_datacenter = "dc1" acl { enabled = true tokens { master = "root" default = "root" } }"#;
+    let theirs = Agent::server(&Program::required_oracle(), &["-node=n1", acl]);
+    eventually("the ACLs of Consul", TIMEOUT, || {
+        let response = theirs.request("PUT", "/v1/acl/policy", br#"{"Name": "web"}"#)?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
+    let before = theirs.get_json("/v1/acl/policies");
+    for [verb, name] in [["delete", "-name=web"], ["create", "-name=new"]] {
+        let output = std::process::Command::new(Program::ours().path())
+            .args(["acl", "policy", verb, name, "-dry-run"])
+            .env("CONSUL_HTTP_ADDR", theirs.address().port(8500).to_string())
+            .output()
+            .expect("it runs");
+        assert_eq!(theirs.get_json("/v1/acl/policies"), before);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("does not support -dry-run"), "{error}");
+    }
+}
