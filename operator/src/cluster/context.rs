@@ -19,6 +19,7 @@ use crate::cluster::fetch::{KnownIds, Observed};
 use crate::kubernetes::api_error::{error_message, is_final};
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::events::{Reason, publish};
+use crate::process::locks::ClusterLocks;
 use crate::process::metrics::Metrics;
 use crate::process::scope::Scope;
 use crate::secrets::SecretError;
@@ -49,6 +50,8 @@ pub struct Context {
     pub has_monitors: bool,
     /// Objects that were applied.
     pub applied: Applied,
+    /// Locks for stopping servers.
+    pub locks: ClusterLocks,
     pub(crate) trust: Trust,
     clusters: Store<ConsulCluster>,
     recorder: Recorder,
@@ -72,6 +75,7 @@ impl Context {
             client,
             defaults: scope.defaults,
             trust: scope.trust,
+            locks: scope.locks,
             clusters,
             ids: KnownIds::default(),
             copies: SecretCopies::default(),

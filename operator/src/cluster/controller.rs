@@ -100,6 +100,8 @@ async fn run_once(
     cluster: Arc<ConsulCluster>,
     context: Arc<Context>,
 ) -> Result<Requeue, ReconcileError> {
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let _guard = context.locks.lock(&namespace, &name).await;
     let start = Instant::now();
     let result = match cluster.metadata.deletion_timestamp {
         Some(_) => Ok(Requeue::await_change()),

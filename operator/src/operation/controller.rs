@@ -68,40 +68,16 @@ async fn reconcile(
         new.started_at.parse().map_or(now.as_second(), |time: Timestamp| time.as_second());
     let namespace = operation.namespace().unwrap_or_default();
     let consul = access::connect(&operation.spec.cluster, &resources, &namespace).await;
-    let seen = match &consul {
-        Ok(consul) => {
-            let seen = Box::pin(view(&resources, &operation, consul, now.as_second())).await;
-            seen.unwrap_or_else(|error| {
-                Err(format!("Kubernetes refuses: {}", error_message(&error)))
-            })
+    let mut step = decide(&resources, &operation, &consul, &mut new, started).await;
+    // Only a restart takes the lock, so that requests without a response do not delay repairs.
+    let stops_server = matches!(step, Next::Act(OperationStep::DeletePod(..)));
+    let _guard = match &operation.spec.cluster.name {
+        Some(name) if stops_server => {
+            let guard = resources.locks.lock(&namespace, name).await;
+            step = decide(&resources, &operation, &consul, &mut new, started).await;
+            Some(guard)
         }
-        Err(error) => Err(error.to_string()),
-    };
-    let mut step = match &seen {
-        Ok(view) => {
-            if let Some(leader) = view.servers.iter().find(|server| server.leader)
-                && new.leader_before.is_empty()
-            {
-                new.leader_before.clone_from(&leader.node);
-            }
-            let spec = &operation.spec;
-            let (leader_before, has_acted) = (&*new.leader_before, !new.steps.is_empty());
-            let target = spec.target.as_deref();
-            next(
-                &OperationRequest {
-                    action: spec.action,
-                    target,
-                    leader_before,
-                    started,
-                    has_acted,
-                },
-                view,
-            )
-        }
-        Err(text) if matches!(consul, Err(access::AccessError::NotPermitted(_))) => {
-            Next::Fail(text.clone())
-        }
-        Err(text) => Next::Wait(text.clone()),
+        _ => None,
     };
     if operation.spec.action != Action::Restart && now.as_second() - started > TRY_SECONDS_MAX {
         step = timed_out(step);
@@ -135,6 +111,52 @@ async fn reconcile(
         _ => {}
     }
     Ok(Requeue::requeue(REQUEUE))
+}
+
+/// Observes the cluster and returns the next step. Records the first leader in the status.
+async fn decide(
+    resources: &ResourceContext,
+    operation: &ConsulOperation,
+    consul: &Result<Client, access::AccessError>,
+    new: &mut OperationStatus,
+    started: i64,
+) -> Next {
+    let now = Timestamp::now().as_second();
+    let seen = match consul {
+        Ok(consul) => {
+            let seen = Box::pin(view(resources, operation, consul, now)).await;
+            seen.unwrap_or_else(|error| {
+                Err(format!("Kubernetes refuses: {}", error_message(&error)))
+            })
+        }
+        Err(error) => Err(error.to_string()),
+    };
+    match &seen {
+        Ok(view) => {
+            if let Some(leader) = view.servers.iter().find(|server| server.leader)
+                && new.leader_before.is_empty()
+            {
+                new.leader_before.clone_from(&leader.node);
+            }
+            let spec = &operation.spec;
+            let (leader_before, has_acted) = (&*new.leader_before, !new.steps.is_empty());
+            let target = spec.target.as_deref();
+            next(
+                &OperationRequest {
+                    action: spec.action,
+                    target,
+                    leader_before,
+                    started,
+                    has_acted,
+                },
+                view,
+            )
+        }
+        Err(text) if matches!(consul, Err(access::AccessError::NotPermitted(_))) => {
+            Next::Fail(text.clone())
+        }
+        Err(text) => Next::Wait(text.clone()),
+    }
 }
 
 /// Returns the failure of an operation that has not ended in time.

@@ -2,6 +2,7 @@
 
 use crate::access::Trust;
 use crate::cluster::build::Defaults;
+use crate::process::locks::ClusterLocks;
 
 /// Namespaces and settings of the operator.
 #[derive(Clone, Debug)]
@@ -12,4 +13,6 @@ pub struct Scope {
     pub defaults: Defaults,
     /// Namespaces that may affect others.
     pub trust: Trust,
+    /// Locks for stopping servers.
+    pub locks: ClusterLocks,
 }

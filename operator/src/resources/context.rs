@@ -27,6 +27,7 @@ use crate::cluster::build::Defaults;
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::finalizers;
 use crate::kubernetes::lookup::Lookup as _;
+use crate::process::locks::ClusterLocks;
 use crate::process::scope::Scope;
 use crate::process::shutdown;
 
@@ -115,6 +116,8 @@ pub struct ResourceContext {
     pub trust: Trust,
     /// Objects that were applied.
     pub applied: Applied,
+    /// Locks for stopping servers.
+    pub locks: ClusterLocks,
     recorder: Recorder,
 }
 
@@ -129,6 +132,7 @@ impl ResourceContext {
             defaults: scope.defaults,
             namespace: scope.namespace,
             trust: scope.trust,
+            locks: scope.locks,
             applied: Applied::default(),
         }
     }

@@ -1,6 +1,7 @@
 //! Tests of failures that need a decision of a user. They follow the advice in the status.
 
 use anyhow::{Context as _, Result, ensure};
+use operator::cluster::plan::{SETTLED_SECONDS, time_seconds};
 use serde_json::{Value, json};
 
 use crate::environment::Environment;
@@ -37,6 +38,34 @@ pub fn broken_template(environment: &Environment) -> Result<()> {
         site.reason(CLUSTER, "Available", "NoLeader")?;
         site.patch(&json!({"server": {"podTemplate": null}}))?;
         site.has("during the update")
+    })
+}
+
+/// Requests the restart of each server with a separate operation, all at once.
+pub fn simultaneous_restarts(environment: &Environment) -> Result<()> {
+    Site { environment, namespace: "simultaneous-restarts" }.test(|site| {
+        start(site, 3)?;
+        site.write("before the restarts")?;
+        let servers = ["consul-server-0", "consul-server-1", "consul-server-2"];
+        let items = servers.map(|name| {
+            json!({
+                "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulOperation",
+                "metadata": {"name": name, "namespace": site.namespace},
+                "spec": {"cluster": {"name": "consul"}, "action": "Restart", "target": name},
+            })
+        });
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
+        environment.kubectl.apply(&list.to_string())?;
+        let mut times = Vec::new();
+        for name in servers {
+            let operation = format!("consuloperation/{name}");
+            site.reason(&operation, "Complete", "Succeeded")?;
+            times.push(time_seconds(&text(&site.get(&operation)?, "/status/steps/0/time")));
+        }
+        times.sort_unstable();
+        let are_apart = times.windows(2).all(|pair| pair[1] - pair[0] >= SETTLED_SECONDS);
+        ensure!(are_apart, "servers stopped together: {times:?}");
+        site.has("before the restarts")
     })
 }
 

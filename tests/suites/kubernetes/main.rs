@@ -98,6 +98,7 @@ const MEASUREMENTS: &[Case] = &[
     ("disaster_of_lost_volumes", disasters::lost_volumes),
     ("disaster_of_a_deleted_cluster", disasters::deleted_cluster),
     ("disaster_of_an_outdated_token", disasters::outdated_token),
+    ("disaster_of_simultaneous_restarts", disasters::simultaneous_restarts),
     ("disaster_of_one_node", disasters::odd_node),
     ("the_real_consul_on_the_same_kubernetes", compare::measure),
     ("the_mesh_beside_envoy", mesh_cost::measure),
