@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ListParams};
 use model::Token;
 use operator_api::ConsulCluster;
-use operator_api::names::{Names, PORT_HTTP, PORT_HTTPS};
+use operator_api::names::{AGENT_CONTAINER, Names, PORT_HTTP, PORT_HTTPS};
 use thiserror::Error;
 use tokio::sync::OnceCell;
 
@@ -149,7 +149,9 @@ impl Access {
 }
 
 fn has_https(pod: &Pod) -> bool {
-    let agent = pod.spec.as_ref().and_then(|spec| spec.containers.first());
+    // A webhook can insert a sidecar before the agent.
+    let mut containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let agent = containers.find(|container| container.name == AGENT_CONTAINER);
     let mut ports = agent.into_iter().flat_map(|agent| agent.ports.iter().flatten());
     ports.any(|port| port.container_port == i32::from(PORT_HTTPS))
 }

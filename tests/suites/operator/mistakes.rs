@@ -138,7 +138,10 @@ pub fn presented_certificate(world: &World) {
     let pod = world.create(&json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": server_metadata(&namespace, "c-server-0"),
         "spec": {
-            "containers": [{"name": "consul", "image": "concord:test", "ports": [{"containerPort": 8501}]}],
+            "containers": [
+                {"name": "injected", "image": "sidecar:test"},
+                {"name": "consul", "image": "concord:test", "ports": [{"containerPort": 8501}]},
+            ],
             "volumes": [{"name": "tls", "secret": {"secretName": "own"}}],
         },
     }));

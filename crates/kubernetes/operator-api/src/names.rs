@@ -7,6 +7,8 @@ use crate::{ConsulCluster, OtherCluster};
 
 /// File with keys and tokens in the settings of a server or client.
 pub const SECRET_FILE: &str = "secret.json";
+/// Name of the container of an agent.
+pub const AGENT_CONTAINER: &str = "consul";
 /// Field manager of all objects that the operator applies.
 pub use crate::MANAGER;
 /// Annotation of a pod template with the hash of the settings that require a restart.

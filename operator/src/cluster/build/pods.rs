@@ -7,7 +7,9 @@ use k8s_openapi::api::core::v1::{
     VolumeMount, VolumeProjection, WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use operator_api::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
+use operator_api::names::{
+    AGENT_CONTAINER, CONFIG_HASH, Names, PORT_DNS, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN,
+};
 use operator_api::objects::{
     USER, container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount,
     named_port, read_only_mount, root_with, selector, some, strings, unless_empty, unprivileged,
@@ -241,7 +243,7 @@ fn agent(
             ..probe("/v1/agent/version")
         }),
         volume_mounts: Some(vec![read_only_mount("config", "/consul/config"), data]),
-        ..base_container(input, "consul", resources)
+        ..base_container(input, AGENT_CONTAINER, resources)
     }
 }
 
