@@ -54,7 +54,12 @@ pub async fn act(
             (Reason::ServerRestarted, format!("restarting {}", pods.join(", ")))
         }
         Action::TransferLeader { to } => {
-            consul.get().await?.raft_transfer_leader(to.as_deref()).await?;
+            // The successor has the new settings. The old ones may refuse the operator's writes.
+            let server = match to.as_deref().and_then(|id| address_of(observed, id)) {
+                Some(address) => client_of(address, access)?,
+                None => consul.get().await?.clone(),
+            };
+            server.raft_transfer_leader(to.as_deref()).await?;
             let from = observed.leader().unwrap_or("the leader");
             (Reason::LeadershipTransferred, format!("{from} transfers leadership"))
         }
@@ -88,6 +93,11 @@ pub async fn act(
     Ok(Some(message))
 }
 
+/// Returns the address of the server with an ID.
+fn address_of<'a>(observed: &'a Observed, id: &str) -> Option<&'a str> {
+    observed.pods.iter().find(|pod| pod.id.as_deref() == Some(id))?.address.as_deref()
+}
+
 /// Starts the departure of a server. The request only returns when the server has left, so this
 /// function does not wait for it: the next reconciliation sees the result.
 fn leave(observed: &Observed, pod: &str, access: &Access) {
@@ -112,5 +122,23 @@ fn deleted<T>(result: kube::Result<T>) -> kube::Result<()> {
     match result {
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
         other => other.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::fetch::ServerPod;
+
+    #[test]
+    fn the_successor_is_found_by_its_id() {
+        let pod = |number: u8| ServerPod {
+            id: Some(format!("id-{number}")),
+            address: Some(format!("10.0.0.{number}")),
+            ..ServerPod::default()
+        };
+        let observed = Observed { pods: vec![pod(1), pod(2)], ..Observed::default() };
+        assert_eq!(address_of(&observed, "id-2"), Some("10.0.0.2"));
+        assert_eq!(address_of(&observed, "id-3"), None);
     }
 }
