@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use crate::error::os_error_text;
@@ -27,6 +28,10 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of unanswered keepalive probes after which the connection is closed.
 const KEEPALIVE_RETRIES: u32 = 3;
+/// Time without a response from the first address of a host after which the others are tried too.
+const FALLBACK_DELAY: Duration = Duration::from_millis(300);
+/// Time for each of these other addresses, except for the last one.
+const FALLBACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reason why a target has no usable address.
 #[derive(Debug, thiserror::Error)]
@@ -300,17 +305,54 @@ async fn dial_within(
     host: &str,
     port: u16,
 ) -> Result<TcpStream, DialError> {
-    let mut first = None;
-    for address in reach.resolve(host, port).await? {
-        let connect = async { TcpStream::connect(address).await.and_then(tune) };
-        let error = match timeout(limit, connect).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(cause)) => DialError::Tcp(address, cause),
-            Err(_) => DialError::Timeout(address),
-        };
-        first.get_or_insert(error);
+    let addresses = reach.resolve(host, port).await?;
+    let Some((first, others)) = addresses.split_first() else {
+        return Err(TargetError::NoSuchHost(host.to_owned()).into());
+    };
+    Box::pin(connect_any(limit, *first, others)).await
+}
+
+/// Connects to the first address. If that fails or is slow, the others are tried beside it, one at
+/// a time, so that a name with many addresses takes only two sockets. The error is that of the first.
+async fn connect_any(
+    limit: Duration,
+    first: SocketAddr,
+    others: &[SocketAddr],
+) -> Result<TcpStream, DialError> {
+    let mut preferred = pin!(connect_to(limit, first));
+    let mut fallback = pin!(connect_in_turn(limit, others));
+    let delayed = async {
+        sleep(FALLBACK_DELAY).await;
+        fallback.as_mut().await
+    };
+    // `None` if all other addresses have failed.
+    let result = tokio::select! {
+        biased;
+        result = preferred.as_mut() => Some(result),
+        stream = delayed => stream.map(Ok),
+    };
+    match result {
+        Some(Ok(stream)) => Ok(stream),
+        Some(Err(error)) => fallback.await.ok_or(error),
+        None => preferred.await,
     }
-    Err(first.unwrap_or_else(|| TargetError::NoSuchHost(host.to_owned()).into()))
+}
+
+async fn connect_in_turn(limit: Duration, addresses: &[SocketAddr]) -> Option<TcpStream> {
+    let (last, earlier) = addresses.split_last()?;
+    for address in earlier {
+        if let Ok(stream) = connect_to(limit.min(FALLBACK_TIMEOUT), *address).await {
+            return Some(stream);
+        }
+    }
+    connect_to(limit, *last).await.ok()
+}
+
+async fn connect_to(limit: Duration, address: SocketAddr) -> Result<TcpStream, DialError> {
+    match timeout(limit, TcpStream::connect(address)).await {
+        Ok(result) => result.and_then(tune).map_err(|cause| DialError::Tcp(address, cause)),
+        Err(_) => Err(DialError::Timeout(address)),
+    }
 }
 
 /// Disables Nagle's algorithm, which would delay small requests, and enables keepalive probes.
@@ -365,5 +407,15 @@ mod tests {
             }
         };
         assert_eq!(refused.to_string(), format!("dial tcp {address}: i/o timeout"));
+
+        // It does not hide another address of its host, even without a limit.
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("listen");
+        let open = listener.local_addr().expect("an address");
+        let closed = SocketAddr::from(([127, 0, 0, 1], 1));
+        for (first, others) in [(address, [closed, open]), (closed, [address, open])] {
+            let connecting = connect_any(Duration::MAX, first, &others);
+            let result = timeout(Duration::from_secs(30), connecting).await.expect("in time");
+            assert_eq!(result.expect("a connection").peer_addr().ok(), Some(open));
+        }
     }
 }
