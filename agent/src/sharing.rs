@@ -57,7 +57,12 @@ pub(crate) fn start(
         Box::pin(async move { server.report_checks(report).await })
     });
     tasks.spawn(cluster_runner::run(settings, exchange));
-    let sharing = Sharing { targets, own_address: config.advertise_addr };
+    let own = Arc::clone(&server);
+    let takes_heartbeats_alone = Arc::new(move |id: &str| {
+        let has_leader = own.raft().leadership().current().leader.is_some();
+        !has_leader && own.raft().reader().load().shared_checks_with(id).next().is_none()
+    });
+    let sharing = Sharing { targets, own_address: config.advertise_addr, takes_heartbeats_alone };
     let sharing = config.agentless.shares_services.then_some(sharing)?;
     let backend = backend::Backend::new(server);
     let call: ServerCall = Arc::new(move |request| {

@@ -603,3 +603,18 @@ fn a_local_entry_of_another_service_catches_no_request() {
     root.put("/v1/agent/service/deregister/mix", &Value::Null);
     assert_eq!(root.get("/v1/agent/service/mix")["Address"], "10.0.0.2");
 }
+
+#[test]
+fn a_local_instance_takes_heartbeats_without_a_leader() {
+    let mut cluster = Cluster::start(&Program::ours(), 2, &[SHARING]);
+    cluster.wait_for_voters(2);
+    let app = Caller::new(&cluster.servers[..1], "");
+    let service = json!({
+        "Name": "web", "Address": "pod.test", "Check": {"TTL": "1h"}, "Connect": {"SidecarService": {}},
+    });
+    app.put(REGISTER, &service);
+    cluster.servers[1].kill();
+    app.wait_for("/v1/status/leader", |leader| *leader == json!(""));
+    app.put("/v1/agent/check/pass/service:web", &Value::Null);
+    assert_eq!(app.get("/v1/agent/checks?stale")["service:web"]["Status"], "passing");
+}

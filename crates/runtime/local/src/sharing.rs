@@ -20,12 +20,15 @@ use crate::{
 };
 
 /// Knowledge of a server about what is its own.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Sharing {
     /// Rules that say which addresses are local.
     pub targets: &'static TargetRules,
     /// Advertised address of the server.
     pub own_address: IpAddr,
+    /// Returns whether the server takes the heartbeats for a local check with this ID without asking
+    /// a leader: it knows none, and no shared check with the ID.
+    pub takes_heartbeats_alone: Arc<dyn Fn(&str) -> bool + Send + Sync>,
 }
 
 /// Application that has sent a request.

@@ -165,17 +165,23 @@ pub async fn change(
     named: Named<'_>,
     change: impl FnOnce() -> SharedChange,
 ) -> Result<bool, Failure> {
-    if call.state.agent.sharing.is_none() {
-        return Ok(false);
-    }
+    let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
     let claim = match named.local_claim(call) {
         Some((Claim::Sole, _)) => return Ok(false),
         // A token for another service can have registered it at the caller's address.
         Some((Claim::ByAddress, name)) if !may_change(call, &name).await? => Some(Claim::Last),
         other => other.map(|(claim, _)| claim),
     };
+    let change = change();
+    // The TTL of a local check also runs without a leader.
+    if matches!(claim, Some(Claim::ByAddress | Claim::Last))
+        && let SharedChange::Heartbeat { id, .. } = &change
+        && (sharing.takes_heartbeats_alone)(id.as_str())
+    {
+        return Ok(false);
+    }
     let origin = Origin { has_local: claim == Some(Claim::ByAddress), ..origin(call) };
-    match (Box::pin(send_from(call, origin, change())).await, claim) {
+    match (Box::pin(send_from(call, origin, change)).await, claim) {
         (Err(_), Some(Claim::ByAddress)) => Ok(false),
         // The shared instance belongs to another service.
         (Err(failure), Some(Claim::Last)) if failure.is_denial() => Ok(false),
