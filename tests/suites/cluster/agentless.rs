@@ -572,6 +572,13 @@ fn a_repeated_removal_of_a_check_spares_other_replicas() {
         let path = format!("/v1/agent/check/{verb}/y-ttl");
         replicas[0].refused(&path, &Value::Null, (404, "Unknown check"));
     }
+    // Somebody else can remove it.
+    for (number, replica) in replicas.iter().enumerate() {
+        let (id, check) = (format!("z-{number}"), json!({"CheckID": "z-ttl", "TTL": "1h"}));
+        replica.put(REGISTER, &json!({"Name": "z", "ID": id, "Address": id, "Check": check}));
+    }
+    Caller::new(&server, "").put("/v1/agent/check/deregister/z-ttl?address=z-0", &Value::Null);
+    replicas[0].refused("/v1/agent/check/pass/z-ttl", &Value::Null, (404, "Unknown check"));
     // A proxy can run on the host of a replica, and still passes on the heartbeats of others.
     for (id, address) in [("u-1", "10.0.0.1".to_owned()), ("u-2", replicas[1].ip.to_string())] {
         let check = json!({"TTL": "1h"});

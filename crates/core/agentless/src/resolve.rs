@@ -80,10 +80,15 @@ impl Departures {
         }
     }
 
-    /// Records that a caller is about to remove a check whose ID other instances have too.
+    /// Records that a caller is about to remove a check whose ID other instances have too. The caller
+    /// that has registered its instance loses it as well.
     pub fn add_check(&mut self, view: &View, check: &HealthCheck, caller: &str) {
         if Self::has_namesake(view, check) {
             self.insert(Self::check_key(check, caller), view.index(), &check.node);
+            if let Some(instance) = view.instance(&check.node, &check.service_id) {
+                let owner = caller_of(&instance.service);
+                self.insert(Self::check_key(check, owner), view.index(), &check.node);
+            }
         }
     }
 
