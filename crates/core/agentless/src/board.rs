@@ -222,7 +222,7 @@ impl Board {
 
     /// Keeps a time in which the leader could not take messages from counting against their senders.
     fn postpone(&mut self, stall: Duration, now: Instant) {
-        self.runners.all.values_mut().for_each(|runner| runner.postpone(stall));
+        self.runners.all.values_mut().for_each(|runner| runner.postpone(stall, now));
         for entry in self.entries.values_mut() {
             let Ok(Plan::Ttl(ttl)) = entry.plan else { continue };
             let full = now + ttl;

@@ -162,8 +162,9 @@ impl Runner {
     }
 
     /// Moves its deadlines after a stall of the leader.
-    pub(crate) fn postpone(&mut self, stall: Duration) {
-        self.last_report += stall;
+    pub(crate) fn postpone(&mut self, stall: Duration, now: Instant) {
+        // It can have reported since.
+        self.last_report = (self.last_report + stall).min(now);
         self.running.values_mut().for_each(|(_, overdue_at)| *overdue_at += stall);
     }
 }

@@ -537,6 +537,21 @@ fn a_replica_on_a_server_does_not_deregister_a_shared_one() {
 }
 
 #[test]
+fn a_runner_that_dies_after_a_pause_of_the_leader_hides_no_failure() {
+    let mut world = World::new(&[Mode::Working, Mode::Dead]);
+    world.step();
+    // The leader does not tick while there are no checks.
+    world.now += Duration::from_secs(3600);
+    world.register("a", 1, Some(Counts::default()));
+    world.board.exchange(&Report { runner: "r1".into(), ..Report::default() }, world.now);
+    world.pass(10);
+    assert_eq!(world.status(1), Some(Status::Passing));
+    world.down.insert(target(1), Duration::ZERO);
+    world.pass(10);
+    assert_eq!(world.status(1), Some(Status::Critical));
+}
+
+#[test]
 fn an_interval_needs_a_target() {
     let definition = CheckDefinition { interval: Nanos(SECOND), ..CheckDefinition::default() };
     let check = HealthCheck { definition: definition.into(), ..HealthCheck::default() };
