@@ -579,6 +579,12 @@ fn a_repeated_removal_of_a_check_spares_other_replicas() {
     }
     Caller::new(&server, "").put("/v1/agent/check/deregister/z-ttl?address=z-0", &Value::Null);
     replicas[0].refused("/v1/agent/check/pass/z-ttl", &Value::Null, (404, "Unknown check"));
+    // So can a registration that replaces the checks.
+    let check = json!({"CheckID": "z-ttl", "TTL": "1h"});
+    replicas[0].put(REGISTER, &json!({"Name": "z", "ID": "z-0", "Address": "z-0", "Check": check}));
+    let bare = json!({"Name": "z", "ID": "z-1", "Address": "z-1"});
+    replicas[1].put(&format!("{REGISTER}?replace-existing-checks"), &bare);
+    replicas[1].refused("/v1/agent/check/pass/z-ttl", &Value::Null, (404, "Unknown check"));
     // A proxy can run on the host of a replica, and still passes on the heartbeats of others.
     for (id, address) in [("u-1", "10.0.0.1".to_owned()), ("u-2", replicas[1].ip.to_string())] {
         let check = json!({"TTL": "1h"});

@@ -92,6 +92,18 @@ impl Departures {
         }
     }
 
+    /// Records the checks that a registration is about to remove from its instance.
+    pub fn add_replaced(&mut self, view: &View, share: &Share, caller: &str) {
+        let Some(service) = share.service.as_ref().filter(|_| share.replaces_checks) else {
+            return;
+        };
+        for stored in view.checks_at(&share.node, &service.id) {
+            if share.checks.iter().all(|it| it.check.check_id != stored.check_id) {
+                self.add_check(view, stored, caller);
+            }
+        }
+    }
+
     fn has_namesake(view: &View, check: &HealthCheck) -> bool {
         view.shared_checks_with(&check.check_id).nth(1).is_some()
     }

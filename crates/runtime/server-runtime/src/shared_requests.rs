@@ -135,6 +135,9 @@ impl Server {
                         .inspect(|it| board.departures().add_check(&view, it, &origin.caller));
                     view.instance(node, service_id).inspect(|it| board.departures().add(&view, it));
                 }
+                Action::Share(share, _) => {
+                    board.departures().add_replaced(&view, share, &origin.caller);
+                }
                 _ => {}
             }
             Ok(action)
