@@ -168,10 +168,14 @@ pub fn unfinished_heads(agent: &Agent) {
         .concat()
     };
     // The preface, empty settings, and the start of a field with 131,071 bytes.
-    let mut http2 = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame(4, b"")[..]].concat();
-    http2.extend(frame(1, b"\x00\x01x\x7f\x80\xff\x07"));
-    http2.extend(frame(9, &[b'a'; 16_000]).repeat(4));
-    for start in [http1, http2] {
+    let preface = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame(4, b"")[..]].concat();
+    let continued =
+        |first: Vec<u8>| [preface.clone(), first, frame(9, &[b'a'; 16_000]).repeat(4)].concat();
+    let http2 = continued(frame(1, b"\x00\x01x\x7f\x80\xff\x07"));
+    let promise = continued(frame(5, b"\0\0\0\x02\x00\x01x\x7f\x80\xff\x07"));
+    // After the first read, the HTTP library only looks for a valid end of the head.
+    let false_end = [&http1[..9000], &b"\r\n\r\r\n"[..], &http1[9000..]].concat();
+    for start in [http1, false_end, http2, promise] {
         let begin = |number: usize| {
             let from = Ipv4Addr::new(127, 0, 0, 2 + (number / 100) as u8);
             let mut stream = wire::connect_from(from, agent.address().port(8500), TIMEOUT)

@@ -89,6 +89,7 @@ enum Part {
     TrailerEnd,
     /// A proxy could see another end of the request than the library, so nothing more is read.
     Ambiguous,
+    /// The library reads on after a malformed end of the head, which it rejects only later.
     Unknown,
 }
 
@@ -174,8 +175,8 @@ impl<S> Escaping<S> {
 
     /// Charges the bytes of a read that has ended in a head.
     fn charge(&mut self, length: usize) -> io::Result<()> {
-        use Part::{HeadEnd, Line, LineStart, Method, Target};
-        if !matches!(self.part, Method | Target | Line | LineStart | HeadEnd) {
+        use Part::{HeadEnd, Line, LineStart, Method, Target, Unknown};
+        if !matches!(self.part, Method | Target | Line | LineStart | HeadEnd | Unknown) {
             return Ok(());
         }
         self.head_bytes += length;
@@ -256,7 +257,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
             return this.poll_disconnect(cx);
         }
         if this.part == Part::HeadEnd {
-            (this.part, this.head_bytes) = (this.progress.take_body(), 0);
+            this.part = this.progress.take_body();
+            if this.part != Part::Unknown {
+                this.head_bytes = 0;
+            }
         }
         let mut limited = [MaybeUninit::uninit(); READ_BYTES_MAX];
         let mut limited = ReadBuf::uninit(&mut limited[..buffer.remaining().min(READ_BYTES_MAX)]);

@@ -22,6 +22,7 @@ const FRAME_HEAD_BYTES: usize = 9;
 /// Maximum size of a frame's payload; the server does not raise the default.
 const PAYLOAD_BYTES_MAX: usize = 16_384;
 const TYPE_HEADERS: u8 = 1;
+const TYPE_PUSH_PROMISE: u8 = 5;
 const TYPE_CONTINUATION: u8 = 9;
 const FLAG_END_HEADERS: u8 = 0x04;
 const FLAG_PADDED: u8 = 0x08;
@@ -66,6 +67,10 @@ impl Decoder for Frames {
             let Some(&[high, middle, low, kind, flags, ..]) = input.get(..FRAME_HEAD_BYTES) else {
                 return Ok(None);
             };
+            // Clients cannot push (RFC 9113, section 8.4), but the library stores the head first.
+            if kind == TYPE_PUSH_PROMISE {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
             let payload = u32::from_be_bytes([0, high, middle, low]) as usize;
             let length = FRAME_HEAD_BYTES + payload;
             let is_escaped = kind == TYPE_HEADERS && payload <= PAYLOAD_BYTES_MAX;
