@@ -153,6 +153,21 @@ fn assert_one_is_refused_and_writes_work(agent: &Agent, waiting: &[TcpStream]) {
     assert_eq!(response.status, 200, "{}", response.text());
 }
 
+/// Pipelines requests for 160 MB of redirects on one connection, and reads none of them.
+///
+/// # Panics
+/// Panics when the server takes them all, or stops serving others.
+pub fn unread_redirects(agent: &Agent) {
+    // The HTTP library reads the next request early if a body ends after its response.
+    let rest = "Host: localhost\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n";
+    let request = format!("PUT /v1/kv?{} HTTP/1.1\r\n{rest}", "a".repeat(8000));
+    let mut stream = TcpStream::connect(agent.address().port(8500)).expect("the server runs");
+    stream.set_write_timeout(Some(Duration::from_secs(2))).expect("a socket");
+    let sent = (0..20_000).try_for_each(|_| stream.write_all(request.as_bytes()));
+    assert!(sent.is_err(), "the server has taken all requests");
+    root(agent, "PUT", "/v1/kv/a", &Value::Null);
+}
+
 /// Begins 600 requests with heads of 120 KB in each version of HTTP, and completes none of them.
 ///
 /// # Panics

@@ -111,6 +111,11 @@ fn unread_responses_do_not_add_up() {
 }
 
 #[test]
+fn unread_redirects_do_not_add_up() {
+    floods::unread_redirects(&small_server());
+}
+
+#[test]
 fn unfinished_heads_do_not_add_up() {
     floods::unfinished_heads(&small_server());
 }

@@ -158,6 +158,8 @@ pub(super) struct Escaping<S> {
     /// Bytes of the current head that were passed on.
     head_bytes: usize,
     memory: Charge,
+    /// True from a write that had to wait until the next complete flush.
+    is_congested: bool,
 }
 
 impl<S> Escaping<S> {
@@ -170,7 +172,8 @@ impl<S> Escaping<S> {
             has_large_head: false.into(),
         });
         let (progress, escape, part) = (Arc::clone(&shared), Bytes::new(), Part::Method);
-        (Self { stream, part, progress, escape, held: received, head_bytes: 0, memory }, shared)
+        let (held, head_bytes, is_congested) = (received, 0, false);
+        (Self { stream, part, progress, escape, held, head_bytes, memory, is_congested }, shared)
     }
 
     /// Charges the bytes of a read that has ended in a head.
@@ -256,6 +259,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
         if this.progress.is_waiting.load(Ordering::Relaxed) {
             return this.poll_disconnect(cx);
         }
+        // The library would collect any number of unread responses that have no body.
+        if this.is_congested {
+            return Poll::Pending;
+        }
         if this.part == Part::HeadEnd {
             this.part = this.progress.take_body();
             if this.part != Part::Unknown {
@@ -277,7 +284,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.is_congested |= written.is_pending();
+        written
     }
 
     fn poll_write_vectored(
@@ -285,7 +294,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
         cx: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, parts);
+        self.is_congested |= written.is_pending();
+        written
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -293,7 +304,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+        if std::mem::take(&mut self.is_congested) {
+            // The same task reads.
+            cx.waker().wake_by_ref();
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
