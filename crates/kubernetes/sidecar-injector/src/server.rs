@@ -10,7 +10,8 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::response::IntoResponse as _;
+use axum::middleware::map_response;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::serve::Listener;
 use bytes::Bytes;
@@ -90,10 +91,20 @@ where
     };
     let router =
         Router::new().route("/pods", post(handle)).layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX));
+    let router = router.layer(map_response(close_after_error));
     let address = socket.local_addr()?;
     let (sender, streams) = mpsc::channel(WAITING_MAX);
     tokio::spawn(accept(socket, tls, sender));
     axum::serve(TlsListener { address, streams }, router).await
+}
+
+/// Ends the connection after an error, because the HTTP library would collect any number of unread
+/// responses that have no body.
+async fn close_after_error(response: Response) -> Response {
+    if response.status().is_success() {
+        return response;
+    }
+    ([("connection", "close")], response).into_response()
 }
 
 /// Accepts connections. Each handshake is a separate task, so that none delays another.

@@ -199,6 +199,8 @@ pub async fn serve(metrics: Arc<Metrics>, socket: TcpListener, stop: Cancellatio
             });
             let mut server = http1::Builder::new();
             server.timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
+            // The library would collect any number of unread responses to `HEAD`.
+            server.keep_alive(false);
             // A client that breaks its connection does not matter.
             let _ = stop
                 .run_until_cancelled(server.serve_connection(TokioIo::new(stream), reply))
