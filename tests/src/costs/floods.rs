@@ -139,6 +139,17 @@ pub fn small_unfinished_uploads(agent: &Agent) {
     assert_one_is_refused_and_writes_work(agent, &waiting);
 }
 
+/// Begins logins with many parameters and without a token, until one is refused.
+///
+/// # Panics
+/// See [`idle_queries`].
+pub fn anonymous_unfinished_uploads(agent: &Agent) {
+    let line = format!("POST /v1/acl/login?{}", "a&".repeat(1000));
+    let waiting: Vec<_> =
+        (0..600).map(|number| begin(agent, number, &line, (64_000, b"["))).collect();
+    assert_one_is_refused_and_writes_work(agent, &waiting);
+}
+
 fn assert_one_is_refused_and_writes_work(agent: &Agent, waiting: &[TcpStream]) {
     let is_refused = |stream: &TcpStream| {
         let mut status = [0; 12];

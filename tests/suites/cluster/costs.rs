@@ -121,6 +121,11 @@ fn unfinished_heads_do_not_add_up() {
 }
 
 #[test]
+fn unfinished_uploads_without_a_token_do_not_add_up() {
+    floods::anonymous_unfinished_uploads(&small_server());
+}
+
+#[test]
 fn idle_queries_do_not_hold_up_writes() {
     floods::idle_queries(&small_server());
 }

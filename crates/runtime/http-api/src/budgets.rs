@@ -74,7 +74,8 @@ pub(crate) fn head_bytes(head: &http::request::Parts) -> usize {
     let target = head.uri.path_and_query().map_or(0, |it| it.as_str().len());
     let fields =
         head.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + FIELD_BYTES);
-    target * CONTENT_COPIES + fields.sum::<usize>()
+    let pairs = head.uri.query().map_or(0, |query| query.matches(['&', ';']).count());
+    target * CONTENT_COPIES + pairs * FIELD_BYTES + fields.sum::<usize>()
 }
 
 /// Returns the memory that the router and the connection keep while this request waits. In HTTP/2,

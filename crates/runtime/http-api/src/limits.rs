@@ -32,6 +32,9 @@ pub const HTTP2_CONNECTION_BYTES: usize = 48 * 1024;
 /// Maximum size of one read of HTTP/1.1, in bytes. A read that fills the first buffer of the HTTP
 /// library makes it keep a larger one. A head that fits into one read needs no budget.
 pub const READ_BYTES_MAX: usize = 8 * 1024 - 1;
+/// Memory that an HTTP/1.1 request without a valid token can use outside of the budgets, in bytes, so
+/// that a flood does not stop logins.
+pub const UNVERIFIED_FREE_BYTES: usize = 12 * 1024;
 /// Maximum number of open connections.
 pub const CONNECTIONS_MAX: usize = 20_000;
 /// Maximum number of concurrent requests on one HTTP/2 connection. Go clients open another

@@ -58,6 +58,9 @@ pub const CONNECTIONS_PART: usize = 3;
 /// Divisor of the memory that gives the budget for reading large heads of HTTP requests.
 pub const HEADS_PART: usize = 16;
 
+/// Divisor of the memory that gives the budget for HTTP requests that count for no token.
+pub const UNVERIFIED_PART: usize = 8;
+
 /// Divisor of the memory that gives the budget for other small requests.
 pub const RUNNING_PART: usize = 8;
 

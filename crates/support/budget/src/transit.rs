@@ -10,7 +10,7 @@ use crate::limits::{
     DECODED_FREE_BYTES, FREE_STEPS, FURTHER_QUERIES_PART, HEADS_PART, MEMORY_BYTES_DEFAULT,
     MEMORY_BYTES_MIN, MESSAGE_FREE_BYTES, PERMISSIONS_BYTES_MAX, PERMISSIONS_PART, PROXY_BYTES_MAX,
     PROXY_INPUTS_PART, PROXY_PART, QUEUED_STEPS, REPLIES_PART, REQUEST_OVERHEAD_BYTES,
-    REQUESTS_PART, RESPONSES_PART, RUNNING_PART, WAITING_PART,
+    REQUESTS_PART, RESPONSES_PART, RUNNING_PART, UNVERIFIED_PART, WAITING_PART,
 };
 use crate::memory::MemoryBudget;
 use crate::pool::{Exhausted, Pool, Share};
@@ -24,6 +24,8 @@ pub struct Transit {
     pub connections: Arc<MemoryBudget>,
     /// Buffers for large heads of HTTP requests, whose caller is not known yet.
     pub heads: Arc<MemoryBudget>,
+    /// HTTP requests, and parts of them, that count for their address instead of a token.
+    pub unverified: Arc<MemoryBudget>,
     /// Bodies and frames of requests. Nobody waits for this pool, because unread data would hold up
     /// the other requests of its connection.
     pub received: Pool,
@@ -135,6 +137,7 @@ impl Transit {
         Self {
             connections: MemoryBudget::new(usize::MAX, memory / CONNECTIONS_PART),
             heads: MemoryBudget::new(memory / HEADS_PART / 2, memory / HEADS_PART),
+            unverified: MemoryBudget::new(memory / UNVERIFIED_PART / 2, memory / UNVERIFIED_PART),
             received: Pool::new(2 * (memory / REQUESTS_PART), MESSAGE_FREE_BYTES),
             decoded: pool(),
             running: Pool::with_reserves(memory / RUNNING_PART),

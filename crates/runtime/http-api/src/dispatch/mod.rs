@@ -8,13 +8,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
+use axum::body::HttpBody as _;
 use axum::extract::{Request, State};
 use axum::handler::Handler as _;
 use axum::middleware::{map_request, map_request_with_state};
 use axum::response::Response;
 use axum::{Extension, Router};
 use budget::limits::{REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
-use budget::{Exhausted, Share, Transit};
+use budget::{Charge, Exhausted, Share, Transit};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{HeaderName, HeaderValue};
@@ -32,6 +33,7 @@ use super::authorize::Access;
 use super::escape::encode_path;
 use super::extract::{Call, Client};
 use super::forwarding::Forwarding;
+use super::limits::UNVERIFIED_FREE_BYTES;
 use super::migration::forward;
 use super::path::is_clean;
 use super::query::Query;
@@ -202,10 +204,15 @@ async fn answer(
     head: &http::request::Parts,
 ) -> HttpResult {
     let blocks = ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"));
+    let mut unverified = Transit::get().unverified.open(call.client);
     call.memory[1] = if blocks && head.method == Method::GET {
-        call.admit_blocking(budgets::waiting_bytes(head)).await?.0
+        call.admit_blocking(budgets::waiting_bytes(head) + small_body_bytes(call)).await?.0
+    } else if let Ok(share) = admit_head(call, head, &mut unverified) {
+        share
     } else {
-        admit_head(call, head)?
+        // A client agent may not know the token yet.
+        drop(Box::pin(call.caller()).await);
+        admit_head(call, head, &mut unverified)?
     };
     loop {
         let reply = permitted(call.state, endpoint, call).await;
@@ -219,23 +226,33 @@ async fn answer(
     }
 }
 
-/// Takes the memory for a request with a valid token until its body is read. The limits of connections
-/// restrict other callers, and requests without a body in HTTP/1.1.
-fn admit_head(call: &Call<'_>, head: &http::request::Parts) -> Result<Share<'static>, Exhausted> {
-    let is_read = head.method == Method::GET;
-    if is_read && head.version != Version::HTTP_2 {
+/// Takes the memory for a request until its body is read, from `unverified` if it has no valid token.
+/// The limits of connections restrict requests without a body in HTTP/1.1.
+fn admit_head(
+    call: &Call<'_>,
+    head: &http::request::Parts,
+    unverified: &mut Charge,
+) -> Result<Share<'static>, Exhausted> {
+    let body = small_body_bytes(call);
+    if head.method == Method::GET && body == 0 && head.version != Version::HTTP_2 {
         return Ok(Share::default());
     }
-    let Some(account) = call.state.acl_resolver.account(&call.token()) else {
-        return Ok(Share::default());
-    };
-    let length = head
-        .headers
-        .get(http::header::CONTENT_LENGTH)
-        .and_then(|it| it.to_str().ok()?.parse().ok());
-    let body = if is_read { 0 } else { length.unwrap_or(usize::MAX).min(REQUEST_BYTES_MAX) };
     let bytes = REQUEST_OVERHEAD_BYTES + call.head_bytes + body;
-    Transit::get().running.try_take(bytes, || Some(account))
+    if let Some(account) = call.state.acl_resolver.account(&call.token()) {
+        return Transit::get().running.try_take(bytes, || Some(account));
+    }
+    let is_free = head.version != Version::HTTP_2 && bytes <= UNVERIFIED_FREE_BYTES;
+    (is_free || unverified.add(bytes)).then(Share::default).ok_or(Exhausted)
+}
+
+/// Returns the size of the body, up to that from which it has its own budget.
+fn small_body_bytes(call: &Call<'_>) -> usize {
+    if call.body.lock().is_end_stream() {
+        return 0;
+    }
+    let length = call.headers.get(http::header::CONTENT_LENGTH);
+    let length = length.and_then(|it| it.to_str().ok()?.parse::<usize>().ok());
+    length.unwrap_or(usize::MAX).min(REQUEST_BYTES_MAX)
 }
 
 /// Handles the request if it meets the conditions of its endpoint.
