@@ -11,6 +11,10 @@ use crate::attacks::{ROOT, wire};
 use crate::{Agent, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// Preface of HTTP/2, and empty settings.
+const HTTP2_START: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+/// Compressed head of a blocking query.
+const HTTP2_WATCH: &[u8] = b"\x82\x86\x04\x1e/v1/catalog/nodes?index=999999\x01\x09localhost";
 
 /// Sends the start of a request. Several client addresses avoid the limit of connections.
 fn begin(agent: &Agent, number: usize, line: &str, (length, body): (usize, &[u8])) -> TcpStream {
@@ -185,18 +189,10 @@ pub fn unread_redirects(agent: &Agent) {
 /// Panics when the server keeps them all, or stops serving others.
 pub fn unfinished_heads(agent: &Agent) {
     let http1 = format!("GET /v1/kv/a HTTP/1.1\r\nX:{}", " ".repeat(120_000)).into_bytes();
-    let frame = |kind: u8, payload: &[u8]| {
-        [
-            &(payload.len() as u32).to_be_bytes()[1..],
-            &[kind, 0, 0, 0, 0, u8::from(kind != 4)],
-            payload,
-        ]
-        .concat()
-    };
+    let frame = |kind: u8, payload: &[u8]| http2_frame([kind, 0], 1, payload);
     // The preface, empty settings, and the start of a field with 131,071 bytes.
-    let preface = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame(4, b"")[..]].concat();
     let continued =
-        |first: Vec<u8>| [preface.clone(), first, frame(9, &[b'a'; 16_000]).repeat(4)].concat();
+        |first: Vec<u8>| [HTTP2_START.to_vec(), first, frame(9, &[b'a'; 16_000]).repeat(4)].concat();
     let http2 = continued(frame(1, b"\x00\x01x\x7f\x80\xff\x07"));
     let promise = continued(frame(5, b"\0\0\0\x02\x00\x01x\x7f\x80\xff\x07"));
     // After the first read, the HTTP library only looks for a valid end of the head.
@@ -222,4 +218,56 @@ pub fn unfinished_heads(agent: &Agent) {
         });
         root(agent, "PUT", "/v1/kv/a", &Value::Null);
     }
+}
+
+fn http2_frame(kind_and_flags: [u8; 2], stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = (payload.len() as u32).to_be_bytes();
+    [&length[1..], &kind_and_flags[..], &stream.to_be_bytes()[..], payload].concat()
+}
+
+/// Sends the frames on many connections at once, and checks that the server survives them.
+fn flood_http2(agent: &Agent, connections: usize, frames: &[u8]) {
+    const PING: &[u8] = b"the end.";
+    let bytes = [HTTP2_START, frames, &http2_frame([6, 0], 0, PING)[..]].concat();
+    let connect = |_| {
+        wire::connect_from(Ipv4Addr::new(127, 0, 0, 2), agent.address().port(8500), TIMEOUT)
+            .expect("the server runs")
+    };
+    let mut open: Vec<TcpStream> = (0..connections).map(connect).collect();
+    let send = |stream: &mut TcpStream| -> std::io::Result<()> {
+        stream.write_all(&bytes)?;
+        let (mut head, mut payload) = ([0_u8; 9], Vec::<u8>::new());
+        while payload != PING {
+            stream.read_exact(&mut head)?;
+            payload.resize(usize::from(u16::from_be_bytes([head[1], head[2]])), 0);
+            stream.read_exact(&mut payload)?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        for stream in &mut open {
+            // The server may close the connection.
+            scope.spawn(move || drop(send(stream)));
+        }
+    });
+    root(agent, "PUT", "/v1/kv/a", &Value::Null);
+}
+
+/// Sends blocking queries without a token whose bodies have one small frame in each read buffer.
+///
+/// # Panics
+/// Panics when the server stops serving others.
+pub fn scattered_bodies(agent: &Agent) {
+    let pair = [http2_frame([0, 0], 1, &[0; 256]), http2_frame([99, 0], 0, &[0; 16_000])].concat();
+    flood_http2(agent, 80, &[http2_frame([1, 4], 1, HTTP2_WATCH), pair.repeat(1000)].concat());
+}
+
+/// Sends requests without a token in which each byte is a header.
+///
+/// # Panics
+/// Panics when the server stops serving others.
+pub fn compressed_heads(agent: &Agent) {
+    let head = [HTTP2_WATCH, &b"\x40\x01a\x00"[..], &[0xBE; 3800][..]].concat();
+    let frames = (0..400).flat_map(|number| http2_frame([1, 5], 2 * number + 1, &head));
+    flood_http2(agent, 80, &frames.collect::<Vec<u8>>());
 }

@@ -126,6 +126,16 @@ fn unfinished_uploads_without_a_token_do_not_add_up() {
 }
 
 #[test]
+fn unread_frames_of_http2_do_not_add_up() {
+    floods::scattered_bodies(&small_server());
+}
+
+#[test]
+fn compressed_heads_do_not_add_up() {
+    floods::compressed_heads(&small_server());
+}
+
+#[test]
 fn idle_queries_do_not_hold_up_writes() {
     floods::idle_queries(&small_server());
 }

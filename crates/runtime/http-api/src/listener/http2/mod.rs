@@ -5,6 +5,7 @@
 //! a connection that keeps sending such requests is closed. The reads of any caller wait while it has
 //! too many unread responses.
 
+mod backlog;
 mod raw_path;
 
 use std::net::SocketAddr;
@@ -16,7 +17,7 @@ use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use backend::connection_limit::{ConnectionPermit, PARTS_PER_CONNECTION};
 use budget::limits::{REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
-use budget::{Share, Transit, Trust};
+use budget::{Exhausted, Share, Transit, Trust};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use http::header::{HeaderValue, VARY};
@@ -32,6 +33,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use self::backlog::Backlog;
 use super::Server;
 use crate::limits::{
     HEAD_BYTES_MAX, HTTP2_CONNECTION_BYTES, HTTP2_CONNECTION_WINDOW, HTTP2_DROP_BYTES,
@@ -49,6 +51,7 @@ const PART_BYTES: usize = (HEAD_BYTES_MAX + REQUEST_BYTES_MAX) / PARTS_PER_CONNE
 const UNAUTHENTICATED: &str = "Your IP is issuing too many concurrent requests without a valid token, \
                                please rate limit your calls\n";
 const UNREAD: &str = "This connection has too many unread responses: read or cancel them\n";
+const CROWDED: &str = "Too many requests are in progress: try again, or add memory\n";
 
 impl Server {
     /// Serves a connection from which `received` was already read.
@@ -67,8 +70,10 @@ impl Server {
         let (server, requests) = (Arc::clone(self), activity.clone());
         let refusals = Arc::new(Semaphore::new(HTTP2_REFUSALS_MAX));
         let flooded = CancellationToken::new();
+        let backlog = Backlog::new(peer.map(|it| it.ip()));
         let shared = Arc::new(Connection {
             peer,
+            backlog: backlog.clone(),
             refusals,
             flooded: flooded.clone(),
             unsent: watch::Sender::new(0),
@@ -77,7 +82,8 @@ impl Server {
             let (server, active) = (Arc::clone(&server), requests.subscribe());
             requests.send_replace(());
             let shared = Arc::clone(&shared);
-            async move { server.handle_stream(request, &shared, active).await }
+            let arrival = server.receive(request, &shared);
+            async move { server.handle_stream(arrival, &shared, active).await }
         });
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder
@@ -90,7 +96,8 @@ impl Server {
             .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
             .max_header_list_size(u32::try_from(self.head_bytes()).unwrap_or(u32::MAX));
         let heads = Transit::get().heads.open(peer.map(|it| it.ip()));
-        let stream = TokioIo::new(raw_path::escaping(stream, received, heads, self.head_bytes()));
+        let stream =
+            TokioIo::new(raw_path::escaping(stream, received, heads, self.head_bytes(), backlog));
         let mut connection = pin!(builder.serve_connection(stream, service));
         let closing = async {
             tokio::select! {
@@ -128,9 +135,23 @@ impl Server {
         }
     }
 
-    async fn handle_stream(
+    /// Takes the memory that a request holds until its task runs, or drops the request.
+    fn receive(
         &self,
         request: Request<Incoming>,
+        connection: &Connection,
+    ) -> Result<Arrival, Exhausted> {
+        let account = (self.account)(request.uri(), request.headers());
+        let (head, body) = request.into_parts();
+        let body = connection.backlog.track(body);
+        let bytes = REQUEST_OVERHEAD_BYTES + crate::budgets::head_bytes(&head);
+        let memory = Transit::get().running.try_take(bytes, || account.as_ref())?;
+        Ok(Arrival { request: Request::from_parts(head, body), account, memory })
+    }
+
+    async fn handle_stream(
+        &self,
+        arrival: Result<Arrival, Exhausted>,
         connection: &Connection,
         active: watch::Receiver<()>,
     ) -> Result<Response<Holding>, Elapsed> {
@@ -141,7 +162,9 @@ impl Server {
             _unsent: None,
             memory: Share::default(),
         };
-        let account = (self.account)(request.uri(), request.headers());
+        let Ok(Arrival { request, account, memory }) = arrival else {
+            return Ok(connection.refuse(held, CROWDED));
+        };
         let peer = connection.peer;
         let trust = (self.trust)(request.uri(), request.headers());
         // Unix sockets have no limit.
@@ -154,12 +177,13 @@ impl Server {
             None if is_trusted().await => {}
             None => return Ok(connection.refuse(held, UNAUTHENTICATED)),
         }
+        drop(memory);
         // Writes have small responses, and may renew a session.
         let is_read = request.method() == Method::GET;
         if is_read && !Box::pin(connection.has_room(parts * PART_BYTES, account.as_ref())).await {
             return Ok(connection.refuse(held, UNREAD));
         }
-        let request = request.map(|body| Body::new(Complete(Body::new(body))));
+        let request = request.map(|body| Body::new(Complete(body)));
         let mut response = pin!(self.handle(request, peer));
         let response = tokio::select! {
             biased;
@@ -193,8 +217,15 @@ impl Server {
     }
 }
 
+/// Request that does not count toward the other limits yet.
+struct Arrival {
+    request: Request<Body>,
+    account: Option<Token>,
+    memory: Share<'static>,
+}
+
 /// Returns the parts of the limit that a request needs.
-fn request_parts(request: &Request<Incoming>) -> usize {
+fn request_parts(request: &Request<Body>) -> usize {
     let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
     let authority = request.uri().authority().map_or(0, |authority| authority.as_str().len());
     // A field costs 32 bytes more than its text (RFC 9113, section 6.5.2).
@@ -221,6 +252,7 @@ fn small_bytes(response: &Response) -> usize {
 /// State that the requests of a connection share.
 struct Connection {
     peer: Option<SocketAddr>,
+    backlog: Backlog,
     /// Refusals that are not sent yet.
     refusals: Arc<Semaphore>,
     /// Closes the connection.

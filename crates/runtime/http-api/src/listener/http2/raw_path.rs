@@ -10,17 +10,21 @@ use std::io;
 
 use budget::Charge;
 use bytes::{BufMut as _, Bytes, BytesMut};
+use futures::StreamExt as _;
 use httlib_huffman::DecoderSpeed;
 use tokio_util::codec::{Decoder, FramedRead};
 use tokio_util::io::StreamReader;
 
 use super::super::raw_target::is_refused;
 use super::PREFACE;
+use super::backlog::Backlog;
+use crate::limits::{HTTP2_TRAILER_BYTES_MAX, HTTP2_TURN_BYTES, HTTP2_TURN_FRAMES};
 use crate::sockets::Wire;
 
 const FRAME_HEAD_BYTES: usize = 9;
 /// Maximum size of a frame's payload; the server does not raise the default.
 const PAYLOAD_BYTES_MAX: usize = 16_384;
+const TYPE_DATA: u8 = 0;
 const TYPE_HEADERS: u8 = 1;
 const TYPE_PUSH_PROMISE: u8 = 5;
 const TYPE_CONTINUATION: u8 = 9;
@@ -38,14 +42,32 @@ pub(super) fn escaping<S: Wire>(
     received: &[u8],
     memory: Charge,
     head_bytes_max: usize,
+    backlog: Backlog,
 ) -> impl Wire + use<S> {
     let (reader, writer) = tokio::io::split(stream);
     let mut frames = FramedRead::new(
         reader,
-        Frames { unchanged: PREFACE.len(), memory, head_bytes_max, ends_head: false },
+        Frames {
+            unchanged: PREFACE.len(),
+            memory,
+            head_bytes_max,
+            ends_head: false,
+            backlog,
+            last_stream: 0,
+        },
     );
     frames.read_buffer_mut().extend_from_slice(received);
-    tokio::io::join(StreamReader::new(frames), writer)
+    tokio::io::join(StreamReader::new(frames.enumerate().then(pace).boxed()), writer)
+}
+
+/// Interrupts the library, which decodes all available frames before it hands over a request.
+async fn pace((number, piece): (usize, io::Result<Bytes>)) -> io::Result<Bytes> {
+    let piece = piece?;
+    if piece.len() >= HTTP2_TURN_BYTES || (number + 1).is_multiple_of(HTTP2_TURN_FRAMES) {
+        // Yielding is not enough, because the library polls again for each request.
+        tokio::spawn(async {}).await?;
+    }
+    Ok(piece)
 }
 
 /// Decoder that finds the `HEADERS` frames.
@@ -56,6 +78,19 @@ struct Frames {
     head_bytes_max: usize,
     /// True if these bytes complete a head of several frames.
     ends_head: bool,
+    backlog: Backlog,
+    /// Highest ID of a request.
+    last_stream: u32,
+}
+
+impl Frames {
+    /// Records the stream of a `HEADERS` frame. Returns whether it had one before.
+    fn is_trailer(&mut self, frame: &[u8]) -> bool {
+        let stream = u32::from_be_bytes([frame[5] & 0x7F, frame[6], frame[7], frame[8]]);
+        let is_known = stream <= self.last_stream;
+        self.last_stream = self.last_stream.max(stream);
+        is_known
+    }
 }
 
 impl Decoder for Frames {
@@ -78,6 +113,12 @@ impl Decoder for Frames {
                 return Ok(None);
             }
             let is_last = flags & FLAG_END_HEADERS != 0;
+            let is_short = is_last && payload <= HTTP2_TRAILER_BYTES_MAX;
+            if (kind == TYPE_HEADERS && self.is_trailer(input) && !is_short)
+                || (kind == TYPE_DATA && payload > 0 && !self.backlog.add())
+            {
+                return Err(io::ErrorKind::OutOfMemory.into());
+            }
             // Compression lets a small frame fill the whole list of fields.
             if kind == TYPE_HEADERS && !is_last && !self.memory.add(3 * self.head_bytes_max) {
                 return Err(io::ErrorKind::OutOfMemory.into());
@@ -214,8 +255,17 @@ mod tests {
 
     fn passed(input: &[u8], piece: usize) -> Vec<u8> {
         let memory = budget::MemoryBudget::new(usize::MAX, usize::MAX).open(None);
-        let (mut frames, mut buffer) =
-            (Frames { unchanged: 0, memory, head_bytes_max: 0, ends_head: false }, BytesMut::new());
+        let (mut frames, mut buffer) = (
+            Frames {
+                unchanged: 0,
+                memory,
+                head_bytes_max: 0,
+                ends_head: false,
+                backlog: Backlog::new(None),
+                last_stream: 0,
+            },
+            BytesMut::new(),
+        );
         let mut output = Vec::new();
         for bytes in input.chunks(piece) {
             buffer.extend_from_slice(bytes);
@@ -233,7 +283,9 @@ mod tests {
         for (is_coded, piece) in [(false, 1), (true, 7), (true, 4096)] {
             let raw = block(0x04, path.as_bytes(), is_coded);
             let data = frame(0, &frame(TYPE_HEADERS, &raw));
-            let indexed = frame(TYPE_HEADERS, &block(0x44, path.as_bytes(), is_coded));
+            let mut indexed = frame(TYPE_HEADERS, &block(0x44, path.as_bytes(), is_coded));
+            // The next stream.
+            indexed[8] = 3;
             let input = [&data[..], &frame(TYPE_HEADERS, &raw), &indexed].concat();
             assert_eq!(passed(&input, piece), [&data[..], &escaped, &indexed].concat());
         }
