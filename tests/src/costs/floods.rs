@@ -191,8 +191,9 @@ pub fn unfinished_heads(agent: &Agent) {
     let http1 = format!("GET /v1/kv/a HTTP/1.1\r\nX:{}", " ".repeat(120_000)).into_bytes();
     let frame = |kind: u8, payload: &[u8]| http2_frame([kind, 0], 1, payload);
     // The preface, empty settings, and the start of a field with 131,071 bytes.
-    let continued =
-        |first: Vec<u8>| [HTTP2_START.to_vec(), first, frame(9, &[b'a'; 16_000]).repeat(4)].concat();
+    let continued = |first: Vec<u8>| {
+        [HTTP2_START.to_vec(), first, frame(9, &[b'a'; 16_000]).repeat(4)].concat()
+    };
     let http2 = continued(frame(1, b"\x00\x01x\x7f\x80\xff\x07"));
     let promise = continued(frame(5, b"\0\0\0\x02\x00\x01x\x7f\x80\xff\x07"));
     // After the first read, the HTTP library only looks for a valid end of the head.
@@ -226,7 +227,7 @@ fn http2_frame(kind_and_flags: [u8; 2], stream: u32, payload: &[u8]) -> Vec<u8> 
 }
 
 /// Sends the frames on many connections at once, and checks that the server survives them.
-fn flood_http2(agent: &Agent, connections: usize, frames: &[u8]) {
+fn flood_http2(agent: &Agent, connections: usize, frames: &[u8]) -> Vec<TcpStream> {
     const PING: &[u8] = b"the end.";
     let bytes = [HTTP2_START, frames, &http2_frame([6, 0], 0, PING)[..]].concat();
     let connect = |_| {
@@ -251,6 +252,7 @@ fn flood_http2(agent: &Agent, connections: usize, frames: &[u8]) {
         }
     });
     root(agent, "PUT", "/v1/kv/a", &Value::Null);
+    open
 }
 
 /// Sends blocking queries without a token whose bodies have one small frame in each read buffer.
@@ -270,4 +272,22 @@ pub fn compressed_heads(agent: &Agent) {
     let head = [HTTP2_WATCH, &b"\x40\x01a\x00"[..], &[0xBE; 3800][..]].concat();
     let frames = (0..400).flat_map(|number| http2_frame([1, 5], 2 * number + 1, &head));
     flood_http2(agent, 80, &frames.collect::<Vec<u8>>());
+}
+
+/// Sends large requests without a token, each of which adds one byte to the table for compression.
+///
+/// # Panics
+/// Panics when the server keeps the requests.
+pub fn indexed_heads(agent: &Agent) {
+    // An indexed `:authority`, and the start of a field with 64,000 bytes.
+    const START: &[u8] = b"\x82\x86\x84\x41\x01h\x00\x01x\x7f\x81\xf3\x03";
+    let request = |stream: u32| {
+        let more = |flags| http2_frame([9, flags], stream, &[b'a'; 16_000]);
+        [http2_frame([1, 1], stream, START), more(0).repeat(3), more(4)].concat()
+    };
+    let frames = Vec::from_iter((0..95).map(|number| request(2 * number + 1))).concat();
+    let peak = || crate::usage::peak_memory_mb(agent.pid());
+    let before = peak();
+    let _open = Vec::from_iter((0..20).map(|_| flood_http2(agent, 1, &frames)));
+    assert!(peak() < before + 60, "{before} MB have grown to {} MB", peak());
 }

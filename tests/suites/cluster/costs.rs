@@ -131,6 +131,11 @@ fn unread_frames_of_http2_do_not_add_up() {
 }
 
 #[test]
+fn the_table_for_compression_keeps_no_requests() {
+    floods::indexed_heads(&small_server());
+}
+
+#[test]
 fn compressed_heads_do_not_add_up() {
     floods::compressed_heads(&small_server());
 }

@@ -93,6 +93,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "connect-ca",
             "filter",
             "gossip",
+            "http2-guard",
             "lenient",
             "local",
             "migration",
@@ -126,7 +127,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("node-proxy", &["client", "model", "proxy"]),
-    ("xds-server", &["acl", "backend", "budget", "local", "model", "rpc", "server", "xds"]),
+    (
+        "xds-server",
+        &["acl", "backend", "budget", "http2-guard", "local", "model", "rpc", "server", "xds"],
+    ),
     ("agentless", &["model", "server", "state"]),
     (
         "local",
@@ -279,6 +283,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("filter", &["model"]),
     ("gossip", &[]),
     ("hcl", &[]),
+    ("http2-guard", &["budget"]),
     ("jwt", &[]),
     ("lenient", &[]),
     ("model", &["lenient"]),

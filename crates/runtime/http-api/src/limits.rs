@@ -46,12 +46,6 @@ pub const HTTP2_CONNECTION_WINDOW: u32 = 256 * 1024;
 pub const HTTP2_FRAME_BYTES: usize = 16 * 1024;
 /// Number of such frames of one connection that need no budget.
 pub const HTTP2_FREE_FRAMES: usize = 2;
-/// Maximum size of the compressed trailers of a request, in bytes. No endpoint reads them.
-pub const HTTP2_TRAILER_BYTES_MAX: usize = 128;
-/// Number of frames after which an HTTP/2 connection lets its requests run.
-pub const HTTP2_TURN_FRAMES: usize = 8;
-/// Size of a frame from which it does so at once, in bytes.
-pub const HTTP2_TURN_BYTES: usize = 512;
 /// Maximum number of refusals that wait to be sent on one HTTP/2 connection; with more, it is closed.
 pub const HTTP2_REFUSALS_MAX: usize = 16;
 /// Time for checking the token of an HTTP/2 request whose address has reached its limit.

@@ -2,13 +2,13 @@
 //! no request is read.
 
 use std::io;
-use std::net::TcpListener as StdListener;
+use std::net::{IpAddr, TcpListener as StdListener};
 use std::sync::Arc;
 
 use acl::{Level, Resource};
 use backend::listen::Callers;
 use budget::limits::GRPC_NEWCOMERS;
-use budget::{Newcomer, Newcomers};
+use budget::{Newcomer, Newcomers, Transit};
 use bytes::Bytes;
 use h2::server::SendResponse;
 use http::{HeaderMap, Request};
@@ -97,7 +97,7 @@ async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>
         let _ = rpc::connection::tune(&stream);
         let (newcomer, port) = (port.newcomers.admit(peer.ip()), Arc::clone(&port));
         let Some(tls) = tls.clone() else {
-            spawn_connection(Box::new(stream), newcomer, port);
+            spawn_connection(guarded(stream, peer.ip()), newcomer, port);
             continue;
         };
         // The handshake has a separate task, so that its memory is released afterwards.
@@ -108,7 +108,7 @@ async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>
                 () = port.stop.cancelled() => return,
             };
             match handshake {
-                Ok(stream) => spawn_connection(Box::new(stream), newcomer, port),
+                Ok(stream) => spawn_connection(guarded(stream, peer.ip()), newcomer, port),
                 Err(cause) => {
                     tracing::info!(target: "agent::xds", %peer, %cause, "the TLS handshake of a proxy failed");
                 }
@@ -122,6 +122,18 @@ async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>
 trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for S {}
+
+/// Limits the memory that the heads of a connection can keep.
+fn guarded(stream: impl Transport + 'static, client: IpAddr) -> Box<dyn Transport> {
+    let guard = http2_guard::Guard {
+        head_bytes_max: HEADER_BYTES_MAX as usize,
+        memory: Transit::get().heads.open(Some(client)),
+        is_escaped: |_| false,
+        // A stream is read as soon as its token is known.
+        admit_data: Box::new(|| true),
+    };
+    Box::new(guard.wrap(stream, &[]))
+}
 
 /// Serves a connection in a new task, until it ends or the agent stops.
 fn spawn_connection(stream: Box<dyn Transport>, newcomer: Newcomer, port: Arc<Port>) {

@@ -6,7 +6,6 @@
 //! too many unread responses.
 
 mod backlog;
-mod raw_path;
 
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -23,6 +22,8 @@ use futures::FutureExt as _;
 use http::header::{HeaderValue, VARY};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
+use http2_guard::Guard;
+pub(super) use http2_guard::PREFACE;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
@@ -41,9 +42,6 @@ use crate::limits::{
     HTTP2_TRUST_WAIT, HTTP2_UNSENT_BYTES_MAX, HTTP2_UNSENT_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
 };
 use crate::sockets::Wire;
-
-/// First bytes of each connection (RFC 9113, section 3.4).
-pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Memory that a request of an unauthenticated caller can hold for each part of the limit.
 const PART_BYTES: usize = (HEAD_BYTES_MAX + REQUEST_BYTES_MAX) / PARTS_PER_CONNECTION;
@@ -95,9 +93,14 @@ impl Server {
             .max_send_buf_size(PART_BYTES)
             .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
             .max_header_list_size(u32::try_from(self.head_bytes()).unwrap_or(u32::MAX));
-        let heads = Transit::get().heads.open(peer.map(|it| it.ip()));
-        let stream =
-            TokioIo::new(raw_path::escaping(stream, received, heads, self.head_bytes(), backlog));
+        let guard = Guard {
+            head_bytes_max: self.head_bytes(),
+            memory: Transit::get().heads.open(peer.map(|it| it.ip())),
+            // curl selects HTTP/2 for HTTPS, and sends `?filter=Node=="n1"` as it is.
+            is_escaped: super::raw_target::is_refused,
+            admit_data: Box::new(move || backlog.add()),
+        };
+        let stream = TokioIo::new(guard.wrap(stream, received));
         let mut connection = pin!(builder.serve_connection(stream, service));
         let closing = async {
             tokio::select! {
