@@ -282,13 +282,13 @@ async fn use_new_settings(
     parts.watches.replace(&config).map_err(|error| error.to_string())?;
     for setting in settings.changed(&new) {
         if setting.reloadable {
-            tracing::info!(target: "agent::agent", key = setting.key, "Setting changed")
+            tracing::info!(target: "agent::agent", key = setting.key, "Setting changed");
         } else {
             tracing::warn!(
                 target: "agent::agent",
                 key = setting.key,
                 "Setting changed in the configuration; restart the agent to apply it"
-            )
+            );
         }
     }
     *settings = new;

@@ -27,9 +27,9 @@ pub fn take_over(dir: &Path, created: &str, valid_since: &str) -> Result<(), Err
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             if entry.file_type()?.is_dir() {
-                std::fs::remove_dir_all(entry.path())?
+                std::fs::remove_dir_all(entry.path())?;
             } else {
-                std::fs::remove_file(entry.path())?
+                std::fs::remove_file(entry.path())?;
             }
         }
     }

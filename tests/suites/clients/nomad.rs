@@ -174,10 +174,7 @@ fn run_jobs(has_tls: bool) {
         let own = if has_tls { &tls } else { "-grpc-port=8502" };
         let agent = Agent::start_at(&Program::ours(), address, &["-server", "-bootstrap-expect=1", ACLS, own]);
         let (token, ca) = (token_with(&agent, "nomad", RULES), authority.path("ca.pem"));
-        let consul = match has_tls {
-            true => json!({"address": address.port(8501), "grpc_address": address.port(8503), "token": token, "ssl": true, "ca_file": ca, "grpc_ca_file": ca}),
-            false => json!({"address": address.port(8500), "grpc_address": address.port(8502), "token": token}),
-        };
+        let consul = if has_tls { json!({"address": address.port(8501), "grpc_address": address.port(8503), "token": token, "ssl": true, "ca_file": ca, "grpc_ca_file": ca}) } else { json!({"address": address.port(8500), "grpc_address": address.port(8502), "token": token}) };
         let at = |port| SocketAddr::from((host.address, port));
         http_at(at(7000), "old");
         let old = json!({"Node": "old", "Address": host.address, "Service": {"Service": "old", "Port": 7000}});

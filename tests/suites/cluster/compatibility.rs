@@ -60,9 +60,12 @@ const SPELLINGS: [Spelling; 6] = [
 
 /// Applies a spelling to all fields. Names in lower case are keys of maps, which stay as they are.
 fn respell(value: &Value, spelling: Spelling) -> Value {
-    let field = |(name, value): (&String, &Value)| match name.starts_with(char::is_uppercase) {
-        true => spelling(name, respell(value, spelling)),
-        false => (name.clone(), value.clone()),
+    let field = |(name, value): (&String, &Value)| {
+        if name.starts_with(char::is_uppercase) {
+            spelling(name, respell(value, spelling))
+        } else {
+            (name.clone(), value.clone())
+        }
     };
     match value {
         Value::Array(items) => items.iter().map(|item| respell(item, spelling)).collect(),

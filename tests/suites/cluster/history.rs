@@ -30,9 +30,12 @@ fn wait_until_stored(agent: &Agent) {
 /// Returns the index and the value of each version, newest first; a deletion is `null`.
 fn versions(agent: &Agent, key: &str) -> Value {
     let rows = agent.get_json(&format!("/v1/kv/{key}?history"));
-    let row = |row: &Value| match row["Deleted"] == true {
-        true => json!([row["ModifyIndex"], null]),
-        false => json!([row["ModifyIndex"], row["Value"]]),
+    let row = |row: &Value| {
+        if row["Deleted"] == true {
+            json!([row["ModifyIndex"], null])
+        } else {
+            json!([row["ModifyIndex"], row["Value"]])
+        }
     };
     assert!(
         rows.as_array().expect("rows").iter().all(|row| row["ModifyTime"].is_string()),

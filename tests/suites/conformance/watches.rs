@@ -77,9 +77,10 @@ fn scenario(program: &Program) -> (Vec<String>, String) {
     };
     let wait_for = |part: &str| {
         eventually("the program is told", TIMEOUT, || {
-            match lines(&reported).iter().any(|line| line.contains(part)) {
-                true => Ok(()),
-                false => Err(format!("{:?}\n{}", lines(&reported), agent.log())),
+            if lines(&reported).iter().any(|line| line.contains(part)) {
+                Ok(())
+            } else {
+                Err(format!("{:?}\n{}", lines(&reported), agent.log()))
             }
         });
     };

@@ -104,9 +104,9 @@ impl Runner {
 
     pub(crate) fn push(&mut self, task: Task) {
         if task.is_slow {
-            self.slow.waiting.entry(task.service).or_default().push_back(task)
+            self.slow.waiting.entry(task.service).or_default().push_back(task);
         } else {
-            self.quick.push_back(task)
+            self.quick.push_back(task);
         }
     }
 

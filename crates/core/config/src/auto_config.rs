@@ -127,9 +127,9 @@ pub(crate) fn check(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec
         warnings.extend(wrong.map(|text| format!("Cannot parse ip {text:?} from {key_path}")));
     }
     if config.server {
-        check_server(reader, config, warnings)
+        check_server(reader, config, warnings);
     } else {
-        check_client(reader, config, warnings)
+        check_client(reader, config, warnings);
     }
 }
 
