@@ -20,7 +20,7 @@ pub struct Credentials {
     #[serde(rename = "SecretAccessKey")]
     pub secret_key: String,
     /// Session token of temporary credentials; empty for none.
-    #[serde(rename = "SessionToken", alias = "Token")]
+    #[serde(rename = "SessionToken")]
     pub session_token: String,
 }
 
@@ -57,6 +57,15 @@ struct AssumeRoleResponse {
 struct AssumeRoleResult {
     #[serde(rename = "Credentials")]
     credentials: Credentials,
+}
+
+/// Response for a container or instance.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct RoleResponse {
+    access_key_id: String,
+    secret_access_key: String,
+    token: Option<String>,
 }
 
 /// Source of temporary credentials.
@@ -151,7 +160,12 @@ impl Role {
 /// # Errors
 /// Fails when the response has none.
 pub fn of_json(response: &str) -> Result<Credentials, RoleError> {
-    complete(serde_json::from_str(response).ok())
+    let response = serde_json::from_str::<RoleResponse>(response).ok();
+    complete(response.map(|role| Credentials {
+        access_key: role.access_key_id,
+        secret_key: role.secret_access_key,
+        session_token: role.token.unwrap_or_default(),
+    }))
 }
 
 fn complete(found: Option<Credentials>) -> Result<Credentials, RoleError> {

@@ -151,6 +151,17 @@ async fn tasks_of_amazon_are_found_by_their_tag() {
 }
 
 #[tokio::test]
+async fn the_session_token_of_a_role_may_be_null_or_have_both_names() {
+    for token in [None, Some("TK")] {
+        let role = json!({"AccessKeyId": "AK", "SecretAccessKey": "SK", "Token": token, "SessionToken": token});
+        let server = Server::start(vec![ok("GET /role", role), ok("POST /", INSTANCES)]).await;
+        let environment = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://HOST/role")];
+        server.find("provider=aws region=r endpoint=http://HOST", &environment).await.unwrap();
+        assert_eq!(server.count(&["x-amz-security-token: "]), usize::from(token.is_some()));
+    }
+}
+
+#[tokio::test]
 async fn a_web_identity_is_exchanged_for_credentials() {
     let credentials = "<R><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>AK</AccessKeyId>\
         <SecretAccessKey>SK</SecretAccessKey><SessionToken>TK</SessionToken></Credentials></AssumeRoleWithWebIdentityResult></R>";
