@@ -126,13 +126,13 @@ pub struct Plan {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 struct File {
     snapshot_agent: FileAgent,
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 struct FileAgent {
     snapshot: FileSnapshot,
     local_storage: FileDir,
@@ -140,7 +140,7 @@ struct FileAgent {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 struct FileSnapshot {
     interval: Option<String>,
     retain: Option<u64>,
@@ -149,13 +149,13 @@ struct FileSnapshot {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 struct FileDir {
     path: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 struct FileBucket {
     access_key_id: Option<String>,
     secret_access_key: Option<String>,
@@ -169,7 +169,8 @@ struct FileBucket {
 
 fn read_file(path: &str) -> Result<FileAgent> {
     let root = config::parse_document(&std::fs::read_to_string(path)?)?;
-    let file: File = serde_json::from_value(unblocked(root))?;
+    let root = unblocked(root);
+    let file: File = lenient::decode(&lenient::Node::from(&root), &lenient::refuse)?;
     Ok(file.snapshot_agent)
 }
 

@@ -115,3 +115,23 @@ fn a_dry_run_changes_nothing_in_consul() {
         assert!(error.contains("does not support -dry-run"), "{error}");
     }
 }
+
+#[test]
+fn errors_do_not_quote_settings_that_were_encoded_twice() {
+    let text = json!({"secret_access_key": "the secret"}).to_string();
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = dir.path().join("twice.json");
+    for (command, content) in [
+        ("validate", json!(text)),
+        ("snapshot agent -config-file", json!({"snapshot_agent": {"aws_storage": text}})),
+    ] {
+        std::fs::write(&path, content.to_string()).expect("it is written");
+        let output = std::process::Command::new(Program::ours().path())
+            .args(command.split(' '))
+            .arg(&path)
+            .output()
+            .expect("it runs");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("twice.json") && !error.contains("the secret"), "{error}");
+    }
+}

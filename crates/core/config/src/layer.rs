@@ -153,10 +153,18 @@ impl Layer {
 /// Parses a file. As in Consul, HCL joins the lists and blocks of a repeated key, and JSON keeps
 /// the last one.
 fn parse(source: &Source, warnings: &mut Vec<String>) -> Result<hcl::Document, String> {
+    // An error about the type would quote a file that is one string, with its secrets.
+    let describe = |error: serde_json::Error| {
+        if error.is_data() {
+            "the file must be a JSON object".to_owned()
+        } else {
+            error.to_string()
+        }
+    };
     // An empty file is a placeholder.
     let json: Option<Map<String, Value>> = (source.format == Format::Json
         && !source.text.trim().is_empty())
-    .then(|| serde_json::from_str(&source.text).map_err(|error| error.to_string()))
+    .then(|| serde_json::from_str(&source.text).map_err(describe))
     .transpose()?;
     let mut document = hcl::parse_with_lines(&source.text).map_err(|error| error.to_string())?;
     if let Some(root) = json {
