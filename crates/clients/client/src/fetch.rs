@@ -16,6 +16,7 @@ use http::{HeaderMap, Method, Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Body, Incoming};
 use model::Json;
+use percent_encoding::utf8_percent_encode;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
@@ -25,6 +26,7 @@ use serde::de::DeserializeOwned;
 use crate::dial::{DialError, Wire, dial_http, start_tls};
 use crate::http1::{Driver, send_once};
 use crate::proxy::{Proxies, basic_authorization};
+use crate::query::RESERVED;
 use crate::tls::{TlsError, TlsSettings};
 
 /// Maximum size of a response body in bytes.
@@ -354,14 +356,7 @@ fn build(
 
 /// Percent-encodes text for a query string or a form.
 pub fn encoded(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut out, byte| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-        out
-    })
+    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 /// Encodes fields for a query string or a form.

@@ -1,9 +1,15 @@
 //! Options of read requests, and encoding of paths and query strings.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use model::format_duration;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
+/// Characters that are escaped in a query or a segment of a path.
+pub(crate) const RESERVED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// Characters that are escaped in a path.
+const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
 
 /// Options of a read. The default is a non-blocking read from the leader of the agent's own
 /// datacenter.
@@ -84,7 +90,8 @@ impl Target {
     pub(crate) fn below(mut self, name: &[u8]) -> Self {
         self.path.push('/');
         let is_relative = name.split(|byte| *byte == b'/').any(|it| it == b"." || it == b"..");
-        escape(&mut self.path, name, if is_relative { b"-_.~" } else { b"-_.~/" });
+        let escaped = if is_relative { RESERVED } else { RESERVED_IN_PATH };
+        self.path.extend(percent_encode(name, escaped));
         self
     }
 
@@ -97,7 +104,7 @@ impl Target {
     pub(crate) fn pair(mut self, name: &str, value: &str) -> Self {
         self = self.key(name);
         self.query.push('=');
-        escape(&mut self.query, value.as_bytes(), b"-_.~");
+        self.query.extend(percent_encode(value.as_bytes(), RESERVED));
         self
     }
 
@@ -107,17 +114,6 @@ impl Target {
 
     pub(crate) fn text(&self) -> String {
         format!("{}{}", self.path, self.query)
-    }
-}
-
-fn escape(to: &mut String, bytes: &[u8], plain: &[u8]) {
-    for byte in bytes {
-        if byte.is_ascii_alphanumeric() || plain.contains(byte) {
-            to.push(char::from(*byte));
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(to, "%{byte:02X}");
-        }
     }
 }
 
