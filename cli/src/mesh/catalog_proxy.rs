@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use client::{Client, QueryOptions};
-use model::{Json, parse_duration};
+use model::parse_duration;
+use model::protection::decode;
+use proxy::registration::Registration;
 use tokio::time::{Instant, sleep};
 
 /// Pause after a failed request.
@@ -16,7 +18,7 @@ pub(super) async fn find(
     node: &str,
     id: &str,
     wait: Option<&str>,
-) -> Result<Json> {
+) -> Result<Registration> {
     let wait = parse_duration(wait.unwrap_or("0s")).context("-wait")?;
     let deadline = Instant::now() + wait;
     let filter = format!("ID == {id:?}");
@@ -31,9 +33,11 @@ pub(super) async fn find(
                 if let Some(rows) = found.rows
                     && let Some(service) = rows.services.get(id)
                 {
-                    let mut registration = serde_json::to_value(&**service)?;
-                    registration["Datacenter"] = rows.node.datacenter.as_str().into();
-                    return Ok(registration);
+                    let datacenter = Some(rows.node.datacenter.as_str().to_owned());
+                    return Ok(Registration {
+                        datacenter,
+                        ..decode(&model::to_value(&**service))?
+                    });
                 }
                 anyhow!(
                     "the catalog has no service with the ID {id:?} on the node {node:?} that this token may read"

@@ -8,11 +8,14 @@ use std::process;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, QueryOptions};
-use model::Json;
-use proxy::registration::{sidecar_of, with_defaults};
+use model::protection::decode;
+use model::{CaRoots, ServiceKind};
+use proxy::registration::{Registration, merged, sidecar_of};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use xds::bootstrap::{Bootstrap, Prometheus, PrometheusTls, bind_address};
 
-use super::grpc_address::GrpcPorts;
+use super::grpc_address::{GrpcPorts, Reported};
 use super::redirect_traffic::port;
 use super::{catalog_proxy, gateway};
 use crate::command::{CA_FILE, CA_PATH, Command, HTTP_ADDR, Outcome, Report, Run, Shared};
@@ -258,7 +261,11 @@ async fn proxy_id(parsed: &Parsed, client: &Client) -> Result<String> {
 }
 
 /// Returns the registration of a proxy: with the agent, or in the catalog if the flags name a node.
-pub(super) async fn registration(parsed: &Parsed, client: &Client, id: &str) -> Result<Json> {
+pub(super) async fn registration(
+    parsed: &Parsed,
+    client: &Client,
+    id: &str,
+) -> Result<Registration> {
     if let Some(node) = parsed.text(NODE_NAME) {
         return catalog_proxy::find(client, node, id, parsed.text(WAIT)).await;
     }
@@ -271,13 +278,13 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap> {
     let proxy_id = proxy_id(parsed, client).await?;
     let mut registration = registration(parsed, client, &proxy_id).await?;
     if !parsed.is_set(NO_CENTRAL_CONFIG) {
-        registration = with_defaults(client, registration).await.map_err(anyhow::Error::msg)?;
+        registration.proxy = merged(client, &registration).await.map_err(anyhow::Error::msg)?;
     }
-    let is_gateway = registration["Kind"] != model::ServiceKind::ConnectProxy.as_str();
+    let is_gateway = registration.kind != ServiceKind::ConnectProxy;
     let service = if is_gateway {
-        &registration["Service"]
+        registration.service.as_str()
     } else {
-        &registration["Proxy"]["DestinationServiceName"]
+        registration.proxy.destination_service_name.as_str()
     };
     let admin = parsed.text(ADMIN_BIND).unwrap_or("localhost:19000");
     // Without a host, the interface must not be open to the network.
@@ -289,8 +296,8 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap> {
     let ca = certificates(ca_file, given(parsed, GRPC_CA_PATH, "CONSUL_GRPC_CAPATH"))?;
     let is_plain =
         ca.is_none() && address.as_ref().is_some_and(|address| !address.starts_with("https"));
-    let this_agent = if is_plain && registration["Datacenter"].is_string() {
-        Json::Null
+    let this_agent = if is_plain && registration.datacenter.is_some() {
+        ThisAgent::default()
     } else {
         this_agent(client).await?
     };
@@ -299,7 +306,7 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap> {
         given: address.as_deref(),
         http: &http,
         has_ca: ca.is_some(),
-        reported: &this_agent["xDS"],
+        reported: &this_agent.xds,
     };
     let (agent, has_tls) = ports.choose()?;
     let (agent_ca, agent_trust_domain) = match ca {
@@ -309,31 +316,47 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap> {
             .await
             .map(|(ca, trust_domain)| (Some(ca), trust_domain))?,
     };
-    let datacenter =
-        registration["Datacenter"].as_str().or(this_agent["Config"]["Datacenter"].as_str());
+    let datacenter = registration.datacenter.clone().or(this_agent.config.datacenter);
     Ok(Bootstrap {
-        datacenter: datacenter.unwrap_or_default().to_owned(),
+        datacenter: datacenter.unwrap_or_default(),
         agent,
         agent_ca,
         agent_trust_domain,
-        agent_node: this_agent["Config"]["NodeName"].as_str().map(str::to_owned),
+        agent_node: this_agent.config.node_name,
         ready: ready_address(parsed, &registration)?,
         admin,
         admin_access_log: parsed.text(ADMIN_ACCESS_LOG_PATH).unwrap_or("/dev/null").to_owned(),
         token: token(parsed, &variable)?,
         proxy_id,
         node_name: parsed.text(NODE_NAME).unwrap_or_default().to_owned(),
-        service: service.as_str().unwrap_or_default().to_owned(),
-        config: registration["Proxy"]["Config"].clone(),
+        service: service.to_owned(),
+        config: model::to_value(&registration.proxy.config),
         prometheus: prometheus(parsed)?,
     })
 }
 
-/// Returns the settings of the agent; null if the token may not read them, like that of a service.
-async fn this_agent(client: &Client) -> Result<Json> {
+/// Fields of `/v1/agent/self`.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct ThisAgent {
+    config: AgentConfig,
+    #[serde(rename = "xDS")]
+    xds: Reported,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct AgentConfig {
+    datacenter: Option<String>,
+    node_name: Option<String>,
+    server: Option<bool>,
+}
+
+/// Returns the settings of the agent; none if the token may not read them, like that of a service.
+async fn this_agent(client: &Client) -> Result<ThisAgent> {
     match client.read("/v1/agent/self", "", &[], &QueryOptions::default()).await {
-        Ok(found) => Ok(found.rows.unwrap_or_default()),
-        Err(error) if error.status() == Some(403) => Ok(Json::Null),
+        Ok(found) => Ok(found.rows.as_ref().map(decode).transpose()?.unwrap_or_default()),
+        Err(error) if error.status() == Some(403) => Ok(ThisAgent::default()),
         Err(error) => Err(error.into()),
     }
 }
@@ -343,9 +366,9 @@ async fn this_agent(client: &Client) -> Result<Json> {
 async fn default_ca(
     parsed: &Parsed,
     client: &Client,
-    this_agent: &Json,
+    this_agent: &ThisAgent,
 ) -> Result<(String, Option<String>)> {
-    if this_agent["Config"]["Server"] == false
+    if this_agent.config.server == Some(false)
         && let Some(ca) = certificates(
             given(parsed, CA_FILE, "CONSUL_CACERT"),
             given(parsed, CA_PATH, "CONSUL_CAPATH"),
@@ -353,14 +376,9 @@ async fn default_ca(
     {
         return Ok((ca, None));
     }
-    let roots = read(client, "/v1/agent/connect/ca/roots", "").await?.unwrap_or_default();
-    let all = roots["Roots"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|root| root["RootCert"].as_str())
-        .collect();
-    Ok((all, roots["TrustDomain"].as_str().map(str::to_owned)))
+    let roots: CaRoots = read(client, "/v1/agent/connect/ca/roots", "").await?.unwrap_or_default();
+    let all = roots.roots.iter().map(|root| root.root_cert.as_str()).collect();
+    Ok((all, Some(roots.trust_domain)))
 }
 
 /// Reads a file, or else all files in a directory; `None` if neither is given.
@@ -411,22 +429,16 @@ fn prometheus(parsed: &Parsed) -> Result<Prometheus> {
 
 /// Returns the address of the readiness endpoint. Gateways with listeners on other ports have it at
 /// their `-address`.
-fn ready_address(parsed: &Parsed, registration: &Json) -> Result<Option<SocketAddr>> {
-    let is_edge =
-        [model::ServiceKind::IngressGateway.as_str(), model::ServiceKind::ApiGateway.as_str()]
-            .iter()
-            .any(|kind| registration["Kind"] == *kind);
+fn ready_address(parsed: &Parsed, registration: &Registration) -> Result<Option<SocketAddr>> {
+    let is_edge = registration.kind == ServiceKind::IngressGateway
+        || registration.kind == ServiceKind::ApiGateway;
     let (host, port) = match (port(parsed, ENVOY_READY_BIND_PORT)?, parsed.text(gateway::ADDRESS)) {
         (Some(port), _) => {
             (parsed.text(ENVOY_READY_BIND_ADDRESS).unwrap_or("127.0.0.1").to_owned(), port)
         }
         (None, Some(address)) if is_edge => gateway::split(address)?,
         (None, None) if is_edge && parsed.is_set(gateway::REGISTER) => {
-            let port = registration["Port"].as_u64().and_then(|port| u16::try_from(port).ok());
-            (
-                registration["Address"].as_str().unwrap_or_default().to_owned(),
-                port.unwrap_or_default(),
-            )
+            (registration.address.clone(), u16::try_from(registration.port).unwrap_or_default())
         }
         (None, _) => return Ok(None),
     };
@@ -440,6 +452,12 @@ fn ready_address(parsed: &Parsed, registration: &Json) -> Result<Option<SocketAd
         .with_context(|| format!("cannot answer /ready at {host:?}, which is not an IP address"))
 }
 
-pub(super) async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>> {
-    Ok(client.read(path, name, &[], &QueryOptions::default()).await?.rows)
+/// Reads a document; `None` if it does not exist.
+pub(super) async fn read<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    name: &str,
+) -> Result<Option<T>> {
+    let found = client.read(path, name, &[], &QueryOptions::default()).await?;
+    Ok(found.rows.as_ref().map(decode).transpose()?)
 }

@@ -1,11 +1,27 @@
 //! The gRPC port of the agent that Envoy connects to, and whether it has TLS.
 
 use anyhow::{Context as _, Result, bail};
-use model::Json;
+use serde::Deserialize;
 use xds::bootstrap::AgentAddress;
 
 /// Default port for the configuration of proxies.
 const GRPC_PORT: u16 = 8502;
+
+/// `xDS` of `/v1/agent/self`.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct Reported {
+    ports: Option<ReportedPorts>,
+}
+
+/// Ports of the agent; -1 for a closed one.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct ReportedPorts {
+    plaintext: i64,
+    #[serde(rename = "TLS")]
+    tls: i64,
+}
 
 /// gRPC ports of the agent, from the flags or from the agent.
 pub(super) struct GrpcPorts<'a> {
@@ -15,21 +31,19 @@ pub(super) struct GrpcPorts<'a> {
     pub http: &'a str,
     /// CA certificates are given for gRPC.
     pub has_ca: bool,
-    /// `xDS` of `/v1/agent/self`; null if the token may not read it.
-    pub reported: &'a Json,
+    /// Ports that the agent reports; none if the token may not read them.
+    pub reported: &'a Reported,
 }
 
 impl GrpcPorts<'_> {
     /// Returns the address, and whether it has TLS. The scheme decides; without one, CA
     /// certificates mean TLS except on the plain port.
     pub(super) fn choose(&self) -> Result<(AgentAddress, bool)> {
-        let open = |port: &Json| {
-            port.as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0)
-        };
-        let ports = &self.reported["Ports"];
-        let plain = if ports.is_null() { Some(GRPC_PORT) } else { open(&ports["Plaintext"]) };
+        let open = |port: i64| u16::try_from(port).ok().filter(|port| *port > 0);
+        let ports = self.reported.ports;
+        let plain = ports.map_or(Some(GRPC_PORT), |it| open(it.plaintext));
         let Some(given) = self.given else {
-            let (port, has_tls) = match (plain, open(&ports["TLS"])) {
+            let (port, has_tls) = match (plain, ports.and_then(|it| open(it.tls))) {
                 (Some(_), Some(port)) if self.has_ca => (port, true),
                 (Some(port), _) => (port, false),
                 (None, Some(port)) => (port, true),
@@ -77,8 +91,9 @@ mod tests {
     fn the_scheme_or_the_agent_decides_about_tls() {
         let both = json!({"Port": 8503, "Ports": {"Plaintext": 8502, "TLS": 8503}});
         let (unknown, none) =
-            (Json::Null, json!({"Port": -1, "Ports": {"Plaintext": -1, "TLS": -1}}));
+            (json!({}), json!({"Port": -1, "Ports": {"Plaintext": -1, "TLS": -1}}));
         let choose = |given, has_ca, reported| {
+            let reported = &model::protection::decode(reported).unwrap();
             GrpcPorts { given, http: "https://[::1]:8501", has_ca, reported }
                 .choose()
                 .map_err(|error| error.to_string())

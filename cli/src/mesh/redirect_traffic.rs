@@ -1,7 +1,7 @@
 //! `consul connect redirect-traffic`: sends the TCP connections of a network namespace through a
 //! transparent proxy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::net::IpAddr;
 use std::process::{self, Stdio};
@@ -9,8 +9,8 @@ use std::process::{self, Stdio};
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::Client;
 use model::protection::{decode, setting};
-use model::{Json, ProxySettings};
-use proxy::registration::with_defaults;
+use proxy::registration::merged;
+use serde::Deserialize;
 
 use super::envoy::{read, registration};
 use crate::command::{Command, Outcome, Report, Run, Shared};
@@ -145,31 +145,40 @@ pub(super) fn port(parsed: &Parsed, flag: Flag) -> Result<Option<u16>> {
         .transpose()
 }
 
+/// Fields of a check in `/v1/agent/checks`.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Check {
+    #[serde(rename = "ServiceID")]
+    service_id: String,
+    exposed_port: i64,
+}
+
 async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<Ports> {
-    let registration = with_defaults(client, registration(parsed, client, id).await?)
-        .await
-        .map_err(anyhow::Error::msg)?;
-    if registration["Kind"] != model::ServiceKind::ConnectProxy.as_str() {
+    let registration = registration(parsed, client, id).await?;
+    if registration.kind != model::ServiceKind::ConnectProxy {
         bail!("the service {id:?} is not a sidecar proxy");
     }
-    let (settings, config) = (&registration["Proxy"], &registration["Proxy"]["Config"]);
-    let open = |port: &Json| decode::<u16>(port).ok().filter(|port| *port > 0);
+    let proxy = merged(client, &registration).await.map_err(anyhow::Error::msg)?;
+    let config = &model::to_value(&proxy.config);
+    let open = |port: i64| u16::try_from(port).ok().filter(|port| *port > 0);
     let metrics = ["envoy_prometheus_bind_addr", "envoy_stats_bind_addr"].into_iter();
     let metrics =
         metrics.filter_map(|name| xds::bootstrap::bind_address(setting(config, name).as_str()?));
     let mut plain: BTreeSet<u16> = metrics.map(|address| address.port()).collect();
-    let proxy: ProxySettings = decode(settings)?;
     plain.extend(
         proxy.expose.paths.iter().filter_map(|path| u16::try_from(path.listener_port).ok()),
     );
     if proxy.expose.checks && parsed.text(NODE_NAME).is_none() {
-        let checks = read(client, "/v1/agent/checks", "").await?.unwrap_or_default();
-        let checks = checks.as_object().into_iter().flatten().map(|(_, check)| check);
-        let own =
-            checks.filter(|check| check["ServiceID"] == proxy.destination_service_id.as_str());
-        plain.extend(own.filter_map(|check| open(&check["ExposedPort"])));
+        let checks: BTreeMap<String, Check> =
+            read(client, "/v1/agent/checks", "").await?.unwrap_or_default();
+        let own = checks
+            .values()
+            .filter(|check| check.service_id == proxy.destination_service_id.as_str());
+        plain.extend(own.filter_map(|check| open(check.exposed_port)));
     }
-    let inbound = open(&setting(config, "bind_port")).or_else(|| open(&registration["Port"]));
+    let bound = decode(&setting(config, "bind_port")).ok().and_then(open);
+    let inbound = bound.or_else(|| open(registration.port));
     let inbound = inbound.with_context(|| format!("the proxy {id:?} has no port"))?;
     Ok(Ports { inbound, outbound: xds::outbound_port(&proxy), plain })
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Client, Method, QueryOptions};
-use model::{Json, Open, ProxySettings, ServiceKind};
+use model::{Open, ProxySettings, ServiceKind};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::central::{decode, decode_text};
+use crate::central::decode_text;
 use crate::follow::pause;
 use crate::{DecodeError, ProxyConfig, ProxyError};
 
@@ -22,14 +22,23 @@ const REGISTER_INTERVAL: Duration = Duration::from_secs(30);
 /// Fields of `/v1/agent/service/:id` that a proxy needs.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct Registration {
+pub struct Registration {
+    /// Kind of the proxy.
     pub kind: Open<ServiceKind>,
+    /// ID of the instance.
     #[serde(rename = "ID")]
     pub id: String,
+    /// Name of the proxy's own service.
     pub service: String,
+    /// Address; empty for that of the node.
     pub address: String,
+    /// Port for incoming connections.
     pub port: i64,
+    /// Settings, without the central configuration.
     pub proxy: ProxySettings,
+    /// Datacenter; older versions of Consul omit it.
+    pub datacenter: Option<String>,
+    /// Hash for blocking queries.
     pub content_hash: String,
 }
 
@@ -128,17 +137,14 @@ async fn read_datacenter(client: &Client) -> Result<String, ProxyError> {
     Ok(agent.config.datacenter)
 }
 
-/// Merges the entries `service-defaults` and `proxy-defaults` into a registration.
+/// Returns the settings of a proxy together with the entries `service-defaults` and `proxy-defaults`.
 ///
 /// # Errors
 /// Fails when the entries cannot be read.
-pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Json, ProxyError> {
-    registration["Proxy"] = model::to_value(&merged(client, &decode(&registration)?).await?);
-    Ok(registration)
-}
-
-/// Returns the settings of a proxy with its central configuration.
-async fn merged(client: &Client, registration: &Registration) -> Result<ProxySettings, ProxyError> {
+pub async fn merged(
+    client: &Client,
+    registration: &Registration,
+) -> Result<ProxySettings, ProxyError> {
     let service = match registration.proxy.destination_service_name.as_str() {
         "" => &registration.service,
         destination => destination,
