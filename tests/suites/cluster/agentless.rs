@@ -631,3 +631,21 @@ fn a_local_instance_takes_heartbeats_without_a_leader() {
     app.put("/v1/agent/check/pass/service:web", &Value::Null);
     assert_eq!(app.get("/v1/agent/checks?stale")["service:web"]["Status"], "passing");
 }
+
+#[test]
+fn a_repeated_registration_replaces_an_expired_predecessor() {
+    let server = [Agent::server(&Program::ours(), &[SHARING])];
+    let app = Caller::new(&server, "");
+    let register = |host: &str, ttl: &str| {
+        app.put(REGISTER, &json!({"Name": "web", "Address": host, "Check": {"TTL": ttl}}));
+    };
+    for host in ["old", "new", "new"] {
+        register(host, "1h");
+    }
+    app.refused("/v1/agent/check/pass/service:web", &Value::Null, (400, "several instances"));
+    register("old", "1s");
+    app.wait_for("/v1/health/checks/web", |all| all.to_string().contains("TTL expired"));
+    register("new", "1h");
+    app.put("/v1/agent/check/pass/service:web", &Value::Null);
+    assert_eq!(app.get("/v1/agent/service/web")["Address"], "new");
+}

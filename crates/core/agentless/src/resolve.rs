@@ -382,15 +382,24 @@ impl<'a> Resolver<'a> {
         if stored.is_some() && given.is_copy {
             return Ok(Some(Action::Nothing));
         }
-        let mut succeeded = Vec::new();
         if stored.is_none() {
             NAMESAKES
                 .check("this service ID", view.shared_instances_with(&service.id).count() + 1)?;
-            let is_same = |it: &&Arc<Instance>| {
-                it.service.service == service.service && caller_of(&it.service) == caller
-            };
-            for earlier in view.shared_instances_with(&service.id).filter(is_same) {
+        }
+        let is_same = |it: &&Arc<Instance>| {
+            it.service.service == service.service && caller_of(&it.service) == caller
+        };
+        let mut succeeded = Vec::new();
+        for earlier in view.shared_instances_with(&service.id).filter(is_same) {
+            let Some(own) = stored else {
                 succeeded.extend(succession(earlier)?);
+                continue;
+            };
+            // A predecessor on the caller's host can have expired since the first registration.
+            if earlier.service.create_index < own.service.create_index
+                && !is_other_host(caller, &earlier.service.address)
+            {
+                succeeded.extend(succession(earlier).ok().flatten());
             }
         }
         let mut checks = given.checks.clone();
