@@ -649,3 +649,18 @@ fn a_repeated_registration_replaces_an_expired_predecessor() {
     app.put("/v1/agent/check/pass/service:web", &Value::Null);
     assert_eq!(app.get("/v1/agent/service/web")["Address"], "new");
 }
+
+#[test]
+fn a_denied_registration_does_not_affect_heartbeats() {
+    let server = [Agent::server(&Program::ours(), &[SHARING, &acls()])];
+    let root = administrator(&server);
+    let spy = root.with_rules(&server, "spy", r#"service "spy" { policy = "write" }"#);
+    for host in ["a", "b"] {
+        root.put(REGISTER, &json!({"Name": "web", "Address": host, "Check": {"TTL": "1h"}}));
+    }
+    let trap = json!({"Name": "spy", "ID": "web", "Address": "a"});
+    spy.refused(&format!("{REGISTER}?replace-existing-checks"), &trap, (403, "Permission denied"));
+    root.put("/v1/agent/service/deregister/web?address=a", &Value::Null);
+    let same_proxy = Caller { token: ROOT.to_owned(), ..spy };
+    same_proxy.put("/v1/agent/check/pass/service:web", &Value::Null);
+}

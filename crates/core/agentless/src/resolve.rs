@@ -98,7 +98,10 @@ impl Departures {
             return;
         };
         for stored in view.checks_at(&share.node, &service.id) {
-            if share.checks.iter().all(|it| it.check.check_id != stored.check_id) {
+            // So far, the caller is only authorized for the service that it names.
+            if stored.service_name == service.service
+                && share.checks.iter().all(|it| it.check.check_id != stored.check_id)
+            {
                 self.add_check(view, stored, caller);
             }
         }
