@@ -1,13 +1,13 @@
 //! Requests that are all within the limits, but together larger than the memory of a server.
 
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::scenario::{root, token, with_token};
-use crate::attacks::{ROOT, wire};
+use crate::attacks::{ROOT, Target, wire};
 use crate::{Agent, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -226,29 +226,33 @@ fn http2_frame(kind_and_flags: [u8; 2], stream: u32, payload: &[u8]) -> Vec<u8> 
     [&length[1..], &kind_and_flags[..], &stream.to_be_bytes()[..], payload].concat()
 }
 
+/// Starts HTTP/2, sends the frames, and waits until the server has read them.
+fn send_http2(stream: &mut (impl Read + Write), frames: &[u8]) -> std::io::Result<()> {
+    const PING: &[u8] = b"the end.";
+    for bytes in [HTTP2_START, frames, &http2_frame([6, 0], 0, PING)[..]] {
+        stream.write_all(bytes)?;
+    }
+    let (mut head, mut payload) = ([0_u8; 9], Vec::<u8>::new());
+    while payload != PING {
+        stream.read_exact(&mut head)?;
+        payload.resize(usize::from(u16::from_be_bytes([head[1], head[2]])), 0);
+        stream.read_exact(&mut payload)?;
+    }
+    Ok(())
+}
+
+fn connect_to(agent: &Agent, port: u16) -> TcpStream {
+    wire::connect_from(Ipv4Addr::new(127, 0, 0, 2), agent.address().port(port), TIMEOUT)
+        .expect("the server runs")
+}
+
 /// Sends the frames on many connections at once, and checks that the server survives them.
 fn flood_http2(agent: &Agent, connections: usize, frames: &[u8]) -> Vec<TcpStream> {
-    const PING: &[u8] = b"the end.";
-    let bytes = [HTTP2_START, frames, &http2_frame([6, 0], 0, PING)[..]].concat();
-    let connect = |_| {
-        wire::connect_from(Ipv4Addr::new(127, 0, 0, 2), agent.address().port(8500), TIMEOUT)
-            .expect("the server runs")
-    };
-    let mut open: Vec<TcpStream> = (0..connections).map(connect).collect();
-    let send = |stream: &mut TcpStream| -> std::io::Result<()> {
-        stream.write_all(&bytes)?;
-        let (mut head, mut payload) = ([0_u8; 9], Vec::<u8>::new());
-        while payload != PING {
-            stream.read_exact(&mut head)?;
-            payload.resize(usize::from(u16::from_be_bytes([head[1], head[2]])), 0);
-            stream.read_exact(&mut payload)?;
-        }
-        Ok(())
-    };
+    let mut open = Vec::from_iter((0..connections).map(|_| connect_to(agent, 8500)));
     std::thread::scope(|scope| {
         for stream in &mut open {
             // The server may close the connection.
-            scope.spawn(move || drop(send(stream)));
+            scope.spawn(move || drop(send_http2(stream, frames)));
         }
     });
     root(agent, "PUT", "/v1/kv/a", &Value::Null);
@@ -290,4 +294,24 @@ pub fn indexed_heads(agent: &Agent) {
     let before = peak();
     let _open = Vec::from_iter((0..20).map(|_| flood_http2(agent, 1, &frames)));
     assert!(peak() < before + 60, "{before} MB have grown to {} MB", peak());
+}
+
+/// Sends malformed requests to port 8503 that add one byte of each read buffer to that table.
+///
+/// # Panics
+/// Panics when the server keeps the buffers.
+pub fn indexed_heads_over_tls(agent: &Agent) {
+    const HEAD: &[u8] = b"\x82\x86\x41\x01a\x0f\x0d\x01z";
+    let request =
+        |stream: u32| [http2_frame([1, 5], stream, HEAD), http2_frame([99, 0], 0, &[0; 16_000])];
+    let frames = Vec::from_iter((0..95).flat_map(|number| request(2 * number + 1))).concat();
+    let tls = Target::of(agent).tls;
+    let peak = || crate::usage::peak_memory_mb(agent.pid());
+    let before = peak();
+    let _open = Vec::from_iter((0..100).map(|_| {
+        let mut stream = tls.wrap(connect_to(agent, 8503), &[&b"h2"[..]], None);
+        send_http2(&mut stream, &frames).expect("the server reads the frames");
+        stream
+    }));
+    assert!(peak() < before + 45, "{before} MB have grown to {} MB", peak());
 }

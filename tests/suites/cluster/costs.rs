@@ -136,6 +136,11 @@ fn the_table_for_compression_keeps_no_requests() {
 }
 
 #[test]
+fn the_table_for_compression_keeps_no_buffers_on_the_port_for_peers() {
+    floods::indexed_heads_over_tls(&small_server());
+}
+
+#[test]
 fn compressed_heads_do_not_add_up() {
     floods::compressed_heads(&small_server());
 }

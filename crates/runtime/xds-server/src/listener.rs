@@ -84,7 +84,11 @@ where
         tokio::spawn(accept(TcpListener::from_std(socket)?, tls, Arc::clone(&port)));
     }
     while let Some(Some((stream, address))) = port.stop.run_until_cancelled(accepted.recv()).await {
-        spawn_connection(Box::new(stream), port.newcomers.admit(address), Arc::clone(&port));
+        spawn_connection(
+            guarded(stream, address),
+            port.newcomers.admit(address),
+            Arc::clone(&port),
+        );
     }
     port.stop.cancelled().await;
     Ok(())
