@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind};
 use budget::Charge;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::StreamExt as _;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio_util::codec::{Decoder, FramedRead};
 use tokio_util::io::StreamReader;
 
@@ -66,8 +66,9 @@ impl Guard {
         received: &[u8],
     ) -> impl AsyncRead + AsyncWrite + Unpin + Send + use<S> {
         let (reader, writer) = tokio::io::split(stream);
-        let mut frames = FramedRead::with_capacity(reader, Frames::new(self), BUFFER_BYTES);
-        frames.read_buffer_mut().extend_from_slice(received);
+        // Bytes that are put into the buffer would only be decoded after the next read.
+        let reader = AsyncReadExt::chain(io::Cursor::new(received.to_vec()), reader);
+        let frames = FramedRead::with_capacity(reader, Frames::new(self), BUFFER_BYTES);
         tokio::io::join(StreamReader::new(frames.enumerate().then(pace).boxed()), writer)
     }
 

@@ -98,3 +98,11 @@ async fn a_server_gets_the_headers_of_its_client_while_the_table_overflows() {
         }
     }
 }
+
+#[tokio::test]
+async fn received_bytes_do_not_wait_for_further_ones() {
+    let (_near, far) = tokio::io::duplex(1);
+    let mut stream = guard(1).wrap(far, PREFACE);
+    let first = futures::FutureExt::now_or_never(stream.read_u8());
+    assert_eq!(first.unwrap().unwrap(), PREFACE[0]);
+}
