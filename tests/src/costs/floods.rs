@@ -315,3 +315,16 @@ pub fn indexed_heads_over_tls(agent: &Agent) {
     }));
     assert!(peak() < before + 45, "{before} MB have grown to {} MB", peak());
 }
+
+/// Leaves idle connections, each of which has had a thousand unread frames.
+///
+/// # Panics
+/// Panics when the server admits them all.
+pub fn canceled_bodies(agent: &Agent) {
+    let body = http2_frame([0, 0], 1, &[0; 170]).repeat(1030);
+    let cancel = http2_frame([3, 0], 1, &[0, 0, 0, 8]);
+    let frames = [http2_frame([1, 4], 1, HTTP2_WATCH), body, cancel].concat();
+    let mut open = Vec::from_iter((0..120).map(|_| connect_to(agent, 8500)));
+    assert!(open.iter_mut().any(|stream| send_http2(stream, &frames).is_err()));
+    root(agent, "PUT", "/v1/kv/a", &Value::Null);
+}

@@ -141,6 +141,11 @@ fn the_table_for_compression_keeps_no_buffers_on_the_port_for_peers() {
 }
 
 #[test]
+fn idle_connections_count_the_slots_of_their_past_frames() {
+    floods::canceled_bodies(&small_server());
+}
+
+#[test]
 fn compressed_heads_do_not_add_up() {
     floods::compressed_heads(&small_server());
 }

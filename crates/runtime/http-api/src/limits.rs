@@ -46,6 +46,10 @@ pub const HTTP2_CONNECTION_WINDOW: u32 = 256 * 1024;
 pub const HTTP2_FRAME_BYTES: usize = 16 * 1024;
 /// Number of such frames of one connection that need no budget.
 pub const HTTP2_FREE_FRAMES: usize = 2;
+/// Memory that the HTTP library keeps for a past request or unread frame, in bytes.
+pub const HTTP2_SLOT_BYTES: usize = 768;
+/// Number of such slots of one connection that need no budget, and by which its share grows.
+pub const HTTP2_SLOTS_STEP: usize = 32;
 /// Maximum number of refusals that wait to be sent on one HTTP/2 connection; with more, it is closed.
 pub const HTTP2_REFUSALS_MAX: usize = 16;
 /// Time for checking the token of an HTTP/2 request whose address has reached its limit.

@@ -1,18 +1,20 @@
 //! `DATA` frames that the HTTP library has received, and that no handler has read yet.
 //!
-//! Flow control only counts their payload, but each one keeps a whole read buffer.
+//! Flow control only counts their payload, but each one keeps a whole read buffer. The library also
+//! keeps a slot for each frame and request that it has held at once, until the connection ends.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
-use budget::{Charge, Transit};
+use budget::{Charge, Exhausted, Share, Transit};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Frame, Incoming};
+use model::Token;
 use parking_lot::Mutex;
 
-use crate::limits::{HTTP2_FRAME_BYTES, HTTP2_FREE_FRAMES};
+use crate::limits::{HTTP2_FRAME_BYTES, HTTP2_FREE_FRAMES, HTTP2_SLOT_BYTES, HTTP2_SLOTS_STEP};
 
 /// Unread frames of one connection.
 #[derive(Clone)]
@@ -23,12 +25,40 @@ struct Unread {
     frames: Vec<Charge>,
     /// Number of bodies that can have such frames.
     bodies: usize,
+    /// Last valid token.
+    account: Option<Token>,
+    /// One share for each further [`HTTP2_SLOTS_STEP`].
+    slots: Vec<Share<'static>>,
+}
+
+impl Unread {
+    /// Takes the memory for this many slots, unless the connection has it.
+    fn reserve(&mut self, count: usize) -> Result<(), Exhausted> {
+        while self.slots.len() < count / HTTP2_SLOTS_STEP {
+            let bytes = HTTP2_SLOTS_STEP * HTTP2_SLOT_BYTES;
+            let share = Transit::get().waiting.try_take(bytes, || self.account.as_ref())?;
+            self.slots.push(share);
+        }
+        Ok(())
+    }
 }
 
 impl Backlog {
     /// Creates an empty backlog that counts for this address.
     pub(super) fn new(client: Option<IpAddr>) -> Self {
-        Self(Arc::new(Mutex::new(Unread { client, frames: Vec::new(), bodies: 0 })))
+        let (frames, slots) = (Vec::new(), Vec::new());
+        Self(Arc::new(Mutex::new(Unread { client, frames, bodies: 0, account: None, slots })))
+    }
+
+    /// Takes the slot for a request, with which the connection has `requests` in progress.
+    pub(super) fn admit(&self, requests: usize, account: Option<&Token>) -> Result<(), Exhausted> {
+        let mut unread = self.0.lock();
+        if account.is_some() {
+            unread.account = account.cloned();
+        }
+        // The body of a refused upload outlasts its response.
+        let count = requests.max(unread.bodies);
+        unread.reserve(count)
     }
 
     /// Counts a frame that is not empty. Returns whether there is memory for it.
@@ -37,7 +67,8 @@ impl Backlog {
         let mut charge = Transit::get().unverified.open(unread.client);
         let fits = unread.frames.len() < HTTP2_FREE_FRAMES || charge.add(HTTP2_FRAME_BYTES);
         unread.frames.push(charge);
-        fits
+        let count = unread.frames.len();
+        fits && unread.reserve(count).is_ok()
     }
 
     /// Returns a body whose frames leave the backlog when they are read.

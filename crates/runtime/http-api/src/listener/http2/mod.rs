@@ -80,7 +80,7 @@ impl Server {
             let (server, active) = (Arc::clone(&server), requests.subscribe());
             requests.send_replace(());
             let shared = Arc::clone(&shared);
-            let arrival = server.receive(request, &shared);
+            let arrival = server.receive(request, &shared, requests.receiver_count());
             async move { server.handle_stream(arrival, &shared, active).await }
         });
         let mut builder = http2::Builder::new(TokioExecutor::new());
@@ -143,10 +143,12 @@ impl Server {
         &self,
         request: Request<Incoming>,
         connection: &Connection,
+        requests: usize,
     ) -> Result<Arrival, Exhausted> {
         let account = (self.account)(request.uri(), request.headers());
         let (head, body) = request.into_parts();
         let body = connection.backlog.track(body);
+        connection.backlog.admit(requests, account.as_ref())?;
         let bytes = REQUEST_OVERHEAD_BYTES + crate::budgets::head_bytes(&head);
         let memory = Transit::get().running.try_take(bytes, || account.as_ref())?;
         Ok(Arrival { request: Request::from_parts(head, body), account, memory })
