@@ -328,3 +328,18 @@ pub fn canceled_bodies(agent: &Agent) {
     assert!(open.iter_mut().any(|stream| send_http2(stream, &frames).is_err()));
     root(agent, "PUT", "/v1/kv/a", &Value::Null);
 }
+
+/// Sends a body with a token while others have taken the memory for unread frames.
+///
+/// # Panics
+/// Panics when the server closes its connection.
+pub fn frames_with_a_token(agent: &Agent) {
+    let request = |head: &[u8], bytes: usize, count: usize| {
+        [http2_frame([1, 4], 1, head), http2_frame([0, 0], 1, &vec![0; bytes]).repeat(count)]
+            .concat()
+    };
+    let _open = flood_http2(agent, 4, &request(HTTP2_WATCH, 256, 514));
+    let head = [HTTP2_WATCH, &b"\0\x0ex-consul-token\x24"[..], ROOT.as_bytes()].concat();
+    let frames = request(&head, 4000, 10);
+    send_http2(&mut connect_to(agent, 8500), &frames).expect("the connection stays open");
+}

@@ -146,6 +146,11 @@ fn idle_connections_count_the_slots_of_their_past_frames() {
 }
 
 #[test]
+fn unread_frames_of_others_close_no_connection_with_a_token() {
+    floods::frames_with_a_token(&small_server());
+}
+
+#[test]
 fn compressed_heads_do_not_add_up() {
     floods::compressed_heads(&small_server());
 }

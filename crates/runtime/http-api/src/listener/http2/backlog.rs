@@ -22,7 +22,7 @@ pub(super) struct Backlog(Arc<Mutex<Unread>>);
 
 struct Unread {
     client: Option<IpAddr>,
-    frames: Vec<Charge>,
+    frames: Vec<(Charge, Share<'static>)>,
     /// Number of bodies that can have such frames.
     bodies: usize,
     /// Last valid token.
@@ -66,9 +66,16 @@ impl Backlog {
         let mut unread = self.0.lock();
         let mut charge = Transit::get().unverified.open(unread.client);
         let fits = unread.frames.len() < HTTP2_FREE_FRAMES || charge.add(HTTP2_FRAME_BYTES);
-        unread.frames.push(charge);
+        let share = match &unread.account {
+            _ if fits => Ok(Share::default()),
+            // Otherwise callers without a token could close the connections of all others.
+            Some(account) => Transit::get().running.try_take(HTTP2_FRAME_BYTES, || Some(account)),
+            None => Err(Exhausted),
+        };
+        let Ok(share) = share else { return false };
+        unread.frames.push((charge, share));
         let count = unread.frames.len();
-        fits && unread.reserve(count).is_ok()
+        unread.reserve(count).is_ok()
     }
 
     /// Returns a body whose frames leave the backlog when they are read.
