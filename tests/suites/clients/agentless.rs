@@ -4,9 +4,10 @@
 use std::net::IpAddr;
 use std::process::Command;
 
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use tests::balancer::{self, SHARING, application_address, example};
-use tests::{Cluster, Program};
+use tests::{Agent, Cluster, Program};
 
 use crate::{Started, program};
 
@@ -62,6 +63,37 @@ fn the_spring_example_works() {
     let file = dir.path().join("guide.yaml");
     std::fs::write(&file, example("yaml")).expect("a file");
     run_spring(&[&format!("--spring.config.additional-location={}", file.display())]);
+}
+
+#[test]
+fn the_spring_example_does_not_wait_for_a_silent_server() {
+    let (dir, jar) = (tempfile::tempdir().expect("a folder"), program("spring-1.jar"));
+    for (name, language) in [("application.yaml", "yaml"), ("ConsulTimeouts.java", "java")] {
+        std::fs::write(dir.path().join(name), example(language)).expect("a file");
+    }
+    let script = r#"jar xf "$0" && javac -cp 'BOOT-INF/lib/*' -d . ConsulTimeouts.java"#;
+    let built = Command::new("sh").args(["-c", script]).arg(jar).current_dir(dir.path()).output();
+    assert!(built.as_ref().is_ok_and(|it| it.status.success()), "{built:?}");
+    let (server, address) = (Agent::server(&Program::ours(), &[SHARING]), application_address());
+    let failed = r#"{"Name": "web", "Address": "10.0.0.1", "Port": 80, "Check": {"TTL": "1h"}}"#;
+    server.put_with_retry("/v1/agent/service/register", failed);
+    let classes = format!("{0}:{0}/BOOT-INF/classes:{0}/BOOT-INF/lib/*", dir.path().display());
+    let mut java = Command::new("java");
+    java.args(["-cp", &classes, "shop.Shop", "--spring.config.import=consul:", "--greeting=hi"]);
+    let shop = Started::new(java.args([
+        format!("--server.address={address}"),
+        format!("--spring.cloud.consul.discovery.ip-address={address}"),
+        format!("--spring.cloud.consul.host={}", server.address()),
+    ]));
+    shop.wait_for_agent(&server, "/v1/health/checks/shop", |all| all[0]["Status"] == "passing");
+    let get = |path: &str| {
+        let own = std::net::SocketAddr::new(address, 8080);
+        tests::http::request(own, "GET", path, &[], b"").expect("a response")
+    };
+    assert_eq!(get("/instances/web").text(), "[]");
+    server.signal(Signal::SIGSTOP);
+    assert_eq!((get("/actuator/health").status, get("/instances/web").status), (200, 500));
+    server.signal(Signal::SIGCONT);
 }
 
 fn run_go(program: &std::path::Path) {
