@@ -218,7 +218,10 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let set_up = |install| set_up(home.path(), "/bin/consul", install);
         assert!(
-            set_up(true).unwrap_err().to_string().contains("Did not find any shells to install")
+            set_up(true)
+                .unwrap_err()
+                .to_string()
+                .contains("found no startup file of Bash, Zsh or fish")
         );
         let read = |name: &str| fs::read_to_string(home.path().join(name)).unwrap_or_default();
         for file in [".bashrc", ".zshrc"] {
