@@ -52,13 +52,16 @@ impl Server {
         let memory = Transit::get().heads.open(peer.map(|it| it.ip()));
         let (stream, progress) = Escaping::new(stream, received, memory);
         let progress = &progress;
+        // Each poll locks the token, so each connection has its own.
+        let stop = &self.stop.child_token();
         let service = service_fn(move |request: Request<Incoming>| {
             progress.report_body(request.body().size_hint().exact());
             progress.set_waiting(is_blocking(&request) && request.body().is_end_stream());
             self.handle(request.map(Body::new), peer).map(|mut answer| {
                 progress.set_waiting(false);
                 // Only the end of the connection frees its large buffer.
-                if let Some(response) = answer.as_mut().ok().filter(|_| progress.has_large_head()) {
+                let is_last = progress.has_large_head() || stop.is_cancelled();
+                if let Some(response) = answer.as_mut().ok().filter(|_| is_last) {
                     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
                 answer
@@ -71,8 +74,6 @@ impl Server {
             .max_buf_size(self.head_bytes())
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
-        // Each poll locks the token, so each connection has its own.
-        let stop = self.stop.child_token();
         tokio::select! {
             biased;
             result = &mut connection => result,
