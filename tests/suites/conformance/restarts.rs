@@ -91,3 +91,31 @@ fn valid_check_results_survive_a_restart() {
         assert_eq!(ours, after_a_restart(&oracle));
     }
 }
+
+#[test]
+fn a_failure_after_a_restart_continues_from_the_earlier_status() {
+    let in_file = r#"-hcl=check { name = "file" tcp = "127.0.0.1:1" interval = "1s" status = "passing" failures_before_warning = 1 failures_before_critical = 10 }"#;
+    let mut agent = Agent::server(&Program::ours(), &["-node=n1", in_file]);
+    let tolerant = json!({
+        "Name": "api", "TCP": "127.0.0.1:1", "Interval": "1s", "Status": "passing",
+        "FailuresBeforeWarning": 1, "FailuresBeforeCritical": 1000,
+    });
+    agent.put("/v1/agent/check/register", &tolerant.to_string());
+    let wait_for = |agent: &Agent, id: &str, status: &str| {
+        eventually(id, TIMEOUT, || {
+            let rows = agent.get_json("/v1/health/node/n1");
+            let row = rows.as_array().and_then(|all| all.iter().find(|row| row["CheckID"] == id));
+            let row = row.filter(|row| row["Status"] == status);
+            row.map(|row| row["ModifyIndex"].clone()).ok_or_else(|| rows.to_string())
+        })
+    };
+    let indexes =
+        |agent: &Agent| [wait_for(agent, "file", "critical"), wait_for(agent, "api", "warning")];
+    let before = indexes(&agent);
+    agent.restart();
+    agent.wait_for_leader();
+    // This one shows that the agent has updated the catalog.
+    agent.put("/v1/agent/check/register", r#"{"Name": "later", "TTL": "1h"}"#);
+    wait_for(&agent, "later", "critical");
+    assert_eq!(indexes(&agent), before);
+}

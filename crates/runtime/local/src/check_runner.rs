@@ -152,12 +152,14 @@ impl Runner {
                 let action = routed.as_ref().unwrap_or(&action);
                 let outcome = context.run(action, reach, &token, timing.timeout, output_max).await;
                 let Some(local) = local.upgrade() else { return };
-                let current = local.with_registry(|registry| {
-                    registry.checks().get(&id)?.check.status.as_str().parse().ok()
-                });
-                if let Some(status) =
-                    thresholds.take(outcome.status, current.unwrap_or(Status::Critical))
-                {
+                let counted = match local.runner.decided_status(&id) {
+                    Some(current) => thresholds.take(outcome.status, current),
+                    // Whether a failure means a warning depends on the status before the restart.
+                    None => thresholds
+                        .take(outcome.status, Status::Passing)
+                        .filter(|status| *status == outcome.status),
+                };
+                if let Some(status) = counted {
                     let held = damper.take(status, Instant::now());
                     let output = if held == status {
                         outcome.output
@@ -263,6 +265,16 @@ impl Runner {
         }
         drop(all);
         self.update_aliases();
+    }
+
+    /// Returns the status of a check; `None` while it waits for [`Self::continue_from`].
+    fn decided_status(&self, id: &CheckId) -> Option<Status> {
+        let local = self.local.upgrade()?;
+        let all = self.running.lock();
+        if matches!(all.get(id), Some(RunningCheck::Task { is_undecided: true, .. })) {
+            return None;
+        }
+        local.with_registry(|registry| registry.checks().get(id)?.check.status.known())
     }
 
     /// Sets the result of a task, unless it was stopped or replaced.
