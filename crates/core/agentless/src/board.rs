@@ -20,10 +20,10 @@ use crate::entry::{Entry, Key, Round};
 use crate::limits::{
     CHANGED_BYTES_PER_WRITE_MAX, CHANGES_PER_WRITE_MAX, CONFIRMATIONS_MAX, EXCLUSION,
     FIRST_RUN_SPREAD_MAX, JOBS_PER_REPORT_MAX, LATE, LONG_STALL, OLD_FAILURE, RESULT_GRACE,
-    RUNNERS_MAX, SLOW_PROBE, STALL,
+    RUNNERS_MAX, SILENCE_MEMORY, SLOW_PROBE, STALL,
 };
 use crate::resolve::Departures;
-use crate::runners::{Runner, Runners, Task, hash};
+use crate::runners::{Runner, Runners, Silence, Task, hash};
 use crate::settings::Settings;
 
 /// Service of the program that otherwise runs the checks of external nodes.
@@ -232,14 +232,19 @@ impl Board {
     }
 
     fn check_runners(&mut self, now: Instant) {
-        let entries = &mut self.entries;
-        self.runners.all.retain(|_, runner| {
+        let (entries, silences) = (&mut self.entries, &mut self.runners.silences);
+        silences.retain(|_, it| now < it.at + SILENCE_MEMORY);
+        self.runners.all.retain(|name, runner| {
             let (is_silent, has_overdue) = (runner.is_silent(now), runner.has_overdue(now));
             if has_overdue {
                 runner.excluded_until = Some(now + EXCLUSION);
             }
             if is_silent || has_overdue {
                 withdraw(entries, runner);
+            }
+            if is_silent {
+                let is_repeated = silences.contains_key(name);
+                silences.insert(name.clone(), Silence { at: now, is_repeated });
             }
             !is_silent
         });
@@ -264,7 +269,9 @@ impl Board {
         if is_restart {
             withdraw(&mut self.entries, runner);
             // One that keeps losing its jobs would keep each failure from being confirmed.
-            if runner.restarted_at.replace(now).is_some_and(|last| now < last + EXCLUSION) {
+            if runner.restarted_at.replace(now).is_some_and(|last| now < last + EXCLUSION)
+                || self.runners.silences.get(&report.runner).is_some_and(|it| it.is_repeated)
+            {
                 runner.excluded_until = Some(now + EXCLUSION);
             }
         }

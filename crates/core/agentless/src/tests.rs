@@ -552,6 +552,25 @@ fn a_runner_that_dies_after_a_pause_of_the_leader_hides_no_failure() {
 }
 
 #[test]
+fn a_runner_that_keeps_stalling_hides_no_failure() {
+    for offset in 0..7 {
+        let mut world = World::new(&[Mode::Working; 3]);
+        (1..=8).for_each(|number| world.register("a", number, Some(Counts::default())));
+        world.pass(4);
+        world.down.extend((5..=8).map(|number| (target(number), Duration::from_secs(10))));
+        world.pass(offset);
+        for _ in 0..6 {
+            world.runners[0].mode = Mode::Dead;
+            world.pass(4);
+            world.runners[0].mode = Mode::Working;
+            world.pass(3);
+        }
+        assert!((1..=4).all(|it| world.status(it) == Some(Status::Passing)));
+        assert!((5..=8).all(|it| world.status(it) == Some(Status::Critical)));
+    }
+}
+
+#[test]
 fn an_interval_needs_a_target() {
     let definition = CheckDefinition { interval: Nanos(SECOND), ..CheckDefinition::default() };
     let check = HealthCheck { definition: definition.into(), ..HealthCheck::default() };
