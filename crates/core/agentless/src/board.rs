@@ -16,14 +16,14 @@ use model::{HealthCheck, NodeName, Status};
 use state::{CheckChange, CheckEffect, View, weight};
 
 use crate::definition::{Plan, plan};
-use crate::entry::{Entry, Key, Round};
+use crate::entry::{Entry, Key, Loss, Round};
 use crate::limits::{
     CHANGED_BYTES_PER_WRITE_MAX, CHANGES_PER_WRITE_MAX, CONFIRMATIONS_MAX, EXCLUSION,
     FIRST_RUN_SPREAD_MAX, JOBS_PER_REPORT_MAX, LATE, LONG_STALL, OLD_FAILURE, RESULT_GRACE,
-    RUNNERS_MAX, SILENCE_MEMORY, SLOW_PROBE, STALL,
+    RUNNERS_MAX, SLOW_PROBE, STALL,
 };
 use crate::resolve::Departures;
-use crate::runners::{Runner, Runners, Silence, Task, hash};
+use crate::runners::{Runner, Runners, Task, hash};
 use crate::settings::Settings;
 
 /// Service of the program that otherwise runs the checks of external nodes.
@@ -232,19 +232,14 @@ impl Board {
     }
 
     fn check_runners(&mut self, now: Instant) {
-        let (entries, silences) = (&mut self.entries, &mut self.runners.silences);
-        silences.retain(|_, it| now < it.at + SILENCE_MEMORY);
+        let entries = &mut self.entries;
         self.runners.all.retain(|name, runner| {
             let (is_silent, has_overdue) = (runner.is_silent(now), runner.has_overdue(now));
             if has_overdue {
                 runner.excluded_until = Some(now + EXCLUSION);
             }
             if is_silent || has_overdue {
-                withdraw(entries, runner);
-            }
-            if is_silent {
-                let is_repeated = silences.contains_key(name);
-                silences.insert(name.clone(), Silence { at: now, is_repeated });
+                withdraw(entries, name, runner, Loss::Lasting);
             }
             !is_silent
         });
@@ -267,11 +262,9 @@ impl Board {
         // A response was lost, or one side has forgotten the other.
         let is_restart = runner.serial == 0 || runner.serial != report.serial;
         if is_restart {
-            withdraw(&mut self.entries, runner);
+            withdraw(&mut self.entries, &report.runner, runner, Loss::Single);
             // One that keeps losing its jobs would keep each failure from being confirmed.
-            if runner.restarted_at.replace(now).is_some_and(|last| now < last + EXCLUSION)
-                || self.runners.silences.get(&report.runner).is_some_and(|it| it.is_repeated)
-            {
+            if runner.restarted_at.replace(now).is_some_and(|last| now < last + EXCLUSION) {
                 runner.excluded_until = Some(now + EXCLUSION);
             }
         }
@@ -341,7 +334,8 @@ impl Board {
         }
         if !round.is_confirmed && (is_decisive || needs_vote) {
             let all = self.runners.ranked(&task.key, !is_shared_node(&entry.check.node), now);
-            for other in all.iter().filter(|it| *it != runner).take(CONFIRMATIONS_MAX) {
+            let is_asked = |it: &&NodeName| *it != runner && !entry.losses.avoids(it);
+            for other in all.iter().filter(is_asked).take(CONFIRMATIONS_MAX) {
                 round.pending += 1;
                 self.runners.push(other, Task { is_slow: entry.is_slow, ..task.clone() });
             }
@@ -495,7 +489,11 @@ fn enqueue(changed: &mut VecDeque<Key>, key: &Key, entry: &mut Entry) {
 
 /// Starts a round of a check, if it has a runner.
 fn assign(runners: &mut Runners, key: &Key, entry: &mut Entry, round: u64, now: Instant) {
-    let all = runners.ranked(key, !is_shared_node(&entry.check.node), now);
+    let mut all = runners.ranked(key, !is_shared_node(&entry.check.node), now);
+    if all.iter().all(|it| entry.losses.avoids(it)) {
+        entry.losses.clear();
+    }
+    all.retain(|it| !entry.losses.avoids(it));
     let preferred = all.iter().find(|name| Some(*name) == entry.preferred.as_ref());
     let Some(name) = preferred.or_else(|| all.get(entry.turn % all.len().max(1))) else { return };
     entry.round = Some(Round { id: round, pending: 1, ..Round::default() });
@@ -504,10 +502,11 @@ fn assign(runners: &mut Runners, key: &Key, entry: &mut Entry, round: u64, now: 
 }
 
 /// Ends the rounds in which a runner takes part without a result, so that they start again.
-fn withdraw(entries: &mut BTreeMap<Key, Entry>, runner: &mut Runner) {
+fn withdraw(entries: &mut BTreeMap<Key, Entry>, name: &NodeName, runner: &mut Runner, loss: Loss) {
     for task in runner.withdraw() {
         if let Some(entry) = entries.get_mut(&task.key).filter(|entry| is_current(entry, &task)) {
             entry.round = None;
+            entry.losses.add(name, loss);
         }
     }
 }

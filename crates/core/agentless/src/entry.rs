@@ -1,6 +1,7 @@
 //! State of one check on the [`crate::Board`].
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -70,6 +71,34 @@ impl Votes {
     }
 }
 
+/// Fault with which a runner has ended a round without a result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Loss {
+    /// One lost message or restart.
+    Single,
+    /// A silence, an overdue result, or a second loss.
+    Lasting,
+}
+
+/// Runners that have lost a round of a check since its last complete one.
+#[derive(Default)]
+pub(crate) struct Losses(BTreeMap<NodeName, Loss>);
+
+impl Losses {
+    pub(crate) fn add(&mut self, runner: &NodeName, loss: Loss) {
+        self.0.entry(runner.clone()).and_modify(|it| *it = Loss::Lasting).or_insert(loss);
+    }
+
+    /// Returns whether the check must do without a runner, which could end each of its rounds.
+    pub(crate) fn avoids(&self, runner: &NodeName) -> bool {
+        self.0.get(runner) == Some(&Loss::Lasting)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
 /// Change that is not known to be stored.
 #[derive(Debug)]
 pub(crate) struct Wanted {
@@ -84,6 +113,7 @@ pub(crate) struct Entry {
     /// End of the TTL, or time of the next run.
     pub(crate) due: Instant,
     pub(crate) round: Option<Round>,
+    pub(crate) losses: Losses,
     pub(crate) wanted: Option<Wanted>,
     /// True while the key is in the queue of changes.
     pub(crate) is_queued: bool,
@@ -124,6 +154,7 @@ impl Entry {
             plan,
             due,
             round: None,
+            losses: Losses::default(),
             wanted: None,
             is_queued: false,
             last_run: None,
@@ -236,6 +267,7 @@ impl Entry {
         if let Ok(Plan::Probe { interval, .. }) = self.plan {
             self.due = (self.due + interval).max(now);
         }
+        self.losses.clear();
         self.round.take()
     }
 

@@ -52,10 +52,8 @@ pub const LATE: Duration = Duration::from_secs(10);
 /// Time after the timeout of a probe at which its result is overdue. It includes the wait for a
 /// lookup.
 pub const RESULT_GRACE: Duration = Duration::from_secs(10);
-/// Time for which a runner gets no jobs after an overdue result, or repeated silences or lost messages.
+/// Time for which a runner gets no jobs after an overdue result or repeated lost messages.
 pub const EXCLUSION: Duration = Duration::from_secs(30);
-/// Time within which a second silence of a runner counts as repeated. It outlasts the longest round.
-pub const SILENCE_MEMORY: Duration = Duration::from_secs(150);
 /// Runners that a leader accepts.
 pub const RUNNERS_MAX: usize = 64;
 /// Further runners that must confirm a failure.

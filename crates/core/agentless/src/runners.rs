@@ -169,19 +169,10 @@ impl Runner {
     }
 }
 
-/// Removal of a runner that has stopped reporting.
-pub(crate) struct Silence {
-    pub(crate) at: Instant,
-    /// True if it had another one shortly before.
-    pub(crate) is_repeated: bool,
-}
-
 /// Runners by their node names.
 #[derive(Default)]
 pub(crate) struct Runners {
     pub(crate) all: BTreeMap<NodeName, Runner>,
-    /// Last silence of each runner that had one recently.
-    pub(crate) silences: BTreeMap<NodeName, Silence>,
     /// Time at which the first of the current ones has reported.
     pub(crate) since: Option<Instant>,
 }

@@ -571,6 +571,41 @@ fn a_runner_that_keeps_stalling_hides_no_failure() {
 }
 
 #[test]
+fn a_faulty_runner_hides_no_failure_with_a_long_timeout() {
+    for (fault, steps) in [(Mode::Dead, 16), (Mode::Deaf, 1), (Mode::Stuck, 240)] {
+        let mut world = World::new(&[Mode::Working; 3]);
+        world.register_as("a", 1, Some(Counts::default()), |it| {
+            let (interval, timeout) = (Nanos(SECOND), Nanos(40 * SECOND));
+            it.checks[0].check.definition =
+                CheckDefinition { interval, timeout, ..CheckDefinition::default() }.into();
+        });
+        world.pass(4);
+        assert_eq!(world.status(1), Some(Status::Passing));
+        world.down.insert(target(1), Duration::from_secs(40));
+        // The fault takes the last steps of each minute.
+        for step in (0..5 * 240).rev() {
+            world.runners[0].mode = if step % 240 < steps { fault } else { Mode::Working };
+            world.step();
+        }
+        assert_eq!(world.status(1), Some(Status::Critical), "{fault:?}");
+    }
+}
+
+#[test]
+fn runners_that_have_stalled_still_overrule_one_that_is_cut_off() {
+    let mut world = World::new(&[Mode::CutOff, Mode::Working, Mode::Working]);
+    world.register("a", 1, Some(Counts::default()));
+    world.pass(5);
+    for runner in [1, 2].repeat(6) {
+        for step in 0..40 {
+            world.runners[runner].mode = if step < 16 { Mode::Dead } else { Mode::Working };
+            world.step();
+            assert_eq!(world.status(1), Some(Status::Passing));
+        }
+    }
+}
+
+#[test]
 fn an_interval_needs_a_target() {
     let definition = CheckDefinition { interval: Nanos(SECOND), ..CheckDefinition::default() };
     let check = HealthCheck { definition: definition.into(), ..HealthCheck::default() };
