@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::scenario::{root, token, with_token};
 use crate::attacks::{ROOT, Target, wire};
+use crate::usage::peak_memory_mb;
 use crate::{Agent, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -241,6 +242,15 @@ fn send_http2(stream: &mut (impl Read + Write), frames: &[u8]) -> std::io::Resul
     Ok(())
 }
 
+/// Checks the peak memory that an attack adds, while its result exists.
+fn assert_growth_below<T>(agent: &Agent, megabytes: u64, attack: impl FnOnce() -> T) {
+    let before = peak_memory_mb(agent.pid());
+    let _open = attack();
+    let after = peak_memory_mb(agent.pid());
+    println!("peak memory: {before} MB before, {after} MB after");
+    assert!(after < before + megabytes);
+}
+
 fn connect_to(agent: &Agent, port: u16) -> TcpStream {
     wire::connect_from(Ipv4Addr::new(127, 0, 0, 2), agent.address().port(port), TIMEOUT)
         .expect("the server runs")
@@ -271,11 +281,11 @@ pub fn scattered_bodies(agent: &Agent) {
 /// Sends requests without a token in which each byte is a header.
 ///
 /// # Panics
-/// Panics when the server stops serving others.
+/// Panics when the server decodes them all at once.
 pub fn compressed_heads(agent: &Agent) {
     let head = [HTTP2_WATCH, &b"\x40\x01a\x00"[..], &[0xBE; 3800][..]].concat();
     let frames = (0..400).flat_map(|number| http2_frame([1, 5], 2 * number + 1, &head));
-    flood_http2(agent, 80, &frames.collect::<Vec<u8>>());
+    assert_growth_below(agent, 60, || flood_http2(agent, 1, &frames.collect::<Vec<u8>>()));
 }
 
 /// Sends large requests without a token, each of which adds one byte to the table for compression.
@@ -290,10 +300,9 @@ pub fn indexed_heads(agent: &Agent) {
         [http2_frame([1, 1], stream, START), more(0).repeat(3), more(4)].concat()
     };
     let frames = Vec::from_iter((0..95).map(|number| request(2 * number + 1))).concat();
-    let peak = || crate::usage::peak_memory_mb(agent.pid());
-    let before = peak();
-    let _open = Vec::from_iter((0..20).map(|_| flood_http2(agent, 1, &frames)));
-    assert!(peak() < before + 60, "{before} MB have grown to {} MB", peak());
+    assert_growth_below(agent, 60, || {
+        Vec::from_iter((0..20).map(|_| flood_http2(agent, 1, &frames)))
+    });
 }
 
 /// Sends malformed requests to port 8503 that add one byte of each read buffer to that table.
@@ -306,14 +315,13 @@ pub fn indexed_heads_over_tls(agent: &Agent) {
         |stream: u32| [http2_frame([1, 5], stream, HEAD), http2_frame([99, 0], 0, &[0; 16_000])];
     let frames = Vec::from_iter((0..95).flat_map(|number| request(2 * number + 1))).concat();
     let tls = Target::of(agent).tls;
-    let peak = || crate::usage::peak_memory_mb(agent.pid());
-    let before = peak();
-    let _open = Vec::from_iter((0..100).map(|_| {
-        let mut stream = tls.wrap(connect_to(agent, 8503), &[&b"h2"[..]], None);
-        send_http2(&mut stream, &frames).expect("the server reads the frames");
-        stream
-    }));
-    assert!(peak() < before + 45, "{before} MB have grown to {} MB", peak());
+    assert_growth_below(agent, 45, || {
+        Vec::from_iter((0..100).map(|_| {
+            let mut stream = tls.wrap(connect_to(agent, 8503), &[&b"h2"[..]], None);
+            send_http2(&mut stream, &frames).expect("the server reads the frames");
+            stream
+        }))
+    });
 }
 
 /// Leaves idle connections, each of which has had a thousand unread frames.
