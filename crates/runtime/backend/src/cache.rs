@@ -195,6 +195,11 @@ impl ResponseCache {
         }
     }
 
+    /// Drops a result and ends its background query. Callers that wait for it get `None`.
+    pub fn remove(&self, key: &Key) {
+        self.entries.lock().remove(key);
+    }
+
     /// Returns the number of cached results.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -395,6 +395,10 @@ impl InputQuery {
                 shared.cache.get(&shared.backend, &key, index, deadline).await?
             && let CachedBody::Json(json) = &held.body
         {
+            // Later reads bypass the cache, which would otherwise evaluate each change once more.
+            if json.len() > LARGE_DOCUMENT_BYTES {
+                shared.cache.remove(&key);
+            }
             return Ok((Found::Json(json.clone()), held.meta().index));
         }
         // The cache is full, or would only hold a second copy.
