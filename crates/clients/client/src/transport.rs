@@ -23,7 +23,8 @@ use crate::shared_token::SharedToken;
 use crate::tls::TlsSettings;
 
 /// Maximum number of idle connections.
-const IDLE_MAX: usize = 8;
+/// It exceeds the concurrent polls of a migration, which would otherwise repeat TLS handshakes.
+const IDLE_MAX: usize = 32;
 /// Maximum size of a response body in bytes.
 const BODY_SIZE_MAX: usize = 512 << 20;
 /// Default port.
