@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fault_injection::InjectedBug;
-use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
 use openraft::raft::{
     SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
 };
+use openraft::{LogIdOptionExt as _, Raft};
 use parking_lot::Mutex;
 use rpc::message::{self, Method};
 use serde::Serialize;
@@ -40,6 +40,16 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
+    /// `applied` is the number of entries that the server has applied at its start, or `None` if it
+    /// has no cluster.
+    fn new(log: LogStore, applied: Option<u64>) -> Self {
+        // A stored number that was never reached is outdated. With it, stale reads would go back
+        // from the state of the leader to that of the time when this server first joined.
+        let stored = log.needed();
+        let needed = if applied.is_some_and(|it| it >= stored) { stored } else { u64::MAX };
+        Self { needed: AtomicU64::new(needed), log }
+    }
+
     /// Lowers the number to that of the entries which a leader has committed.
     pub fn lower_to(&self, entries: u64) {
         self.log.set_needed(self.needed.fetch_min(entries, Ordering::Relaxed).min(entries));
@@ -103,8 +113,8 @@ impl Inbound {
         leadership: Leadership,
     ) -> Self {
         let (cluster, contact) = (network.cluster.clone(), network.contact.clone());
-        let needed = AtomicU64::new(if cluster.get().is_some() { log.needed() } else { u64::MAX });
-        let catch_up = Arc::new(CatchUp { needed, log: log.clone() });
+        let applied = raft.metrics().borrow_watched().last_applied.next_index();
+        let catch_up = Arc::new(CatchUp::new(log.clone(), cluster.get().map(|_| applied)));
         Self {
             raft,
             snapshots,
@@ -373,4 +383,28 @@ fn refuse(cause: &dyn std::fmt::Display) -> Bytes {
 
 fn reply<T: Serialize, E: std::fmt::Display>(response: Result<T, E>) -> Bytes {
     message::encode(&response.map_err(|error| error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn restarted(needed: u64, applied: u64) -> CatchUp {
+        let log = LogStore::in_memory();
+        CatchUp::new(log.clone(), None).lower_to(needed);
+        CatchUp::new(log, Some(applied))
+    }
+
+    #[test]
+    fn an_interrupted_catch_up_needs_the_current_entries() {
+        let catch_up = restarted(2, 1);
+        catch_up.lower_to(1000);
+        assert!(catch_up.is_behind(|| 999));
+        assert!(!catch_up.is_behind(|| 1000));
+    }
+
+    #[test]
+    fn a_complete_state_needs_no_leader_after_a_restart() {
+        assert!(!restarted(2, 2).is_behind(|| 2));
+    }
 }

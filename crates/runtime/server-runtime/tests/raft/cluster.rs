@@ -240,6 +240,7 @@ async fn a_server_that_lags_gets_a_snapshot() {
         assert!(Instant::now() < deadline, "the server did not catch up: {:?}", back.raft.stats());
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+    until("the server answers from its own state", || !back.raft.lacks_state()).await;
     for number in 0..1000 {
         let value = get(&back.backend, &format!("k/{number}"), Consistency::Stale).await.unwrap();
         assert_eq!(value, Some(number.to_string()));
