@@ -94,6 +94,12 @@ pub fn connected(health: Option<AutopilotHealth>) -> Vec<ServerHealth> {
     servers
 }
 
+/// Reports whether a healthy server may stop in a cluster with servers that the operator does not
+/// manage, whose health only the leader knows. Two voters can never spare one, so waiting is useless.
+pub fn allows_restart(voters: usize, failure_tolerance: Option<u64>) -> bool {
+    voters <= 2 || failure_tolerance.is_some_and(|spare| spare > 0)
+}
+
 /// Reports to a server that it is cut off from a leader, so that it leaves the Services. The report
 /// expires, so a failure needs no reaction.
 pub async fn report_cut_off(address: &str, access: &Access) {

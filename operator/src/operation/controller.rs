@@ -268,6 +268,7 @@ async fn view(
         let clusters: Api<ConsulCluster> = resources.api_in_namespace_of(operation);
         if let Some(cluster) = clusters.find(name).await? {
             view.replicas = usize::try_from(cluster.spec.server.replicas).unwrap_or_default();
+            view.has_others = !cluster.spec.join.is_empty();
             let running = cluster.status.as_ref().and_then(|status| status.operation.as_ref());
             view.busy_with = running.filter(|it| stops_servers(it)).map(|it| it.type_.clone());
             let pods: Api<Pod> = resources.api_in_namespace_of(operation);
@@ -288,8 +289,10 @@ async fn view(
                 leader: it.leader,
                 voter: it.voter,
             };
+            let health = health(consul).await;
+            view.failure_tolerance = health.as_ref().map(|health| health.failure_tolerance);
             // A pod with data is also ready while it finds no leader.
-            let connected = connected(health(consul).await);
+            let connected = connected(health);
             for pod in &mut view.pods {
                 pod.ready_since
                     .take_if(|_| connected.iter().all(|server| *server.name != *pod.name));

@@ -2,6 +2,8 @@
 
 use operator_api::operation::Action;
 
+use crate::cluster::consul::allows_restart;
+
 /// Time in seconds for which all servers must have been ready before the next one is restarted. In
 /// the meantime, clients notice the restarted server.
 const SETTLED_SECONDS: i64 = 3;
@@ -47,6 +49,10 @@ pub struct View {
     pub pods: Vec<ServerPod>,
     /// Number of servers in the spec of the ConsulCluster.
     pub replicas: usize,
+    /// The cluster can contain servers that this operator does not manage.
+    pub has_others: bool,
+    /// Number of additional servers that can fail, as reported by the leader.
+    pub failure_tolerance: Option<u64>,
     /// Operation of the ConsulCluster that stops servers too.
     pub busy_with: Option<String>,
     /// Current time, in seconds since 1970.
@@ -195,7 +201,11 @@ fn restart(
         );
     }
     let voters = view.servers.iter().filter(|server| server.voter).count();
-    if view.pods.len() != view.replicas || voters != view.replicas {
+    let others_vote = view.has_others && voters > view.replicas;
+    if others_vote && !todo.is_empty() && !allows_restart(voters, view.failure_tolerance) {
+        return Next::Wait("too few servers of spec.join are healthy".to_owned());
+    }
+    if view.pods.len() != view.replicas || (voters != view.replicas && !others_vote) {
         return Next::Wait(format!(
             "{} pods and {voters} voters of {} servers",
             view.pods.len(),
@@ -241,6 +251,8 @@ mod tests {
             members: Vec::new(),
             pods: (0..count).map(pod).collect(),
             replicas: count,
+            has_others: false,
+            failure_tolerance: None,
             busy_with: None,
             now,
         }
@@ -288,6 +300,15 @@ mod tests {
     fn a_restart_waits_for_an_update() {
         let view = View { busy_with: Some("Update".to_owned()), ..cluster(3, 0, 200) };
         assert!(matches!(next(&request(Action::Restart, None), &view), Next::Wait(_)));
+    }
+
+    #[test]
+    fn a_restart_only_waits_for_outside_servers_that_the_majority_needs() {
+        let mut view = View { has_others: true, failure_tolerance: Some(0), ..cluster(3, 0, 200) };
+        view.servers.extend([server(3, 0), server(4, 0)]);
+        assert!(matches!(next(&request(Action::Restart, None), &view), Next::Wait(_)));
+        view.failure_tolerance = Some(1);
+        assert!(matches!(next(&request(Action::Restart, None), &view), Next::Act(_)));
     }
 
     #[test]

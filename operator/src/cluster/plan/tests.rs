@@ -104,6 +104,18 @@ fn an_update_waits_for_a_ready_server_that_the_leader_does_not_reach() {
 }
 
 #[test]
+fn an_update_waits_for_outside_servers_that_the_majority_needs() {
+    let joined = PlanSpec { has_others: true, ..desired(3) };
+    let mut observed = observed(&[(true, "old"); 5], Some(0));
+    observed.pods.truncate(3);
+    observed.claims.truncate(3);
+    observed.failure_tolerance = Some(0);
+    assert_eq!(act(&joined, &observed, 3), Action::None);
+    observed.failure_tolerance = Some(1);
+    assert_eq!(act(&joined, &observed, 3), restart(2));
+}
+
+#[test]
 fn followers_restart_first_and_the_leader_last_after_a_transfer() {
     let three = desired(3);
     assert_eq!(

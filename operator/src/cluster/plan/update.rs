@@ -4,7 +4,7 @@
 
 use super::inputs::PlanInputs;
 use super::step::{Action, Step};
-use crate::cluster::consul::OwnView;
+use crate::cluster::consul::{OwnView, allows_restart};
 use crate::cluster::fetch::ServerPod;
 
 pub const UPDATE: &str = "Update";
@@ -30,6 +30,14 @@ pub fn next(inputs: &PlanInputs<'_>) -> Option<Step> {
     }
     if !inputs.all_settled() {
         return Some(Step::wait(UPDATE, "AwaitServers", "", &inputs.awaited()));
+    }
+    let voters = inputs.observed.voters();
+    if inputs.desired.has_others
+        && voters > inputs.observed.pods.len()
+        && !allows_restart(voters, inputs.observed.failure_tolerance)
+    {
+        let awaited = "the servers of spec.join to be healthy";
+        return Some(Step::wait(UPDATE, "AwaitServers", "", awaited));
     }
     let leader = inputs.observed.leader().unwrap_or_default();
     if let Some(follower) = outdated.iter().rfind(|pod| pod.name != leader) {
