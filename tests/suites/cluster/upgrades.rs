@@ -38,7 +38,7 @@ const REPLICATED: [&str; 12] = [
 const LOCAL: &str = "agent/service/web";
 
 fn fixtures() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("data/fixtures")
+    Path::new("data/fixtures").canonicalize().expect("tests run in the directory of their package")
 }
 
 fn fill(agent: &Agent) {

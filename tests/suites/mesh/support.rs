@@ -235,8 +235,7 @@ fn page() -> Result<String, std::fmt::Error> {
 
 #[test]
 fn the_page_with_the_table_is_current() {
-    let (path, page) =
-        (concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/mesh-support.md"), page().expect("a text"));
+    let (path, page) = ("../docs/mesh-support.md", page().expect("a text"));
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &page).expect("the page is written");
     }

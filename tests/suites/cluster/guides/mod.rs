@@ -86,7 +86,7 @@ fn every_command_runs_or_has_a_reason_not_to() {
 }
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+    Path::new("..").canonicalize().expect("tests run in the directory of their package")
 }
 
 fn read(path: &str) -> Page {

@@ -147,8 +147,7 @@ fn the_operations_are_those_of_the_route_table() {
 fn the_file_is_current() {
     let generated = generate();
     if std::env::var_os("UPDATE").is_some() {
-        return std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json"), generated)
-            .unwrap();
+        return std::fs::write("openapi.json", generated).unwrap();
     }
     assert!(
         generated == super::DESCRIPTION,
