@@ -209,6 +209,7 @@ impl Board {
                 Ok(Plan::Ttl(_)) => entry.expire(&self.settings, now),
                 Ok(Plan::Probe { .. }) => {
                     self.has_probes = true;
+                    conclude(&mut self.runners, key, entry, &self.settings, now);
                     if assigns && entry.round.is_none() && now >= entry.due {
                         self.number += 1;
                         assign(&mut self.runners, key, entry, self.number, now);
@@ -321,9 +322,9 @@ impl Board {
                 return;
             }
         }
-        let Ok(Plan::Probe { probe, timeout, .. }) = &entry.plan else { return };
+        let Ok(Plan::Probe { probe, .. }) = &entry.plan else { return };
         // UDP passes without a response, so a runner that is cut off must not decide that alone.
-        let (needs_vote, timeout) = (probe.kind == ProbeKind::Udp, *timeout);
+        let needs_vote = probe.kind == ProbeKind::Udp;
         let success = result.status.filter(|it| *it != Status::Critical);
         if let Some(status) = success.filter(|_| !needs_vote) {
             if round.failures.count > 0 || std::mem::take(&mut entry.turn) > 0 {
@@ -334,8 +335,7 @@ impl Board {
         }
         if !round.is_confirmed && (is_decisive || needs_vote) {
             let all = self.runners.ranked(&task.key, !is_shared_node(&entry.check.node), now);
-            let is_asked = |it: &&NodeName| *it != runner && !entry.losses.avoids(it);
-            for other in all.iter().filter(is_asked).take(CONFIRMATIONS_MAX) {
+            for other in all.iter().filter(|it| *it != runner).take(CONFIRMATIONS_MAX) {
                 round.pending += 1;
                 self.runners.push(other, Task { is_slow: entry.is_slow, ..task.clone() });
             }
@@ -344,26 +344,8 @@ impl Board {
         }
         let votes = if success.is_some() { &mut round.successes } else { &mut round.failures };
         votes.add(&result.output);
-        // The target may have recovered while a busy runner held up the confirmation.
-        let is_old = |(_, at): &mut (_, Instant)| now > *at + timeout + OLD_FAILURE;
-        if round.pending == 0
-            && let Some((first, _)) = round.first.take_if(is_old)
-            && self.runners.all.contains_key(&first)
-        {
-            round.pending = 1;
-            self.runners.push(&first, task.clone());
-        } else if round.pending == 0 {
-            let verdict = round.verdict();
-            entry.is_tied = verdict.is_none();
-            let Some((status, output)) = verdict else {
-                entry.failing_since = None;
-                entry.end_round(now);
-                return;
-            };
-            (entry.preferred, entry.turn) = (None, entry.turn.wrapping_add(1));
-            entry.finish(status, &output, &self.settings, now);
-            enqueue(&mut self.changed, &task.key, entry);
-        }
+        conclude(&mut self.runners, &task.key, entry, &self.settings, now);
+        enqueue(&mut self.changed, &task.key, entry);
     }
 
     /// Returns the next changes to write. `view` must include the previous ones, unless their write
@@ -497,16 +479,55 @@ fn assign(runners: &mut Runners, key: &Key, entry: &mut Entry, round: u64, now: 
     let preferred = all.iter().find(|name| Some(*name) == entry.preferred.as_ref());
     let Some(name) = preferred.or_else(|| all.get(entry.turn % all.len().max(1))) else { return };
     entry.round = Some(Round { id: round, pending: 1, ..Round::default() });
-    let service = hash(entry.check.service_name.to_lowercase());
-    runners.push(name, Task { key: key.clone(), round, is_slow: entry.is_slow, service });
+    runners.push(name, task_for(key, entry, round));
 }
 
-/// Ends the rounds in which a runner takes part without a result, so that they start again.
+fn task_for(key: &Key, entry: &Entry, round: u64) -> Task {
+    let service = hash(entry.check.service_name.to_lowercase());
+    Task { key: key.clone(), round, is_slow: entry.is_slow, service }
+}
+
+/// Decides the round of a check, if it waits for no runner.
+fn conclude(
+    runners: &mut Runners,
+    key: &Key,
+    entry: &mut Entry,
+    settings: &Settings,
+    now: Instant,
+) {
+    let Ok(Plan::Probe { timeout, .. }) = entry.plan else { return };
+    let Some(round) = entry.round.as_mut().filter(|it| it.pending == 0) else { return };
+    // The target may have recovered while a busy runner held up the confirmation.
+    let is_old = |(_, at): &mut (_, Instant)| now > *at + timeout + OLD_FAILURE;
+    if let Some((first, _)) = round.first.take_if(is_old)
+        && runners.all.contains_key(&first)
+    {
+        round.pending = 1;
+        let id = round.id;
+        return runners.push(&first, task_for(key, entry, id));
+    }
+    let verdict = round.verdict();
+    entry.is_tied = verdict.is_none();
+    let Some((status, output)) = verdict else {
+        entry.failing_since = None;
+        entry.end_round(now);
+        return;
+    };
+    (entry.preferred, entry.turn) = (None, entry.turn.wrapping_add(1));
+    entry.finish(status, &output, settings, now);
+}
+
+/// Ends the rounds in which a runner takes part without a result, so that they start again. Those
+/// of checks that already avoid it go on without its confirmation.
 fn withdraw(entries: &mut BTreeMap<Key, Entry>, name: &NodeName, runner: &mut Runner, loss: Loss) {
     for task in runner.withdraw() {
-        if let Some(entry) = entries.get_mut(&task.key).filter(|entry| is_current(entry, &task)) {
+        let entry = entries.get_mut(&task.key).filter(|entry| is_current(entry, &task));
+        let Some(entry) = entry else { continue };
+        if !entry.losses.avoids(name) {
             entry.round = None;
             entry.losses.add(name, loss);
+        } else if let Some(round) = &mut entry.round {
+            round.pending -= 1;
         }
     }
 }

@@ -89,7 +89,7 @@ impl Losses {
         self.0.entry(runner.clone()).and_modify(|it| *it = Loss::Lasting).or_insert(loss);
     }
 
-    /// Returns whether the check must do without a runner, which could end each of its rounds.
+    /// Returns whether a runner only confirms failures, and can no longer end a round by a fault.
     pub(crate) fn avoids(&self, runner: &NodeName) -> bool {
         self.0.get(runner) == Some(&Loss::Lasting)
     }

@@ -606,6 +606,23 @@ fn runners_that_have_stalled_still_overrule_one_that_is_cut_off() {
 }
 
 #[test]
+fn a_runner_that_has_returned_overrules_one_that_is_cut_off() {
+    let mut world = World::new(&[Mode::CutOff, Mode::Working]);
+    world.register("a", 1, Some(Counts::default()));
+    world.pass(5);
+    // The probe of the first runner only fails after the return of the second.
+    (world.runners[0].mode, world.runners[1].mode) = (Mode::Stuck, Mode::Dead);
+    world.pass(4);
+    world.runners[1].mode = Mode::Working;
+    world.pass(4);
+    world.runners[0].mode = Mode::CutOff;
+    for _ in 0..20 {
+        world.step();
+        assert_eq!(world.status(1), Some(Status::Passing));
+    }
+}
+
+#[test]
 fn an_interval_needs_a_target() {
     let definition = CheckDefinition { interval: Nanos(SECOND), ..CheckDefinition::default() };
     let check = HealthCheck { definition: definition.into(), ..HealthCheck::default() };
