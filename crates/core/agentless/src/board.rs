@@ -20,7 +20,7 @@ use crate::entry::{Entry, Key, Loss, Round};
 use crate::limits::{
     CHANGED_BYTES_PER_WRITE_MAX, CHANGES_PER_WRITE_MAX, CONFIRMATIONS_MAX, EXCLUSION,
     FIRST_RUN_SPREAD_MAX, JOBS_PER_REPORT_MAX, LATE, LONG_STALL, OLD_FAILURE, RESULT_GRACE,
-    RUNNERS_MAX, SLOW_PROBE, STALL,
+    RUNNERS_MAX, SLOW_PROBE, STALL, TICK,
 };
 use crate::resolve::Departures;
 use crate::runners::{Runner, Runners, Task, hash};
@@ -222,12 +222,14 @@ impl Board {
     }
 
     /// Keeps a time in which the leader could not take messages from counting against their senders.
-    fn postpone(&mut self, stall: Duration, now: Instant) {
+    fn postpone(&mut self, gap: Duration, now: Instant) {
+        // One tick counts, so that time also passes if all of them are late.
+        let stall = gap.saturating_sub(TICK);
         self.runners.all.values_mut().for_each(|runner| runner.postpone(stall, now));
         for entry in self.entries.values_mut() {
             let Ok(Plan::Ttl(ttl)) = entry.plan else { continue };
             let full = now + ttl;
-            entry.due = if stall > LONG_STALL { full } else { (entry.due + stall).min(full) };
+            entry.due = if gap > LONG_STALL { full } else { (entry.due + stall).min(full) };
             entry.failing_since = entry.failing_since.map(|since| (since + stall).min(now));
         }
     }

@@ -623,6 +623,20 @@ fn a_runner_that_has_returned_overrules_one_that_is_cut_off() {
 }
 
 #[test]
+fn a_ttl_ends_although_each_tick_is_late() {
+    let mut world = World::new(&[]);
+    world.register(&address(1), 1, None);
+    world.beat(&address(1)).unwrap();
+    for (steps, status) in [(30, Status::Passing), (12, Status::Critical)] {
+        for _ in 0..steps {
+            world.now += Duration::from_secs(1);
+            world.step();
+        }
+        assert_eq!(world.status(1), Some(status));
+    }
+}
+
+#[test]
 fn an_interval_needs_a_target() {
     let definition = CheckDefinition { interval: Nanos(SECOND), ..CheckDefinition::default() };
     let check = HealthCheck { definition: definition.into(), ..HealthCheck::default() };
