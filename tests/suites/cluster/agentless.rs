@@ -618,6 +618,17 @@ fn a_local_entry_of_another_service_catches_no_request() {
 }
 
 #[test]
+fn an_alias_check_of_a_shared_instance_is_refused_with_the_reason() {
+    let server = [Agent::server(&Program::ours(), &[SHARING, &acls()])];
+    let root = administrator(&server);
+    root.put(REGISTER, &json!({"Name": "web"}));
+    for (id, error) in [("web", (400, "is shared")), ("other", (404, "does not exist"))] {
+        let check = json!({"Name": "alias", "ServiceID": id, "AliasService": "db"});
+        root.refused("/v1/agent/check/register", &check, error);
+    }
+}
+
+#[test]
 fn a_local_instance_takes_heartbeats_without_a_leader() {
     let mut cluster = Cluster::start(&Program::ours(), 2, &[SHARING]);
     cluster.wait_for_voters(2);

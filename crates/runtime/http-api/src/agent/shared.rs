@@ -279,9 +279,25 @@ pub async fn register_service(
 /// Shares a check. Returns false if it stays local.
 pub async fn register_check(call: &Call<'_>, spec: &StandaloneCheckSpec) -> Result<bool, Failure> {
     let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
-    let Some(check) = sharing.check(spec, sender(call))? else { return Ok(false) };
+    let Some(check) = sharing.check(spec, sender(call))? else {
+        return Box::pin(refuse_local_check(call, &spec.service_id)).await.map(|()| false);
+    };
     let registration = || SharedChange::RegisterCheck(Box::new(check));
     change(call, Named::Service(&spec.service_id), registration).await
+}
+
+/// Refuses a check that needs this server for an instance that is only known as a shared one.
+async fn refuse_local_check(call: &Call<'_>, id: &ServiceId) -> Result<(), Failure> {
+    if id.is_empty() || Named::Service(id).local_claim(call).is_some() {
+        return Ok(());
+    }
+    match send(call, SharedChange::FindService(id.clone())).await {
+        Ok(true) => Err(Failure::bad_request(
+            "ServiceID: this instance is shared, so it cannot have an alias, script, Docker or OS service check: use TTL, HTTP, TCP, UDP, GRPC or H2PING",
+        )),
+        // The local registry reports the missing service.
+        _ => Ok(()),
+    }
 }
 
 /// Creates a session that survives this server, if it can. Returns false if it stays on this one.
