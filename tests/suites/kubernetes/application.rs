@@ -8,16 +8,19 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use serde_json::{Value, json};
+use tests::dns::Question;
 
 use crate::environment::Environment;
 use crate::http::request;
-use crate::kubectl::wait_for;
+use crate::kubectl::{text, wait_for};
 use crate::load::inside;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// Time in which an instance with a TTL of one second leaves DNS, with room for a busy machine.
+const EXPIRY_MAX: Duration = Duration::from_secs(15);
 
 /// Repeats a request while servers fail. Any other status than 200 is an error.
 fn call(address: SocketAddr, method: &str, path: &str, body: &str) -> Result<Value> {
@@ -31,7 +34,8 @@ fn call(address: SocketAddr, method: &str, path: &str, body: &str) -> Result<Val
 }
 
 /// Runs until stdin is closed, and then stops its heartbeats like a killed application.
-pub fn run(address: &str) -> Result<()> {
+pub fn run(address: &str, dns: &str) -> Result<()> {
+    let dns = SocketAddr::new(dns.parse()?, 53);
     let (address, name) = (address.parse()?, format!("app-{}", std::process::id()));
     let (get, put) = (
         |path: &str| call(address, "GET", path, ""),
@@ -67,7 +71,17 @@ pub fn run(address: &str) -> Result<()> {
         }
     }
     ensure!(get(&format!("kv/{name}"))?[0]["Session"] == session, "the lock was lost");
+    let question = Question::parse(&format!("{name}.service.consul A"));
+    let wait_for_dns = |what: &str, at_most: Duration, is_listed: bool| {
+        wait_for(what, at_most, || {
+            let response = question.send_request(dns).map_err(|error| anyhow!(error))?;
+            Ok((response.contains("192.0.2.1") == is_listed).then_some(()))
+        })
+    };
+    wait_for_dns("the instance in DNS", TIMEOUT, true)?;
     put("agent/service/register", &service("1s"))?;
+    put(&format!("agent/check/pass/service:{name}"), "")?;
+    wait_for_dns("the end of the TTL in DNS", EXPIRY_MAX, false)?;
     wait_for("the end of the TTL", TIMEOUT, || Ok((healthy()? == Some(0)).then_some(())))?;
     let node = json!({"Node": model::agentless::node_for("192.0.2.1"), "ServiceID": name});
     put("catalog/deregister", &node.to_string())?;
@@ -83,7 +97,8 @@ pub fn during<T>(
     (what, address): (&str, &str),
     act: impl FnOnce() -> Result<T>,
 ) -> Result<T> {
-    let mut command = inside(&environment.node_namespace, &["application", address])?;
+    let dns = text(&environment.kubectl.get(&["service", "consul-dns"])?, "/spec/clusterIP");
+    let mut command = inside(&environment.node_namespace, &["application", address, &dns])?;
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(child.stdout.take().context("no output")?).lines();

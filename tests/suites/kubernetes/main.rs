@@ -110,7 +110,7 @@ fn main() -> ExitCode {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let inside = match words.as_slice() {
         ["load", address] => Some(load::run(address)),
-        ["application", address] => Some(application::run(address)),
+        ["application", address, dns] => Some(application::run(address, dns)),
         ["calls", address] => Some(mesh_cost::call(address)),
         ["capture"] => Some(capture::run()),
         ["faults", plan] => Some(fault_injection::run(plan)),
