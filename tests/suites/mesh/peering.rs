@@ -128,3 +128,46 @@ fn the_accepting_cluster_reaches_a_service_behind_a_terminating_gateway() {
         connect(east.address().port(9001)).err().ok_or_else(String::new)
     });
 }
+
+/// Returns a root with an unknown version of X.509, which servers accept and Envoy does not.
+fn root_of_unknown_version() -> String {
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let root = rcgen::CertificateParams::default().self_signed(&key).expect("a root");
+    let mut bytes = root.der().to_vec();
+    let at = bytes.windows(5).position(|it| it == [0xa0, 3, 2, 1, 2]).expect("a version");
+    bytes[at + 4] = 7;
+    let text = model::encode_base64(&bytes);
+    format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
+}
+
+#[test]
+fn a_root_of_a_peer_that_envoy_rejects_does_not_stop_local_callers() {
+    let [east, west] = [(); 2].map(|()| Agent::server(&Program::ours(), &["-node=n1", GRPC]));
+    let token = eventually("a peering token", TIMEOUT, || {
+        let response = east.request("POST", "/v1/peering/token", br#"{"PeerName": "west"}"#)?;
+        if response.status == 200 { Ok(response.json()) } else { Err(response.text()) }
+    });
+    // A working link would replace the root.
+    drop(east);
+    let token = model::decode_base64(token["PeeringToken"].as_str().expect("a token"));
+    let mut token: Value = serde_json::from_slice(&token.expect("base64")).expect("JSON");
+    token["CA"].as_array_mut().expect("roots").push(root_of_unknown_version().into());
+    let token = model::encode_base64(token.to_string().as_bytes());
+    let establish = json!({"PeerName": "east", "PeeringToken": token}).to_string();
+    west.request_with_retry("POST", "/v1/peering/establish", establish.as_bytes());
+    echo_at(west.address().port(5000));
+    register(&west, "db", 5000, 21000, &[]);
+    export(&west, &["db"], "east");
+    register_web(&west, json!([{"DestinationName": "db"}]));
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let db = RunningEnvoy::start(&west, "db", 19000, dir.path());
+    let _web = RunningEnvoy::start_as(&west, &["-proxy-id=web-proxy"], 19001, dir.path());
+    eventually("the roots are rejected and replaced", TIMEOUT, || {
+        let count = |result| db.metric(&format!("sds.peer/east/roots.update_{result}"));
+        match ["rejected", "success"].map(count) {
+            [Ok(1..), Ok(1..)] => Ok(()),
+            counts => Err(format!("{counts:?}")),
+        }
+    });
+    eventually("web reaches db", TIMEOUT, || connect(west.address().port(9001)));
+}

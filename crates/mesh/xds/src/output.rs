@@ -96,6 +96,10 @@ impl Snapshot<'_> {
             let replacements = route_tables::replacements(name, document).rev().take(count.max(1));
             return with_replacements(kind, resource, replacements, last);
         }
+        if kind == Kind::Secret && secrets::is_of_peer(name) {
+            let replacement = std::iter::once(secrets::trusting_nobody(self, name));
+            return with_replacements(kind, resource, replacement, last);
+        }
         let logs = &self.settings.proxy.access_logs;
         let without_logs =
             (kind == Kind::Listener).then(|| access_log::without_logs(logs, document));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use model::CaRoots;
+use model::{CaRoots, Json};
 use serde::Deserialize;
 
 use crate::callers::Callers;
@@ -35,8 +35,7 @@ pub(crate) fn secrets<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
     };
     let trusted = |name: &str, roots: String| json!({"name": name, "validation_context": {"trusted_ca": {"inline_string": roots}}});
     let mut plan = Plan { own: Vec::from_iter(leaf(LEAF, &snapshot.leaf())), parts: Vec::new() };
-    let roots: CaRoots = snapshot.inputs.read(&InputKey::Roots).unwrap_or_default();
-    let roots: String = roots.roots.iter().map(|root| root.root_cert.as_str()).collect();
+    let roots = own_roots(snapshot);
     plan.own.extend((!roots.is_empty()).then(|| trusted(ROOTS, roots)));
     for (name, key) in terminating_gateway::certificates(snapshot) {
         plan.parts.push(Part::new(&name.clone(), move || Vec::from_iter(leaf(&name, &key))));
@@ -53,4 +52,24 @@ pub(crate) fn secrets<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
         }));
     }
     plan
+}
+
+fn own_roots(snapshot: &Snapshot<'_>) -> String {
+    let roots: CaRoots = snapshot.inputs.read(&InputKey::Roots).unwrap_or_default();
+    roots.roots.iter().map(|root| root.root_cert.as_str()).collect()
+}
+
+/// Returns whether a secret has the roots of a peer, which Envoy may be unable to parse.
+pub(crate) fn is_of_peer(name: &str) -> bool {
+    name.split('/').nth(1).is_some_and(|peer| Callers::Peer(peer).roots() == name)
+}
+
+/// Returns a replacement for rejected roots that accepts no certificate. Envoy stores rejected
+/// roots, and then rejects each renewed certificate that it uses together with them.
+pub(crate) fn trusting_nobody(snapshot: &Snapshot<'_>, name: &str) -> Json {
+    // Envoy needs roots wherever it compares names. No certificate has this digest.
+    let (roots, digests) = (own_roots(snapshot), vec!["0".repeat(64)]);
+    let context =
+        json!({"trusted_ca": {"inline_string": roots}, "verify_certificate_hash": digests});
+    json!({"name": name, "validation_context": context})
 }

@@ -11,6 +11,7 @@ use crate::discovery::{
 };
 use crate::limits::{NAMES_MAX, REASON_BYTES_MAX, SESSION_BYTES_MAX, SESSION_ENTRY_BYTES};
 use crate::resource::{Kind, OnRejection, Resource, Version};
+use crate::secrets;
 
 /// Subscription to all resources of a kind.
 const ALL: &str = "*";
@@ -188,7 +189,7 @@ impl Session {
                 continue;
             };
             let Some(current) = resources(kind, &subscription.names) else { break };
-            let (changed, removed) = subscription.update(current, may_remove);
+            let (changed, removed) = subscription.update(kind, current, may_remove);
             if !std::mem::take(&mut subscription.awaits_first)
                 && changed.is_empty()
                 && removed.is_empty()
@@ -298,6 +299,7 @@ impl Subscription {
     /// whether the proxy had another version, and the names of removed ones.
     fn update(
         &mut self,
+        kind: Kind,
         current: Vec<Resource>,
         may_remove: bool,
     ) -> (Vec<(Resource, bool)>, Vec<String>) {
@@ -307,7 +309,7 @@ impl Subscription {
                 .iter()
                 .any(|resource| resource.name == *name && Some(resource.version) == version)
         });
-        let current: Vec<Resource> =
+        let mut current: Vec<Resource> =
             current.into_iter().filter_map(|resource| self.accepted_form(resource)).collect();
         while let Some(name) = self.suspects.pop_first() {
             if let Some(resource) =
@@ -319,9 +321,16 @@ impl Subscription {
         }
         let names: BTreeSet<String> =
             current.iter().map(|resource| resource.name.clone()).collect();
-        let mut changed = Vec::new();
+        // Envoy stops at the first invalid secret, so those of peers go last and one at a time.
+        let goes_alone = |it: &Resource| kind == Kind::Secret && secrets::is_of_peer(&it.name);
+        current.sort_by_cached_key(goes_alone);
+        let (mut changed, mut has_more) = (Vec::new(), false);
         for resource in current {
             if !self.wants(&resource.name) {
+                continue;
+            }
+            if goes_alone(&resource) && !changed.is_empty() {
+                has_more |= self.known.get(&resource.name) != Some(&Some(resource.version));
                 continue;
             }
             let before = self.known.insert(resource.name.clone(), Some(resource.version)).flatten();
@@ -342,6 +351,7 @@ impl Subscription {
         if self.is_outdated {
             removed.clear();
         }
+        self.is_outdated |= has_more;
         // Without an answer, Envoy would wait for a resource that does not exist.
         let unknown = self
             .names

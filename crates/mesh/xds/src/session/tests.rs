@@ -208,3 +208,16 @@ fn names_and_rejections_have_a_limited_size() {
     };
     assert_eq!((0..10).map(subscribe).find_map(Result::err), Some(SessionError::TooLarge));
 }
+
+#[test]
+fn the_roots_of_each_peer_are_sent_alone_after_the_other_secrets() {
+    let mut stream = Stream::default();
+    let names = ["leaf", "peer/a/roots", "peer/b/roots", "roots"];
+    stream.set(Kind::Secret, &names.map(|name| (name, "")));
+    assert_eq!(stream.subscribe(Kind::Secret, &names), ["secret +leaf +roots"]);
+    assert_eq!(stream.acknowledge(Kind::Secret, None), ["secret +peer/a/roots"]);
+    assert_eq!(stream.acknowledge(Kind::Secret, Some("invalid")), ["secret +peer/b/roots"]);
+    assert!(stream.acknowledge(Kind::Secret, None).is_empty());
+    let rejected: Vec<_> = stream.session.rejections().map(|(_, name, _)| name).collect();
+    assert_eq!(rejected, ["peer/a/roots"]);
+}
