@@ -351,3 +351,16 @@ fn configured_limits_of_http_are_enforced() {
         stream.read_to_end(&mut Vec::new()).unwrap_or_else(|error| panic!("{request}: {error}"));
     }
 }
+
+#[test]
+fn a_deregistration_for_a_peer_removes_no_local_node() {
+    let (agent, _dir) = guarded();
+    token(&agent, "any", "");
+    put(&agent, "/v1/catalog/register", &json!({"Node": "x", "Address": "1"}));
+    let node = || call(&agent, "GET", "/v1/catalog/node/x", MASTER, &Value::Null).json();
+    let path = "/v1/catalog/deregister";
+    assert_refused(&agent, path, &json!({"Node": "x", "PeerName": "east"}), "PeerName");
+    assert!(node().is_object());
+    put(&agent, path, &json!({"Node": "x", "PeerName": ""}));
+    assert!(node().is_null());
+}

@@ -4,6 +4,7 @@ use model::{Deregistration, HealthCheck, NodeName, NodeService, Registration, Se
 use serde::Serialize;
 use server::request::{Body, Cluster, Form, MeshQuery, Query, Response, Rows, Write};
 
+use super::decode;
 use super::extract::{Call, unexpected};
 use super::reply::{Failure, HttpResult, Reply};
 use super::wan_addresses::translated;
@@ -25,9 +26,20 @@ pub async fn register(call: &mut Call<'_>) -> HttpResult {
 /// Deregisters a check, a service or a node.
 pub async fn deregister(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let deregistration: Deregistration = call.json().await?;
+    let deregistration = local_deregistration(&call.take_body().await?)?;
     let datacenter = deregistration.datacenter.clone();
     Ok(Reply::boolean(call.write_in(&datacenter, Write::Deregister(deregistration)).await?))
+}
+
+/// Decodes a deregistration. One for a peer would remove the local object with the same name.
+fn local_deregistration(body: &[u8]) -> Result<Deregistration, Failure> {
+    let mut body = lenient::Node::parse(body)?;
+    if !decode::take::<String>(&mut body, "PeerName")?.is_empty() {
+        return Err(Failure::bad_request(
+            "PeerName: imported objects cannot be deregistered; stop exporting them in the other cluster",
+        ));
+    }
+    Ok(decode::rest(&body)?)
 }
 
 /// Returns the names of the known datacenters.

@@ -52,6 +52,11 @@ pub fn read_definition<T: DeserializeOwned>(body: &Node<'_>) -> Result<T, Decode
     Decoder::new(body, &warn_once).with_aliases(&CHECK_ALIASES).decode()
 }
 
+/// Decodes what is left of a body after [`take`].
+pub fn rest<T: DeserializeOwned>(body: &Node<'_>) -> Result<T, DecodeError> {
+    lenient::decode(body, &warn_once)
+}
+
 /// Decodes what is left of a body after [`take`]. Unknown fields are errors.
 pub fn rest_strictly<T: DeserializeOwned>(body: &Node<'_>) -> Result<T, DecodeError> {
     lenient::decode(body, &refuse)
