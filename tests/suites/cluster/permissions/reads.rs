@@ -1,7 +1,9 @@
 //! Reads of all routes in the OpenAPI description: a change of hidden values changes no status, no
-//! header and no body.
+//! header and no body. Streams and imported services show no hidden objects either.
 
 use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
@@ -59,7 +61,7 @@ fn write(agent: &Guarded, name: &str, value: &str) {
     });
 }
 
-fn responses(agent: &Guarded, token: &str) -> BTreeMap<String, String> {
+fn responses(agent: &Guarded, token: &str, queries: &[&str]) -> BTreeMap<String, String> {
     let description = agent.get("openapi.json");
     let routes = description["paths"]
         .as_object()
@@ -78,7 +80,7 @@ fn responses(agent: &Guarded, token: &str) -> BTreeMap<String, String> {
                 _ => segment,
             };
             let path = route.split('/').map(fill).collect::<Vec<_>>().join("/");
-            for parameters in PARAMETERS {
+            for parameters in queries {
                 found.entry(format!("{path}?{parameters}")).or_insert_with_key(|target| {
                     let mut response = agent.call("GET", target, token, &Value::Null);
                     let varies = ["date", "age", "x-consul-index", "x-consul-lastcontact"];
@@ -91,30 +93,139 @@ fn responses(agent: &Guarded, token: &str) -> BTreeMap<String, String> {
     found
 }
 
-#[test]
-fn no_route_reveals_a_hidden_value() {
+/// Returns a server with the objects `shown` and hidden ones, and a token for the former.
+fn start(hidden: &str) -> (Guarded, String) {
     let agent = Guarded::start();
     let rule = |resource| format!("{resource} \"shown\" {{ policy = \"read\" }}\n");
     let token = agent.token(&["key", "node", "service"].map(rule).concat());
 
-    write(&agent, "hidden", "passing");
+    write(&agent, hidden, "passing");
     // Otherwise, the first coordinate of the agent would add the header for hidden rows.
-    let coordinate =
-        json!({"Node": "hidden", "Coord": {"Vec": vec![0; 8], "Error": 1, "Height": 1}});
+    let coordinate = json!({"Node": hidden, "Coord": {"Vec": vec![0; 8], "Error": 1, "Height": 1}});
     agent.manage("PUT", "coordinate/update", &coordinate);
     write(&agent, "shown", "passing");
     tests::eventually("a hidden coordinate and the root exist", super::LIMIT, || {
         let (rows, roots) = (agent.get("coordinate/nodes"), agent.get("connect/ca/roots"));
-        let is_ready = rows.to_string().contains("hidden") && roots["Roots"][0].is_object();
+        let is_ready = rows.to_string().contains(hidden) && roots["Roots"][0].is_object();
         if is_ready { Ok(()) } else { Err(format!("{rows} {roots}")) }
     });
-    let before = responses(&agent, &token);
+    (agent, token)
+}
+
+#[test]
+fn no_route_reveals_a_hidden_value() {
+    let (agent, token) = start("hidden");
+    let before = responses(&agent, &token, &PARAMETERS);
     assert!(
         before.values().filter(|it| it.starts_with("200") && it.contains("shown")).count() > 100
     );
     write(&agent, "hidden", "critical");
-    let after = responses(&agent, &token);
+    let after = responses(&agent, &token, &PARAMETERS);
     let changed: Vec<_> =
         before.iter().zip(after.values()).filter(|((_, old), new)| old != new).collect();
     assert!(changed.is_empty(), "{changed:#?}");
+}
+
+/// Returns the requests whose responses differ.
+fn differences(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> Vec<String> {
+    before.keys().filter(|it| before[*it] != after[*it]).cloned().collect()
+}
+
+#[test]
+fn only_a_request_for_its_name_reveals_that_an_object_exists() {
+    let (agent, token) = start("other");
+    let queries = ["recurse", "keys&source=hidden&destination=hidden"];
+    let before = responses(&agent, &token, &queries);
+    write(&agent, "hidden", "passing");
+    let after = responses(&agent, &token, &queries);
+    // These look up the object to find its permission, and change from 404 to 403.
+    let lookups =
+        ["agent/service/hidden?", "agent/health/service/id/hidden?", "connect/intentions/exact?"];
+    let header = r#"("x-consul-results-filtered-by-acls", "true")"#;
+    let without_header = |text: &str| text.to_lowercase().replace(header, "").replace(", ", "");
+    for target in differences(&before, &after) {
+        let (old, new) = (before[&target].as_str(), after[&target].as_str());
+        let is_expected = if lookups.iter().any(|it| target.starts_with(*it)) {
+            old.starts_with("404") && new.starts_with("403")
+        } else {
+            target.contains("/hidden?") && without_header(old) == without_header(new)
+        };
+        assert!(is_expected, "{target}\n{old}\n{new}");
+    }
+}
+
+/// Opens a stream, and returns its lines.
+fn stream(agent: &Guarded, token: &str, target: &str) -> impl Iterator<Item = String> + use<> {
+    let mut socket = TcpStream::connect(agent.0.address().port(8500)).expect("connected");
+    socket.set_read_timeout(Some(super::LIMIT)).expect("a timeout");
+    write!(socket, "GET /v1/{target} HTTP/1.0\r\nHost: x\r\nX-Consul-Token: {token}\r\n\r\n")
+        .expect("sent");
+    BufReader::new(socket).lines().map(|line| line.expect("a line"))
+}
+
+/// Reads up to a line with this text, and returns the number of rows. None may be hidden.
+fn rows_until(lines: &mut impl Iterator<Item = String>, end: &str) -> usize {
+    let mut rows = 0;
+    for line in lines {
+        assert!(!line.contains("hidden"), "{line}");
+        if line.contains(end) {
+            return rows;
+        }
+        rows += usize::from(line == "event: put" || line == "event: delete");
+    }
+    panic!("the stream ended before {end}");
+}
+
+#[test]
+fn no_stream_reveals_a_hidden_object() {
+    let (agent, token) = start("hidden");
+    let open = |target: &str, rows: usize| {
+        let mut lines = stream(&agent, &token, target);
+        assert_eq!(rows_until(&mut lines, "event: current"), rows, "{target}");
+        lines
+    };
+    for target in ["kv/hidden?stream", "health/service/hidden?stream"] {
+        drop(open(target, 0));
+    }
+    let targets = ["kv/?stream", "health/services?stream", "health/service/shown?stream"];
+    let streams = targets.map(|target| open(target, 1));
+    write(&agent, "hidden", "critical");
+    agent.manage("DELETE", "kv/hidden", &Value::Null);
+    agent.manage("PUT", "catalog/deregister", &json!({"Node": "hidden"}));
+    drop(open("kv/?stream&index=1", 1));
+    agent.manage("PUT", "kv/shown?flags=987654321", &Value::Null);
+    agent.manage("PUT", "catalog/register", &json!({"Node": "shown", "Address": "987654321"}));
+    for (mut lines, target) in streams.into_iter().zip(targets) {
+        assert_eq!(rows_until(&mut lines, "987654321"), 1, "{target}");
+    }
+}
+
+#[test]
+fn no_route_reveals_a_peer_or_its_services() {
+    let (agent, token) = start("hidden");
+    let queries = ["peer=east", "peer=east&passing&limit=1"];
+    let before = responses(&agent, &token, &queries);
+    let east = tests::Agent::server(&tests::Program::ours(), &["-datacenter=dc2"]);
+    // Rules for local names do not apply to those of a peer.
+    let node = json!({"Node": "shown", "Address": "10.0.0.1", "Service": {"Service": "shown"}});
+    east.put_with_retry("/v1/catalog/register", &node.to_string());
+    let services = json!([{"Name": "shown", "Consumers": [{"Peer": "west"}]}]);
+    let exports = json!({"Kind": "exported-services", "Name": "default", "Services": services});
+    east.put_with_retry("/v1/config", &exports.to_string());
+    let mut peering = tests::eventually("a peering token", super::LIMIT, || {
+        let response = east.request("POST", "/v1/peering/token", br#"{"PeerName": "west"}"#)?;
+        if response.status == 200 { Ok(response.json()) } else { Err(response.text()) }
+    });
+    peering["PeerName"] = "east".into();
+    agent.manage("POST", "peering/establish", &peering);
+    tests::eventually("the service is imported", super::LIMIT, || {
+        let rows = agent.get("health/service/shown?peer=east");
+        if rows[0].is_object() { Ok(()) } else { Err(rows.to_string()) }
+    });
+    let changed = differences(&before, &responses(&agent, &token, &queries));
+    assert!(changed.is_empty(), "{changed:#?}");
+    for target in ["health/services?stream&peer=east", "health/service/shown?stream&peer=east"] {
+        let rows = |token: &str| rows_until(&mut stream(&agent, token, target), "event: current");
+        assert_eq!((rows(&token), rows(super::MANAGEMENT)), (0, 1), "{target}");
+    }
 }
