@@ -351,3 +351,42 @@ pub fn frames_with_a_token(agent: &Agent) {
     let frames = request(&head, 4000, 10);
     send_http2(&mut connect_to(agent, 8500), &frames).expect("the connection stays open");
 }
+
+/// Reads frames until one has this type.
+fn skip_to_frame(stream: &mut TcpStream, kind: u8) -> std::io::Result<()> {
+    let mut head = [u8::MAX; 9];
+    while head[3] != kind {
+        stream.read_exact(&mut head)?;
+        stream.read_exact(&mut vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))])?;
+    }
+    Ok(())
+}
+
+/// Cancels 3,000 requests, first with room in the window of the connection and then without.
+///
+/// # Panics
+/// Panics unless the server closes only the latter connection.
+pub fn canceled_responses(agent: &Agent) {
+    const SMALL: &[u8] = b"\x82\x86\x04\x11/v1/status/leader\x01\x09localhost";
+    const LARGE: &[u8] = b"\x82\x86\x04\x08/v1/kv/a\x01\x09localhost\0\x0ex-consul-token\x24";
+    root(agent, "PUT", "/v1/kv/a", &"x".repeat(70_000).into());
+    let cancel = |window: u32| -> std::io::Result<()> {
+        let mut stream = connect_to(agent, 8500);
+        stream.write_all(HTTP2_START)?;
+        stream.write_all(&http2_frame([8, 0], 0, &window.to_be_bytes()))?;
+        stream.write_all(&http2_frame([1, 5], 1, &[LARGE, ROOT.as_bytes()].concat()))?;
+        skip_to_frame(&mut stream, 0)?;
+        for round in 0..30_u32 {
+            let ids = || (0..100_u32).map(move |number| 200 * round + 2 * number + 3);
+            let frames = |kind: [u8; 2], payload: &[u8]| {
+                Vec::from_iter(ids().flat_map(|id| http2_frame(kind, id, payload)))
+            };
+            stream.write_all(&frames([1, 5], SMALL))?;
+            ids().try_for_each(|_| skip_to_frame(&mut stream, 1))?;
+            stream.write_all(&frames([3, 0], &[0, 0, 0, 8]))?;
+        }
+        Ok(())
+    };
+    cancel(1 << 30).expect("the connection stays open");
+    assert!(cancel(1).is_err(), "the server keeps all canceled requests");
+}

@@ -151,6 +151,11 @@ fn unread_frames_of_others_close_no_connection_with_a_token() {
 }
 
 #[test]
+fn canceled_requests_do_not_add_up_behind_a_closed_window() {
+    floods::canceled_responses(&small_server());
+}
+
+#[test]
 fn compressed_heads_do_not_add_up() {
     floods::compressed_heads(&small_server());
 }

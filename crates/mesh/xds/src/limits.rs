@@ -72,6 +72,9 @@ pub const STREAMS_PER_CONNECTION_MAX: u32 = 8;
 /// Streams that a connection can start until one has a valid token; then it is closed.
 pub const UNAUTHENTICATED_STREAMS_MAX: usize = 32;
 
+/// Maximum number of streams, including canceled ones, while a connection takes no responses.
+pub const QUEUED_STREAMS_MAX: usize = 32;
+
 /// Largest headers of a stream, bytes.
 pub const HEADER_BYTES_MAX: u32 = 8 * 1024;
 

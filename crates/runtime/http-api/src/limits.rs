@@ -40,6 +40,9 @@ pub const CONNECTIONS_MAX: usize = 20_000;
 /// Maximum number of concurrent requests on one HTTP/2 connection. Go clients open another
 /// connection for more.
 pub const HTTP2_STREAMS_MAX: u32 = 1000;
+
+/// Maximum number of requests, including canceled ones, while an HTTP/2 client takes no responses.
+pub const HTTP2_QUEUED_MAX: usize = 2500;
 /// Maximum size of the unread request bodies of one HTTP/2 connection, in bytes.
 pub const HTTP2_CONNECTION_WINDOW: u32 = 256 * 1024;
 /// Memory of the read buffer that an unread `DATA` frame of any size keeps, in bytes.

@@ -22,8 +22,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 use xds::limits::{
-    CONNECTIONS_MAX, HEADER_BYTES_MAX, IDLE_TIMEOUT, STREAMS_MAX, STREAMS_PER_CONNECTION_MAX,
-    UNAUTHENTICATED_STREAMS_MAX,
+    CONNECTIONS_MAX, HEADER_BYTES_MAX, IDLE_TIMEOUT, QUEUED_STREAMS_MAX, STREAMS_MAX,
+    STREAMS_PER_CONNECTION_MAX, UNAUTHENTICATED_STREAMS_MAX,
 };
 
 use crate::grpc::{self, Requests};
@@ -136,7 +136,7 @@ fn guarded(stream: impl Transport + 'static, client: IpAddr) -> Box<dyn Transpor
         // A stream is read as soon as its token is known.
         admit_data: Box::new(|| true),
     };
-    Box::new(guard.wrap(stream, &[]))
+    Box::new(guard.wrap(stream, &[], Box::new(|streams| streams <= QUEUED_STREAMS_MAX)))
 }
 
 /// Serves a connection in a new task, until it ends or the agent stops.

@@ -6,6 +6,7 @@
 //! frames are unchanged, and the library decides whether they are valid.
 
 mod hpack;
+mod stalled;
 #[cfg(test)]
 mod tests;
 
@@ -59,17 +60,22 @@ pub struct Guard {
 impl Guard {
     /// Returns the filtered connection. `received` was already read from it.
     ///
+    /// `admit_queued` gets each new maximum of the requests that have arrived while the client took
+    /// no responses, including canceled ones. It returns false to end the connection.
+    ///
     /// Reads fail after a malformed head, and when a budget is exhausted.
     pub fn wrap<S: AsyncRead + AsyncWrite + Send + 'static>(
         self,
         stream: S,
         received: &[u8],
+        admit_queued: Box<dyn Fn(usize) -> bool + Send>,
     ) -> impl AsyncRead + AsyncWrite + Unpin + Send + use<S> {
         let (reader, writer) = tokio::io::split(stream);
         // Bytes that are put into the buffer would only be decoded after the next read.
         let reader = AsyncReadExt::chain(io::Cursor::new(received.to_vec()), reader);
         let frames = FramedRead::with_capacity(reader, Frames::new(self), BUFFER_BYTES);
-        tokio::io::join(StreamReader::new(frames.enumerate().then(pace).boxed()), writer)
+        let reader = StreamReader::new(frames.enumerate().then(pace).boxed());
+        stalled::Counted::new(tokio::io::join(reader, writer), admit_queued)
     }
 
     fn charge_head(&mut self) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! Tests of whole frames, and with the library on both sides.
 
 use http::{Request, Response};
+use tokio::io::AsyncWriteExt as _;
 
 use super::*;
 
@@ -70,7 +71,8 @@ async fn a_server_gets_the_headers_of_its_client_while_the_table_overflows() {
     tokio::spawn(async move {
         let mut builder = h2::server::Builder::new();
         builder.max_header_list_size(HEAD_BYTES_MAX as u32);
-        let mut server = builder.handshake::<_, Bytes>(guard(1).wrap(far, &[])).await.unwrap();
+        let stream = guard(1).wrap(far, &[], Box::new(|queued| queued < 10));
+        let mut server = builder.handshake::<_, Bytes>(stream).await.unwrap();
         while let Some(Ok((request, mut respond))) = server.accept().await {
             let mut echo = Response::new(());
             *echo.headers_mut() = request.headers().clone();
@@ -102,7 +104,22 @@ async fn a_server_gets_the_headers_of_its_client_while_the_table_overflows() {
 #[tokio::test]
 async fn received_bytes_do_not_wait_for_further_ones() {
     let (_near, far) = tokio::io::duplex(1);
-    let mut stream = guard(1).wrap(far, PREFACE);
+    let mut stream = guard(1).wrap(far, PREFACE, Box::new(|_| true));
     let first = futures::FutureExt::now_or_never(stream.read_u8());
     assert_eq!(first.unwrap().unwrap(), PREFACE[0]);
+}
+
+#[tokio::test]
+async fn requests_only_add_up_while_the_socket_is_full() {
+    let (mut near, far) = tokio::io::duplex(100);
+    let mut stream = stalled::Counted::new(far, |queued: usize| queued < 3);
+    near.write_all(PREFACE).await.unwrap();
+    for round in 1..=13 {
+        near.write_all(&frame(TYPE_HEADERS, FLAG_END_HEADERS, b"")).await.unwrap();
+        let end = futures::FutureExt::now_or_never(stream.read_to_end(&mut Vec::new()));
+        assert_eq!(end.is_some(), round == 13, "{round}");
+        if round > 10 {
+            assert!(futures::FutureExt::now_or_never(stream.write_all(&[0; 101])).is_none());
+        }
+    }
 }

@@ -14,7 +14,9 @@ use hyper::body::{Body as _, Frame, Incoming};
 use model::Token;
 use parking_lot::Mutex;
 
-use crate::limits::{HTTP2_FRAME_BYTES, HTTP2_FREE_FRAMES, HTTP2_SLOT_BYTES, HTTP2_SLOTS_STEP};
+use crate::limits::{
+    HTTP2_FRAME_BYTES, HTTP2_FREE_FRAMES, HTTP2_QUEUED_MAX, HTTP2_SLOT_BYTES, HTTP2_SLOTS_STEP,
+};
 
 /// Unread frames of one connection.
 #[derive(Clone)]
@@ -59,6 +61,11 @@ impl Backlog {
         // The body of a refused upload outlasts its response.
         let count = requests.max(unread.bodies);
         unread.reserve(count)
+    }
+
+    /// Takes the slots for requests whose responses cannot be sent. Returns whether they fit.
+    pub(super) fn admit_queued(&self, requests: usize) -> bool {
+        requests <= HTTP2_QUEUED_MAX && self.0.lock().reserve(requests).is_ok()
     }
 
     /// Counts a frame that is not empty. Returns whether there is memory for it.

@@ -93,6 +93,7 @@ impl Server {
             .max_send_buf_size(PART_BYTES)
             .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
             .max_header_list_size(u32::try_from(self.head_bytes()).unwrap_or(u32::MAX));
+        let slots = backlog.clone();
         let guard = Guard {
             head_bytes_max: self.head_bytes(),
             memory: Transit::get().heads.open(peer.map(|it| it.ip())),
@@ -100,7 +101,8 @@ impl Server {
             is_escaped: super::raw_target::is_refused,
             admit_data: Box::new(move || backlog.add()),
         };
-        let stream = TokioIo::new(guard.wrap(stream, received));
+        let admit_queued = Box::new(move |requests: usize| slots.admit_queued(requests));
+        let stream = TokioIo::new(guard.wrap(stream, received, admit_queued));
         let mut connection = pin!(builder.serve_connection(stream, service));
         let closing = async {
             tokio::select! {
