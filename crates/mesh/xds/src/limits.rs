@@ -32,6 +32,9 @@ pub(crate) const SESSION_ENTRY_BYTES: usize = 64;
 /// Memory of a stream in addition to that, bytes.
 pub const STREAM_BYTES: usize = 48 << 10;
 
+/// Unread data of a stream that needs no budget, bytes.
+pub const UNREAD_FREE_BYTES: usize = 1024;
+
 /// Memory for the query of an input, which streams share, bytes.
 pub const INPUT_BYTES: usize = 8 << 10;
 

@@ -6,8 +6,8 @@
 use backend::authentication::account;
 use budget::{Exhausted, Share, Transit};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use h2::SendStream;
 use h2::server::SendResponse;
-use h2::{RecvStream, SendStream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Response};
 use model::Token;
@@ -17,6 +17,8 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Code, Status};
 use xds::discovery::DeltaDiscoveryRequest;
 use xds::limits::{NODE_BYTES_MAX, REQUEST_BYTES_MAX, REQUEST_FIELDS_MAX};
+
+use crate::inbox::Inbox;
 
 /// Size of the compression flag and the length before each message.
 const PREFIX_BYTES: usize = 5;
@@ -64,7 +66,7 @@ impl Responses {
 
 /// The requests of a call.
 pub(crate) struct Requests {
-    stream: RecvStream,
+    inbox: Inbox,
     buffer: BytesMut,
     token: Token,
     /// Memory for an incomplete request.
@@ -72,8 +74,8 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(crate) fn new(stream: RecvStream, token: Token) -> Self {
-        Self { stream, buffer: BytesMut::new(), token, memory: Share::default() }
+    pub(crate) fn new(inbox: Inbox, token: Token) -> Self {
+        Self { inbox, buffer: BytesMut::new(), token, memory: Share::default() }
     }
 
     /// Returns the next message; `None` after the last one. Nothing is lost if the future is
@@ -93,11 +95,8 @@ impl Requests {
                 .received
                 .try_take(self.buffer.capacity(), || account(&self.token))
                 .map_err(exhausted)?;
-            let Some(data) = self.stream.data().await else { return Ok(None) };
-            let data = data.map_err(|error| Status::new(Code::Unavailable, error.to_string()))?;
+            let Some(data) = self.inbox.take().await? else { return Ok(None) };
             self.buffer.extend_from_slice(&data);
-            // The error of a connection that is gone comes with the next read.
-            let _ = self.stream.flow_control().release_capacity(data.len());
         }
     }
 }

@@ -6,6 +6,7 @@
 
 mod follow;
 mod grpc;
+mod inbox;
 mod ledger;
 mod listener;
 mod registration;

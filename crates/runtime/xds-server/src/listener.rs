@@ -27,6 +27,7 @@ use xds::limits::{
 };
 
 use crate::grpc::{self, Requests};
+use crate::inbox::Inbox;
 use crate::{Shared, refusal, stream};
 
 /// The only method.
@@ -133,7 +134,7 @@ fn guarded(stream: impl Transport + 'static, client: IpAddr) -> Box<dyn Transpor
         head_bytes_max: HEADER_BYTES_MAX as usize,
         memory: Transit::get().heads.open(Some(client)),
         is_escaped: |_| false,
-        // A stream is read as soon as its token is known.
+        // The inbox of its stream takes each frame at once.
         admit_data: Box::new(|| true),
     };
     Box::new(guard.wrap(stream, &[], Box::new(|streams| streams <= QUEUED_STREAMS_MAX)))
@@ -180,8 +181,8 @@ async fn serve_connection(stream: Box<dyn Transport>, newcomer: &Arc<Newcomer>, 
     }
 }
 
-/// Checks a call by its headers. Returns its token.
-async fn authenticate(shared: &Shared, path: &str, headers: &HeaderMap) -> Result<Token, Status> {
+/// Checks a call by its path and token.
+async fn authenticate(shared: &Shared, path: &str, token: Token) -> Result<Token, Status> {
     match path {
         DELTA => {}
         STATE_OF_THE_WORLD => {
@@ -190,7 +191,6 @@ async fn authenticate(shared: &Shared, path: &str, headers: &HeaderMap) -> Resul
         }
         _ => return Err(Status::new(Code::Unimplemented, "unknown method")),
     }
-    let token = token(headers).unwrap_or_else(|| shared.acl_resolver.tokens().default_token());
     let caller = shared.acl_resolver.caller(&token).await.map_err(refusal)?;
     if !caller.allows_some(Resource::Service, Level::Write) {
         return Err(refusal(caller.lacks(Resource::Service, "", Level::Write)));
@@ -207,9 +207,15 @@ fn serve_stream(
 ) -> impl Future<Output = ()> {
     let (head, body) = request.into_parts();
     let shared = Arc::clone(&port.shared);
+    let token =
+        token(&head.headers).unwrap_or_else(|| shared.acl_resolver.tokens().default_token());
+    let inbox = {
+        let (shared, token) = (Arc::clone(&shared), token.clone());
+        Inbox::open(body, move || shared.acl_resolver.account(&token))
+    };
     // Boxed, so that the stream does not keep the headers.
     let authenticated =
-        Box::pin(async move { authenticate(&shared, head.uri.path(), &head.headers).await });
+        Box::pin(async move { authenticate(&shared, head.uri.path(), token).await });
     async move {
         let token = match authenticated.await {
             Ok(token) => token,
@@ -224,7 +230,7 @@ fn serve_stream(
             return grpc::refuse(respond, Status::new(Code::ResourceExhausted, text));
         };
         let Some(responses) = grpc::accept(respond) else { return };
-        stream::serve(&port.shared, token.clone(), Requests::new(body, token), responses).await;
+        stream::serve(&port.shared, token.clone(), Requests::new(inbox, token), responses).await;
     }
 }
 
