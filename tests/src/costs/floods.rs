@@ -390,3 +390,22 @@ pub fn canceled_responses(agent: &Agent) {
     cancel(1 << 30).expect("the connection stays open");
     assert!(cancel(1).is_err(), "the server keeps all canceled requests");
 }
+
+/// Leaves 700 gRPC connections with a token whose only stream has ended.
+///
+/// # Panics
+/// Panics when they do not take the token's memory for streams on a server with 256 MB.
+pub fn idle_grpc_connections(agent: &Agent) {
+    const HEAD: &[u8] = b"\x83\x86\x04\x4f/envoy.service.discovery.v3.AggregatedDiscoveryService\
+        /DeltaAggregatedResources\x01\x09localhost\0\x0ex-consul-token\x24";
+    let call = http2_frame([1, 5], 1, &[HEAD, ROOT.as_bytes()].concat());
+    let _open = Vec::from_iter((0..700).map(|_| {
+        let mut stream = connect_to(agent, 8502);
+        stream.write_all(&[HTTP2_START, &call[..]].concat()).expect("the server runs");
+        skip_to_frame(&mut stream, 1).expect("a response");
+        stream
+    }));
+    // It is larger than a stream, so it does not fit into what they leave.
+    let watch = format!("/v1/kv/{}?index=1&wait=1ms&token={ROOT}", "a".repeat(15_000));
+    assert_eq!(agent.request("GET", &watch, b"").expect("a response").status, 429);
+}

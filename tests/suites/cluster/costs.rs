@@ -156,6 +156,11 @@ fn canceled_requests_do_not_add_up_behind_a_closed_window() {
 }
 
 #[test]
+fn grpc_connections_count_after_their_streams() {
+    floods::idle_grpc_connections(&server_of(&Program::ours().with_memory(256), 0));
+}
+
+#[test]
 fn compressed_heads_do_not_add_up() {
     floods::compressed_heads(&small_server());
 }

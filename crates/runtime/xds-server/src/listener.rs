@@ -6,9 +6,9 @@ use std::net::{IpAddr, TcpListener as StdListener};
 use std::sync::Arc;
 
 use acl::{Level, Resource};
+use backend::authentication::account;
 use backend::listen::Callers;
-use budget::limits::GRPC_NEWCOMERS;
-use budget::{Newcomer, Newcomers, Transit};
+use budget::{Newcomer, Newcomers, Share, Transit};
 use bytes::Bytes;
 use h2::server::SendResponse;
 use http::{HeaderMap, Request};
@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 use xds::limits::{
-    CONNECTIONS_MAX, HEADER_BYTES_MAX, IDLE_TIMEOUT, QUEUED_STREAMS_MAX, STREAMS_MAX,
+    CONNECTIONS_MAX, HEADER_BYTES_MAX, IDLE_TIMEOUT, QUEUED_STREAMS_MAX, STREAM_BYTES, STREAMS_MAX,
     STREAMS_PER_CONNECTION_MAX, UNAUTHENTICATED_STREAMS_MAX,
 };
 
@@ -75,7 +75,7 @@ where
     let (connections, streams) = (Semaphore::new(CONNECTIONS_MAX), Semaphore::new(STREAMS_MAX));
     let port = Arc::new(Port {
         shared,
-        newcomers: Newcomers::new(GRPC_NEWCOMERS),
+        newcomers: Newcomers::new(Transit::get().grpc_newcomers),
         connections,
         streams,
         stop,
@@ -162,7 +162,9 @@ async fn serve_connection(stream: Box<dyn Transport>, newcomer: &Arc<Newcomer>, 
         .max_header_list_size(HEADER_BYTES_MAX);
     // Anything but HTTP/2 ends here.
     let Ok(mut connection) = builder.handshake(stream).await else { return };
-    let (mut streams, mut started) = (JoinSet::new(), 0);
+    let (mut streams, mut started) = (JoinSet::<Option<Share<'static>>>::new(), 0);
+    // The share of an ended stream stays, for the buffers of the connection.
+    let mut memory: Option<Share<'static>> = None;
     loop {
         tokio::select! {
             accepted = connection.accept() => {
@@ -175,7 +177,11 @@ async fn serve_connection(stream: Box<dyn Transport>, newcomer: &Arc<Newcomer>, 
             }
             // A refused proxy retries on the same connection, and ended tasks hold their memory
             // until they are joined.
-            Some(_) = streams.join_next() => {}
+            Some(ended) = streams.join_next() => {
+                if let Ok(Some(share)) = ended {
+                    memory.replace(share);
+                }
+            }
             () = sleep(IDLE_TIMEOUT), if streams.is_empty() => return,
         }
     }
@@ -198,13 +204,13 @@ async fn authenticate(shared: &Shared, path: &str, token: Token) -> Result<Token
     Ok(token)
 }
 
-/// Serves one call.
+/// Serves one call. Returns its memory if it has authenticated the connection.
 fn serve_stream(
     request: Request<h2::RecvStream>,
     respond: SendResponse<Bytes>,
     newcomer: Arc<Newcomer>,
     port: Arc<Port>,
-) -> impl Future<Output = ()> {
+) -> impl Future<Output = Option<Share<'static>>> {
     let (head, body) = request.into_parts();
     let shared = Arc::clone(&port.shared);
     let token =
@@ -217,20 +223,29 @@ fn serve_stream(
     let authenticated =
         Box::pin(async move { authenticate(&shared, head.uri.path(), token).await });
     async move {
-        let token = match authenticated.await {
-            Ok(token) => token,
+        let admitted = authenticated.await.and_then(|token| {
+            let memory = Transit::get().waiting.try_take(STREAM_BYTES, || account(&token));
+            Ok((token, memory.map_err(grpc::exhausted)?))
+        });
+        let (token, memory) = match admitted {
+            Ok(admitted) => admitted,
             Err(status) => {
                 tracing::info!(target: "agent::xds", cause = status.message(), "refused the stream of a proxy");
-                return grpc::refuse(respond, status);
+                grpc::refuse(respond, status);
+                return None;
             }
         };
         newcomer.authenticate();
         let Ok(_permit) = port.streams.try_acquire() else {
             let text = format!("this agent already serves {STREAMS_MAX} proxies");
-            return grpc::refuse(respond, Status::new(Code::ResourceExhausted, text));
+            grpc::refuse(respond, Status::new(Code::ResourceExhausted, text));
+            return Some(memory);
         };
-        let Some(responses) = grpc::accept(respond) else { return };
-        stream::serve(&port.shared, token.clone(), Requests::new(inbox, token), responses).await;
+        if let Some(responses) = grpc::accept(respond) {
+            stream::serve(&port.shared, token.clone(), Requests::new(inbox, token), responses)
+                .await;
+        }
+        Some(memory)
     }
 }
 

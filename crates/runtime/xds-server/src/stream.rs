@@ -13,9 +13,7 @@ use tokio::sync::Mutex;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tonic::{Code, Status};
 use xds::discovery::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
-use xds::limits::{
-    AUTHORIZE_INTERVAL, HANDSHAKE_TIMEOUT, NAME_BYTES_MAX, REPORTS_MAX, STREAM_BYTES, TURN_LANES,
-};
+use xds::limits::{AUTHORIZE_INTERVAL, HANDSHAKE_TIMEOUT, NAME_BYTES_MAX, REPORTS_MAX, TURN_LANES};
 use xds::{
     InputKey, Inputs, Kind, Limit, Proxy, Resource, Session, Snapshot, TooLarge, Value, Wanted,
     affected, leads_to_others, required_inputs,
@@ -133,8 +131,6 @@ async fn run(
     mut requests: Requests,
     responses: &mut Responses,
 ) -> Result<(), Status> {
-    let _memory =
-        Transit::get().waiting.try_take(STREAM_BYTES, || account(&token)).map_err(exhausted)?;
     let first = timeout(HANDSHAKE_TIMEOUT, requests.next()).await;
     let first = first.map_err(|_| {
         Status::new(Code::DeadlineExceeded, "no request within the time for a handshake")

@@ -15,6 +15,9 @@ pub const REQUEST_ITEMS_MAX: usize = 2048;
 pub const GRPC_NEWCOMERS: NewcomerLimits =
     NewcomerLimits { per_address: 128, total: 2048, time: Duration::from_secs(15) };
 
+/// Memory of the process for each of these connections, in bytes. One can hold a sixteenth of that.
+pub const MEMORY_PER_GRPC_NEWCOMER: usize = 1 << 20;
+
 /// Number of expensive requests of authenticated callers that run at the same time.
 pub const EXPENSIVE_AT_ONCE_MAX: usize = 2;
 

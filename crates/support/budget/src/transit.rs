@@ -7,12 +7,14 @@ use std::sync::{Arc, OnceLock};
 
 use crate::limits::{
     ALIASES_PART, CACHE_BYTES_MAX, CACHE_PART, CALL_BYTES_MIN, CALL_PART, CONNECTIONS_PART,
-    DECODED_FREE_BYTES, FREE_STEPS, FURTHER_QUERIES_PART, HEADS_PART, MEMORY_BYTES_DEFAULT,
-    MEMORY_BYTES_MIN, MESSAGE_FREE_BYTES, PERMISSIONS_BYTES_MAX, PERMISSIONS_PART, PROXY_BYTES_MAX,
-    PROXY_INPUTS_PART, PROXY_PART, QUEUED_STEPS, REPLIES_PART, REQUEST_OVERHEAD_BYTES,
-    REQUESTS_PART, RESPONSES_PART, RUNNING_PART, UNVERIFIED_PART, WAITING_PART,
+    DECODED_FREE_BYTES, FREE_STEPS, FURTHER_QUERIES_PART, GRPC_NEWCOMERS, HEADS_PART,
+    MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MEMORY_PER_GRPC_NEWCOMER, MESSAGE_FREE_BYTES,
+    PERMISSIONS_BYTES_MAX, PERMISSIONS_PART, PROXY_BYTES_MAX, PROXY_INPUTS_PART, PROXY_PART,
+    QUEUED_STEPS, REPLIES_PART, REQUEST_OVERHEAD_BYTES, REQUESTS_PART, RESPONSES_PART,
+    RUNNING_PART, UNVERIFIED_PART, WAITING_PART,
 };
 use crate::memory::MemoryBudget;
+use crate::newcomers::NewcomerLimits;
 use crate::pool::{Exhausted, Pool, Share};
 use crate::responses::Responses;
 
@@ -22,6 +24,8 @@ static TRANSIT: OnceLock<Transit> = OnceLock::new();
 pub struct Transit {
     /// Buffers that each open HTTP connection has.
     pub connections: Arc<MemoryBudget>,
+    /// Limits of the unauthenticated connections to a gRPC port.
+    pub grpc_newcomers: NewcomerLimits,
     /// Buffers for large heads of HTTP requests, whose caller is not known yet.
     pub heads: Arc<MemoryBudget>,
     /// HTTP requests, and parts of them, that count for their address instead of a token.
@@ -136,6 +140,10 @@ impl Transit {
         let pool = || Pool::new(memory / REQUESTS_PART, DECODED_FREE_BYTES);
         Self {
             connections: MemoryBudget::new(usize::MAX, memory / CONNECTIONS_PART),
+            grpc_newcomers: NewcomerLimits {
+                total: GRPC_NEWCOMERS.total.min(memory / MEMORY_PER_GRPC_NEWCOMER),
+                ..GRPC_NEWCOMERS
+            },
             heads: MemoryBudget::new(memory / HEADS_PART / 2, memory / HEADS_PART),
             unverified: MemoryBudget::new(memory / UNVERIFIED_PART / 2, memory / UNVERIFIED_PART),
             received: Pool::new(2 * (memory / REQUESTS_PART), MESSAGE_FREE_BYTES),

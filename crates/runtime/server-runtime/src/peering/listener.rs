@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use backend::listen::Callers;
-use budget::limits::GRPC_NEWCOMERS;
 use budget::{MemoryBudget, Newcomer, Newcomers, Transit};
 use bytes::Bytes;
 use config::Config;
@@ -96,7 +95,7 @@ impl PeerListener {
         let shared = Arc::new(Shared {
             server: Arc::clone(local),
             tls: Arc::clone(tls),
-            newcomers: Newcomers::new(GRPC_NEWCOMERS),
+            newcomers: Newcomers::new(Transit::get().grpc_newcomers),
             memory: calls::memory_budget(),
             proxies,
             certificate: Certificate::default(),
