@@ -121,6 +121,8 @@ impl RunningServer {
         };
         let local = Server::new(settings, raft.clone(), connections.clone(), directory.clone());
         let local = Arc::new(local);
+        let reader = raft.reader().clone();
+        budget::Transit::get().count_state(move || reader.load().size() as usize);
         let counted = local.clone();
         telemetry::collect(move |gauges| {
             for copy in counted.replicator().states() {

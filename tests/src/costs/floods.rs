@@ -409,3 +409,47 @@ pub fn idle_grpc_connections(agent: &Agent) {
     let watch = format!("/v1/kv/{}?index=1&wait=1ms&token={ROOT}", "a".repeat(15_000));
     assert_eq!(agent.request("GET", &watch, b"").expect("a response").status, 429);
 }
+
+/// Keeps unread frames, blocking queries, unfinished heads and uploads, and idle connections open at
+/// the same time, from many addresses. This needs about 3,500 open files.
+///
+/// # Panics
+/// Panics when the server does not recover.
+pub fn all_at_once(agent: &Agent) {
+    let padding = http2_frame([99, 0], 0, &[0; 16_384]);
+    let padded = |frame: Vec<u8>| [frame, padding.repeat(2)].concat();
+    let body = padded(http2_frame([0, 0], 1, &[0; 256])).repeat(30);
+    let unread = [http2_frame([1, 4], 1, HTTP2_WATCH), body].concat();
+    let watches = |head: &[u8]| {
+        Vec::from_iter((0..30).flat_map(|it| padded(http2_frame([1, 5], 2 * it + 1, head))))
+    };
+    let with_root = [HTTP2_WATCH, &b"\0\x0ex-consul-token\x24"[..], ROOT.as_bytes()].concat();
+    let head = format!("GET / HTTP/1.1\r\nX: {}", "a".repeat(120_000));
+    let upload = format!(
+        "PUT /v1/kv/a?token={ROOT} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 500001\r\n\r\n{}",
+        "a".repeat(500_000)
+    );
+    let mut open: Vec<TcpStream> = Vec::new();
+    let mut flood = |count: usize, send: &dyn Fn(&mut TcpStream) -> std::io::Result<()>| {
+        for _ in 0..count {
+            let from = Ipv4Addr::new(127, 0, 1, 1 + (open.len() % 150) as u8);
+            let mut stream = wire::connect_from(from, agent.address().port(8500), TIMEOUT)
+                .expect("the server runs");
+            // The server may refuse it.
+            let _ = send(&mut stream);
+            open.push(stream);
+        }
+    };
+    for frames in [unread, watches(HTTP2_WATCH), watches(&with_root)] {
+        flood(200, &|stream| send_http2(stream, &frames));
+    }
+    for start in [head, upload] {
+        flood(200, &|stream| stream.write_all(start.as_bytes()));
+    }
+    flood(2300, &|stream| send_http2(stream, &padded(Vec::new())));
+    drop(open);
+    eventually("room for requests", TIMEOUT, || {
+        let response = agent.request("GET", &with_token("/v1/catalog/datacenters", ROOT), b"")?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
+}

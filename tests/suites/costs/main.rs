@@ -78,6 +78,8 @@ fn three_small_servers_survive_attacks_and_a_full_state() {
     let writes = scenario::fill(leader, quota);
     scenario::assert_essentials_work(leader);
     report(&format!("full after {writes} writes"), &cluster);
+    floods::all_at_once(leader);
+    report("all floods at once", &cluster);
     assert!(cluster.servers.iter().all(|it| scenario::term(it) == term), "there was an election");
     scenario::restart_and_delete(&mut cluster);
     report("restart and deletion", &cluster);

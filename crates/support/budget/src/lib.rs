@@ -6,6 +6,7 @@
 //! - [`Transit`] limits the memory of requests and of large responses, also of callers with tokens.
 //! - [`threads`] separates Raft and gossip from all requests.
 
+mod ceiling;
 mod expensive;
 pub mod limits;
 mod memory;

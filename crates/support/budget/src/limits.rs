@@ -42,6 +42,16 @@ pub const MEMORY_BYTES_DEFAULT: u64 = 8 << 30;
 /// Lowest memory from which the budgets for requests and responses are derived, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
 
+/// Divisor of the memory that gives what neither the state nor the connections, waiting requests and
+/// unsent responses can take. It is for the program, its caches, and requests while they are executed.
+pub const WORKING_PART: usize = 3;
+
+/// Divisor of the rest, without the state, that gives what only light users can take.
+pub const CEILING_RESERVE_PART: usize = 4;
+
+/// Divisor of the limit of a caller or of a budget that gives its light use.
+pub const LIGHT_USE_PART: usize = 16;
+
 /// Divisor of the memory that gives the budget for each stage of requests. Received ones get twice that.
 pub const REQUESTS_PART: usize = 16;
 

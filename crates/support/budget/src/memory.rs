@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::ceiling::{Ceiling, Usage};
+
 /// Limits on the bytes that callers can hold. A charge succeeds while both limits are not yet
 /// reached, so a single large item always fits into an unused budget.
 #[derive(Debug)]
@@ -14,6 +16,7 @@ pub struct MemoryBudget {
     per_address_max: usize,
     total_max: usize,
     used: Mutex<Used>,
+    ceiling: Arc<Ceiling>,
 }
 
 #[derive(Debug, Default)]
@@ -34,7 +37,21 @@ impl MemoryBudget {
     /// Creates a budget with limits in bytes.
     #[must_use]
     pub fn new(per_address_max: usize, total_max: usize) -> Arc<Self> {
-        Arc::new(Self { per_address_max, total_max, used: Mutex::default() })
+        Self::below(&Ceiling::unlimited(), per_address_max, total_max)
+    }
+
+    /// Creates a budget that shares a ceiling with others.
+    pub(crate) fn below(
+        ceiling: &Arc<Ceiling>,
+        per_address_max: usize,
+        total_max: usize,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            per_address_max,
+            total_max,
+            used: Mutex::default(),
+            ceiling: Arc::clone(ceiling),
+        })
     }
 
     /// Returns an empty charge. Without an address, only the total limit applies to it.
@@ -51,9 +68,13 @@ impl Charge {
         let mut used = self.budget.used.lock();
         let of_address =
             self.address.and_then(|address| used.by_address.get(&address)).copied().unwrap_or(0);
-        if used.total >= self.budget.total_max || of_address >= self.budget.per_address_max {
+        let own = Usage { held: of_address, max: self.budget.per_address_max };
+        let all = Usage { held: used.total, max: self.budget.total_max };
+        if all.held >= all.max || own.held >= own.max || bytes > self.budget.ceiling.room(own, all)
+        {
             return false;
         }
+        self.budget.ceiling.add(bytes);
         used.total += bytes;
         if let Some(address) = self.address {
             used.by_address.insert(address, of_address + bytes);
@@ -70,6 +91,7 @@ impl Charge {
         }
         let mut used = self.budget.used.lock();
         used.total -= bytes;
+        self.budget.ceiling.release(bytes);
         if let Some(Entry::Occupied(mut entry)) =
             self.address.map(|address| used.by_address.entry(address))
         {

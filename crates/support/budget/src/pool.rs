@@ -8,6 +8,7 @@ use std::task::{Context, Wake, Waker};
 use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
+use crate::ceiling::{Ceiling, Usage};
 use crate::limits::{POOL_LANES, POOL_WAIT};
 
 /// Bytes for each permit.
@@ -27,6 +28,7 @@ pub struct Pool {
     hasher: RandomState,
     /// Each waiting caller has a receiver.
     waiting: watch::Sender<()>,
+    ceiling: Arc<Ceiling>,
 }
 
 /// Part of a [`Pool`], released when dropped.
@@ -40,8 +42,14 @@ type Permits<'a> = (SemaphorePermit<'a>, Option<SemaphorePermit<'a>>);
 struct Held<'a> {
     pool: &'a Pool,
     lane: usize,
-    _permits: Permits<'a>,
+    permits: Permits<'a>,
     earlier: Share<'a>,
+}
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.pool.ceiling.release(self.permits.0.num_permits() * UNIT);
+    }
 }
 
 impl Share<'_> {
@@ -112,7 +120,13 @@ impl Pool {
             free_bytes,
             hasher: RandomState::new(),
             waiting: watch::Sender::new(()),
+            ceiling: Ceiling::unlimited(),
         }
+    }
+
+    /// Shares a ceiling with other budgets. Nobody may wait for such a pool.
+    pub(crate) fn below(self, ceiling: &Arc<Ceiling>) -> Self {
+        Self { ceiling: Arc::clone(ceiling), ..self }
     }
 
     /// Creates a pool of slots instead of memory. An item of one byte takes one slot.
@@ -162,14 +176,21 @@ impl Pool {
     }
 
     fn try_acquire(&self, lane: usize, units: u32) -> Result<Box<Held<'_>>, Exhausted> {
-        let own = self.lanes[lane].try_acquire_many(units).ok();
+        let usage = |permits: &Semaphore, max| Usage {
+            held: max - permits.available_permits() * UNIT,
+            max,
+        };
+        let (own, half) = (&self.lanes[lane], self.share_bytes_max());
+        let room = self.ceiling.room(usage(own, half), usage(&self.all, 2 * half));
+        let own = own.try_acquire_many(units).ok().filter(|_| units as usize * UNIT <= room);
         let both = own.and_then(|own| Some((own, Some(self.all.try_acquire_many(units).ok()?))));
         let reserved = || Some((self.reserves.get(lane)?.try_acquire_many(units).ok()?, None));
         both.or_else(reserved).map(|permits| self.hold(lane, permits)).ok_or(Exhausted)
     }
 
     fn hold<'a>(&'a self, lane: usize, permits: Permits<'a>) -> Box<Held<'a>> {
-        Box::new(Held { pool: self, lane, _permits: permits, earlier: Share(None) })
+        self.ceiling.add(permits.0.num_permits() * UNIT);
+        Box::new(Held { pool: self, lane, permits, earlier: Share(None) })
     }
 
     /// Waits for memory, in the order of arrival.

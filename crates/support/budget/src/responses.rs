@@ -11,6 +11,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::ceiling::{Ceiling, Usage};
 use crate::limits::{LEASE_CHUNK_BYTES, LEASE_SIZE_FACTOR, LEASE_TIME, MESSAGE_FREE_BYTES};
 use crate::pool::Exhausted;
 
@@ -23,8 +24,8 @@ pub struct Responses {
     ledger: Arc<Mutex<Ledger>>,
 }
 
-#[derive(Default)]
 struct Ledger {
+    ceiling: Arc<Ceiling>,
     entries: BTreeMap<Key, Entry>,
     used: usize,
     pinned: usize,
@@ -70,8 +71,9 @@ impl AsRef<[u8]> for Pinned {
 }
 
 impl Responses {
-    pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, ledger: Arc::default() }
+    pub(crate) fn new(bytes_max: usize, ceiling: Arc<Ceiling>) -> Self {
+        let ledger = Ledger { ceiling, entries: BTreeMap::new(), used: 0, pinned: 0, next_id: 0 };
+        Self { bytes_max, ledger: Arc::new(Mutex::new(ledger)) }
     }
 
     /// Returns the maximum size of one response, in bytes.
@@ -115,11 +117,17 @@ impl Responses {
             return Err(Exhausted);
         }
         if known.is_none() {
-            let missing = (ledger.used + length).saturating_sub(self.bytes_max);
+            // The caller is not known here. Pinned responses cannot be displaced, so others can
+            // always use a little beyond those that clients may pin.
+            let all = Usage { held: ledger.used, max: self.bytes_max };
+            let rest = Usage { held: all.held - ledger.pinned.min(all.max / 4), ..all };
+            let room = ledger.ceiling.room(rest, all).min(all.max - all.held);
+            let missing = length.saturating_sub(room);
             for victim in ledger.victims(missing, length)? {
                 evicted.extend(ledger.remove(victim));
             }
             ledger.used += length;
+            ledger.ceiling.add(length);
             ledger.next_id += 1;
         }
         ledger.pinned += if pins { added } else { 0 };
@@ -159,7 +167,10 @@ impl Ledger {
     }
 
     fn remove(&mut self, key: Key) -> Option<Entry> {
-        self.entries.remove(&key).inspect(|_| self.used -= key.0)
+        let entry = self.entries.remove(&key)?;
+        self.used -= key.0;
+        self.ceiling.release(key.0);
+        Some(entry)
     }
 }
 
@@ -213,7 +224,7 @@ mod tests {
 
     #[test]
     fn shared_bytes_count_once_and_until_their_last_use() {
-        let (budget, bytes) = (Responses::new(8 << 20), megabytes(4));
+        let (budget, bytes) = (Responses::new(8 << 20, Ceiling::unlimited()), megabytes(4));
         let mut held: Vec<_> = (0..100).map(|_| budget.pin(bytes.clone()).expect("room")).collect();
         held.truncate(1);
         assert!(budget.pin(megabytes(4)).is_err());
@@ -223,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_small_response_displaces_one_large_one() {
-        let budget = Responses::new(8 << 20);
+        let budget = Responses::new(8 << 20, Ceiling::unlimited());
         let leases = [(); 2].map(|()| match budget.hold(megabytes(4)) {
             Ok(Unsent::Leased(lease)) => lease,
             _ => panic!("no lease"),

@@ -1,17 +1,19 @@
 //! Memory for the requests and responses of all callers, as parts of the memory of the process.
 //!
 //! Each stage of a request has its own pool, so that a request never waits for memory that it holds.
+//! The budgets for which nobody waits also share a ceiling.
 
 use std::hash::Hash;
 use std::sync::{Arc, OnceLock};
 
+use crate::ceiling::Ceiling;
 use crate::limits::{
     ALIASES_PART, CACHE_BYTES_MAX, CACHE_PART, CALL_BYTES_MIN, CALL_PART, CONNECTIONS_PART,
     DECODED_FREE_BYTES, FREE_STEPS, FURTHER_QUERIES_PART, GRPC_NEWCOMERS, HEADS_PART,
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MEMORY_PER_GRPC_NEWCOMER, MESSAGE_FREE_BYTES,
     PERMISSIONS_BYTES_MAX, PERMISSIONS_PART, PROXY_BYTES_MAX, PROXY_INPUTS_PART, PROXY_PART,
     QUEUED_STEPS, REPLIES_PART, REQUEST_OVERHEAD_BYTES, REQUESTS_PART, RESPONSES_PART,
-    RUNNING_PART, UNVERIFIED_PART, WAITING_PART,
+    RUNNING_PART, UNVERIFIED_PART, WAITING_PART, WORKING_PART,
 };
 use crate::memory::MemoryBudget;
 use crate::newcomers::NewcomerLimits;
@@ -76,6 +78,7 @@ pub struct Transit {
     pub proxy_queries_bytes_max: usize,
     /// Memory for the old state and all copies of the new one during a restore, in bytes.
     pub restore_bytes_max: u64,
+    ceiling: Arc<Ceiling>,
 }
 
 impl Transit {
@@ -88,6 +91,12 @@ impl Transit {
     #[must_use]
     pub fn get() -> &'static Self {
         TRANSIT.get_or_init(|| Self::new(MEMORY_BYTES_DEFAULT))
+    }
+
+    /// Lets the budgets shrink as the state of a server grows. `size` returns its memory in bytes,
+    /// and must be fast. Only the first call has an effect.
+    pub fn count_state(&self, size: impl Fn() -> usize + Send + Sync + 'static) {
+        self.ceiling.state_size.get_or_init(|| Box::new(size));
     }
 
     /// Takes the memory for a decoded request of any size that does not block.
@@ -135,39 +144,44 @@ impl Transit {
         is_large.then(|| self.running.try_take(REQUEST_OVERHEAD_BYTES, caller)).transpose()
     }
 
-    fn new(memory: u64) -> Self {
+    pub(crate) fn new(memory: u64) -> Self {
         let memory = usize::try_from(memory.max(MEMORY_BYTES_MIN)).unwrap_or(usize::MAX);
         let pool = || Pool::new(memory / REQUESTS_PART, DECODED_FREE_BYTES);
+        let ceiling = Ceiling::new(memory - memory / WORKING_PART);
+        let by_address =
+            |part: usize| MemoryBudget::below(&ceiling, memory / part / 2, memory / part);
+        let with_reserves = |part: usize| Pool::with_reserves(memory / part).below(&ceiling);
         Self {
-            connections: MemoryBudget::new(usize::MAX, memory / CONNECTIONS_PART),
+            connections: MemoryBudget::below(&ceiling, usize::MAX, memory / CONNECTIONS_PART),
             grpc_newcomers: NewcomerLimits {
                 total: GRPC_NEWCOMERS.total.min(memory / MEMORY_PER_GRPC_NEWCOMER),
                 ..GRPC_NEWCOMERS
             },
-            heads: MemoryBudget::new(memory / HEADS_PART / 2, memory / HEADS_PART),
-            unverified: MemoryBudget::new(memory / UNVERIFIED_PART / 2, memory / UNVERIFIED_PART),
-            received: Pool::new(2 * (memory / REQUESTS_PART), MESSAGE_FREE_BYTES),
+            heads: by_address(HEADS_PART),
+            unverified: by_address(UNVERIFIED_PART),
+            received: Pool::new(2 * (memory / REQUESTS_PART), MESSAGE_FREE_BYTES).below(&ceiling),
             decoded: pool(),
-            running: Pool::with_reserves(memory / RUNNING_PART),
-            blocking: pool(),
-            waiting: Pool::with_reserves(memory / WAITING_PART),
-            further_queries: Pool::with_reserves(memory / FURTHER_QUERIES_PART),
+            running: with_reserves(RUNNING_PART),
+            blocking: pool().below(&ceiling),
+            waiting: with_reserves(WAITING_PART),
+            further_queries: with_reserves(FURTHER_QUERIES_PART),
             imported: pool(),
             proposed: Pool::new(memory / REQUESTS_PART, MESSAGE_FREE_BYTES),
             queued_steps: Pool::new(QUEUED_STEPS, FREE_STEPS),
-            aliases: Pool::with_reserves(memory / ALIASES_PART),
+            aliases: with_reserves(ALIASES_PART),
             streamed: pool(),
             replies: Pool::new(memory / REPLIES_PART, DECODED_FREE_BYTES),
             reply_bytes_max: memory / RESPONSES_PART,
             decoded_reply_bytes_max: memory / REPLIES_PART,
             cache_bytes_max: (memory / CACHE_PART).min(CACHE_BYTES_MAX),
             permissions_bytes_max: (memory / PERMISSIONS_PART).min(PERMISSIONS_BYTES_MAX),
-            responses: Responses::new(memory / RESPONSES_PART),
+            responses: Responses::new(memory / RESPONSES_PART, Arc::clone(&ceiling)),
             call_bytes_max: (memory / CALL_PART).max(CALL_BYTES_MIN),
             proxy_bytes_max: (memory / PROXY_PART).min(PROXY_BYTES_MAX),
             proxy_inputs_bytes_max: memory / PROXY_INPUTS_PART,
             proxy_queries_bytes_max: memory / WAITING_PART / 2 / 4 * 3,
             restore_bytes_max: (memory - memory / RESPONSES_PART) as u64,
+            ceiling,
         }
     }
 }
