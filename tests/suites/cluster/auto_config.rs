@@ -313,3 +313,19 @@ fn a_restarted_client_follows_stricter_servers() {
     });
     assert_eq!(status(""), Ok::<_, String>(403));
 }
+
+#[test]
+fn a_node_with_capital_letters_gets_a_working_token() {
+    let (authority, signer) = (authority(), Signer::new());
+    let tokens = format!("tokens {{ initial_management = {ROOT:?} }}");
+    let acls = format!(r#"acl {{ enabled = true default_policy = "deny" {tokens} }}"#);
+    let server = server(&authority, &format!("{acls} {}", authorization(&signer)));
+    let (jwt, meta) = (signer.sign(&claims("Web-1")), r#"node_meta { state = "synced" }"#);
+    let agent = configured("Web-1", &authority, &server, &jwt, meta);
+    // The leader registers the node too, but without its metadata.
+    eventually("the metadata in the catalog", TIMEOUT, || {
+        let (address, headers) = (server.address().port(8500), [("X-Consul-Token", ROOT)]);
+        let nodes = http::request(address, "GET", "/v1/catalog/nodes", &headers, b"")?.text();
+        if nodes.contains("synced") { Ok(()) } else { Err(format!("{nodes}\n{}", agent.log())) }
+    });
+}

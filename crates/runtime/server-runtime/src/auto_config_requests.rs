@@ -128,7 +128,8 @@ impl Server {
             view.acl_tokens().filter(is_old).map(|token| token.accessor_id.clone()).collect()
         };
         let identity = NodeIdentity {
-            node_name: name.node().to_owned(),
+            // Identities must be lower case, and their rules ignore case.
+            node_name: name.node().to_ascii_lowercase(),
             datacenter: self.datacenter().to_owned(),
         };
         let token = AclToken {
