@@ -364,3 +364,15 @@ fn a_deregistration_for_a_peer_removes_no_local_node() {
     put(&agent, path, &json!({"Node": "x", "PeerName": ""}));
     assert!(node().is_null());
 }
+
+#[test]
+fn a_registration_for_a_peer_changes_no_local_node() {
+    let (agent, _dir) = guarded();
+    token(&agent, "any", "");
+    let path = "/v1/catalog/register";
+    put(&agent, path, &json!({"Node": "x", "Address": "1", "PeerName": ""}));
+    let imported = json!({"Node": "x", "Address": "2", "PeerName": "east"});
+    assert_refused(&agent, path, &imported, "PeerName");
+    let found = call(&agent, "GET", "/v1/catalog/node/x", MASTER, &Value::Null).json();
+    assert_eq!(found["Node"]["Address"], "1");
+}

@@ -2,6 +2,7 @@
 
 use model::{Deregistration, HealthCheck, NodeName, NodeService, Registration, ServiceName};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use server::request::{Body, Cluster, Form, MeshQuery, Query, Response, Rows, Write};
 
 use super::decode;
@@ -12,7 +13,7 @@ use super::wan_addresses::translated;
 /// Registers a node with an optional service and checks.
 pub async fn register(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let mut registration: Registration = call.json().await?;
+    let mut registration: Registration = local_change(&call.take_body().await?)?;
     registration.service.iter_mut().for_each(NodeService::accept_from_client);
     registration
         .check
@@ -26,17 +27,17 @@ pub async fn register(call: &mut Call<'_>) -> HttpResult {
 /// Deregisters a check, a service or a node.
 pub async fn deregister(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let deregistration = local_deregistration(&call.take_body().await?)?;
+    let deregistration: Deregistration = local_change(&call.take_body().await?)?;
     let datacenter = deregistration.datacenter.clone();
     Ok(Reply::boolean(call.write_in(&datacenter, Write::Deregister(deregistration)).await?))
 }
 
-/// Decodes a deregistration. One for a peer would remove the local object with the same name.
-fn local_deregistration(body: &[u8]) -> Result<Deregistration, Failure> {
+/// Decodes a change of the catalog. One for a peer would affect the local object with the same name.
+fn local_change<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     let mut body = lenient::Node::parse(body)?;
     if !decode::take::<String>(&mut body, "PeerName")?.is_empty() {
         return Err(Failure::bad_request(
-            "PeerName: imported objects cannot be deregistered; stop exporting them in the other cluster",
+            "PeerName: imported objects can only be changed in the cluster that exports them",
         ));
     }
     Ok(decode::rest(&body)?)
