@@ -8,6 +8,7 @@ use crate::tools;
 
 /// Runs all tests, or those whose names contain an argument. Prints the worst requests.
 pub fn run_command(arguments: &[String]) -> Result<()> {
+    crate::test::raise_open_files()?;
     Log::create("costs")?.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&["costs"]);
     let status =

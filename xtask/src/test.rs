@@ -30,6 +30,12 @@ const TESTS_AT_ONCE: usize = 4;
 /// Limit on open files for the tests. Some open more than the usual limit of a shell allows.
 const OPEN_FILES: u64 = 65_536;
 
+/// Raises the limit of open files, which the tests inherit.
+pub fn raise_open_files() -> Result<()> {
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    Ok(setrlimit(Resource::RLIMIT_NOFILE, soft.max(OPEN_FILES.min(hard)), hard)?)
+}
+
 type Body = fn(&Log) -> Result<()>;
 
 /// Time at which a stage runs.
@@ -219,8 +225,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         "--all needs root; run it in a virtual machine, or run `cargo xtask test` without it"
     );
     let plan = Plan::new(options.all, &names)?;
-    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, soft.max(OPEN_FILES.min(hard)), hard)?;
+    raise_open_files()?;
     let started = Instant::now();
     let outcomes = plan.run()?;
     plan.print_omitted();
