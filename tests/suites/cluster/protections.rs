@@ -360,6 +360,9 @@ fn a_deregistration_for_a_peer_removes_no_local_node() {
     let node = || call(&agent, "GET", "/v1/catalog/node/x", MASTER, &Value::Null).json();
     let path = "/v1/catalog/deregister";
     assert_refused(&agent, path, &json!({"Node": "x", "PeerName": "east"}), "PeerName");
+    assert_refused(&agent, &format!("{path}?peer=east"), &json!({"Node": "x"}), "peer");
+    let deletion = json!([{"Node": {"Verb": "delete", "Node": {"Node": "x", "PeerName": "east"}}}]);
+    assert_refused(&agent, "/v1/txn", &deletion, "PeerName");
     assert!(node().is_object());
     put(&agent, path, &json!({"Node": "x", "PeerName": ""}));
     assert!(node().is_null());

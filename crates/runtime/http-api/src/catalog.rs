@@ -13,7 +13,7 @@ use super::wan_addresses::translated;
 /// Registers a node with an optional service and checks.
 pub async fn register(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let mut registration: Registration = local_change(&call.take_body().await?)?;
+    let mut registration: Registration = local_change(call).await?;
     registration.service.iter_mut().for_each(NodeService::accept_from_client);
     registration
         .check
@@ -27,20 +27,28 @@ pub async fn register(call: &mut Call<'_>) -> HttpResult {
 /// Deregisters a check, a service or a node.
 pub async fn deregister(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let deregistration: Deregistration = local_change(&call.take_body().await?)?;
+    let deregistration: Deregistration = local_change(call).await?;
     let datacenter = deregistration.datacenter.clone();
     Ok(Reply::boolean(call.write_in(&datacenter, Write::Deregister(deregistration)).await?))
 }
 
-/// Decodes a change of the catalog. One for a peer would affect the local object with the same name.
-fn local_change<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
-    let mut body = lenient::Node::parse(body)?;
-    if !decode::take::<String>(&mut body, "PeerName")?.is_empty() {
-        return Err(Failure::bad_request(
-            "PeerName: imported objects can only be changed in the cluster that exports them",
-        ));
-    }
+/// Decodes a change of the local catalog.
+async fn local_change<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T, Failure> {
+    refuse_peer("peer", call.query.text("peer"))?;
+    let body = call.take_body().await?;
+    let mut body = lenient::Node::parse(&body)?;
+    refuse_peer("PeerName", &decode::take::<String>(&mut body, "PeerName")?)?;
     Ok(decode::rest(&body)?)
+}
+
+/// Refuses a change for a peer, which would affect the local object with the same name.
+pub(super) fn refuse_peer(field: &str, peer: &str) -> Result<(), Failure> {
+    if peer.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::bad_request(format!(
+        "{field}: imported objects can only be changed in the cluster that exports them"
+    )))
 }
 
 /// Returns the names of the known datacenters.

@@ -74,6 +74,16 @@ fn bad_body(cause: &dyn std::fmt::Display) -> Failure {
 }
 
 fn convert(operation: Operation, value_max: usize) -> Result<Option<TxnOp>, Failure> {
+    let objects = [
+        operation.node.as_ref().map(|it| (&it.verb, &*it.node.peer_name)),
+        operation.service.as_ref().map(|it| (&it.verb, &*it.service.peer_name)),
+        operation.check.as_ref().map(|it| (&it.verb, &*it.check.peer_name)),
+    ];
+    for (verb, peer) in objects.into_iter().flatten() {
+        if matches!(object_verb(verb), Some(ObjectVerb::Delete | ObjectVerb::DeleteCas)) {
+            super::catalog::refuse_peer("PeerName", peer)?;
+        }
+    }
     Ok(match operation {
         Operation { kv: Some(kv), .. } => Some(convert_kv(kv, value_max)?),
         Operation { node: Some(node), .. } => Some(convert_node(node)),
