@@ -113,6 +113,16 @@ mod tests {
     }
 
     #[test]
+    fn floods_without_a_token_leave_room_for_tokens() {
+        let transit = with_state(MEMORY / 4);
+        let _held =
+            Vec::from_iter(from_fn(|| transit.waiting.try_take(ITEM, || None::<&str>).ok()));
+        let mut connections = transit.connections.open(None);
+        while connections.add(ITEM) {}
+        assert!((1..100_u8).any(|it| transit.waiting.try_take(6 << 20, || Some(it)).is_ok()));
+    }
+
+    #[test]
     fn the_floods_of_one_caller_leave_room_for_others() {
         let transit = with_state(MEMORY / 4);
         let _held = flood(&transit, 1);

@@ -26,6 +26,8 @@ pub struct Pool {
     half: u32,
     free_bytes: usize,
     hasher: RandomState,
+    /// Lane of the caller `None`.
+    anonymous: usize,
     /// Each waiting caller has a receiver.
     waiting: watch::Sender<()>,
     ceiling: Arc<Ceiling>,
@@ -112,13 +114,16 @@ impl Pool {
         let half = u32::try_from(bytes / UNIT / 2).unwrap_or(u32::MAX);
         let lanes = (0..POOL_LANES).map(|_| Semaphore::new(half as usize)).collect();
         let all = Semaphore::new(2 * half as usize);
+        let hasher = RandomState::new();
+        let anonymous = hasher.hash_one(None::<u8>) as usize % POOL_LANES;
         Self {
             all,
             lanes,
             reserves: Vec::new(),
             half,
             free_bytes,
-            hasher: RandomState::new(),
+            hasher,
+            anonymous,
             waiting: watch::Sender::new(()),
             ceiling: Ceiling::unlimited(),
         }
@@ -181,7 +186,12 @@ impl Pool {
             max,
         };
         let (own, half) = (&self.lanes[lane], self.share_bytes_max());
-        let room = self.ceiling.room(usage(own, half), usage(&self.all, 2 * half));
+        let mut all = usage(&self.all, 2 * half);
+        if lane != self.anonymous {
+            // Callers without a token can reach the ceiling, and must not also use up the light use.
+            all.held = all.held.saturating_sub(usage(&self.lanes[self.anonymous], half).held);
+        }
+        let room = self.ceiling.room(usage(own, half), all);
         let own = own.try_acquire_many(units).ok().filter(|_| units as usize * UNIT <= room);
         let both = own.and_then(|own| Some((own, Some(self.all.try_acquire_many(units).ok()?))));
         let reserved = || Some((self.reserves.get(lane)?.try_acquire_many(units).ok()?, None));
