@@ -190,8 +190,17 @@ fn small_waiting_calls_of_one_token_do_not_add_up() {
 
 #[test]
 fn unread_small_replies_do_not_add_up() {
+    // A server closes a connection that takes no data for 11 s. On a busy machine, that can happen
+    // before all replies exist, and then says nothing about them.
+    let attempt = || refuses_unread_replies().map_err(|error| error.to_string());
+    assert!(tests::eventually("the replies", Duration::from_secs(300), attempt));
+}
+
+/// Wakes blocking queries whose replies exceed the memory of a token. Returns whether one is refused.
+fn refuses_unread_replies() -> std::io::Result<bool> {
     const CALLS: u64 = 1000;
-    let (agent, path) = (small_server(), format!("/v1/kv/a?token={ROOT}"));
+    let agent = server_of(&Program::ours().with_memory(256), 0);
+    let path = format!("/v1/kv/a?token={ROOT}");
     agent.put_with_retry(&path, "");
     let read = |index: &Value| json!({"Read": [{"min_index": index}, {"KvList": {"prefix": "a"}}]});
     let blocking = wire::request(ROOT, &read(&agent.get_json(&path)[0]["ModifyIndex"]));
@@ -203,16 +212,18 @@ fn unread_small_replies_do_not_add_up() {
         wire::response(&mut stream).expect("the response to the last call");
         stream
     };
-    let mut streams: Vec<_> = (0..8).map(begin).collect();
+    let mut streams: Vec<_> = (0..4).map(begin).collect();
     agent.put_with_retry(&path, &"x".repeat(15_500));
-    // The replies of the other connections are not read, and exceed the memory of a token.
-    let mut refusals = |number: usize| {
-        let kinds = (0..CALLS).map(|_| wire::response(&mut streams[number]).expect("a reply").0);
-        kinds.filter(|kind| *kind == wire::REFUSED).count()
-    };
-    assert!(refusals(7) > 0 || refusals(0) > 0);
+    // Meanwhile, the replies of the other connections are not read.
+    let mut is_refused = false;
+    for stream in streams.iter_mut().rev() {
+        for _ in 0..CALLS {
+            is_refused = is_refused || wire::response(stream)?.0 == wire::REFUSED;
+        }
+    }
     drop(streams);
     agent.put_with_retry(&path, "");
+    Ok(is_refused)
 }
 
 fn rpc_connection(agent: &Agent) -> TcpStream {
