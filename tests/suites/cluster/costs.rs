@@ -215,15 +215,15 @@ fn refuses_unread_replies() -> std::io::Result<bool> {
     let mut streams: Vec<_> = (0..4).map(begin).collect();
     agent.put_with_retry(&path, &"x".repeat(15_500));
     // Meanwhile, the replies of the other connections are not read.
-    let mut is_refused = false;
-    for stream in streams.iter_mut().rev() {
-        for _ in 0..CALLS {
-            is_refused = is_refused || wire::response(stream)?.0 == wire::REFUSED;
-        }
-    }
+    let mut refusals = |number: usize| -> std::io::Result<usize> {
+        let replies = (0..CALLS).map(|_| wire::response(&mut streams[number]));
+        replies.map(|reply| Ok(usize::from(reply?.0 == wire::REFUSED))).sum()
+    };
+    let is_refused = refusals(3).and_then(|count| Ok(count > 0 || refusals(0)? > 0));
     drop(streams);
+    // Also after a reset, so that another attempt cannot hide a crash.
     agent.put_with_retry(&path, "");
-    Ok(is_refused)
+    is_refused.inspect_err(|error| assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset))
 }
 
 fn rpc_connection(agent: &Agent) -> TcpStream {
