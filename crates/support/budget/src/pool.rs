@@ -14,6 +14,9 @@ use crate::limits::{POOL_LANES, POOL_WAIT};
 /// Bytes for each permit.
 const UNIT: usize = 1024;
 
+/// Lane of the caller `None`. No other caller has it, because anybody can fill it.
+const ANONYMOUS_LANE: usize = 0;
+
 /// Shared memory. A caller is the account of a token or the ID of a peering; all others are `None`.
 /// An item that is larger than a caller's half counts as that half.
 #[derive(Debug)]
@@ -26,8 +29,6 @@ pub struct Pool {
     half: u32,
     free_bytes: usize,
     hasher: RandomState,
-    /// Lane of the caller `None`.
-    anonymous: usize,
     /// Each waiting caller has a receiver.
     waiting: watch::Sender<()>,
     ceiling: Arc<Ceiling>,
@@ -114,16 +115,13 @@ impl Pool {
         let half = u32::try_from(bytes / UNIT / 2).unwrap_or(u32::MAX);
         let lanes = (0..POOL_LANES).map(|_| Semaphore::new(half as usize)).collect();
         let all = Semaphore::new(2 * half as usize);
-        let hasher = RandomState::new();
-        let anonymous = hasher.hash_one(None::<u8>) as usize % POOL_LANES;
         Self {
             all,
             lanes,
             reserves: Vec::new(),
             half,
             free_bytes,
-            hasher,
-            anonymous,
+            hasher: RandomState::new(),
             waiting: watch::Sender::new(()),
             ceiling: Ceiling::unlimited(),
         }
@@ -164,7 +162,8 @@ impl Pool {
         bytes: usize,
         caller: impl FnOnce() -> Option<K>,
     ) -> Option<(usize, u32)> {
-        self.units(bytes).map(|units| (self.hasher.hash_one(caller()) as usize % POOL_LANES, units))
+        let lane = |known: K| 1 + self.hasher.hash_one(known) as usize % (POOL_LANES - 1);
+        self.units(bytes).map(|units| (caller().map_or(ANONYMOUS_LANE, lane), units))
     }
 
     /// Takes memory without waiting.
@@ -187,9 +186,9 @@ impl Pool {
         };
         let (own, half) = (&self.lanes[lane], self.share_bytes_max());
         let mut all = usage(&self.all, 2 * half);
-        if lane != self.anonymous {
+        if lane != ANONYMOUS_LANE {
             // Callers without a token can reach the ceiling, and must not also use up the light use.
-            all.held = all.held.saturating_sub(usage(&self.lanes[self.anonymous], half).held);
+            all.held = all.held.saturating_sub(usage(&self.lanes[ANONYMOUS_LANE], half).held);
         }
         let room = self.ceiling.room(usage(own, half), all);
         let own = own.try_acquire_many(units).ok().filter(|_| units as usize * UNIT <= room);
@@ -274,6 +273,13 @@ mod tests {
             pool.take(usize::MAX, || Some(0)).await.is_ok()
         });
         assert!(task.await.expect("no panic"));
+    }
+
+    #[test]
+    fn no_token_shares_the_half_of_anonymous_callers() {
+        let pool = Pool::new(100 * UNIT, 0);
+        let _held = pool.try_take(usize::MAX, || None::<u8>).expect("an unused pool");
+        assert!((0..5000).all(|caller| pool.try_take(1, || Some(caller)).is_ok()));
     }
 
     #[test]
