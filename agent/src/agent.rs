@@ -69,6 +69,9 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMo
     let (control, queue) = ControlHandle::channel();
     let (debug_config, mut settings) = (loaded.debug_config(), loaded.settings);
     let config = Arc::new(loaded.config);
+    if config.acl.enabled {
+        budget::Transit::get().reserve_for_tokens();
+    }
     let mut parts = start::start(config.clone(), debug_config, control, issued).await?;
     let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
     tracing::info!(target: "agent::agent", "Consul agent running!");

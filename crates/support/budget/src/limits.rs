@@ -49,6 +49,9 @@ pub const WORKING_PART: usize = 3;
 /// Divisor of the rest, without the state, that gives what only light users can take.
 pub const CEILING_RESERVE_PART: usize = 4;
 
+/// Divisor of the same rest that gives what only callers with tokens can take, if ACLs are enabled.
+pub const CEILING_TOKENS_PART: usize = 4;
+
 /// Divisor of the limit of a caller or of a budget that gives its light use.
 pub const LIGHT_USE_PART: usize = 16;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::ceiling::{Ceiling, Usage};
+use crate::ceiling::{Ceiling, Party, Usage};
 
 /// Limits on the bytes that callers can hold. A charge succeeds while both limits are not yet
 /// reached, so a single large item always fits into an unused budget.
@@ -70,11 +70,13 @@ impl Charge {
             self.address.and_then(|address| used.by_address.get(&address)).copied().unwrap_or(0);
         let own = Usage { held: of_address, max: self.budget.per_address_max };
         let all = Usage { held: used.total, max: self.budget.total_max };
-        if all.held >= all.max || own.held >= own.max || bytes > self.budget.ceiling.room(own, all)
+        if all.held >= all.max
+            || own.held >= own.max
+            || bytes > self.budget.ceiling.room(Party::Unknown, own, all)
         {
             return false;
         }
-        self.budget.ceiling.add(bytes);
+        self.budget.ceiling.add(Party::Unknown, bytes);
         used.total += bytes;
         if let Some(address) = self.address {
             used.by_address.insert(address, of_address + bytes);
@@ -91,7 +93,7 @@ impl Charge {
         }
         let mut used = self.budget.used.lock();
         used.total -= bytes;
-        self.budget.ceiling.release(bytes);
+        self.budget.ceiling.release(Party::Unknown, bytes);
         if let Some(Entry::Occupied(mut entry)) =
             self.address.map(|address| used.by_address.entry(address))
         {

@@ -8,7 +8,7 @@ use std::task::{Context, Wake, Waker};
 use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-use crate::ceiling::{Ceiling, Usage};
+use crate::ceiling::{Ceiling, Party, Usage};
 use crate::limits::{POOL_LANES, POOL_WAIT};
 
 /// Bytes for each permit.
@@ -32,6 +32,8 @@ pub struct Pool {
     /// Each waiting caller has a receiver.
     waiting: watch::Sender<()>,
     ceiling: Arc<Ceiling>,
+    /// Kind of all callers except `None`.
+    callers: Party,
 }
 
 /// Part of a [`Pool`], released when dropped.
@@ -51,7 +53,7 @@ struct Held<'a> {
 
 impl Drop for Held<'_> {
     fn drop(&mut self) {
-        self.pool.ceiling.release(self.permits.0.num_permits() * UNIT);
+        self.pool.ceiling.release(self.pool.party(self.lane), self.permits.0.num_permits() * UNIT);
     }
 }
 
@@ -124,12 +126,22 @@ impl Pool {
             hasher: RandomState::new(),
             waiting: watch::Sender::new(()),
             ceiling: Ceiling::unlimited(),
+            callers: Party::Token,
         }
     }
 
     /// Shares a ceiling with other budgets. Nobody may wait for such a pool.
     pub(crate) fn below(self, ceiling: &Arc<Ceiling>) -> Self {
         Self { ceiling: Arc::clone(ceiling), ..self }
+    }
+
+    /// Declares that the callers are addresses, which cannot take the memory for tokens.
+    pub(crate) fn for_addresses(self) -> Self {
+        Self { callers: Party::Unknown, ..self }
+    }
+
+    fn party(&self, lane: usize) -> Party {
+        if lane == ANONYMOUS_LANE { Party::Unknown } else { self.callers }
     }
 
     /// Creates a pool of slots instead of memory. An item of one byte takes one slot.
@@ -190,7 +202,7 @@ impl Pool {
             // Callers without a token can reach the ceiling, and must not also use up the light use.
             all.held = all.held.saturating_sub(usage(&self.lanes[ANONYMOUS_LANE], half).held);
         }
-        let room = self.ceiling.room(usage(own, half), all);
+        let room = self.ceiling.room(self.party(lane), usage(own, half), all);
         let own = own.try_acquire_many(units).ok().filter(|_| units as usize * UNIT <= room);
         let both = own.and_then(|own| Some((own, Some(self.all.try_acquire_many(units).ok()?))));
         let reserved = || Some((self.reserves.get(lane)?.try_acquire_many(units).ok()?, None));
@@ -198,7 +210,7 @@ impl Pool {
     }
 
     fn hold<'a>(&'a self, lane: usize, permits: Permits<'a>) -> Box<Held<'a>> {
-        self.ceiling.add(permits.0.num_permits() * UNIT);
+        self.ceiling.add(self.party(lane), permits.0.num_permits() * UNIT);
         Box::new(Held { pool: self, lane, permits, earlier: Share(None) })
     }
 

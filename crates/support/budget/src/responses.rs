@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::ceiling::{Ceiling, Usage};
+use crate::ceiling::{Ceiling, Party, Usage};
 use crate::limits::{LEASE_CHUNK_BYTES, LEASE_SIZE_FACTOR, LEASE_TIME, MESSAGE_FREE_BYTES};
 use crate::pool::Exhausted;
 
@@ -121,13 +121,13 @@ impl Responses {
             // always use a little beyond those that clients may pin.
             let all = Usage { held: ledger.used, max: self.bytes_max };
             let rest = Usage { held: all.held - ledger.pinned.min(all.max / 4), ..all };
-            let room = ledger.ceiling.room(rest, all).min(all.max - all.held);
+            let room = ledger.ceiling.room(Party::Unknown, rest, all).min(all.max - all.held);
             let missing = length.saturating_sub(room);
             for victim in ledger.victims(missing, length)? {
                 evicted.extend(ledger.remove(victim));
             }
             ledger.used += length;
-            ledger.ceiling.add(length);
+            ledger.ceiling.add(Party::Unknown, length);
             ledger.next_id += 1;
         }
         ledger.pinned += if pins { added } else { 0 };
@@ -169,7 +169,7 @@ impl Ledger {
     fn remove(&mut self, key: Key) -> Option<Entry> {
         let entry = self.entries.remove(&key)?;
         self.used -= key.0;
-        self.ceiling.release(key.0);
+        self.ceiling.release(Party::Unknown, key.0);
         Some(entry)
     }
 }

@@ -4,6 +4,7 @@
 //! The budgets for which nobody waits also share a ceiling.
 
 use std::hash::Hash;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use crate::ceiling::Ceiling;
@@ -99,6 +100,11 @@ impl Transit {
         self.ceiling.state_size.get_or_init(|| Box::new(size));
     }
 
+    /// Keeps a part of the common ceiling for callers with tokens. Without ACLs, it would stay unused.
+    pub fn reserve_for_tokens(&self) {
+        self.ceiling.reserves_for_tokens.store(true, Ordering::Relaxed);
+    }
+
     /// Takes the memory for a decoded request of any size that does not block.
     ///
     /// # Errors
@@ -168,7 +174,7 @@ impl Transit {
             imported: pool(),
             proposed: Pool::new(memory / REQUESTS_PART, MESSAGE_FREE_BYTES),
             queued_steps: Pool::new(QUEUED_STEPS, FREE_STEPS),
-            aliases: with_reserves(ALIASES_PART),
+            aliases: with_reserves(ALIASES_PART).for_addresses(),
             streamed: pool(),
             replies: Pool::new(memory / REPLIES_PART, DECODED_FREE_BYTES),
             reply_bytes_max: memory / RESPONSES_PART,
