@@ -69,19 +69,24 @@ fn intentions_keep_the_protocol_and_the_providers_that_they_need() {
 fn clients_cannot_register_what_only_peerings_import() {
     let (agent, _dir) = guarded();
     token(&agent, "any", "");
-    let service = json!({"Service": "db", "PeerName": "east", "Connect": {"PeerMeta": {"SNI": ["east"], "SpiffeID": [], "Protocol": ""}}});
+    let service = json!({"Service": "db", "PeerName": "east"});
     let check = json!({"Node": "x", "CheckID": "c", "Name": "c", "PeerName": "east"});
-    let operations = json!([
-        {"Node": {"Verb": "set", "Node": {"Node": "x", "Address": "1", "PeerName": "east"}}},
-        {"Service": {"Verb": "set", "Node": "x", "Service": {"ID": "two", "Service": "db", "PeerName": "east"}}},
-        {"Check": {"Verb": "set", "Check": check}},
-    ]);
+    for (field, value) in [("Service", &service), ("Check", &check), ("Checks", &json!([check]))] {
+        let body = json!({"Node": "x", "Address": "1", field: value});
+        assert_refused(&agent, "/v1/catalog/register", &body, "PeerName");
+    }
+    for operation in [
+        json!({"Node": {"Verb": "set", "Node": {"Node": "x", "Address": "1", "PeerName": "east"}}}),
+        json!({"Service": {"Verb": "cas", "Node": "x", "Service": service}}),
+        json!({"Check": {"Verb": "set", "Check": check}}),
+    ] {
+        assert_refused(&agent, "/v1/txn", &json!([operation]), "PeerName");
+    }
+    let connect = json!({"PeerMeta": {"SNI": ["east"], "SpiffeID": [], "Protocol": ""}});
+    let service = json!({"ID": "db", "Service": "db", "Connect": connect});
     for (path, body) in [
-        (
-            "/v1/catalog/register",
-            json!({"Node": "x", "Address": "1", "Service": service, "Check": check}),
-        ),
-        ("/v1/txn", operations),
+        ("/v1/catalog/register", json!({"Node": "x", "Address": "1", "Service": service})),
+        ("/v1/txn", json!([{"Service": {"Verb": "set", "Node": "x", "Service": service}}])),
     ] {
         put(&agent, path, &body);
         let stored = call(&agent, "GET", "/v1/health/service/db", MASTER, &Value::Null).text();

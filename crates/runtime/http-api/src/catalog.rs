@@ -1,6 +1,6 @@
 //! `/v1/catalog`.
 
-use model::{Deregistration, HealthCheck, NodeName, NodeService, Registration, ServiceName};
+use model::{Deregistration, NodeName, NodeService, Registration, ServiceName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use server::request::{Body, Cluster, Form, MeshQuery, Query, Response, Rows, Write};
@@ -14,12 +14,14 @@ use super::wan_addresses::translated;
 pub async fn register(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let mut registration: Registration = local_change(call).await?;
-    registration.service.iter_mut().for_each(NodeService::accept_from_client);
-    registration
-        .check
-        .iter_mut()
-        .chain(&mut registration.checks)
-        .for_each(HealthCheck::accept_from_client);
+    if let Some(service) = &mut registration.service {
+        refuse_peer("Service.PeerName", &service.peer_name)?;
+        service.accept_from_client();
+    }
+    for check in registration.check.iter_mut().chain(&mut registration.checks) {
+        refuse_peer("Check.PeerName", &check.peer_name)?;
+        check.accept_from_client();
+    }
     let datacenter = registration.datacenter.clone();
     Ok(Reply::boolean(call.write_in(&datacenter, registration.into()).await?))
 }

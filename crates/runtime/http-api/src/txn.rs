@@ -80,7 +80,7 @@ fn convert(operation: Operation, value_max: usize) -> Result<Option<TxnOp>, Fail
         operation.check.as_ref().map(|it| (&it.verb, &*it.check.peer_name)),
     ];
     for (verb, peer) in objects.into_iter().flatten() {
-        if matches!(object_verb(verb), Some(ObjectVerb::Delete | ObjectVerb::DeleteCas)) {
+        if object_verb(verb).is_some() {
             super::catalog::refuse_peer("PeerName", peer)?;
         }
     }
@@ -128,7 +128,7 @@ fn convert_kv(operation: KvOperation, value_max: usize) -> Result<TxnOp, Failure
 }
 
 fn convert_node(operation: NodeOperation) -> TxnOp {
-    let node = model::Node { peer_name: String::new(), ..operation.node };
+    let node = operation.node;
     match object_verb(&operation.verb) {
         Some(verb) => TxnOp::Node { verb, node },
         None if operation.verb == "get" => {
