@@ -187,6 +187,18 @@ mod tests {
     }
 
     #[test]
+    fn rejected_roots_of_a_peer_admit_nobody_without_local_roots() {
+        let (proxy, inputs) = (proxy(ServiceKind::ConnectProxy), Inputs::default());
+        let (snapshot, name) = (Snapshot::new(&proxy, &inputs), "peer/east/roots");
+        let secret = secrets::trusting_nobody(&snapshot, name);
+        // Without roots, only the digest makes Envoy verify certificates.
+        let digests = &secret["validation_context"]["verify_certificate_hash"];
+        assert_eq!(digests.to_string(), format!("[\"{}\"]", "0".repeat(64)));
+        let resource = snapshot.encode(Kind::Secret, name, &secret).unwrap();
+        assert!(matches!(resource.on_rejection, OnRejection::Replace(_)));
+    }
+
+    #[test]
     fn a_terminating_gateway_uses_the_default_protocol_unless_a_service_has_one() {
         let (proxy, mut inputs) =
             (proxy(model::ServiceKind::TerminatingGateway), Inputs::default());
