@@ -101,3 +101,20 @@ fn without_secrets(item: &Value) -> Value {
     };
     secrets::hide_arguments(text).into()
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::{Format, Host, Inputs, Source, load};
+
+    #[test]
+    fn the_oldest_tls_version_follows_the_tls_block() {
+        let host = Host { name: "a".to_owned(), ..Host::default() };
+        for (block, wanted) in [("defaults", "tls13"), ("https", "tls12")] {
+            let tls = format!(r#"tls {{ {block} {{ tls_min_version = "TLSv1_3" }} }}"#);
+            let text = format!(r#"data_dir = "/d" bind_addr = "10.0.0.5" {tls}"#);
+            let files = vec![Source { name: "x".to_owned(), format: Format::Hcl, text }];
+            let loaded = load(&Inputs { files, ..Inputs::default() }, &host).unwrap();
+            assert_eq!(loaded.debug_config()["TLSMinVersion"], wanted);
+        }
+    }
+}

@@ -256,7 +256,7 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("TLS.HTTPS", Of(|c| tls(&c.tls.https, false))),
     ("TLS.InternalRPC", Of(|c| tls(&c.tls.internal_rpc, c.tls.verify_server_hostname))),
     ("TLSCipherSuites", Of(suites)),
-    ("TLSMinVersion", Key("tls_min_version")),
+    ("TLSMinVersion", Of(tls_min_version)),
     ("TLSPreferServerCipherSuites", Key("tls_prefer_server_cipher_suites")),
     ("TaggedAddresses", Of(tagged_addresses)),
     ("Telemetry.AllowedPrefixes", Of(|c| prefixes(c, '+'))),
@@ -334,6 +334,12 @@ fn tls(protocol: &crate::tls::TlsProtocol, verify_server_hostname: bool) -> Valu
         "VerifyOutgoing": protocol.verify_outgoing,
         "VerifyServerHostname": verify_server_hostname,
     })
+}
+
+/// Returns the oldest version that HTTPS or RPC accepts.
+fn tls_min_version(config: &Config) -> Value {
+    let only_tls13 = config.tls.https.only_tls13 && config.tls.internal_rpc.only_tls13;
+    Value::from(if only_tls13 { "tls13" } else { "tls12" })
 }
 
 fn suites(config: &Config) -> Value {
