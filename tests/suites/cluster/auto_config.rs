@@ -315,13 +315,13 @@ fn a_restarted_client_follows_stricter_servers() {
 }
 
 #[test]
-fn a_node_with_capital_letters_gets_a_working_token() {
+fn a_node_with_capital_letters_and_dots_gets_a_working_token() {
     let (authority, signer) = (authority(), Signer::new());
     let tokens = format!("tokens {{ initial_management = {ROOT:?} }}");
     let acls = format!(r#"acl {{ enabled = true default_policy = "deny" {tokens} }}"#);
     let server = server(&authority, &format!("{acls} {}", authorization(&signer)));
-    let (jwt, meta) = (signer.sign(&claims("Web-1")), r#"node_meta { state = "synced" }"#);
-    let agent = configured("Web-1", &authority, &server, &jwt, meta);
+    let (jwt, meta) = (signer.sign(&claims("Web-1.example")), r#"node_meta { state = "synced" }"#);
+    let agent = configured("Web-1.example", &authority, &server, &jwt, meta);
     // The leader registers the node too, but without its metadata.
     eventually("the metadata in the catalog", TIMEOUT, || {
         let (address, headers) = (server.address().port(8500), [("X-Consul-Token", ROOT)]);

@@ -207,7 +207,8 @@ fn check_identities(
                 "Node identity is missing the node name field on this {owner}"
             )));
         }
-        if !is_identity(&node.node_name) {
+        // Nodes are often named after their hosts, and `auto_config` gives each an identity.
+        if !is_identity(&node.node_name.replace('.', "-")) {
             return Err(RequestError::failed(format!("Node identity {WRONG}")));
         }
         if node.datacenter.is_empty() {

@@ -2,7 +2,7 @@
 //! agent's node name.
 //!
 //! The node name is provided by an unauthenticated client. An expression can only contain it as an
-//! [`AgentName`], which has no characters with a special meaning in expressions.
+//! [`AgentName`], which cannot change its structure. Dots are kept out of regular expressions.
 
 use crate::request::{RequestError, failure};
 use filter::{Filter, JsonRow};
@@ -24,16 +24,16 @@ impl AgentName {
     /// Validates the names of a node and of its network segment, which may be empty.
     ///
     /// # Errors
-    /// Returns an error if a name contains characters other than letters, digits, `-` and `_`.
+    /// Returns an error if a name contains characters other than letters, digits, `.`, `-` and `_`.
     pub fn new(node: &str, segment: &str) -> Result<Self, RequestError> {
         let is_plain = |text: &str| {
             text.len() <= NAME_MAX
-                && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+                && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
         };
         for (what, name) in [("node", node), ("segment", segment)] {
             if !is_plain(name) {
                 return Err(failure!(
-                    "invalid {what} name {name:?}: only letters, digits, '-' and '_' are allowed"
+                    "invalid {what} name {name:?}: only letters, digits, '.', '-' and '_' are allowed"
                 ));
             }
         }
@@ -56,7 +56,15 @@ impl AgentName {
             "segment" => Some(self.segment.clone()),
             _ => None,
         };
-        interpolate(expression, &value).map_err(|error| failure!("{error}"))
+        let text = interpolate(expression, &value).map_err(|error| failure!("{error}"))?;
+        // As a pattern, the name `web.1` would accept the JWT of `web-1`.
+        let adds_dots = text.matches('.').count() > expression.matches('.').count();
+        if adds_dots && expression.contains("matches") {
+            return Err(failure!(
+                "a name with a dot is not allowed in the claim assertion {expression:?}; use == instead of matches"
+            ));
+        }
+        Ok(text)
     }
 }
 
@@ -124,6 +132,17 @@ mod tests {
         let error = rules.check(&claims("web-1"), &name("web-2")).expect_err("another node");
         assert!(error.message.contains("value.node"), "{error}");
         assert!(Assertions::default().check(&claims("x"), &name("y")).is_ok());
+    }
+
+    #[test]
+    fn a_dot_in_a_name_is_no_wildcard() {
+        let accepts = |operator: &str, claimed: &str, node: &str| {
+            let rules = Assertions::new(vec![format!("value.node {operator} \"${{node}}\"")]);
+            rules.unwrap().check(&claims(claimed), &AgentName::new(node, "").unwrap()).is_ok()
+        };
+        assert!(accepts("==", "web.1", "web.1"));
+        assert!(accepts("matches", "web-1", "web-1"));
+        assert!(!accepts("matches", "web-1", "web.1"));
     }
 
     #[test]
