@@ -9,6 +9,8 @@ use tests::jwt::Signer;
 use tests::pki::TestCa;
 use tests::{Agent, Program, eventually, http};
 
+use crate::vulnerabilities::call;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 const VERIFY_ALL: &str =
@@ -328,4 +330,27 @@ fn a_node_with_capital_letters_and_dots_gets_a_working_token() {
         let nodes = http::request(address, "GET", "/v1/catalog/nodes", &headers, b"")?.text();
         if nodes.contains("synced") { Ok(()) } else { Err(format!("{nodes}\n{}", agent.log())) }
     });
+}
+
+#[test]
+fn a_new_token_of_a_node_replaces_the_previous_one_but_not_its_clone() {
+    let (authority, signer) = (authority(), Signer::new());
+    let acls = format!("acl {{ enabled = true tokens {{ initial_management = {ROOT:?} }} }}");
+    let server = server(&authority, &format!("{acls} {}", authorization(&signer)));
+    let token = json!({"Description": "Auto Config Token for Node \"c1\"", "Local": true});
+    let create = |path: &str, body: &Value| {
+        eventually("a token", TIMEOUT, || {
+            let response = call(&server, "PUT", path, ROOT, body);
+            if response.status != 200 {
+                return Err(response.text());
+            }
+            Ok(response.json()["AccessorID"].as_str().expect("an ID").to_owned())
+        })
+    };
+    let previous = create("/v1/acl/token", &token);
+    let clone = create(&format!("/v1/acl/token/{previous}/clone"), &json!({}));
+    let agent = configured("c1", &authority, &server, &signer.sign(&claims("c1")), "");
+    works(&agent, "one");
+    let tokens = call(&server, "GET", "/v1/acl/tokens", ROOT, &Value::Null).text();
+    assert!(tokens.contains(&clone) && !tokens.contains(&previous), "{tokens}");
 }

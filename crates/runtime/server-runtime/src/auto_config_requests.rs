@@ -119,7 +119,7 @@ impl Server {
     /// Creates a token for a node and deletes its previous ones, because an agent that requests
     /// another token has lost them.
     async fn token_for(&self, name: &AgentName) -> Result<Token, RequestError> {
-        let description = format!("Auto Config Token for Node {:?}", name.node());
+        let description = format!("{} {:?}", AgentName::TOKEN_DESCRIPTION, name.node());
         let old: Vec<String> = {
             let view = self.raft().reader().load();
             let is_old = |token: &&Arc<AclToken>| {

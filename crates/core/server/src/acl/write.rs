@@ -364,8 +364,12 @@ fn clone_token(
     if !old.rules.is_empty() {
         return Err(RequestError::failed("Cannot clone a legacy ACL with this endpoint"));
     }
-    let description =
+    let mut description =
         if description.is_empty() { old.description.clone() } else { description.to_owned() };
+    // Otherwise `auto_config` would delete the clone with the original.
+    if description.starts_with(login::AgentName::TOKEN_DESCRIPTION) {
+        description.insert_str(0, "Clone of ");
+    }
     let accessor = (context.new_id)();
     let token = AclToken {
         accessor_id: accessor.clone(),

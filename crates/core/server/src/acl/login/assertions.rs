@@ -21,6 +21,9 @@ pub struct AgentName {
 }
 
 impl AgentName {
+    /// Start of the description by which `auto_config` finds the tokens that it replaces.
+    pub const TOKEN_DESCRIPTION: &'static str = "Auto Config Token for Node";
+
     /// Validates the names of a node and of its network segment, which may be empty.
     ///
     /// # Errors
