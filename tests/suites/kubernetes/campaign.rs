@@ -14,6 +14,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::capture::{Capture, send_control, tokens_of};
 use crate::cluster::{READY_MAX, condition, consul, seconds};
 use crate::environment::Environment;
 use crate::http::send;
@@ -57,9 +58,13 @@ pub fn run(environment: &Environment) -> Result<()> {
     cases.shuffle(&mut random);
     cases.truncate(flag("--cases=").map_or(Ok(usize::MAX), |it| it.parse())?);
     Site { environment, namespace: "default" }.test(|site| {
+        // It also runs during `http: Both`: an open port for HTTP is no reason to send a token there.
+        let capture = Capture::start(environment)?;
         site.run(&["create", "secret", "generic", "junk", "--from-literal=key=junk"])?;
         site.run(&["apply", "-f", &environment.file("examples/production.yaml")])?;
         site.prepare()?;
+        send_control(site)?;
+        let mut tokens = tokens_of(site)?;
         register(site)?;
         site.reason("cc/consul", "DNSReady", "Resolves")?;
         let fresh =
@@ -74,6 +79,11 @@ pub fn run(environment: &Environment) -> Result<()> {
                 faults += 1;
                 site.check_settled().context("the campaign cannot continue")?;
             }
+            tokens.extend(tokens_of(site)?);
+        }
+        if let Err(error) = capture.check(environment, "campaign", tokens) {
+            println!("FAULT: {error:#}");
+            faults += 1;
         }
         let summary = format!("{} changes, {faults} faults", cases.len());
         ensure!(faults == 0, "seed {seed}: {summary}");

@@ -2,18 +2,25 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _};
+use std::net::{SocketAddr, UdpSocket};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::socket::{setsockopt, sockopt};
+use operator::secrets::acl::Purpose;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 
 use crate::environment::Environment;
+use crate::http::TOKEN;
+use crate::kubectl::text;
 use crate::load::inside;
+use crate::site::Site;
 
+/// UUID that is sent in plain text, to show that the capture would find a token.
+pub const CONTROL: &str = "c0471201-0000-4000-8000-000000000000";
 /// `ETH_P_ALL` in network byte order.
 const ALL_PROTOCOLS: u16 = 3_u16.to_be();
 /// Size of the queue for packets that were not read yet.
@@ -21,11 +28,11 @@ const QUEUE_BYTES: usize = 64 << 20;
 
 /// Result of a capture.
 #[derive(Default, Deserialize, Serialize)]
-pub struct Captured {
+struct Captured {
     /// Number of packets. Each interface on the way counts.
-    pub packets: u64,
+    packets: u64,
     /// UUIDs in plain text.
-    pub uuids: BTreeSet<String>,
+    uuids: BTreeSet<String>,
 }
 
 /// Captures in the current network namespace until stdin is closed, and prints the result.
@@ -62,6 +69,36 @@ pub fn run() -> Result<()> {
     Ok(())
 }
 
+/// Sends [`CONTROL`] in a datagram from the current network namespace.
+pub fn control(address: &str) -> Result<()> {
+    let address: SocketAddr = address.parse()?;
+    let local = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+    UdpSocket::bind(local)?.send_to(CONTROL.as_bytes(), address)?;
+    Ok(())
+}
+
+/// Sends [`CONTROL`] to the DNS port of each server, which is open even with only HTTPS.
+pub fn send_control(site: &Site<'_>) -> Result<()> {
+    for pod in site.pods("server")? {
+        let address = model::host_and_port(&text(&pod, "/status/podIP"), 8600);
+        let status = inside(&site.environment.node_namespace, &["control", &address])?.status()?;
+        ensure!(status.success(), "cannot send a datagram to {address}");
+    }
+    Ok(())
+}
+
+/// Returns the current tokens of the operator in a cluster.
+pub fn tokens_of(site: &Site<'_>) -> Result<BTreeSet<String>> {
+    let read = |name: &str| {
+        site.run(&["get", "secret", name, "-o", "go-template={{.data.token | base64decode}}"])
+    };
+    let agent = model::Token::new(read("consul-agent-acl-token")?);
+    let purposes = [Purpose::Agent, Purpose::Dns, Purpose::Metrics];
+    let mut all = BTreeSet::from(purposes.map(|it| it.secret(&agent).secret().to_owned()));
+    all.insert(read("consul-bootstrap-acl-token")?);
+    Ok(all)
+}
+
 /// Handle of the capturing programs. They end when it is dropped.
 pub struct Capture(Vec<Child>);
 
@@ -82,8 +119,26 @@ impl Capture {
         (1..=3).map(start).collect::<Result<_>>().map(Self)
     }
 
-    /// Ends the capture.
-    pub fn stop(self) -> Result<Captured> {
+    /// Ends the capture. Fails if it has one of the tokens or that of the tests, or lacks [`CONTROL`].
+    pub fn check(
+        self,
+        environment: &Environment,
+        name: &str,
+        mut tokens: BTreeSet<String>,
+    ) -> Result<()> {
+        let captured = self.stop()?;
+        tokens.insert(TOKEN.to_owned());
+        ensure!(captured.uuids.contains(CONTROL), "the capture missed a request in plain text");
+        let found: Vec<_> = tokens.intersection(&captured.uuids).collect();
+        ensure!(found.is_empty(), "tokens in plain text: {found:?}");
+        environment.measurements.ours(
+            &format!("{name}: captured packets, tokens searched, found"),
+            format!("{}, {}, 0", captured.packets, tokens.len()),
+        );
+        Ok(())
+    }
+
+    fn stop(self) -> Result<Captured> {
         let mut all = Captured::default();
         for child in self.0 {
             let one: Captured = serde_json::from_slice(&child.wait_with_output()?.stdout)?;

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde_json::{Value, json};
 
+use crate::capture::{Capture, send_control, tokens_of};
 use crate::cluster::seconds;
 use crate::environment::Environment;
 use crate::kubectl::text;
@@ -30,8 +31,11 @@ pub fn from_the_docs(environment: &Environment) -> Result<()> {
                 serde_json::from_str(&site.call("GET", "/v1/connect/ca/roots", "")?)?;
             Ok(text(&roots, "/ActiveRootID"))
         };
+        let capture = Capture::start(environment)?;
         kubectl.apply(manifests)?;
         site.prepare()?;
+        send_control(site)?;
+        let mut tokens = tokens_of(site)?;
         site.write("saved")?;
         let before = mesh_ca()?;
         kubectl.apply(backup)?;
@@ -48,6 +52,8 @@ pub fn from_the_docs(environment: &Environment) -> Result<()> {
             .ours("a deleted namespace: ready again from S3", seconds(start.elapsed()));
         ensure!(!before.is_empty() && mesh_ca()? == before, "the mesh CA is not {before:?}");
         site.call("GET", "/v1/agent/connect/ca/leaf/web", "")?;
+        tokens.extend(tokens_of(site)?);
+        capture.check(environment, "drill", tokens)?;
         kubectl.run(&["delete", "namespace", site.namespace, "--wait=false"]).map(drop)
     })
 }

@@ -2,8 +2,8 @@
 //! previous ones.
 //!
 //! `cargo test` alone cannot run them: `cargo xtask test kubernetes` starts the cluster and sets
-//! the environment variables. With the argument `load`, `application`, `calls`, `http`, `exchange`, `capture` or
-//! `faults`, the same program runs inside the cluster's network.
+//! the environment variables. With the argument `load`, `application`, `calls`, `http`, `exchange`, `capture`,
+//! `control` or `faults`, the same program runs inside the cluster's network.
 
 mod application;
 mod campaign;
@@ -113,6 +113,7 @@ fn main() -> ExitCode {
         ["application", address, dns] => Some(application::run(address, dns)),
         ["calls", address] => Some(mesh_cost::call(address)),
         ["capture"] => Some(capture::run()),
+        ["control", address] => Some(capture::control(address)),
         ["faults", plan] => Some(fault_injection::run(plan)),
         ["http", method, address, path] => Some(http::print(method, address, path)),
         ["exchange", method, address, path, body] => {

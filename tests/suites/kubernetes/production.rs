@@ -13,7 +13,7 @@ use operator_api::names::{Names, PORT_HTTP, PORT_HTTPS};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::capture::Capture;
+use crate::capture::{CONTROL, Capture};
 use crate::cluster::{READY_MAX, api, condition, consul, ready_without, server_pods};
 use crate::environment::Environment;
 use crate::failures::{note, process};
@@ -23,8 +23,6 @@ use crate::kubectl::{text, wait_for};
 use crate::lifecycle::{patch, requested, settled, under_load};
 use crate::load::{Load, get};
 
-/// UUID that is sent in plain text, to show that the capture would find a token.
-const CONTROL: &str = "c0471201-0000-4000-8000-000000000000";
 /// Management token in a Secret of the user.
 const OWN_TOKEN: &str = "0b7e5a90-64c2-4d1f-8a37-91e4c5d2f6a8";
 /// Token for DNS in a Secret of the user.
@@ -309,15 +307,6 @@ pub fn finished(environment: &Environment) -> Result<()> {
     let capture = CAPTURE.lock().take();
     cluster_deleted(environment)?;
     environment.kubectl.run(&["delete", "secrets", "-l", "app.kubernetes.io/instance=consul"])?;
-    let captured = capture.context("no capture was started")?.stop()?;
-    let mut tokens = TOKENS.lock().clone();
-    tokens.insert(TOKEN.to_owned());
-    ensure!(captured.uuids.contains(CONTROL), "the capture missed a request in plain text");
-    let found: Vec<_> = tokens.intersection(&captured.uuids).collect();
-    ensure!(found.is_empty(), "tokens in plain text: {found:?}");
-    environment.measurements.ours(
-        "captured packets, tokens searched, found",
-        format!("{}, {}, 0", captured.packets, tokens.len()),
-    );
-    Ok(())
+    let tokens = TOKENS.lock().clone();
+    capture.context("no capture was started")?.check(environment, "operations", tokens)
 }
