@@ -46,6 +46,8 @@ pub struct Observed {
     pub raft: Option<RaftConfiguration>,
     /// Number of additional servers that can fail, as reported by the leader.
     pub failure_tolerance: Option<u64>,
+    /// IDs of the servers that have contact with the leader and have caught up, with or without a pod.
+    pub connected: Vec<String>,
     /// All datacenters that the servers know, including their own.
     pub datacenters: Vec<DatacenterStatus>,
     /// Messages about the servers that have started with damaged files.
@@ -312,6 +314,11 @@ pub async fn fetch(
             .and_then(|service| service.spec?.cluster_ip)
             .filter(|address| !address.is_empty()),
         failure_tolerance: report.as_ref().and_then(|report| report.failure_tolerance),
+        connected: report
+            .iter()
+            .flat_map(|report| &report.connected)
+            .map(|it| it.id.to_string())
+            .collect(),
         datacenters: report.as_ref().map(|report| report.datacenters.clone()).unwrap_or_default(),
         repairs: report.as_ref().map(|report| report.repairs.clone()).unwrap_or_default(),
         raft: report.map(|report| report.raft),

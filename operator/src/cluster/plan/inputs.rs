@@ -192,6 +192,15 @@ impl PlanInputs<'_> {
         pod.is_some_and(ServerPod::is_healthy)
     }
 
+    /// Reports whether a server belongs to `spec.join`, and the leader confirms its health. That is not
+    /// enough for a server of the StatefulSet, whose pod may have been deleted since.
+    pub(super) fn is_well_outside(&self, peer: &RaftServer) -> bool {
+        self.desired.has_others
+            && self.pod(&peer.node).is_none()
+            && (0..self.plan_state.size).all(|ordinal| self.name(ordinal) != peer.node)
+            && self.observed.connected.contains(&peer.id.to_string())
+    }
+
     /// Reports whether all requested servers have a pod, and all pods pass a check.
     pub(super) fn all_pods(&self, check: impl Fn(&ServerPod) -> bool) -> bool {
         (0..self.plan_state.size).all(|ordinal| self.pod(&self.name(ordinal)).is_some())

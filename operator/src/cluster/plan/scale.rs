@@ -85,7 +85,8 @@ pub fn lost_volume(inputs: &PlanInputs<'_>) -> Option<Step> {
 fn majority_without(inputs: &PlanInputs<'_>, pod: &str) -> bool {
     let id = inputs.peer_of(pod).map(|peer| peer.id.clone());
     let rest = || inputs.peers().iter().filter(|peer| peer.voter && Some(&peer.id) != id.as_ref());
-    rest().filter(|peer| inputs.is_well(peer)).count() * 2 > rest().count()
+    let healthy = rest().filter(|peer| inputs.is_well(peer) || inputs.is_well_outside(peer));
+    healthy.count() * 2 > rest().count()
 }
 
 /// Returns the next step towards the wanted number of servers.

@@ -231,6 +231,20 @@ fn no_server_is_removed_if_the_quorum_would_be_lost() {
 }
 
 #[test]
+fn healthy_outside_servers_count_for_a_removal() {
+    let joined = PlanSpec { has_others: true, ..desired(1) };
+    let mut observed = observed(&[(true, "new"); 5], Some(0));
+    observed.pods.truncate(3);
+    observed.claims.truncate(3);
+    assert_eq!(act(&joined, &observed, 3), Action::None);
+    observed.connected = (0..4).map(|ordinal| format!("id-{ordinal}")).collect();
+    assert_eq!(act(&joined, &observed, 3), Action::Leave { pod: "s-2".to_owned() });
+    // The leader has not yet noticed that this pod is gone.
+    observed.pods.remove(1);
+    assert_eq!(act(&joined, &observed, 3), Action::None);
+}
+
+#[test]
 fn a_server_with_a_new_disk_replaces_its_old_peer() {
     let mut replaced = observed(&[(true, "new"); 3], Some(0));
     replaced.pods[1].id = Some("id-new".to_owned());
