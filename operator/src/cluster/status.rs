@@ -41,8 +41,8 @@ pub struct Outcome {
     pub missing: Vec<String>,
     /// Status of the CoreDNS configuration; `None` if the operator does not manage it.
     pub core_dns: Option<Result<(), String>>,
-    /// Status of policies and tokens; `None` without ACLs.
-    pub acl: Option<Result<(), String>>,
+    /// Status of policies and tokens; `None` without ACLs. An error has a reason and a message.
+    pub acl: Option<Result<(), (&'static str, String)>>,
     /// Message for servers that reject the management token.
     pub rejected_token: Option<String>,
     /// Policies, roles and identities of the anonymous token.
@@ -216,21 +216,17 @@ impl StatusInputs<'_> {
             ("QuorumLost", self.quorum_lost()),
             ("Secure", secure),
         ];
-        let optional = |verdict: &Option<Result<(), String>>,
-                        good: (&'static str, &str),
-                        bad: &'static str| {
-            verdict.as_ref().map(|verdict| match verdict {
-                Ok(()) => (true, good.0, good.1.to_owned()),
-                Err(message) => (false, bad, message.clone()),
-            })
-        };
-        let working = ("TokensValid", "the agents have tokens");
-        let acl = optional(&self.outcome.acl, working, "TokensMissing");
+        let acl = self.outcome.acl.clone().map(|result| match result {
+            Ok(()) => (true, "TokensValid", "the agents have tokens".to_owned()),
+            Err((reason, message)) => (false, reason, message),
+        });
         verdicts.extend(self.dns().map(|verdict| ("DNSReady", verdict)));
         verdicts.extend(acl.map(|verdict| ("ACLReady", verdict)));
-        let on_node =
-            ("OnNode", "services stay registered when the pod of a client agent is replaced");
-        let client_data = optional(&self.outcome.client_data, on_node, "HostPathRefused");
+        let kept = "services stay registered when the pod of a client agent is replaced";
+        let client_data = self.outcome.client_data.clone().map(|result| match result {
+            Ok(()) => (true, "OnNode", kept.to_owned()),
+            Err(message) => (false, "HostPathRefused", message),
+        });
         verdicts.extend(client_data.map(|verdict| ("ClientDataKept", verdict)));
         verdicts.extend(self.tls().map(|verdict| ("TLSReady", verdict)));
         if let Some(since) = &self.outcome.gossip_since {
@@ -566,7 +562,7 @@ impl StatusInputs<'_> {
         if spec.dns.service.enabled && observed.dns_address.is_none() {
             return (false, "NoDNSAddress", "the DNS Service has no address yet".to_owned());
         }
-        if let Some(Err(message)) = &outcome.acl {
+        if let Some(Err((_, message))) = &outcome.acl {
             return (false, "ACLNotReady", message.clone());
         }
         let is_open = self.mesh_secure(true).is_some_and(|(is_secure, ..)| !is_secure);

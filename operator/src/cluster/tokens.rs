@@ -44,6 +44,19 @@ enum TokenError {
     Secret(#[from] SecretError),
 }
 
+impl TokenError {
+    /// Returns the reason for the condition `ACLReady`.
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::NoLeader => "NoLeader",
+            Self::Seeding => "AwaitingBackup",
+            Self::Acl(AclError::Revoked | AclError::NotReplicated) => "TokensMissing",
+            Self::Connect(_) | Self::Secret(_) | Self::Acl(AclError::Request(_)) => "RequestFailed",
+            Self::DnsToken | Self::Acl(_) => "UnsuitableToken",
+        }
+    }
+}
+
 /// Ensures the policies and tokens, and records their state. Returns the result of a request to
 /// rotate them, once it has ended.
 pub async fn ensure(
@@ -73,7 +86,7 @@ pub async fn ensure(
         };
         let result = result.await;
         is_idle = matches!(result, Ok(Step::Idle));
-        outcome.acl = Some(result.map(drop).map_err(|error| error.to_string()));
+        outcome.acl = Some(result.map(drop).map_err(|error| (error.reason(), error.to_string())));
         outcome.anonymous = context.stored_messages(ANONYMOUS, cluster);
     }
     let (id, _) = request.filter(|_| is_idle || refusal.is_some())?;

@@ -7,6 +7,7 @@ const SOURCES: &[&str] = &[
     include_str!("../../src/backup/schedules.rs"),
     include_str!("../../src/backup/work.rs"),
     include_str!("../../src/cluster/status.rs"),
+    include_str!("../../src/cluster/tokens.rs"),
     include_str!("../../src/resources/controller.rs"),
     include_str!("../../src/operation/controller.rs"),
     include_str!("../../src/sync/controller.rs"),

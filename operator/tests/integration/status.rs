@@ -139,6 +139,13 @@ fn the_condition_secure_names_what_is_open() {
 }
 
 #[test]
+fn the_condition_for_acls_has_the_reason_of_the_failure() {
+    let acl = Some(Err(("UnsuitableToken", "it expires".to_owned())));
+    let status = status_of(&Outcome { acl, ..Outcome::default() }, true);
+    assert_eq!(condition(&status, "ACLReady"), "False UnsuitableToken: it expires");
+}
+
+#[test]
 fn a_secure_mesh_is_observed() {
     let spec = "{acl: {enabled: true}, mesh: {enabled: true, plaintext: Refused}}";
     let cluster = ConsulCluster::new("consul", serde_yaml::from_str(spec).expect("a spec"));
