@@ -267,7 +267,7 @@ pub async fn find(client: &Client, secret: &Token) -> Result<Option<KnownToken>,
 /// Fails when a secret belongs to a token that lacks the permissions.
 pub async fn issue(client: &Client, next: &TokenPair, rotation: &Rotation) -> Result<(), AclError> {
     let management = find(client, &next.management).await?;
-    if management.is_none() && rotation.is_deleted(&next.management) {
+    if management.is_none() && rotation.was_replaced(&next.management) {
         return Err(AclError::DeletedManagement);
     }
     for purpose in Purpose::ALL {

@@ -337,7 +337,7 @@ impl<'a> Store<'a> {
         if let Some(own) = own.management.as_ref().filter(|own| **own != values.management)
             && self.replaces_rejected(cluster, &values.management, own).await?
         {
-            self.note_deleted(&values.management).await?;
+            self.note_replaced(&values.management).await?;
             self.write_token(&self.names.management_token(), own).await?;
             values.management = own.clone();
         }
@@ -409,7 +409,7 @@ impl<'a> Store<'a> {
         let has_lasted = conditions.any(|condition| condition.reason == TOKEN_REJECTED);
         Ok(match acl::find(&client, new).await {
             Ok(Some(known)) => known.require_management().is_ok(),
-            Ok(None) => has_lasted && !self.rotation().await?.is_deleted(new),
+            Ok(None) => has_lasted && !self.rotation().await?.was_replaced(new),
             Err(_) => false,
         })
     }
@@ -483,13 +483,9 @@ impl<'a> Store<'a> {
         let in_use_token = Token::new(&in_use);
         let Ok(client) = connect(&self.client, cluster).await else { return Ok(in_use_token) };
         match acl::is_management(&client).await {
-            Some(true) => match acl::find(&client, &in_use_token).await {
-                Ok(Some(_)) => return Ok(found),
-                Ok(None) => return self.note_deleted(&in_use_token).await.map(|()| found),
-                Err(_) => {}
-            },
+            Some(true) => return self.note_replaced(&in_use_token).await.map(|()| found),
             Some(false) if self.replaces_rejected(cluster, &in_use_token, &found).await? => {
-                return self.note_deleted(&in_use_token).await.map(|()| found);
+                return self.note_replaced(&in_use_token).await.map(|()| found);
             }
             Some(false) => {
                 tracing::warn!(
@@ -502,9 +498,9 @@ impl<'a> Store<'a> {
         Ok(in_use_token)
     }
 
-    async fn note_deleted(&self, management: &Token) -> Result<(), SecretError> {
+    async fn note_replaced(&self, management: &Token) -> Result<(), SecretError> {
         let mut rotation = self.rotation().await?;
-        rotation.note_deleted(management);
+        rotation.note_replaced(management);
         self.write_rotation(&rotation).await
     }
 

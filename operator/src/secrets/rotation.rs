@@ -34,8 +34,9 @@ pub struct Rotation {
     pub retiring: Vec<String>,
     /// Accessor IDs of the tokens to delete, also after a restore has brought them back.
     pub revoked: Vec<String>,
-    /// Digests of management tokens that were in use when someone deleted them.
-    deleted: Vec<String>,
+    /// Digests of management tokens that were replaced. They are only accepted while they exist.
+    #[serde(rename = "deleted")]
+    replaced: Vec<String>,
 }
 
 fn digest(secret: &Token) -> String {
@@ -95,17 +96,17 @@ impl Rotation {
         Step::Record
     }
 
-    /// Records a management token that the servers no longer know, so that it is never created again.
-    pub fn note_deleted(&mut self, secret: &Token) {
-        if !self.is_deleted(secret) {
-            self.deleted.push(digest(secret));
-            self.deleted.drain(..self.deleted.len().saturating_sub(REVOKED_MAX));
+    /// Records a management token that is being replaced, so that it is never created again.
+    pub fn note_replaced(&mut self, secret: &Token) {
+        if !self.was_replaced(secret) {
+            self.replaced.push(digest(secret));
+            self.replaced.drain(..self.replaced.len().saturating_sub(REVOKED_MAX));
         }
     }
 
-    /// Returns whether [`Self::note_deleted`] has recorded a secret.
-    pub fn is_deleted(&self, secret: &Token) -> bool {
-        self.deleted.contains(&digest(secret))
+    /// Returns whether [`Self::note_replaced`] has recorded a secret.
+    pub fn was_replaced(&self, secret: &Token) -> bool {
+        self.replaced.contains(&digest(secret))
     }
 
     /// Adds tokens that are being replaced, and restarts the overlap.

@@ -211,6 +211,7 @@ pub fn management_token(world: &World) {
     assert!(!tokens.contains(first["SecretID"].as_str().expect("a secret")), "it is valid again");
     store(&last);
     world.wait_for(&path, "ACLReady", "TokensValid");
+    replaced_token_stays_deleted(world, &namespace, &path, &create("0s"), &last);
     let policy = world.consul("GET", "/v1/acl/policy/name/concord-dns", "").json();
     world.consul(
         "DELETE",
@@ -232,6 +233,32 @@ pub fn management_token(world: &World) {
     let data = json!({"token": model::encode_base64(new.as_bytes())});
     wait_for_field(world, &secret("consul-bootstrap-acl-token"), "/data", &data);
     world.delete(&path);
+}
+
+/// Rotates to a management token and back, deletes it, and stores it again.
+fn replaced_token_stays_deleted(
+    world: &World,
+    namespace: &str,
+    path: &str,
+    interim: &Value,
+    current: &Value,
+) {
+    let secret = |name: &str| format!("/api/v1/namespaces/{namespace}/secrets/{name}");
+    let store = |token: &Value| {
+        world.patch(&secret("own"), &json!({"stringData": {"token": token["SecretID"]}}))
+    };
+    for token in [interim, current] {
+        store(token);
+        let text = token["SecretID"].as_str().expect("a secret");
+        let data = json!({"token": model::encode_base64(text.as_bytes())});
+        wait_for_field(world, &secret("consul-bootstrap-acl-token"), "/data", &data);
+    }
+    let accessor = interim["AccessorID"].as_str().expect("an ID");
+    world.consul("DELETE", &format!("/v1/acl/token/{accessor}"), "");
+    store(interim);
+    wait_for_condition(world, path, "ACLReady", "False", "a token that was deleted");
+    store(current);
+    world.wait_for(path, "ACLReady", "TokensValid");
 }
 
 /// Checks that an invalid gossip key is reported, and never reaches the settings of the agents.
