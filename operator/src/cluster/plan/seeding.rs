@@ -7,6 +7,7 @@ use super::inputs::{PlanInputs, PlanState};
 use super::quorum::{RETRY_SECONDS, has_survivors, is_lost};
 use super::step::{Action, Step};
 use super::time::{time_seconds, time_text};
+use crate::cluster::consul::OwnView;
 use crate::cluster::fetch::ServerPod;
 
 const RESTORE: &str = "Restore";
@@ -46,6 +47,7 @@ pub fn next(inputs: &PlanInputs<'_>) -> Option<Step> {
         SeedingStage::Inspect => wait("InspectVolumes", "all servers to report their data"),
         SeedingStage::Form => replace_volume(inputs)
             .or_else(|| restart(inputs, time_seconds(&seeding.since)))
+            .or_else(|| await_empty(inputs, time_seconds(&seeding.since)))
             .unwrap_or_else(|| wait("AwaitLeader", "all servers to start and elect a leader")),
         SeedingStage::Load => wait("AwaitRestore", "a ConsulRestore of this cluster to succeed"),
     })
@@ -67,6 +69,18 @@ fn replace_volume(inputs: &PlanInputs<'_>) -> Option<Step> {
     }
     let action = Action::DeleteVolume { claim: claim.name.clone(), pod };
     Some(Step::new(RESTORE, "DeleteVolume", "", action))
+}
+
+/// Names a server that had no vote and has kept its data, which a restore cannot save first.
+fn await_empty(inputs: &PlanInputs<'_>, since: i64) -> Option<Step> {
+    let has_data = |pod: &&ServerPod| {
+        pod.created < since && !pod.terminating && pod.own_view == Some(OwnView::Leaderless)
+    };
+    let name = &inputs.observed.pods.iter().find(has_data)?.name;
+    let reason = format!(
+        "{name} to be empty; the restore does not save its data, so copy its volume before you delete its claim and its pod"
+    );
+    Some(Step::wait(RESTORE, "AwaitEmpty", "", &reason))
 }
 
 /// Restarts the servers with settings that allow a bootstrap.

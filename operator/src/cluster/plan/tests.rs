@@ -461,6 +461,22 @@ fn a_cluster_for_a_restore_only_forms_if_all_servers_are_empty() {
 }
 
 #[test]
+fn a_restore_names_the_server_that_has_data_but_no_vote() {
+    let mut lost = leaderless(&[(OwnView::Empty, "new"); 3]);
+    lost.pods[1] = ServerPod {
+        id: Some("id-new".to_owned()),
+        own_view: Some(OwnView::Leaderless),
+        ..pod(1, true, "new")
+    };
+    let restore = PlanSpec { has_restore: true, ..desired(3) };
+    let state = plan(&restore, &lost, &plan_state(3), NOW).plan_state;
+    let waiting = plan(&restore, &lost, &state, NOW);
+    assert_eq!(waiting.action, Action::None);
+    let message = waiting.plan_state.operation.expect("an operation").message;
+    assert!(message.contains("s-1 to be empty"), "{message}");
+}
+
+#[test]
 fn a_rotation_of_foreign_material_is_refused() {
     let well = observed(&[(true, "new"); 3], Some(0));
     let foreign = PlanSpec { foreign_key: true, foreign_certificates: true, ..desired(3) };
