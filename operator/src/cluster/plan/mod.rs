@@ -60,10 +60,15 @@ impl Plan {
 /// Returns the status of an operation. An operation that continues keeps its start time.
 fn operation(step: &Step, old: Option<&Operation>, now: i64) -> Operation {
     let old = old.filter(|old| old.type_ == step.type_ && old.target == step.target);
+    let message = match &step.action {
+        // The operator does not wait for the response, which lacks a refusal of the leader anyway.
+        Action::Leave { pod } => format!("waiting for {pod} to leave; if this lasts, see its log"),
+        _ => step.message.clone(),
+    };
     Operation {
         type_: step.type_.to_owned(),
         step: step.step.to_owned(),
-        message: step.message.clone(),
+        message,
         target: step.target.clone(),
         started_at: old.map_or_else(|| time_text(now), |old| old.started_at.clone()),
     }

@@ -231,6 +231,13 @@ fn no_server_is_removed_if_the_quorum_would_be_lost() {
 }
 
 #[test]
+fn scaling_down_names_the_server_that_must_leave() {
+    let leaving = plan(&desired(1), &observed(&[(true, "new"); 3], Some(0)), &plan_state(3), NOW);
+    let message = leaving.plan_state.operation.expect("an operation").message;
+    assert!(message.contains("s-2 to leave"), "{message}");
+}
+
+#[test]
 fn healthy_outside_servers_count_for_a_removal() {
     let joined = PlanSpec { has_others: true, ..desired(1) };
     let mut observed = observed(&[(true, "new"); 5], Some(0));
