@@ -423,3 +423,20 @@ fn a_peer_gets_no_settings_of_a_proxy() {
     let rows = wait_for_rows(&other, "/v1/health/connect/web?peer=west", 1);
     assert!(!rows.to_string().contains("private"), "{rows}");
 }
+
+#[test]
+fn an_imported_node_resolves_only_below_its_peer() {
+    let [one, other] = [(); 2].map(|()| Agent::server(&Program::ours(), &[MESH]));
+    establish(&one, &other);
+    register(&one, "web", "passing");
+    export(&one, &["web"], "east");
+    for (zone, exists) in [("west.peer.", true), ("north.peer.", false), ("", false)] {
+        let question = format!("outside.node.{zone}consul A");
+        eventually(&question, TIMEOUT, || {
+            match Question::parse(&question).send_request(other.address().port(8600)) {
+                Ok(response) if response.contains("10.1.2.3") == exists => Ok(()),
+                response => Err(format!("{response:?}")),
+            }
+        });
+    }
+}

@@ -74,6 +74,8 @@ pub enum Target {
     Node {
         /// Node name.
         node: String,
+        /// Peering name; `None` for a node of this cluster.
+        peer: Option<String>,
     },
     /// Consul servers: instances of the service `consul` with their checks.
     Servers,
@@ -135,11 +137,15 @@ fn plan_inside(context: Context<'_>, labels: &[&[u8]]) -> Plan {
     plan.unwrap_or_else(|| Plan::Reply(Draft::no_such_name(context)))
 }
 
-/// Returns the plan for the labels left of `PEER.peer`, or `None` if they are not a service name.
+/// Returns the plan for the labels left of `PEER.peer`, or `None` if they name no service or node.
 fn plan_of_peer(context: Context<'_>, labels: &[String], peer: &str) -> Option<Plan> {
     match plan_labels(context, labels)? {
         Plan::Lookup(Lookup { datacenter, target: Target::Service { service, tag, port } }) => {
             let target = Target::Imported { peer: peer.to_owned(), service, tag, port };
+            Some(Plan::Lookup(Lookup { datacenter, target }))
+        }
+        Plan::Lookup(Lookup { datacenter, target: Target::Node { node, .. } }) => {
+            let target = Target::Node { node, peer: Some(peer.to_owned()) };
             Some(Plan::Lookup(Lookup { datacenter, target }))
         }
         Plan::Reply(draft) => Some(Plan::Reply(draft)),
@@ -174,7 +180,7 @@ fn plan_labels(context: Context<'_>, labels: &[String]) -> Option<Plan> {
         // Virtual addresses are only valid within their datacenter.
         "virtual" if datacenter.is_empty() => Target::Virtual { service: mesh_service(parts)? },
         "query" => Target::Query { name: query_name(parts) },
-        "node" => Target::Node { node: parts.join(".") },
+        "node" => Target::Node { node: parts.join("."), peer: None },
         "addr" => match parts {
             [hex] => return Some(Plan::Reply(address_reply(context, hex))),
             _ => return None,

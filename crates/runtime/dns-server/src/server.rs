@@ -188,8 +188,11 @@ impl DnsServer {
                 let rows = self.instances(datacenter, SERVERS, Vec::new()).await;
                 rows.map(|rows| answer::servers(context, &rows, &mut rand::rng()))
             }
-            Target::Node { node } => {
-                let query = Query::NodeServices { node: node.as_str().into() };
+            Target::Node { node, peer } => {
+                let mut query = Query::NodeServices { node: node.as_str().into() };
+                if let Some(peer) = peer {
+                    query = Query::Imported { peer: peer.clone(), query: Box::new(query) };
+                }
                 let found = self.fetch(datacenter, query).await;
                 found.map(|found| {
                     let node = if let Rows::NodeServices(Some(found)) = found {

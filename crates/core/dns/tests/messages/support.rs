@@ -88,8 +88,9 @@ impl Catalog {
             Target::Ingress { .. } => Choices::of_service(context, "", &[]).some(context, &mut rng),
             Target::Virtual { .. } | Target::Datacenter { .. } => Draft::no_such_name(context),
             Target::Servers => answer::servers(context, &self.instances("consul", None), &mut rng),
-            Target::Node { node } => {
+            Target::Node { node, peer } => {
                 let found = self.nodes.iter().find(|other| other.node.eq_ignore_ascii_case(node));
+                let found = found.filter(|it| it.peer_name == peer.as_deref().unwrap_or_default());
                 answer::node(context, "", found.map(AsRef::as_ref))
             }
             Target::Reverse { address } => {
