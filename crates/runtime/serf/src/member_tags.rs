@@ -11,7 +11,10 @@ use rpc::directory::KnownServer;
 use tokio::time::Instant;
 
 /// Tag with the port for connections from peered clusters.
-pub const PEERS_TAG: &str = "grpc_tls_port";
+const PEERS_TAG: &str = "grpc_tls_port";
+
+/// Tag with the address for these connections, if it is not that of the member.
+const PEERS_ADDRESS_TAG: &str = "grpc_tls_addr";
 
 /// Tag that replaces `role` on the servers of a migration.
 const ROLE_TAG: &str = "concord_role";
@@ -81,6 +84,9 @@ pub fn tags(config: &Config, node_id: &str) -> BTreeMap<String, String> {
         }
         if let Some(address) = config.peering.addrs.first() {
             set(PEERS_TAG, address.port().to_string());
+            if config.advertise_addr_wan != config.advertise_addr {
+                set(PEERS_ADDRESS_TAG, config.advertise_addr_wan.to_string());
+            }
         }
         if config.non_voting_server {
             set("nonvoter", "1".to_owned());
@@ -136,6 +142,13 @@ pub fn known_servers(
             })
         })
         .collect()
+}
+
+/// Returns the address on which a server accepts peered clusters; `None` if it accepts none.
+#[must_use]
+pub fn peering_address(member: &Member) -> Option<SocketAddr> {
+    let ip = tag(member, PEERS_ADDRESS_TAG).parse().unwrap_or_else(|_| member.addr.ip());
+    Some(SocketAddr::new(ip, tag(member, PEERS_TAG).parse().ok()?))
 }
 
 /// Returns the value of a member's tag, or an empty string if it is missing.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use backend::tokens::now;
 use model::{MemberStatus, Peering, PeeringState, hex};
 use raft::node::ProposeError;
-use serf::member_tags::{AgentKind, PEERS_TAG, kind, status, tag};
+use serf::member_tags::{AgentKind, kind, peering_address, status, tag};
 use server::limits::PEERING_HEARTBEAT;
 use server::peering::{
     self, Admission, Exports, ImportedVersions, Local, PeerCall, PeerMessage, PeerReply,
@@ -115,13 +115,10 @@ impl Server {
         let ours = alive.filter(|member| {
             kind(member) == Some(AgentKind::Server) && tag(member, "dc") == self.datacenter
         });
-        let address = |port: u16, ip| std::net::SocketAddr::new(ip, port).to_string();
-        let mut addresses: Vec<String> = ours
-            .filter_map(|member| {
-                Some(address(tag(member, PEERS_TAG).parse().ok()?, member.addr.ip()))
-            })
-            .collect();
+        let mut addresses: Vec<String> =
+            ours.filter_map(|member| Some(peering_address(member)?.to_string())).collect();
         addresses.sort();
+        addresses.dedup();
         addresses
     }
 
