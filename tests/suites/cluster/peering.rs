@@ -449,3 +449,23 @@ fn a_token_has_the_wan_addresses_of_the_servers() {
     let decoded: Value = serde_json::from_slice(&decoded).expect("JSON");
     assert_eq!(decoded["ServerAddresses"], json!([wan.port(8503).to_string()]));
 }
+
+#[test]
+fn a_peering_outlives_the_servers_in_its_token() {
+    let mut one = Cluster::start(&Program::ours(), 1, &[MESH]);
+    let other = Agent::server(&Program::ours(), &[MESH]);
+    establish(&one.servers[0], &other);
+    one.add(&Program::ours(), &[MESH]);
+    one.add(&Program::ours(), &[MESH]);
+    one.wait_for_voters(3);
+    // This write is committed after the change of the voters.
+    export(&one.servers[0], &["web"], "east");
+    eventually("the addresses of the new servers", TIMEOUT, || {
+        let peering = wait_for_state(&other, "west", "ACTIVE");
+        let count = peering["PeerServerAddresses"].as_array().map(Vec::len);
+        if count == Some(3) { Ok(()) } else { Err(peering.to_string()) }
+    });
+    one.servers[0].kill();
+    register(&one.servers[1], "web", "passing");
+    wait_for_rows(&other, "/v1/health/service/web?peer=west", 1);
+}

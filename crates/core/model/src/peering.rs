@@ -70,6 +70,9 @@ pub struct Peering {
     pub peer_server_name: String,
     /// Server addresses of the other cluster; empty on the side that generated the token.
     pub peer_server_addresses: Vec<String>,
+    /// The other cluster may replace these addresses, because no user has chosen them.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub follows_servers: bool,
     /// Datacenter of the other cluster; empty if unknown.
     pub peer_datacenter: String,
     /// One-time secret of the last token; empty after it was used.

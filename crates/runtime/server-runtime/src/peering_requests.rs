@@ -212,7 +212,8 @@ impl Server {
                 )
             };
             if !exports.is_empty() || timeout_at(give_up, watches.fired()).await.is_err() {
-                return PeerReply::Exports(exports);
+                let server_addresses = self.peer_addresses();
+                return PeerReply::Exports(Exports { server_addresses, ..exports });
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Data that a peer sends. Nothing of it is stored without these checks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use model::valid::{self, Invalid};
@@ -13,7 +14,7 @@ use state::{Command, ImportServices, Imported, Instance, Quota, View};
 use super::rules::put;
 use crate::limits::{
     EXPORTED_INSTANCES_MAX, EXPORTED_SERVICES_MAX, PEER_QUOTA_PART, PEER_ROOTS_BYTES_MAX,
-    PEER_ROOTS_MAX,
+    PEER_ROOTS_MAX, PEERING_ADDRESSES_MAX,
 };
 use crate::request::peering::{Exports, ImportedVersions};
 
@@ -68,18 +69,46 @@ pub struct Import {
     pub refused: Option<Refusal>,
 }
 
+/// Takes the valid ones of the server addresses that a peer reports. Returns whether the peering has
+/// changed. Only a peer that is already on this machine can name loopback addresses.
+fn follow_servers(peering: &mut Peering, reported: &[String]) -> bool {
+    let parse = |text: &String| text.parse::<SocketAddr>().ok().filter(|it| it.port() != 0);
+    let is_here = peering
+        .peer_server_addresses
+        .iter()
+        .all(|text| parse(text).is_some_and(|it| it.ip().is_loopback()));
+    let is_allowed = |it: &SocketAddr| {
+        let ip = it.ip().to_string();
+        (is_here && it.ip().is_loopback())
+            || valid::Host::parse(&ip).is_some_and(|host| !host.is_local())
+    };
+    let allowed = reported.iter().take(PEERING_ADDRESSES_MAX).filter_map(parse).filter(is_allowed);
+    let addresses: Vec<String> = allowed.map(|it| it.to_string()).collect();
+    if !peering.follows_servers
+        || addresses.is_empty()
+        || addresses == peering.peer_server_addresses
+    {
+        return false;
+    }
+    peering.peer_server_addresses = addresses;
+    true
+}
+
 /// Validates the changes that a peer has sent.
 #[must_use]
 pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) -> Import {
-    let Exports { services, mut removed, roots, has_more: _ } = exports;
+    let Exports { services, mut removed, roots, server_addresses, has_more: _ } = exports;
     let (mut result, mut peering) = (Import::default(), peering.clone());
+    let mut is_changed = follow_servers(&mut peering, &server_addresses);
     if !roots.is_empty() && roots != peering.peer_ca_pems {
         let changed = Peering { peer_ca_pems: roots, ..peering.clone() };
         result.refused = check_roots(view, &peering, &changed).err();
         if result.refused.is_none() {
-            result.commands.push(put(view, changed.clone()));
-            peering = changed;
+            (peering, is_changed) = (changed, true);
         }
+    }
+    if is_changed {
+        result.commands.push(put(view, peering.clone()));
     }
     if services.is_empty() && removed.is_empty() {
         return result;

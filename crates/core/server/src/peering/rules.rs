@@ -155,6 +155,7 @@ pub fn establish(
         state: if working.is_some() { PeeringState::Active } else { PeeringState::Establishing },
         peer_ca_pems: token.ca.clone(),
         peer_server_addresses: token.addresses().to_vec(),
+        follows_servers: token.manual_server_addresses.is_empty(),
         peer_server_name: token.server_name,
         peer_id: token.peer_id,
         peer_datacenter: token.remote.datacenter,

@@ -102,6 +102,9 @@ pub struct Exports {
     pub removed: Vec<ServiceName>,
     /// Root certificates of the exporting cluster, in PEM format.
     pub roots: Vec<String>,
+    /// Current addresses of the servers of the accepting cluster. Older versions send none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub server_addresses: Vec<String>,
     /// More changes follow immediately.
     pub has_more: bool,
 }

@@ -398,3 +398,23 @@ fn instances_that_grow_at_the_quota_displace_no_healthy_one() {
     ]);
     assert_eq!(import(grown, 1), ["c", "d"]);
 }
+
+#[test]
+fn a_peer_replaces_only_the_addresses_of_its_servers_and_only_with_remote_ones() {
+    let fixture = peered("west");
+    let is_taken = |follows_servers: bool, address: &str| {
+        let peer_server_addresses = vec!["10.0.0.1:8503".to_owned()];
+        let known = Peering { follows_servers, peer_server_addresses, ..Peering::default() };
+        let exports =
+            peering::Exports { server_addresses: vec![address.to_owned()], ..Default::default() };
+        let import =
+            peering::import(&fixture.reader.view(), &known, exports, state::Quota::UNLIMITED);
+        !import.commands.is_empty()
+    };
+    assert!(is_taken(true, "10.0.0.2:8503"));
+    assert!(!is_taken(false, "10.0.0.2:8503"));
+    assert!(!is_taken(true, "10.0.0.1:8503"), "nothing has changed");
+    for address in ["127.0.0.1:1", "[::ffff:127.0.0.1]:1", "169.254.0.1:1", "a:1", "10.0.0.2:0"] {
+        assert!(!is_taken(true, address), "{address}");
+    }
+}
