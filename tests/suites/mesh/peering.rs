@@ -171,3 +171,52 @@ fn a_root_of_a_peer_that_envoy_rejects_does_not_stop_local_callers() {
     });
     eventually("web reaches db", TIMEOUT, || connect(west.address().port(9001)));
 }
+
+/// Checks that callers in `near` use `api` in `far` without its server, and `spare` without its proxy.
+fn assert_failover(near: &Agent, mut far: Agent, target: &Value) {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let start = |agent: &Agent, name: &'static str, admin: u16| {
+        http_at(agent.address().port(5000), name);
+        register(agent, name, 5000, 21000, &[]);
+        RunningEnvoy::start(agent, name, admin, dir.path())
+    };
+    let (api, _spare) = (start(&far, "api", 19000), start(near, "spare", 19002));
+    let failover = json!({"Failover": {"*": {"Targets": [target, {"Service": "spare"}]}}});
+    set_entry(near, &entry("service-resolver", "none", failover));
+    register_web(near, json!([{"DestinationName": "none"}]));
+    let web = RunningEnvoy::start_as(near, &["-proxy-id=web-proxy"], 19001, dir.path());
+    let upstream = near.address().port(9001);
+    until_response(upstream, "/", &[], "200 api /");
+
+    far.kill();
+    eventually("the old endpoint is probed", 2 * TIMEOUT, || {
+        assert_eq!(crate::response(upstream, "/", &[]), Ok("200 api /".to_owned()));
+        match web.metric("cluster.failover-target~1~.*health_check.success")? {
+            0 | 1 => Err("too few probes".to_owned()),
+            _ => Ok(()),
+        }
+    });
+    drop(api);
+    until_response(upstream, "/", &[], "200 spare /");
+}
+
+#[test]
+fn failover_passes_a_peer_only_when_its_instances_are_dead() {
+    let [east, west] = peered();
+    export(&east, &["api"], "west");
+    assert_failover(&west, east, &json!({"Service": "api", "Peer": "east"}));
+}
+
+#[test]
+fn failover_passes_a_datacenter_only_when_its_instances_are_dead() {
+    let primary = r#"-hcl=primary_datacenter = "dc1""#;
+    let one = Agent::server(&Program::ours(), &["-node=n1", GRPC, primary]);
+    let join = format!("-retry-join-wan={}", one.address());
+    let two =
+        Agent::server(&Program::ours(), &["-node=n2", "-datacenter=dc2", GRPC, primary, &join]);
+    eventually("dc2 has joined", TIMEOUT, || match one.get_json("/v1/catalog/datacenters") {
+        all if all == json!(["dc1", "dc2"]) => Ok(()),
+        all => Err(all.to_string()),
+    });
+    assert_failover(&one, two, &json!({"Service": "api", "Datacenter": "dc2"}));
+}

@@ -144,6 +144,9 @@ pub struct MeshPeer {
     /// Host names that its endpoints may have. `*.` at the start stands for any labels.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_names: Vec<String>,
+    /// The link is down, so the health of the imported instances may be out of date.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub is_failing: bool,
 }
 
 impl MeshPeer {

@@ -16,6 +16,7 @@ use crate::envoy::{
     with_protocol,
 };
 use crate::inputs::InputKey;
+use crate::knowledge::Knowledge;
 use crate::meter::{self, Part, Plan};
 use crate::peers::Imported;
 use crate::settings::{DnsDiscovery, PassiveHealthCheck, UpstreamConfig, milliseconds};
@@ -112,6 +113,7 @@ fn chain_targets<'s>(
         let Some(resolver) = &node.resolver else { continue };
         let Some(first) = chain.targets.get(&resolver.target) else { continue };
         let has_failover = resolver.targets().nth(1).is_some();
+        let count = resolver.targets().count();
         for (at, target) in resolver.targets().enumerate() {
             let Some(target) = chain.targets.get(target) else { continue };
             let (tls, endpoints) = if target.peer.is_empty() {
@@ -139,10 +141,22 @@ fn chain_targets<'s>(
                 tls,
                 options: Json::Null,
                 endpoints,
+                knowledge: if at + 1 < count { knowledge_of(snapshot, target) } else { None },
             });
         }
     }
     clusters
+}
+
+/// Returns the state of the knowledge about a failover target; `None` if it is in this datacenter.
+fn knowledge_of(snapshot: &Snapshot<'_>, target: &ChainTarget) -> Option<Knowledge> {
+    let ChainTarget { peer, service, datacenter, subset, .. } = target;
+    if !peer.is_empty() {
+        return Some(Imported::new(snapshot, peer, service).knowledge());
+    }
+    (*datacenter != snapshot.proxy.datacenter).then(|| {
+        snapshot.inputs.knowledge(&InputKey::instances(service, datacenter, &subset.filter))
+    })
 }
 
 /// Returns a cluster that uses the first of several others with a healthy instance; `None` without
@@ -331,6 +345,7 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
         tls,
         options,
         endpoints,
+        knowledge,
     } = target;
     let defaults = UpstreamConfig::default();
     let config = config.unwrap_or(&defaults);
@@ -345,6 +360,9 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
         "transport_socket": tls,
         "upstream_connection_options": options,
     });
+    if let Some(knowledge) = knowledge {
+        knowledge.detect_failures(&mut cluster, config.passive_health_check.is_some());
+    }
     if target.has_host_names() {
         // Envoy takes only one name for a logical cluster.
         let is_logical = snapshot.config.envoy_dns_discovery_type == Some(DnsDiscovery::LogicalDns)

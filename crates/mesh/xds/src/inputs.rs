@@ -9,6 +9,7 @@ use model::{ConfigEntry, EntryKind, Open, ServiceKind};
 use serde::de::DeserializeOwned;
 
 use crate::document::{Content, Document, Entry, Instance};
+use crate::knowledge::Knowledge;
 use crate::limits::{FOLLOWER_BYTES, INPUT_BYTES, KEY_FACTOR};
 
 /// An input. Its value is the JSON of the HTTP API.
@@ -267,6 +268,8 @@ pub struct ChainKey {
 pub enum Value {
     /// Its current document.
     Known(Document),
+    /// The last instances from another datacenter, whose changes no longer arrive.
+    Old(Document),
     /// It cannot be read now. A known document remains in force.
     Unreadable,
     /// The agent has no memory for it. Its changes would be missed, so a known document is dropped.
@@ -300,7 +303,7 @@ impl Inputs {
             Value::Known(document) => (*document.content() == Content::InvalidEntry)
                 .then_some("a config entry that it cannot decode"),
             Value::TooLarge => key.protects_proxy().then_some("settings that need too much memory"),
-            Value::Unreadable => None,
+            Value::Old(_) | Value::Unreadable => None,
         };
         match denial {
             Some(reason) => self.denials.insert(Arc::clone(&key), reason),
@@ -331,7 +334,10 @@ impl Inputs {
         if wanted.iter().map(bytes).sum::<usize>() <= bytes_max {
             return (wanted, BTreeSet::new());
         }
-        let known = self.values.iter().filter(|(_, value)| matches!(value, Value::Known(_)));
+        let known = self
+            .values
+            .iter()
+            .filter(|(_, value)| matches!(value, Value::Known(_) | Value::Old(_)));
         let known: BTreeSet<&str> = known.filter_map(|(key, _)| key.destination()).collect();
         let mut all = Vec::from_iter(wanted);
         let rank = |key: &InputKey| key.destination().map(|name| !known.contains(name));
@@ -360,8 +366,19 @@ impl Inputs {
         self.values.get(key) == Some(&Value::TooLarge)
     }
 
+    /// Returns the state of the knowledge about the instances in an input.
+    pub(crate) fn knowledge(&self, key: &InputKey) -> Knowledge {
+        match self.values.get(key) {
+            Some(Value::Known(_)) => Knowledge::Current,
+            Some(Value::Old(_)) => Knowledge::Old,
+            Some(Value::Unreadable | Value::TooLarge) | None => Knowledge::Unknown,
+        }
+    }
+
     fn document(&self, key: &InputKey) -> Option<&Document> {
-        let Value::Known(document) = self.values.get(key)? else { return None };
+        let (Value::Known(document) | Value::Old(document)) = self.values.get(key)? else {
+            return None;
+        };
         Some(document)
     }
 

@@ -34,6 +34,7 @@ mod ingress_gateway;
 mod inputs;
 mod intentions;
 mod jwt;
+mod knowledge;
 pub mod limits;
 mod listeners;
 mod mesh_gateway;

@@ -15,6 +15,7 @@ use crate::callers::Callers;
 use crate::document::{Content, Instance};
 use crate::envoy::{CONNECT_TIMEOUT, ROOTS, outbound_tls_with};
 use crate::inputs::{InputKey, Inputs};
+use crate::knowledge::Knowledge;
 use crate::limits::{PARSE_COMPARISONS, SERVER_NAME_MAX};
 use crate::meter;
 use crate::settings::{UpstreamConfig, milliseconds};
@@ -89,6 +90,15 @@ impl<'s> Imported<'s> {
     /// Returns its server name; `None` if it cannot be called.
     pub(crate) fn server_name(&self) -> Option<&'s str> {
         Some(self.meta?.server_names.first()?)
+    }
+
+    /// Returns the state of the knowledge about its endpoints.
+    pub(crate) fn knowledge(&self) -> Knowledge {
+        match self.peer {
+            Some(peer) if peer.is_failing => Knowledge::Old,
+            Some(_) => Knowledge::Current,
+            None => Knowledge::Unknown,
+        }
     }
 
     /// Returns its healthy endpoints in the other cluster.

@@ -10,6 +10,7 @@ use model::{Json, Locality, Proximity};
 
 use crate::document::Instance;
 use crate::envoy::{address, with};
+use crate::knowledge::Knowledge;
 use crate::meter;
 use crate::settings::{Limits, UpstreamConfig};
 
@@ -27,6 +28,8 @@ pub(crate) struct TargetCluster<'s> {
     /// Options of its connections; null for none.
     pub options: Json,
     pub endpoints: Vec<Endpoint<'s>>,
+    /// Set for a target in another cluster that further failover targets follow.
+    pub knowledge: Option<Knowledge>,
 }
 
 /// Returns the resource of a target, if it has one of the wanted kind.

@@ -172,12 +172,31 @@ impl ResponseCache {
         min_index: u64,
         deadline: Instant,
     ) -> Result<Option<(CachedResult, bool)>, RequestError> {
+        self.get_changed(backend, key, min_index, None, deadline).await
+    }
+
+    /// Like [`Self::get`]. With `was_old`, it also returns when the result stops or resumes being up
+    /// to date.
+    ///
+    /// # Errors
+    /// Returns the servers' error.
+    pub async fn get_changed(
+        &self,
+        backend: &Backend,
+        key: &Key,
+        min_index: u64,
+        was_old: Option<bool>,
+        deadline: Instant,
+    ) -> Result<Option<(CachedResult, bool)>, RequestError> {
+        let is_changed = |held: &CachedResult| {
+            held.meta.index > min_index || was_old.is_some_and(|it| it != held.lost.is_some())
+        };
         let Some(mut seen) = self.follow(backend, key) else { return Ok(None) };
         let mut is_first = true;
         loop {
             let is_late = Instant::now() >= deadline;
             match &*seen.borrow_and_update() {
-                Some(Ok(held)) if is_late || held.meta.index > min_index => {
+                Some(Ok(held)) if is_late || is_changed(held) => {
                     count(kind(&key.query), if is_first { "hit" } else { "miss_new" });
                     return Ok(Some((held.clone(), is_first)));
                 }

@@ -144,6 +144,15 @@ impl InputState {
         self.streams.push(Arc::downgrade(stream));
     }
 
+    /// Notes a failed read. Returns the streams to wake.
+    fn fail(&mut self, marks_old: bool) -> Vec<Arc<Notify>> {
+        let value = match &self.value {
+            Some(Value::Known(document)) if marks_old => Value::Old(document.clone()),
+            _ => Value::Unreadable,
+        };
+        self.set(value)
+    }
+
     /// Stores a value. Returns the streams to wake.
     fn set(&mut self, value: Value) -> Vec<Arc<Notify>> {
         if !value.replaces(self.value.as_ref()) {
@@ -264,6 +273,8 @@ struct Last {
     index: u64,
     hash: Option<u64>,
     is_large: bool,
+    /// It has instances of another datacenter, and is no longer up to date.
+    is_old: bool,
 }
 
 /// Result of a query.
@@ -300,7 +311,8 @@ impl InputQuery {
                         tracing::warn!(target: "agent::xds", %service, input = ?key, %error, "cannot read a part of a proxy's configuration, will retry");
                     }
                     if retry::is_refusal(&error) || !self.source.key.is_essential() {
-                        let streams = self.state.lock().set(Value::Unreadable);
+                        last.is_old = self.has_remote_instances();
+                        let streams = self.state.lock().fail(last.is_old);
                         self.shared.inputs.wake(&streams).await;
                     }
                     let pause = retry::pause(failures, RETRY_FIRST, RETRY_MAX);
@@ -309,6 +321,13 @@ impl InputQuery {
                 }
             }
         }
+    }
+
+    /// Returns whether the input has instances of another datacenter. Other inputs never become old,
+    /// because each loss of the local leader would then recompute all proxies.
+    fn has_remote_instances(&self) -> bool {
+        let InputKey::Instances { datacenter, .. } = &self.source.key else { return false };
+        !datacenter.is_empty() && *datacenter != self.shared.datacenter
     }
 
     /// Waits for the next result and stores it. Returns the streams to wake.
@@ -320,19 +339,23 @@ impl InputQuery {
             Found::Json(json) => {
                 last.is_large = json.len() > LARGE_DOCUMENT_BYTES;
                 let hash = Some(self.shared.inputs.hasher.hash_one(&json));
-                let is_kept = matches!(self.state.lock().value, Some(Value::Known(_)));
+                let is_kept = match self.state.lock().value {
+                    Some(Value::Known(_)) => !last.is_old,
+                    Some(Value::Old(_)) => last.is_old,
+                    Some(Value::Unreadable | Value::TooLarge) | None => false,
+                };
                 if std::mem::replace(&mut last.hash, hash) == hash && is_kept {
                     return Ok(Vec::new());
                 }
                 Document::new(&self.source.key, json)
             }
         };
-        Ok(self.store(document))
+        Ok(self.store(document, last.is_old))
     }
 
     /// Stores a document, unless it has no room. Returns the streams to wake, also those whose
     /// documents give way to it.
-    fn store(&mut self, document: Document) -> Vec<Arc<Notify>> {
+    fn store(&mut self, document: Document, is_old: bool) -> Vec<Arc<Notify>> {
         let bytes = document.bytes();
         let mut ledger = self.shared.inputs.documents.lock();
         ledger.remove(self.item);
@@ -344,14 +367,15 @@ impl InputQuery {
         }
         let mut streams = Vec::new();
         if !displaced.iter().any(|state| Arc::ptr_eq(state, &self.state)) {
-            streams = self.state.lock().set(Value::Known(document));
+            let value = if is_old { Value::Old(document) } else { Value::Known(document) };
+            streams = self.state.lock().set(value);
         }
         streams.extend(displaced.iter().flat_map(|state| state.lock().set(Value::TooLarge)));
         streams
     }
 
     /// Returns the document once its index is above the last one, or after a while, and its index.
-    async fn read(&self, last: &Last) -> Result<(Found, u64), RequestError> {
+    async fn read(&self, last: &mut Last) -> Result<(Found, u64), RequestError> {
         let (shared, index, deadline) = (&self.shared, last.index, Instant::now() + WAIT);
         let Some((datacenter, query, filter)) = self.query() else {
             return match &self.source.key {
@@ -390,21 +414,24 @@ impl InputQuery {
             filter,
             form: Form::Json,
         };
+        let was_old = self.has_remote_instances().then_some(last.is_old);
         if !last.is_large
             && let Some((held, _)) =
-                shared.cache.get(&shared.backend, &key, index, deadline).await?
+                shared.cache.get_changed(&shared.backend, &key, index, was_old, deadline).await?
             && let CachedBody::Json(json) = &held.body
         {
             // Later reads bypass the cache, which would otherwise evaluate each change once more.
             if json.len() > LARGE_DOCUMENT_BYTES {
                 shared.cache.remove(&key);
             }
+            last.is_old = was_old.is_some() && !held.meta().known_leader;
             return Ok((Found::Json(json.clone()), held.meta().index));
         }
         // The cache is full, or would only hold a second copy.
         let Key { datacenter, query, filter, .. } = key;
         let options = ReadOptions {
-            min_index: index,
+            // Any response makes an old result current.
+            min_index: if std::mem::take(&mut last.is_old) { 0 } else { index },
             wait_ms: WAIT.as_millis() as u64,
             filter,
             ..ReadOptions::default()

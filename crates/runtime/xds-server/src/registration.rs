@@ -95,7 +95,7 @@ impl Registration {
                         return self.shared.proxy(service, Vec::new());
                     }
                     Some((_, Value::TooLarge)) => return Err(exhausted(Exhausted)),
-                    Some((_, Value::Unreadable)) | None => {}
+                    Some((_, Value::Old(_) | Value::Unreadable)) | None => {}
                 }
             },
         }

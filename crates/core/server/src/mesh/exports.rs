@@ -75,7 +75,8 @@ pub(super) fn mesh_peers(
     let routes = if service.is_empty() { routes(view) } else { BTreeMap::new() };
     let peer = |peering: &Arc<Peering>| {
         let name = peering.name.clone();
-        let mut peer = MeshPeer { name, ..MeshPeer::default() };
+        let is_failing = peering.state == model::PeeringState::Failing;
+        let mut peer = MeshPeer { name, is_failing, ..MeshPeer::default() };
         let listed = peering.meta.get(MeshPeer::HOST_NAMES_KEY);
         peer.host_names.extend(listed.into_iter().flat_map(|it| it.split(',')).map(str::to_owned));
         // Envoy would reject all certificates that it gets together with an invalid one.
