@@ -88,6 +88,18 @@ fn upstreams_reach_a_peer_through_mesh_gateways_as_far_as_its_intentions_and_exp
         }
     });
 
+    let metrics =
+        crate::response(west.address().port(19001), "/stats/prometheus", &[]).expect("metrics");
+    for (name, side) in [
+        ("envoy_cluster_upstream_cx_total{", "destination"),
+        ("envoy_http_downstream_rq_total{", "upstream"),
+    ] {
+        let labels =
+            [format!("consul_{side}_service=\"api\""), format!("consul_{side}_peer=\"east\"")];
+        let lines: Vec<&str> = metrics.lines().filter(|line| line.starts_with(name)).collect();
+        assert!(lines.iter().any(|line| labels.iter().all(|it| line.contains(it))), "{lines:#?}");
+    }
+
     let set_sources = |sources: Value| {
         set_entry(&east, &entry("service-intentions", "api", json!({"Sources": sources})));
     };

@@ -330,15 +330,30 @@ impl Bootstrap {
             .map(|(name, value)| json!({"tag_name": name, "fixed_value": value}))
             .collect();
         // cluster.[OVERRIDES~][SUBSET.]SERVICE.NAMESPACE.DATACENTER.internal.ID.consul
-        let destination = ["service", "namespace", "datacenter", "routing_type", "trust_domain"];
-        let parts = [PART, PART, PART, PART, "[^.]+[.]consul"];
-        for (at, part) in destination.iter().enumerate() {
+        // cluster.NAME~SERVICE.NAMESPACE.PEER.external.ID.consul
+        for (part, at, routing) in [
+            ("service", 0, PART),
+            ("namespace", 1, PART),
+            ("datacenter", 2, "internal"),
+            ("peer", 2, "external"),
+            ("routing_type", 3, PART),
+            ("trust_domain", 4, PART),
+        ] {
+            let parts = [PART, PART, PART, routing, "[^.]+[.]consul"];
             let pattern = tag_pattern("cluster", "(?:[^.]+~)?(?:[^.]+[.])??", &parts, at);
             tags.push(json!({"tag_name": format!("consul.destination.{part}"), "regex": pattern}));
         }
         // tcp.upstream.SERVICE.NAMESPACE.PARTITION.DATACENTER
-        for (at, part) in ["service", "namespace", "partition", "datacenter"].iter().enumerate() {
-            let pattern = tag_pattern("(?:tcp|http)[.]upstream", "", &[PART; 4], at);
+        // tcp.upstream_peered.SERVICE.NAMESPACE.PEER
+        for (part, at, suffix) in [
+            ("service", 0, "(?:_peered)?"),
+            ("namespace", 1, "(?:_peered)?"),
+            ("peer", 2, "_peered"),
+            ("partition", 2, ""),
+            ("datacenter", 3, ""),
+        ] {
+            let parts: &[&str] = if suffix.is_empty() { &[PART; 4] } else { &[PART; 3] };
+            let pattern = tag_pattern(&format!("(?:tcp|http)[.]upstream{suffix}"), "", parts, at);
             tags.push(json!({"tag_name": format!("consul.upstream.{part}"), "regex": pattern}));
         }
         for tag in &settings.envoy_stats_tags {

@@ -18,7 +18,7 @@ use crate::envoy::{
 use crate::inputs::InputKey;
 use crate::knowledge::Knowledge;
 use crate::meter::{self, Part, Plan};
-use crate::peers::Imported;
+use crate::peers::{self, Imported};
 use crate::settings::{DnsDiscovery, PassiveHealthCheck, UpstreamConfig, milliseconds};
 use crate::snapshot::{Role, Snapshot, Upstream};
 use crate::targets::{
@@ -41,7 +41,8 @@ pub(crate) fn clusters<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
     for upstream in &snapshot.upstreams {
         let Some(chain) = &upstream.chain else { continue };
         let resolvers = || chain.nodes.values().filter_map(|node| node.resolver.as_ref());
-        let failovers = move || resolvers().filter_map(|it| failover_cluster(chain, it)).collect();
+        let failovers =
+            move || resolvers().filter_map(|it| failover_cluster(snapshot, chain, it)).collect();
         parts.push(Part::new(&upstream.id, failovers));
     }
     parts.extend(transparent::clusters(snapshot));
@@ -131,9 +132,13 @@ fn chain_targets<'s>(
                 )
             };
             let name = target_name(chain, first);
-            meter::charge(name.len());
+            let name = if has_failover { failover_name(at, &name) } else { name };
+            let has_peer = !first.peer.is_empty() || !target.peer.is_empty();
+            let metrics_name = has_peer.then(|| peers::metrics_name(snapshot, &name, target));
+            meter::charge(name.len() + metrics_name.as_ref().map_or(0, String::len));
             clusters.push(TargetCluster {
-                name: if has_failover { failover_name(at, &name) } else { name },
+                name,
+                metrics_name,
                 config: Some(&upstream.config),
                 protocol: chain.protocol.known(),
                 connect_timeout: resolver.connect_timeout.clone(),
@@ -161,21 +166,28 @@ fn knowledge_of(snapshot: &Snapshot<'_>, target: &ChainTarget) -> Option<Knowled
 
 /// Returns a cluster that uses the first of several others with a healthy instance; `None` without
 /// failover.
-fn failover_cluster(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<Json> {
+fn failover_cluster(
+    snapshot: &Snapshot<'_>,
+    chain: &DiscoveryChain,
+    resolver: &ChainResolver,
+) -> Option<Json> {
     // Without a second target there is no failover.
     resolver.targets().nth(1)?;
     let name = cluster_of(chain, resolver)?;
     let is_reachable = |(_, id): &(usize, &str)| chain.targets.contains_key(*id);
     let targets = resolver.targets().enumerate().filter(is_reachable);
-    let first = target_name(chain, chain.targets.get(&resolver.target)?);
+    let target = chain.targets.get(&resolver.target)?;
+    let first = target_name(chain, target);
     let names: Vec<String> = targets.map(|(at, _)| failover_name(at, &first)).collect();
     let message = "envoy.extensions.clusters.aggregate.v3.ClusterConfig";
     let cluster_type = extension("envoy.clusters.aggregate", message, json!({"clusters": names}));
     let connect_timeout = &resolver.connect_timeout;
     let policy = "CLUSTER_PROVIDED";
-    Some(
-        json!({"name": name, "cluster_type": cluster_type, "connect_timeout": connect_timeout, "lb_policy": policy}),
-    )
+    let mut cluster = json!({"name": name, "cluster_type": cluster_type, "connect_timeout": connect_timeout, "lb_policy": policy});
+    if !target.peer.is_empty() {
+        cluster["alt_stat_name"] = json!(peers::metrics_name(snapshot, &name, target));
+    }
+    Some(cluster)
 }
 
 /// Returns the inputs with the endpoints of an upstream.
@@ -338,6 +350,7 @@ fn query_target<'s>(
 fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
     let TargetCluster {
         name,
+        metrics_name,
         config,
         protocol,
         connect_timeout,
@@ -360,6 +373,9 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
         "transport_socket": tls,
         "upstream_connection_options": options,
     });
+    if let Some(metrics_name) = metrics_name {
+        cluster["alt_stat_name"] = json!(metrics_name);
+    }
     if let Some(knowledge) = knowledge {
         knowledge.detect_failures(&mut cluster, config.passive_health_check.is_some());
     }

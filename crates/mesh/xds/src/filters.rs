@@ -189,9 +189,10 @@ pub(crate) fn http_manager(
 /// Returns the filters for connections to an upstream; `None` if it cannot be called.
 pub(crate) fn upstream_filters(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Vec<Json>> {
     let statistics = match &upstream.chain {
-        Some(chain) => {
-            format!("upstream.{}.default.default.{}", chain.service_name, chain.datacenter)
-        }
+        Some(chain) => match chain.datacenter.strip_prefix(crate::peers::DATACENTER_PREFIX) {
+            Some(peer) => format!("upstream_peered.{}.default.{peer}", chain.service_name),
+            None => format!("upstream.{}.default.default.{}", chain.service_name, chain.datacenter),
+        },
         None => cluster_names::query_cluster(upstream)
             .map(|_| format!("upstream.{}", upstream.id.replace(':', "_")))?,
     };

@@ -25,6 +25,9 @@ use crate::targets::{self, Endpoint};
 /// URI that no certificate has. Envoy accepts any certificate if there is none to compare with.
 const NOBODY: &str = "spiffe://unknown.invalid";
 
+/// Text before the name of the peering in the datacenter of a [`chain`].
+pub(crate) const DATACENTER_PREFIX: &str = "external.";
+
 /// Returns the input with the peers of a proxy.
 pub(crate) fn input(role: Role) -> InputKey {
     InputKey::Peers { is_complete: matches!(role, Role::MeshGateway | Role::TerminatingGateway) }
@@ -92,6 +95,14 @@ impl<'s> Imported<'s> {
         Some(self.meta?.server_names.first()?)
     }
 
+    /// Returns the name of its cluster in the metrics of a mesh gateway. Its server name has the name
+    /// that the peer uses for this cluster, which would be the wrong label.
+    pub(crate) fn gateway_metrics_name(&self) -> Option<String> {
+        let (service, rest) = self.server_name()?.split_once(".default.default.")?;
+        let (_, domain) = rest.split_once(".external.")?;
+        Some(format!("{service}.default.{}.external.{domain}", self.peer?.name))
+    }
+
     /// Returns the state of the knowledge about its endpoints.
     pub(crate) fn knowledge(&self) -> Knowledge {
         match self.peer {
@@ -155,7 +166,7 @@ pub(crate) fn chain(
     };
     DiscoveryChain {
         service_name: service.to_owned(),
-        datacenter: format!("external.{peer}"),
+        datacenter: format!("{DATACENTER_PREFIX}{peer}"),
         protocol: protocol.clone(),
         // A redirect to the same service has other settings, and so another cluster.
         customization_hash: "upstream".to_owned(),
@@ -167,6 +178,18 @@ pub(crate) fn chain(
         targets: BTreeMap::from([(service.to_owned(), target)]),
         ..DiscoveryChain::default()
     }
+}
+
+/// Returns a name for the metrics of a cluster, in which Envoy finds the labels of a target.
+pub(crate) fn metrics_name(snapshot: &Snapshot<'_>, cluster: &str, target: &ChainTarget) -> String {
+    let ChainTarget { peer, service, name, .. } = target;
+    let cluster = cluster.replace('.', "_");
+    if peer.is_empty() {
+        return format!("{cluster}~{name}");
+    }
+    let server_name = Imported::new(snapshot, peer, service).server_name();
+    let id = server_name.and_then(|it| it.rsplit('.').nth(1)).filter(|it| !it.is_empty());
+    format!("{cluster}~{service}.default.{peer}.external.{}.consul", id.unwrap_or("unknown"))
 }
 
 /// Returns the services of peers that the upstreams lead to, but that cannot be called.

@@ -18,6 +18,8 @@ use crate::settings::{Limits, UpstreamConfig};
 #[derive(Clone, Default)]
 pub(crate) struct TargetCluster<'s> {
     pub name: String,
+    /// Name in metrics, if it is another one.
+    pub metrics_name: Option<String>,
     /// Settings of its upstream, if it has one.
     pub config: Option<&'s UpstreamConfig>,
     pub protocol: Option<Protocol>,
