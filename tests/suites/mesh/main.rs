@@ -5,6 +5,7 @@
 mod gateways;
 mod grpc;
 mod hostile;
+mod instances;
 mod intentions;
 mod locality;
 mod nomad;

@@ -83,6 +83,9 @@ fn complete_proxy(proxy: &mut ProxySettings, service: &NodeService) {
     if proxy.local_service_port <= 0 {
         proxy.local_service_port = service.port.max(0);
     }
+    if proxy.local_service_port == 0 && proxy.local_service_socket_path.is_empty() {
+        proxy.local_service_socket_path.clone_from(&service.socket_path);
+    }
 }
 
 /// Returns the default checks of a sidecar: a TCP check of its port, and an alias check of its

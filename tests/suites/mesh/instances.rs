@@ -1,0 +1,39 @@
+//! Settings of an instance that decide how proxies reach it.
+
+use std::os::unix::net::UnixListener;
+
+use serde_json::json;
+use tests::proxies::{RunningEnvoy, connect};
+use tests::{Agent, Program, eventually};
+
+use crate::{GRPC, TIMEOUT};
+
+/// Starts the sidecar of a service `db`, which reaches `db` itself on port 9001. Its check is `ttl`.
+fn start_db(agent: &Agent, mut service: serde_json::Value, dir: &std::path::Path) -> RunningEnvoy {
+    let local = agent.address().to_string();
+    let upstream =
+        json!({"DestinationName": "db", "LocalBindAddress": local, "LocalBindPort": 9001});
+    service["Name"] = "db".into();
+    service["Connect"] = json!({"SidecarService": {
+        "Address": local, "Port": 21000, "Weights": {"Passing": 1, "Warning": 0},
+        "Checks": [{"CheckID": "ttl", "Name": "ttl", "TTL": "1h", "Status": "passing"}],
+        "Proxy": {"LocalServiceAddress": local, "Config": {"bind_address": local}, "Upstreams": [upstream]},
+    }});
+    agent.put("/v1/agent/service/register", &service.to_string());
+    RunningEnvoy::start(agent, "db", 19000, dir)
+}
+
+#[test]
+fn a_sidecar_inherits_the_socket_of_its_service() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let path = dir.path().join("db.sock");
+    let listener = UnixListener::bind(&path).expect("a socket");
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            std::thread::spawn(move || std::io::copy(&mut &stream, &mut &stream));
+        }
+    });
+    let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
+    let _db = start_db(&agent, json!({"SocketPath": path}), dir.path());
+    eventually("db answers", TIMEOUT, || connect(agent.address().port(9001)));
+}
