@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixListener;
 
 use serde_json::json;
-use tests::proxies::{RunningEnvoy, connect};
+use tests::proxies::{RunningEnvoy, connect, echo_at};
 use tests::{Agent, Program, eventually};
 
 use crate::{GRPC, TIMEOUT};
@@ -36,4 +36,17 @@ fn a_sidecar_inherits_the_socket_of_its_service() {
     let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
     let _db = start_db(&agent, json!({"SocketPath": path}), dir.path());
     eventually("db answers", TIMEOUT, || connect(agent.address().port(9001)));
+}
+
+#[test]
+fn an_instance_with_a_warning_and_the_weight_zero_gets_no_traffic() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
+    echo_at(agent.address().port(5000));
+    let _db = start_db(&agent, json!({"Port": 5000}), dir.path());
+    eventually("db answers", TIMEOUT, || connect(agent.address().port(9001)));
+    agent.put("/v1/agent/check/warn/ttl", "");
+    eventually("db gets no connections", TIMEOUT, || {
+        connect(agent.address().port(9001)).err().ok_or_else(String::new)
+    });
 }

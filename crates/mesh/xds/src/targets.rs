@@ -64,7 +64,7 @@ pub(crate) fn healthy_from<'s>(
 ) -> Vec<Endpoint<'s>> {
     let endpoint = |it: &'s Instance| {
         meter::charge(size_of::<Endpoint<'_>>());
-        if it.is_critical || (it.is_warning && only_passing) {
+        if it.is_critical || (it.is_warning && (only_passing || it.weight <= 0)) {
             return None;
         }
         let (host, port) = if is_remote { &it.remote } else { &it.local }.as_ref()?;
