@@ -318,3 +318,13 @@ fn the_status_says_why_a_route_is_not_used() {
     // An entry can be written as it was read.
     set_entry(&agent, &agent.get_json("/v1/config/api-gateway/edge"));
 }
+
+#[test]
+fn a_host_of_an_ingress_gateway_may_have_a_port() {
+    let services = json!([{"Name": "api", "Hosts": ["api.test:8080", "b.test", "b.test:8080"]}]);
+    let listeners = json!([{"Port": 8080, "Protocol": "http", "Services": services}]);
+    let edge =
+        Edge::start("ingress", &[entry("ingress-gateway", EDGE, json!({"Listeners": listeners}))]);
+    edge.until("http://b.test:8080/", &[], "api / 200");
+    assert_eq!(edge.get("http://api.test:8080/", &[]), "api / 200");
+}

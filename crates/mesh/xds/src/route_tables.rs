@@ -1,6 +1,6 @@
 //! Route tables of a proxy: one for each HTTP upstream, or for each HTTP listener of a gateway.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::Json;
 use model::entry::{HeaderMatch, HttpMatch};
@@ -36,6 +36,7 @@ pub(crate) fn routes<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
 
 fn of_gateway(listener: gateway::GatewayListener) -> Option<Json> {
     let Traffic::Requests { mut hosts, guards: _ } = listener.traffic else { return None };
+    remove_ports(&mut hosts);
     // Envoy rejects all routes for a domain that is repeated or has a line break.
     let mut taken = BTreeSet::new();
     hosts.retain_mut(|host| {
@@ -61,6 +62,28 @@ fn of_gateway(listener: gateway::GatewayListener) -> Option<Json> {
     // A `Host` header has the port, unless it is that of the protocol.
     let routes = json!({"name": listener.name, "ignore_port_in_host_matching": true});
     Some(with(routes, "virtual_hosts", hosts))
+}
+
+/// Removes the ports from domains, because Envoy compares a host without its port. A name that
+/// several virtual hosts have keeps its ports, so that none gets the requests for another.
+fn remove_ports(hosts: &mut [Json]) {
+    let name_of = |domain: &Json| {
+        let domain = domain.as_str().unwrap_or_default();
+        let parts = domain.split_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+        parts.map_or(domain, |(name, _)| name).to_lowercase()
+    };
+    let mut owners = BTreeMap::<String, usize>::new();
+    for host in hosts.iter() {
+        for name in list(host, "domains").iter().map(name_of).collect::<BTreeSet<_>>() {
+            *owners.entry(name).or_default() += 1;
+        }
+    }
+    for domain in hosts.iter_mut().filter_map(|host| host["domains"].as_array_mut()).flatten() {
+        let name = name_of(&*domain);
+        if owners.get(&name) == Some(&1) {
+            *domain = name.into();
+        }
+    }
 }
 
 /// Keeps `admin.test..` and `user@admin.test` away from the routes for all other hosts, because a
