@@ -12,6 +12,7 @@ mod nomad;
 mod peering;
 mod protections;
 mod random;
+mod rejections;
 mod settings;
 mod support;
 mod tenants;
@@ -182,7 +183,7 @@ fn unusual_paths_do_not_get_around_a_rule() {
 }
 
 #[test]
-fn a_rejected_listener_is_sent_once_and_shown() {
+fn a_rejected_listener_is_shown_and_delays_no_other_change() {
     let mesh = Mesh::start();
     let broken = json!({"Name": "builtin/lua", "Arguments": {"Listener": "inbound", "Script": "this is not Lua"}});
     let defaults = json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http", "EnvoyExtensions": [broken]});
@@ -196,10 +197,8 @@ fn a_rejected_listener_is_sent_once_and_shown() {
         }
         rendered => Err(rendered.to_string()),
     });
-    // Another change reaches the proxy, and the rejected listener does not come with it.
     set_intention(&mesh.agent, &json!({"Action": "deny"}));
     mesh.until("/", "403");
-    assert_eq!(mesh.api.metric("listener_manager.lds.update_rejected"), Ok(1));
     let mut repaired = defaults;
     repaired["EnvoyExtensions"] = json!([]);
     set_entry(&mesh.agent, &repaired);

@@ -57,6 +57,13 @@ pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which the token of a stream is checked again.
 pub const AUTHORIZE_INTERVAL: Duration = Duration::from_secs(30);
 
+/// First pause before rejected listeners and clusters are sent again.
+pub const RESEND_INTERVAL: Duration = Duration::from_secs(2);
+/// Longest such pause, as a multiple of the first.
+pub(crate) const RESEND_TICKS_MAX: u64 = 16;
+/// Number of failed retries after which the others wait for the end of the next pause.
+pub(crate) const RESEND_FAILURES_MAX: usize = 4;
+
 /// Interval between executions of a prepared query, and between requests for the datacenters.
 pub const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -13,7 +13,9 @@ use tokio::sync::Mutex;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tonic::{Code, Status};
 use xds::discovery::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
-use xds::limits::{AUTHORIZE_INTERVAL, HANDSHAKE_TIMEOUT, NAME_BYTES_MAX, REPORTS_MAX, TURN_LANES};
+use xds::limits::{
+    AUTHORIZE_INTERVAL, HANDSHAKE_TIMEOUT, NAME_BYTES_MAX, REPORTS_MAX, RESEND_INTERVAL, TURN_LANES,
+};
 use xds::{
     InputKey, Inputs, Kind, Limit, Proxy, Resource, Session, Snapshot, TooLarge, Value, Wanted,
     affected, leads_to_others, required_inputs,
@@ -150,7 +152,10 @@ async fn run(
     let mut authorization = interval(AUTHORIZE_INTERVAL);
     authorization.set_missed_tick_behavior(MissedTickBehavior::Delay);
     authorization.reset();
+    let mut retries = interval(RESEND_INTERVAL);
+    retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        let has_rejections = stream.session.state.rejections().next().is_some();
         tokio::select! {
             request = requests.next() => match request? {
                 Some(request) => stream.session.handle(request, &stream.token, &node.id)?,
@@ -162,6 +167,7 @@ async fn run(
                 stream.authorize().await?;
                 stream.must_follow |= stream.lacks_targets;
             }
+            _ = retries.tick(), if has_rejections => stream.session.state.tick(),
             Some(view) = views.recv() => stream.show(view).await,
         }
         stream.update(responses).await?;

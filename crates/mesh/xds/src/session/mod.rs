@@ -6,12 +6,17 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use model::EntryKind;
+
 use crate::discovery::{
     AnyMessage, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveredResource,
 };
-use crate::limits::{NAMES_MAX, REASON_BYTES_MAX, SESSION_BYTES_MAX, SESSION_ENTRY_BYTES};
+use crate::limits::{
+    NAMES_MAX, REASON_BYTES_MAX, RESEND_FAILURES_MAX, RESEND_TICKS_MAX, SESSION_BYTES_MAX,
+    SESSION_ENTRY_BYTES,
+};
 use crate::resource::{Kind, OnRejection, Resource, Version};
-use crate::secrets;
+use crate::{gateway, secrets};
 
 /// Subscription to all resources of a kind.
 const ALL: &str = "*";
@@ -56,13 +61,27 @@ struct Subscription {
     pending: Option<(String, Vec<String>)>,
     /// Rejections of the current version of a resource, and then of its replacements.
     rejected: BTreeMap<String, Vec<Rejection>>,
-    /// Resources of a rejected response, which are sent again one at a time to find the invalid
-    /// one.
-    suspects: BTreeSet<String>,
+    /// Halves of rejected responses, which are sent again to find the invalid resources. The last
+    /// one is next.
+    suspects: Vec<BTreeSet<String>>,
+    retries: Retries,
     /// Something may have changed since the last response.
     is_outdated: bool,
     /// The proxy does not finish its start before it gets a response, even an empty one.
     awaits_first: bool,
+}
+
+/// Retries of rejected versions. Each is sent alone, and changes nothing unless it is accepted.
+#[derive(Debug, Default)]
+struct Retries {
+    /// Calls of [`Session::tick`] since the last new rejection.
+    ticks: u64,
+    /// Versions to try. The last one is next.
+    queue: Vec<(String, Version)>,
+    /// Number of retries that may still fail before the next pause.
+    failures_left: usize,
+    /// The retry in the pending response.
+    pending: Option<(String, Version)>,
 }
 
 impl Subscription {
@@ -152,6 +171,16 @@ impl Session {
         }
     }
 
+    /// Schedules retries of rejected listeners and clusters, which depend on the ports and files of
+    /// the proxy's machine. Call it at each [`crate::limits::RESEND_INTERVAL`] while any are rejected.
+    pub fn tick(&mut self) {
+        for kind in [Kind::Cluster, Kind::Listener] {
+            if let Some(subscription) = self.subscriptions.get_mut(&kind) {
+                subscription.tick();
+            }
+        }
+    }
+
     /// Returns whether a response may be due.
     #[must_use]
     pub fn is_outdated(&self) -> bool {
@@ -237,6 +266,14 @@ impl Session {
     }
 }
 
+/// Returns whether a secret comes from a peer or a user, so that it may be invalid.
+fn is_foreign_secret(name: &str) -> bool {
+    let is_of = |kind: EntryKind| name.starts_with(&gateway::secret_name(kind, ""));
+    secrets::is_of_peer(name)
+        || is_of(EntryKind::InlineCertificate)
+        || is_of(EntryKind::FileSystemCertificate)
+}
+
 fn discovered(resource: Resource, type_url: &str) -> DiscoveredResource {
     let value = AnyMessage { type_url: type_url.to_owned(), value: resource.bytes };
     DiscoveredResource {
@@ -259,19 +296,26 @@ impl Subscription {
     ) -> Vec<(String, Rejection)> {
         let is_about = |(nonce, _): &mut (String, Vec<String>)| *nonce == request.response_nonce;
         let Some((_, sent)) = self.pending.take_if(is_about) else { return Vec::new() };
-        let Some(error) = &request.error_detail else { return Vec::new() };
-        self.is_outdated = true;
-        if matches!(kind, Kind::Filter | Kind::Routes) && sent.len() > 1 {
-            // Envoy stops at the first invalid one of these, and does not name it.
-            self.suspects.extend(sent);
+        if let Some((name, version)) = self.retries.pending.take() {
+            if request.error_detail.is_some() {
+                self.retries.failures_left = self.retries.failures_left.saturating_sub(1);
+            } else {
+                self.accept_retry(name, version);
+            }
             return Vec::new();
         }
-        // Envoy uses the valid resources of a response and names the others in the error.
-        let named: Vec<&String> =
-            sent.iter().filter(|name| error.message.contains(name.as_str())).collect();
-        let rejected = if named.is_empty() { sent.iter().collect() } else { named };
+        let Some(error) = &request.error_detail else { return Vec::new() };
+        self.is_outdated = true;
+        // The error does not reliably name the invalid resources, and Envoy may have skipped valid
+        // ones. Secrets are not repeated, because Envoy ignores one that it has seen.
+        if kind != Kind::Secret && sent.len() > 1 {
+            let halves = sent.chunks(sent.len().div_ceil(2)).rev();
+            self.suspects.extend(halves.map(|half| half.iter().cloned().collect::<BTreeSet<_>>()));
+            return Vec::new();
+        }
+        self.retries.ticks = 0;
         let mut rejections = Vec::new();
-        for name in rejected {
+        for name in &sent {
             if let Some(Some(version)) = self.known.get(name) {
                 let rejection = Rejection { version: *version, reason: error.message.clone() };
                 self.rejected.entry(name.clone()).or_default().push(rejection.clone());
@@ -279,6 +323,59 @@ impl Subscription {
             }
         }
         rejections
+    }
+
+    /// Starts a round of retries, after pauses that double up to a limit.
+    fn tick(&mut self) {
+        let retries = &mut self.retries;
+        retries.ticks += 1;
+        let is_due =
+            retries.ticks.is_power_of_two() || retries.ticks.is_multiple_of(RESEND_TICKS_MAX);
+        if !is_due || self.rejected.is_empty() {
+            return;
+        }
+        if retries.queue.is_empty() {
+            for (name, all) in &self.rejected {
+                retries.queue.extend(all.iter().rev().map(|it| (name.clone(), it.version)));
+            }
+        }
+        retries.failures_left = RESEND_FAILURES_MAX;
+        self.is_outdated = true;
+    }
+
+    /// Returns the next rejected resource or replacement to try again.
+    fn next_retry(&mut self, current: &[Resource]) -> Option<Resource> {
+        while self.retries.failures_left > 0 {
+            let (name, version) = self.retries.queue.pop()?;
+            let is_rejected = self
+                .rejected
+                .get(&name)
+                .is_some_and(|all| all.iter().any(|it| it.version == version));
+            if !is_rejected || !self.wants(&name) {
+                continue;
+            }
+            let mut form = current.iter().find(|it| it.name == name);
+            while let Some(resource) = form {
+                if resource.version == version {
+                    self.retries.pending = Some((name, version));
+                    return Some(resource.clone());
+                }
+                form = match &resource.on_rejection {
+                    OnRejection::Replace(next) => Some(&**next),
+                    OnRejection::Keep | OnRejection::Remove => None,
+                };
+            }
+        }
+        None
+    }
+
+    /// Forgets the rejections of a version that the proxy now has, and those of its replacements.
+    fn accept_retry(&mut self, name: String, version: Version) {
+        if let Some(all) = self.rejected.get_mut(&name) {
+            let earlier = all.iter().take_while(|it| it.version != version).count();
+            all.truncate(earlier);
+        }
+        self.known.insert(name, Some(version));
     }
 
     /// Returns what the proxy gets for a resource: the resource itself, or a replacement if the
@@ -309,20 +406,24 @@ impl Subscription {
                 .iter()
                 .any(|resource| resource.name == *name && Some(resource.version) == version)
         });
+        if let Some(resource) = self.next_retry(&current) {
+            return (vec![(resource, true)], Vec::new());
+        }
         let mut current: Vec<Resource> =
             current.into_iter().filter_map(|resource| self.accepted_form(resource)).collect();
-        while let Some(name) = self.suspects.pop_first() {
-            if let Some(resource) =
-                current.iter().find(|resource| resource.name == name && self.wants(&name))
-            {
-                self.known.insert(name, Some(resource.version));
-                return (vec![(resource.clone(), true)], Vec::new());
+        while let Some(group) = self.suspects.pop() {
+            let found =
+                current.iter().filter(|it| group.contains(&it.name) && self.wants(&it.name));
+            let found: Vec<(Resource, bool)> = found.map(|it| (it.clone(), true)).collect();
+            if !found.is_empty() {
+                self.known.extend(found.iter().map(|(it, _)| (it.name.clone(), Some(it.version))));
+                return (found, Vec::new());
             }
         }
         let names: BTreeSet<String> =
             current.iter().map(|resource| resource.name.clone()).collect();
-        // Envoy stops at the first invalid secret, so those of peers go last and one at a time.
-        let goes_alone = |it: &Resource| kind == Kind::Secret && secrets::is_of_peer(&it.name);
+        // Envoy stops at the first invalid secret, so foreign ones go last and one at a time.
+        let goes_alone = |it: &Resource| kind == Kind::Secret && is_foreign_secret(&it.name);
         current.sort_by_cached_key(goes_alone);
         let (mut changed, mut has_more) = (Vec::new(), false);
         for resource in current {

@@ -81,15 +81,14 @@ fn only_changes_are_sent_and_one_response_at_a_time() {
 }
 
 #[test]
-fn a_rejected_resource_is_sent_once_and_the_others_are_used() {
+fn a_rejected_resource_is_identified_and_the_others_are_used() {
     let mut stream = Stream::default();
     stream.set(Kind::Listener, &[("good", "1"), ("bad", "1")]);
     stream.subscribe(Kind::Listener, &[]);
-    assert!(
-        stream
-            .acknowledge(Kind::Listener, Some("Error adding/updating listener(s) bad: x"))
-            .is_empty()
-    );
+    let error = Some("Error adding/updating listener(s) bad: has the same address as good");
+    assert_eq!(stream.acknowledge(Kind::Listener, error), ["listener +good"]);
+    assert_eq!(stream.acknowledge(Kind::Listener, None), ["listener +bad"]);
+    assert!(stream.acknowledge(Kind::Listener, error).is_empty());
     let rejected: Vec<_> =
         stream.session.rejections().map(|(_, name, _)| name.to_owned()).collect();
     assert_eq!(rejected, ["bad"]);
@@ -197,7 +196,9 @@ fn names_and_rejections_have_a_limited_size() {
     let mut stream = Stream::default();
     stream.set(Kind::Cluster, &[("a", ""), ("b", "")]);
     stream.subscribe(Kind::Cluster, &[]);
-    stream.acknowledge(Kind::Cluster, Some(&"語".repeat(1 << 20)));
+    for _ in 0..3 {
+        stream.acknowledge(Kind::Cluster, Some(&"語".repeat(1 << 20)));
+    }
     let lengths = Vec::from_iter(stream.session.rejections().map(|(.., it)| it.reason.len()));
     assert_eq!(lengths, [REASON_BYTES_MAX; 2]);
     let subscribe = |number: usize| {
@@ -220,4 +221,25 @@ fn the_roots_of_each_peer_are_sent_alone_after_the_other_secrets() {
     assert!(stream.acknowledge(Kind::Secret, None).is_empty());
     let rejected: Vec<_> = stream.session.rejections().map(|(_, name, _)| name).collect();
     assert_eq!(rejected, ["peer/a/roots"]);
+}
+
+#[test]
+fn a_rejected_listener_is_retried_with_growing_pauses_until_it_is_accepted() {
+    let mut stream = Stream::default();
+    let listener =
+        Resource { on_rejection: OnRejection::Remove, ..resource(Kind::Listener, "a", "") };
+    stream.resources.insert(Kind::Listener, vec![listener]);
+    stream.subscribe(Kind::Listener, &[]);
+    assert_eq!(stream.acknowledge(Kind::Listener, Some("busy")), ["listener -a"]);
+    stream.acknowledge(Kind::Listener, None);
+    for tick in 1..=64 {
+        assert_eq!(stream.session.rejections().count(), 1);
+        stream.session.tick();
+        if [1, 2, 4, 8, 16, 32, 48, 64].contains(&tick) {
+            assert_eq!(stream.respond(), ["listener +a"]);
+            assert!(stream.acknowledge(Kind::Listener, (tick < 64).then_some("busy")).is_empty());
+        }
+        assert!(stream.respond().is_empty());
+    }
+    assert_eq!(stream.session.rejections().count(), 0);
 }
