@@ -328,3 +328,35 @@ fn a_host_of_an_ingress_gateway_may_have_a_port() {
     edge.until("http://b.test:8080/", &[], "api / 200");
     assert_eq!(edge.get("http://api.test:8080/", &[]), "api / 200");
 }
+
+#[test]
+fn an_api_gateway_uses_the_router_and_the_resolver_of_a_service() {
+    let rule = |way: &str, path: &str, filters: Value| json!({"Matches": [{"Path": {"Match": way, "Value": path}}], "Filters": filters, "Services": [{"Name": "api"}]});
+    let rules = [
+        rule("prefix", "/old/public", json!({})),
+        rule("regex", "/old/[0-9]+", json!({})),
+        rule("prefix", "/old/own/", json!({"URLRewrite": {"Path": "/rule/"}})),
+        rule("exact", "/never", json!({})),
+    ];
+    let route = json!({"Match": {"HTTP": {"PathPrefix": "/old/"}}, "Destination": {"PrefixRewrite": "/new/", "RequestTimeout": "60s"}});
+    let cookie = json!({"Field": "cookie", "FieldValue": "sticky", "CookieConfig": {"TTL": "1h"}});
+    let resolver = json!({"RequestTimeout": "200ms", "LoadBalancer": {"Policy": "ring_hash", "HashPolicies": [cookie]}});
+    let listeners = json!([{"Name": "plain", "Port": 8080, "Protocol": "http"}]);
+    let parents = json!([{"Kind": "api-gateway", "Name": EDGE}]);
+    let edge = Edge::start(
+        "api",
+        &[
+            entry("service-resolver", "api", resolver),
+            entry("service-router", "api", json!({"Routes": [route]})),
+            entry("api-gateway", EDGE, json!({"Listeners": listeners})),
+            entry("http-route", "shop", json!({"Parents": parents, "Rules": rules})),
+        ],
+    );
+    edge.until("http://x:8080/old/public/a", &[], "api /new/public/a 200");
+    edge.until("http://x:8080/old/7?a=b", &[], "api /new/7?a=b 200");
+    edge.until("http://x:8080/old/own/a", &[], "api /rule/a 200");
+    assert_eq!(edge.get("http://x:8080/old/private", &[]), " 404");
+    let response = edge.get("http://x:8080/old/7", &["--include"]);
+    assert!(response.contains("set-cookie: sticky="), "{response}");
+    edge.until("http://x:8080/never", &[], "upstream request timeout 504");
+}

@@ -24,7 +24,7 @@ use crate::intentions::{HTTP_FILTER, is_host};
 use crate::limits::{HOST_BYTES, RESULTS_PART};
 use crate::paths::{PathRule, query_spellings};
 use crate::snapshot::Snapshot;
-use crate::{jwt, meter, routes};
+use crate::{jwt, meter, nested_routes, routes};
 
 /// Name of the filter that checks the tokens which a route requires.
 const CLAIMS_FILTER: &str = "jwt_claims";
@@ -345,7 +345,7 @@ struct Rule {
     route: Json,
 }
 
-/// Returns the routes of a rule: one for each way to match it and for each group of its services.
+/// Returns the routes of a rule: those of each of its services, for each way to match it.
 fn envoy_routes(
     snapshot: &Snapshot<'_>,
     gateway: &ApiGateway,
@@ -365,21 +365,26 @@ fn envoy_routes(
     for condition in
         Some(&*rule.matches).filter(|matches| !matches.is_empty()).unwrap_or(&everything)
     {
-        for Group { services, filters, bound } in groups(services) {
-            let (destination, action) = (destination(rule, filters), action(snapshot, services));
+        for Share { service, bound } in shares(services) {
+            let destination = destination(rule, service.map(|it| &it.filters));
             let whole = conditions(condition, "").remove(0);
             for http in conditions(condition, &destination.prefix_rewrite) {
-                // The groups of a rule must stay in their order.
+                // The shares of a rule must stay in their order.
                 let rank = rank(if bound.is_some() { &whole } else { &http });
-                let mut route = match (refused, &action) {
-                    (Some(cause), _) => routes::response(&http, 501, cause),
-                    (None, None) => routes::response(&http, 503, "this route has no service"),
-                    (None, Some(action)) => routes::route(&http, &destination, action.clone()),
+                let compute = || match refused {
+                    Some(cause) => vec![routes::response(&http, 501, cause)],
+                    None => service
+                        .and_then(|it| service_routes(snapshot, it, &http, &destination))
+                        .unwrap_or_else(|| {
+                            vec![routes::response(&http, 503, "this route has no service")]
+                        }),
                 };
-                let fraction = |bound| json!({"default_value": {"numerator": bound, "denominator": "MILLION"}});
-                route["match"]["runtime_fraction"] = bound.map(fraction).into();
-                route["typed_per_filter_config"] = claims.as_ref().map(meter::copy).into();
-                all.push(Rule { rank, route });
+                for mut route in meter::scope(compute, |found| meter::sizes(found.as_slice())) {
+                    let fraction = |bound| json!({"default_value": {"numerator": bound, "denominator": "MILLION"}});
+                    route["match"]["runtime_fraction"] = bound.map(fraction).into();
+                    route["typed_per_filter_config"] = claims.as_ref().map(meter::copy).into();
+                    all.push(Rule { rank, route });
+                }
             }
         }
         if refused.is_some() || claims.is_some() {
@@ -441,33 +446,27 @@ fn claims(tokens: &[&JwtRequirement]) -> Option<Json> {
     Some(json!({ CLAIMS_FILTER: any("envoy.extensions.filters.http.rbac.v3.RBACPerRoute", rules) }))
 }
 
-/// Services of a rule that share a route of Envoy.
-struct Group<'j> {
-    services: &'j [HttpService],
-    /// Filters that replace those of the rule.
-    filters: Option<&'j RequestFilters>,
-    /// Millionths of the requests that go to this group or an earlier one; `None` for the only
-    /// group.
+/// The part of a rule's requests that goes to one service.
+struct Share<'e> {
+    /// `None` if the rule has no service.
+    service: Option<&'e HttpService>,
+    /// Millionths of the requests that go to this service or an earlier one; `None` for the only
+    /// share.
     bound: Option<u32>,
 }
 
-/// Returns one group with all services, unless some have filters that only a route can have.
-fn groups<'e>(services: &'e [HttpService]) -> Vec<Group<'e>> {
-    let needs_route = |HttpService { filters, .. }: &HttpService| {
-        set(filters.url_rewrite.as_ref()).is_some()
-            || set(filters.retry_filter.as_ref()).is_some()
-            || set(filters.timeout_filter.as_ref()).is_some()
-    };
-    if !services.iter().any(needs_route) {
-        return vec![Group { services, filters: None, bound: None }];
+/// Divides the requests of a rule by the weights of its services.
+fn shares<'e>(services: &'e [HttpService]) -> Vec<Share<'e>> {
+    if services.len() <= 1 {
+        return vec![Share { service: services.first(), bound: None }];
     }
     let (total, mut sum) = (services.iter().map(weight).sum::<f64>(), 0.0);
-    let group = |service: &'e HttpService| {
+    let share = |service: &'e HttpService| {
         sum += weight(service);
         let bound = Some((sum / total * 1e6).round() as u32);
-        Group { services: std::slice::from_ref(service), filters: Some(&service.filters), bound }
+        Share { service: Some(service), bound }
     };
-    services.iter().map(group).collect()
+    services.iter().map(share).collect()
 }
 
 fn set<T: Default + PartialEq>(filter: Option<&T>) -> Option<&T> {
@@ -617,24 +616,23 @@ fn header_changes(request: &RequestFilters, response: &ResponseFilters) -> Traff
     }
 }
 
-/// Returns where requests go; `None` without a service.
-fn action(snapshot: &Snapshot<'_>, services: &[HttpService]) -> Option<Json> {
-    let mut clusters = Vec::new();
-    // The shares of a service are hundredths of a percent.
-    let scale = (crate::limits::WEIGHTS_MAX
-        / (services.iter().map(weight).sum::<f64>() * 10_000.0))
-        .min(1.0);
-    for service in services {
-        let Some(chain) = snapshot.chain_of(&service.name) else { continue };
-        let weight = weight(service) * scale;
-        for (name, share, of_split) in routes::shares(chain) {
-            let mut cluster = json!({"name": name, "weight": (weight * share * 100.0).round()});
-            let changes = header_changes(&service.filters, &service.response_filters);
-            routes::add_header_changes(&mut cluster, &changes.then(&of_split));
-            clusters.push(cluster);
-        }
+/// Returns the routes that a sidecar has for a service, with the conditions and changes of a rule;
+/// `None` if it has none.
+fn service_routes(
+    snapshot: &Snapshot<'_>,
+    service: &HttpService,
+    http: &HttpMatch,
+    destination: &RouteDestination,
+) -> Option<Vec<Json>> {
+    let mut all = routes::routes_of(snapshot.chain_of(&service.name)?)?;
+    let (of_rule, mut of_service) = (routes::route(http, destination, json!({})), json!({}));
+    let changes = header_changes(&service.filters, &service.response_filters);
+    routes::add_header_changes(&mut of_service, &changes);
+    for route in &mut all {
+        nested_routes::append_header_changes(route, &of_service);
+        nested_routes::nest(route, &of_rule);
     }
-    (!clusters.is_empty()).then(|| json!({"weighted_clusters": {"clusters": clusters}}))
+    (!all.is_empty()).then_some(all)
 }
 
 #[cfg(test)]

@@ -38,6 +38,7 @@ mod knowledge;
 pub mod limits;
 mod listeners;
 mod mesh_gateway;
+mod nested_routes;
 mod output;
 mod overrides;
 mod paths;

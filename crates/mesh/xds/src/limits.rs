@@ -95,8 +95,6 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const HEADERS_KB_MAX: u64 = 8192;
 /// Longest server name for TLS that Envoy accepts, in bytes.
 pub(crate) const SERVER_NAME_MAX: usize = 255;
-/// Largest sum of the weights of a route. Envoy accepts 32 bits.
-pub(crate) const WEIGHTS_MAX: f64 = 1e9;
 /// Number of groups into which the hosts of a gateway are divided to find those that Envoy rejects.
 pub(crate) const HOST_GROUPS_MAX: usize = 16;
 /// Attempts of Envoy to choose an instance that a repeated request has not used yet.
