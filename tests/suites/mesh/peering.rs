@@ -1,5 +1,8 @@
 //! Traffic between peered clusters.
 
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+
 use serde_json::{Value, json};
 use tests::proxies::{RunningEnvoy, connect, echo_at, http_at, register};
 use tests::{Agent, Program, eventually};
@@ -139,6 +142,97 @@ fn the_accepting_cluster_reaches_a_service_behind_a_terminating_gateway() {
     eventually("web is denied", TIMEOUT, || {
         connect(east.address().port(9001)).err().ok_or_else(String::new)
     });
+}
+
+/// Runs a server that sends an ID on each connection and closes it.
+fn id_at(address: SocketAddr, id: &'static str) {
+    let listener = TcpListener::bind(address).expect("a free port");
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            // The caller may have disconnected.
+            let _ = stream.write_all(id.as_bytes());
+        }
+    });
+}
+
+/// Returns the ID of the instance that a new connection to the first upstream reaches.
+fn instance_id(agent: &Agent) -> Result<String, String> {
+    let read = || -> std::io::Result<String> {
+        let (mut stream, mut id) = (TcpStream::connect(agent.address().port(9001))?, [0; 2]);
+        stream.set_read_timeout(Some(TIMEOUT / 6))?;
+        stream.read_exact(&mut id)?;
+        Ok(String::from_utf8_lossy(&id).into_owned())
+    };
+    read().map_err(|error| error.to_string())
+}
+
+/// Checks that a peer follows the default subset of `api`, whose instances have the IDs `v1` and
+/// `v2`. `field` is the selector for these IDs.
+fn assert_default_subset(east: &Agent, west: &Agent, field: &str) {
+    let subset = |id: &str| json!({"Filter": format!("{field} == {id}")});
+    for id in ["v1", "v2"] {
+        let resolver =
+            json!({"DefaultSubset": id, "Subsets": {"v1": subset("v1"), "v2": subset("v2")}});
+        set_entry(east, &entry("service-resolver", "api", resolver));
+        eventually(&format!("only {id} answers"), TIMEOUT, || {
+            for _ in 0..10 {
+                let found = instance_id(west)?;
+                if found != id {
+                    return Err(found);
+                }
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_peer_reaches_only_the_default_subset() {
+    let ([east, west], dir) = (peered(), tempfile::tempdir().expect("a temporary folder"));
+    let local = east.address().to_string();
+    let _sidecars = [("v1", 5000_u16), ("v2", 5001)].map(|(id, port)| {
+        id_at(east.address().port(port), id);
+        let proxy = json!({"LocalServiceAddress": local, "Config": {"bind_address": local}});
+        let check = json!({"Name": "ttl", "TTL": "1h", "Status": "passing"});
+        let sidecar = json!({"Port": port + 16_000, "Proxy": proxy, "Checks": [check]});
+        let service = json!({"Name": "api", "ID": id, "Address": local, "Port": port, "Meta": {"id": id}, "Connect": {"SidecarService": sidecar}});
+        east.put("/v1/agent/service/register", &service.to_string());
+        let envoy = RunningEnvoy::start(&east, id, port + 14_000, dir.path());
+        eventually("the sidecar listens", TIMEOUT, || {
+            TcpStream::connect(east.address().port(port + 16_000)).map_err(|it| it.to_string())
+        });
+        envoy
+    });
+    export(&east, &["api"], "west");
+    register_web(&west, json!([{"DestinationName": "api", "DestinationPeer": "east"}]));
+    let _web = RunningEnvoy::start_as(&west, &["-proxy-id=web-proxy"], 19002, dir.path());
+    assert_default_subset(&east, &west, "Service.Meta.id");
+    let gateway = start_gateway(&east, "mesh", 8443, dir.path());
+    eventually("the gateway is used", TIMEOUT, || {
+        instance_id(&west)?;
+        let count = gateway.metric("tcp.mesh_gateway_peering.downstream_cx_total")?;
+        if count > 0 { Ok(()) } else { Err(gateway.log()) }
+    });
+    assert_default_subset(&east, &west, "Service.Meta.id");
+}
+
+#[test]
+fn a_peer_reaches_only_the_default_subset_behind_a_terminating_gateway() {
+    let ([east, west], dir) = (peered(), tempfile::tempdir().expect("a temporary folder"));
+    for (id, port) in [("v1", 5000_u16), ("v2", 5001)] {
+        id_at(east.address().port(port), id);
+        let instance = json!({"Node": "old", "Address": east.address().to_string(), "Service": {"Service": "api", "ID": id, "Port": port}});
+        east.put("/v1/catalog/register", &instance.to_string());
+    }
+    set_entry(
+        &east,
+        &entry("terminating-gateway", "terminating", json!({"Services": [{"Name": "api"}]})),
+    );
+    let _exit = start_gateway(&east, "terminating", 8444, dir.path());
+    export(&east, &["api"], "west");
+    register_web(&west, json!([{"DestinationName": "api", "DestinationPeer": "east"}]));
+    let _web = RunningEnvoy::start_as(&west, &["-proxy-id=web-proxy"], 19001, dir.path());
+    assert_default_subset(&east, &west, "Service.ID");
 }
 
 /// Returns a root with an unknown version of X.509, which servers accept and Envoy does not.

@@ -168,6 +168,8 @@ pub const EXPORTED_SERVICES_MAX: usize = 4096;
 
 /// Maximum number of exported instances per service.
 pub const EXPORTED_INSTANCES_MAX: usize = 10_000;
+/// Steps for selecting the default subset of an exported service; beyond them, it is empty.
+pub const EXPORTED_SUBSET_STEPS_MAX: u64 = 10_000_000;
 
 /// Number of instances after which a message to a peer ends. It is completed with the current
 /// service, and the remaining services follow in the next message.

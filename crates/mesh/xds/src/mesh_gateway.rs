@@ -57,18 +57,31 @@ fn imported<'s>(snapshot: &'s Snapshot<'_>) -> BTreeMap<&'s str, Imported<'s>> {
     all.filter_map(|service| Some((service.server_name()?, service))).collect()
 }
 
-/// Returns the clusters for the traffic of peers, by server name.
-fn peer_routes(snapshot: &Snapshot<'_>) -> BTreeMap<String, String> {
-    let mut routes: BTreeMap<_, _> =
-        imported(snapshot).into_keys().map(|name| (name.to_owned(), name.to_owned())).collect();
+/// Returns the server names for the traffic of peers. Those of exported services have that service.
+fn peer_routes<'s>(snapshot: &'s Snapshot<'_>) -> BTreeMap<String, Option<&'s str>> {
+    let mut routes: BTreeMap<String, Option<&'s str>> =
+        imported(snapshot).into_keys().map(|name| (name.to_owned(), None)).collect();
     for peer in &snapshot.peers {
-        routes.extend(peer.exported.iter().map(|service| {
-            let cluster =
-                snapshot.server_name("", service, &snapshot.proxy.datacenter).to_lowercase();
-            (PeerMeta::server_name(service, &peer.name, &snapshot.trust_domain), cluster)
-        }));
+        for service in &peer.exported {
+            let name = PeerMeta::server_name(service, &peer.name, &snapshot.trust_domain);
+            routes.insert(name, Some(service.as_str()));
+        }
     }
     routes
+}
+
+/// Returns the resolvers by their names in lowercase.
+fn resolvers<'s>(snapshot: &'s Snapshot<'_>) -> BTreeMap<String, &'s Entry> {
+    let all = snapshot.inputs.entries(EntryKind::ServiceResolver).iter().rev();
+    all.map(|it| (it.name.to_lowercase(), it)).collect()
+}
+
+/// Returns the cluster with the default subset of a local service.
+fn default_cluster(snapshot: &Snapshot<'_>, service: &str, resolver: Option<&Entry>) -> String {
+    let resolver = Resolver(resolver.and_then(Entry::decode).unwrap_or_default());
+    snapshot
+        .server_name(&resolver.0.default_subset, service, &snapshot.proxy.datacenter)
+        .to_lowercase()
 }
 
 fn other_datacenters(snapshot: &Snapshot<'_>) -> Vec<String> {
@@ -85,8 +98,7 @@ fn services<'s, T>(
     snapshot: &'s Snapshot<'_>,
     compute: impl Fn(&str, &Resolver) -> Vec<T> + Copy + 's,
 ) -> Vec<Part<'s, T>> {
-    let resolvers = snapshot.inputs.entries(EntryKind::ServiceResolver).iter().rev();
-    let resolvers: BTreeMap<_, _> = resolvers.map(|it| (it.name.to_lowercase(), it)).collect();
+    let resolvers = resolvers(snapshot);
     let part = |service: &'s String| {
         let entry = resolvers.get(&service.to_lowercase()).copied();
         Part::new(service, move || {
@@ -139,9 +151,14 @@ pub(crate) fn chains<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, Json>> {
         all.push(filters::tcp_proxy(snapshot, "mesh_gateway_peering", cluster));
         json!({"filter_chain_match": {"server_names": [name]}, "filters": all})
     };
-    let of_peers = peer_routes(snapshot)
-        .into_iter()
-        .map(|(name, cluster)| Part::new(&name.clone(), move || vec![of_peer(&name, &cluster)]));
+    let resolvers = resolvers(snapshot);
+    let of_peers = peer_routes(snapshot).into_iter().map(|(name, exported)| {
+        let resolver = exported.and_then(|it| resolvers.get(&it.to_lowercase()).copied());
+        Part::new(&name.clone(), move || {
+            let cluster = exported.map(|service| default_cluster(snapshot, service, resolver));
+            vec![of_peer(&name, cluster.as_deref().unwrap_or(&name))]
+        })
+    });
     let datacenters =
         other_datacenters(snapshot).into_iter().chain([snapshot.proxy.datacenter.clone()]);
     datacenters.map(|it| Part::new(&it.clone(), move || vec![chain(&it)])).chain(of_peers).collect()

@@ -107,7 +107,9 @@ pub(crate) fn chains<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, Json>> {
             |subset, callers| meter::scope(|| it.chain(subset, callers, &entry), meter::size);
         let local = it.resolver.all_subsets().map(|(subset, _)| chain(subset, Callers::Local));
         let of_peers = callers::callers(snapshot, it.service()).into_iter().skip(1);
-        local.chain(of_peers.map(|callers| chain("", callers))).collect()
+        local
+            .chain(of_peers.map(|callers| chain(it.resolver.0.default_subset.as_str(), callers)))
+            .collect()
     })
 }
 

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 
 use connect_ca::Identity;
-use model::entry::Protocol;
+use filter::Filter;
+use model::entry::{Protocol, ServiceResolver, Subset};
 use model::{
     CheckId, CheckServiceNode, EntryKind, ExportVersion, HealthCheck, ImportedService, NodeService,
     Open, PeerMeta, ProxySettings, ServiceKind, ServiceName, Status,
 };
 
 use state::{Instance, Source, View};
+
+use crate::filter_rows::HealthRow;
+use crate::limits::EXPORTED_SUBSET_STEPS_MAX;
 
 /// The exports to one peer.
 pub struct Exporter<'a> {
@@ -45,6 +49,53 @@ impl<'a> Exporter<'a> {
             .chain(self.view.gateway_instances(EntryKind::TerminatingGateway, service))
     }
 
+    /// Returns the subset that callers of a service reach, if it has one.
+    fn default_subset(&self, service: &str) -> Option<&'a Subset> {
+        let resolver = self.view.entry::<ServiceResolver>(service)?;
+        resolver.subsets.get(&resolver.default_subset)
+    }
+
+    /// Returns the mesh endpoints for the default subset of a service.
+    fn mesh_rows(&self, service: &ServiceName, rows_max: usize) -> Vec<CheckServiceNode> {
+        let mut proxies: Vec<_> = self.proxies(service).collect();
+        if proxies.is_empty() {
+            return Vec::new();
+        }
+        let Subset { filter: text, only_passing } =
+            self.default_subset(service).cloned().unwrap_or_default();
+        let mut instances: Vec<_> = self.view.instances_of(service).collect();
+        if !text.is_empty() {
+            let Ok(parsed) = Filter::parse(&text, &filter::HEALTH) else { return Vec::new() };
+            let parsed = parsed.with_steps_max(EXPORTED_SUBSET_STEPS_MAX);
+            // A terminating gateway selects the subset itself.
+            proxies.retain(|it| it.service.is_gateway() || parsed.matches(&HealthRow(&it.row())));
+            instances.retain(|it| parsed.matches(&HealthRow(&it.row())));
+            if parsed.is_exhausted() {
+                return Vec::new();
+            }
+        }
+        if self.gateways.is_empty() {
+            let direct = |proxy: &Arc<Instance>| {
+                let mut found = row(proxy);
+                if only_passing && !proxy.is_passing() {
+                    let check = check_of(proxy, &proxy.service, Status::Critical.into());
+                    found.checks = vec![Arc::new(check)].into();
+                }
+                found
+            };
+            return proxies.into_iter().take(rows_max).map(direct).collect();
+        }
+        let is_healthy = |it: &Arc<Instance>| {
+            let may_warn = !only_passing && it.service.weights.warning > 0;
+            it.is_passing() || (may_warn && !it.checks.iter().any(|check| check.is_critical()))
+        };
+        // A terminating gateway is healthy whatever is behind it.
+        let has_instance = instances.into_iter().any(is_healthy);
+        let is_up =
+            proxies.iter().any(|it| is_healthy(it) && (has_instance || !it.service.is_gateway()));
+        self.gateways.iter().take(rows_max).map(|it| in_front_of(service, it, is_up)).collect()
+    }
+
     /// Returns a version that changes whenever the result of [`Exporter::service`] does.
     #[must_use]
     pub fn version(&self, service: &ServiceName, protocol: &Open<Protocol>) -> ExportVersion {
@@ -54,6 +105,7 @@ impl<'a> Exporter<'a> {
                 &self.gateway_indexes,
                 protocol,
                 &self.trust_domain,
+                self.default_subset(service),
             );
             let digest = model::digest::sha256(serde_json::to_string(&parts).unwrap_or_default());
             digest.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
@@ -70,23 +122,7 @@ impl<'a> Exporter<'a> {
         protocol: &Open<Protocol>,
         rows_max: usize,
     ) -> ImportedService {
-        let proxies: Vec<_> = self.proxies(service).collect();
-        let mut mesh_instances: Vec<_> = if self.gateways.is_empty() || proxies.is_empty() {
-            proxies.into_iter().take(rows_max).map(|proxy| row(proxy)).collect()
-        } else {
-            let is_healthy =
-                |instance: &Arc<Instance>| !instance.checks.iter().any(|check| check.is_critical());
-            // A terminating gateway is healthy whatever is behind it.
-            let has_instance = self.view.instances_of(service).any(is_healthy);
-            let is_up = proxies
-                .iter()
-                .any(|it| is_healthy(it) && (has_instance || !it.service.is_gateway()));
-            self.gateways
-                .iter()
-                .take(rows_max)
-                .map(|gateway| in_front_of(service, gateway, is_up))
-                .collect()
-        };
+        let mut mesh_instances = self.mesh_rows(service, rows_max);
         let (trust_domain, datacenter) =
             (self.trust_domain.to_lowercase(), self.datacenter.to_owned());
         let meta = PeerMeta {
