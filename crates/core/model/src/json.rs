@@ -99,6 +99,12 @@ pub fn json_items(json: &[u8]) -> Option<Vec<&[u8]>> {
 
 struct Escaping(CompactFormatter);
 
+/// Returns whether a text has no byte that [`Escaping`] looks at, like most texts.
+fn is_plain(text: &[u8]) -> bool {
+    // Without an early exit, this compares many bytes at once.
+    !text.iter().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xe2 | 0xef))
+}
+
 impl Formatter for Escaping {
     fn write_string_fragment<W: ?Sized + Write>(
         &mut self,
@@ -106,12 +112,7 @@ impl Formatter for Escaping {
         fragment: &str,
     ) -> io::Result<()> {
         let bytes = fragment.as_bytes();
-        // Most texts contain none of these characters. Checking the whole text first compares many
-        // bytes at once.
-        if !bytes
-            .iter()
-            .fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xe2 | 0xef))
-        {
+        if is_plain(bytes) {
             return writer.write_all(bytes);
         }
         let mut written = 0;
