@@ -76,12 +76,7 @@ pub fn start_shell(environment: &Environment, node: &str) -> Result<()> {
         "spec": {
             "nodeSelector": {"kubernetes.io/hostname": node},
             "terminationGracePeriodSeconds": 0,
-            "containers": [{
-                "name": "shell",
-                "image": environment.shell_image,
-                "imagePullPolicy": "IfNotPresent",
-                "command": ["sleep", "86400"],
-            }],
+            "containers": [environment.shell("exec sleep 86400")],
         },
     });
     environment.kubectl.apply(&pod.to_string())?;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use serde_json::{Value, json};
 
 use crate::kubectl::Kubectl;
 use crate::measurements::Measurements;
@@ -63,6 +64,15 @@ impl Environment {
     /// Returns the path of a file in the repository.
     pub fn file(&self, path: &str) -> String {
         format!("../{path}")
+    }
+
+    /// Returns a container that runs a shell command. Without a CPU request, it would stall for
+    /// seconds whenever another pod of its node is busy.
+    pub fn shell(&self, line: &str) -> Value {
+        json!({
+            "name": "main", "image": self.shell_image, "imagePullPolicy": "IfNotPresent",
+            "command": ["sh", "-c", line], "resources": {"requests": {"cpu": "100m"}},
+        })
     }
 
     /// Prints the state of the cluster after a failure.

@@ -35,9 +35,7 @@ const ROUTE: &str = "timeout 10 wget -q -O - http://api/cgi-bin/route";
 
 /// Returns a Deployment whose pods run a shell command.
 fn deployment(environment: &Environment, name: &str, replicas: u8, line: &str) -> Value {
-    let mut container = json!({
-        "name": "main", "image": environment.shell_image, "imagePullPolicy": "IfNotPresent", "command": ["sh", "-c", line],
-    });
+    let mut container = environment.shell(line);
     if name == "api" {
         container["ports"] = json!([{"containerPort": 8080}]);
         container["readinessProbe"] = json!({"httpGet": {"path": "/cgi-bin/caller", "port": 8080}, "periodSeconds": 1, "timeoutSeconds": 5});
@@ -254,9 +252,7 @@ fn replaced_under_load(kubectl: &Kubectl) -> Result<()> {
 /// Returns a Job that calls once, on this node.
 fn job(environment: &Environment, namespace: &str, node: &str) -> Value {
     let call = ROUTE.replace("//api/", &format!("//api.{NAMESPACE}/"));
-    let container = json!({
-        "name": "main", "image": environment.shell_image, "imagePullPolicy": "IfNotPresent", "command": ["sh", "-c", call],
-    });
+    let container = environment.shell(&call);
     json!({
         "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "once", "namespace": namespace},
         "spec": {"backoffLimit": 0, "template": {

@@ -69,9 +69,7 @@ pub fn limited_to_nodes(environment: &Environment, namespace: &str) -> Result<()
 }
 
 fn pod(environment: &Environment, name: &str, node: &str) -> Value {
-    let container = json!({
-        "name": "main", "image": environment.shell_image, "imagePullPolicy": "IfNotPresent", "command": ["sh", "-c", SERVER],
-    });
+    let container = environment.shell(SERVER);
     json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": name, "namespace": NAMESPACE, "labels": {"app": name}},

@@ -45,9 +45,7 @@ pub fn addresses_of(pod: &Value) -> Vec<String> {
 }
 
 fn pod(environment: &Environment, [namespace, name]: [&str; 2], line: &str) -> Value {
-    let container = json!({
-        "name": "main", "image": environment.shell_image, "imagePullPolicy": "IfNotPresent", "command": ["sh", "-c", line],
-    });
+    let container = environment.shell(line);
     json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": namespace, "labels": {"app": name}},
         "spec": {"nodeName": NODE, "terminationGracePeriodSeconds": 1, "containers": [container]},

@@ -28,10 +28,8 @@ fn template(
 ) -> Value {
     let annotations: serde_json::Map<String, Value> =
         annotations.iter().map(|(name, value)| ((*name).to_owned(), (*value).into())).collect();
-    let container = json!({
-        "name": "main", "image": environment.shell_image, "imagePullPolicy": "IfNotPresent",
-        "command": ["sh", "-c", line], "ports": [{"containerPort": 8080}],
-    });
+    let mut container = environment.shell(line);
+    container["ports"] = json!([{"containerPort": 8080}]);
     json!({
         "metadata": {"labels": {"app": name}, "annotations": annotations},
         "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]},

@@ -52,6 +52,7 @@ spec:
           image: ${COREDNS_IMAGE}
           imagePullPolicy: Never
           args: [-conf, /etc/coredns/Corefile]
+          resources: {requests: {cpu: 100m}}
           volumeMounts: [{name: config, mountPath: /etc/coredns}]
           readinessProbe: {httpGet: {path: /ready, port: 8181}, periodSeconds: 1}
       volumes: [{name: config, configMap: {name: coredns}}]
