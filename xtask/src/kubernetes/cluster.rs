@@ -53,7 +53,8 @@ impl Cluster {
             .arg(format!("--mount={}", mounts::namespace(node).display()))
             .arg("--")
             .arg(program);
-        args(&mut command);
+        // Fewer garbage collections leave more CPU time for the tests.
+        args(command.env("GOGC", "300"));
         processes::start(&mut command, &self.layout.log(), name)
     }
 }
