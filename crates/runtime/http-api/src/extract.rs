@@ -76,6 +76,20 @@ pub(crate) fn token_of(state: &HttpState, query: &Query<'_>, headers: &HeaderMap
     secret.map_or_else(|| state.acl_resolver.tokens().default_token(), Token::new)
 }
 
+/// Returns whether a request has a token that is known to be valid. The agent's default token does
+/// not count, because anybody can use it.
+pub(crate) fn has_own_token(state: &HttpState, query: &str, headers: &HeaderMap) -> bool {
+    if !(headers.contains_key(TOKEN)
+        || headers.contains_key(AUTHORIZATION)
+        || query.contains("token="))
+    {
+        return false;
+    }
+    let token = token_of(state, &Query::parse(query).unwrap_or_default(), headers);
+    let resolver = &state.acl_resolver;
+    resolver.account(&token).is_some_and(|valid| valid != resolver.tokens().default_token())
+}
+
 impl Call<'_> {
     /// Returns the path after the pattern as text, which must not be empty.
     pub fn name(&self, missing: &'static str) -> Result<Cow<'_, str>, Failure> {

@@ -37,6 +37,11 @@ pub const READ_BYTES_MAX: usize = 8 * 1024 - 1;
 pub const UNVERIFIED_FREE_BYTES: usize = 12 * 1024;
 /// Maximum number of open connections.
 pub const CONNECTIONS_MAX: usize = 20_000;
+/// Maximum number of further connections, which wait for the end of another one or are refused.
+pub const ARRIVALS_MAX: usize = 256;
+/// Maximum number of connections that are closed for one demand for memory. Others may take what
+/// becomes free.
+pub const REPLACEMENTS_MAX: usize = 16;
 /// Maximum number of concurrent requests on one HTTP/2 connection. Go clients open another
 /// connection for more.
 pub const HTTP2_STREAMS_MAX: u32 = 1000;

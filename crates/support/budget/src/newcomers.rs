@@ -21,7 +21,7 @@ pub struct NewcomerLimits {
     pub per_address: usize,
     /// Maximum number of connections.
     pub total: usize,
-    /// Time within which a connection must authenticate.
+    /// Time within which a connection must authenticate; [`Duration::MAX`] for no limit.
     pub time: Duration,
 }
 
@@ -36,11 +36,18 @@ pub struct Newcomers {
 struct Open {
     last_number: u64,
     total: usize,
-    by_address: HashMap<IpAddr, BTreeMap<u64, CancellationToken>>,
+    by_address: HashMap<IpAddr, BTreeMap<u64, Signals>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Signals {
+    replaced: CancellationToken,
+    /// The connection has ended or authenticated.
+    left: CancellationToken,
 }
 
 impl Open {
-    fn remove(&mut self, address: IpAddr, number: u64) -> Option<CancellationToken> {
+    fn remove(&mut self, address: IpAddr, number: u64) -> Option<Signals> {
         let of_address = self.by_address.get_mut(&address)?;
         let removed = of_address.remove(&number)?;
         if of_address.is_empty() {
@@ -52,14 +59,19 @@ impl Open {
 
     /// Returns the connection that a new one from this address replaces, if a limit is reached.
     fn replaced_by(&self, address: IpAddr, limits: NewcomerLimits) -> Option<(IpAddr, u64)> {
-        let (address, connections) = match self.by_address.get_key_value(&address) {
-            Some(own) if own.1.len() >= limits.per_address => own,
-            _ if self.total < limits.total => return None,
-            _ => self
-                .by_address
-                .iter()
-                .max_by_key(|(_, open)| (open.len(), Reverse(open.keys().next())))?,
-        };
+        match self.by_address.get(&address) {
+            Some(own) if own.len() >= limits.per_address => Some((address, *own.keys().next()?)),
+            _ if self.total < limits.total => None,
+            _ => self.next_to_replace(),
+        }
+    }
+
+    /// Returns the oldest connection of the address that has the most.
+    fn next_to_replace(&self) -> Option<(IpAddr, u64)> {
+        let (address, connections) = self
+            .by_address
+            .iter()
+            .max_by_key(|(_, open)| (open.len(), Reverse(open.keys().next())))?;
         Some((*address, *connections.keys().next()?))
     }
 }
@@ -70,8 +82,8 @@ pub struct Newcomer {
     all: Arc<Newcomers>,
     address: IpAddr,
     number: u64,
-    deadline: Instant,
-    replaced: CancellationToken,
+    deadline: Option<Instant>,
+    signals: Signals,
     is_authenticated: AtomicBool,
 }
 
@@ -82,26 +94,39 @@ impl Newcomers {
         Arc::new(Self { limits, open: Mutex::default() })
     }
 
+    /// Dismisses the oldest connection of the address that has the most, and waits until its
+    /// [`Newcomer`] is dropped or has authenticated after all. Returns false if there is none.
+    pub async fn dismiss_one(&self) -> bool {
+        let removed = {
+            let mut open = self.open.lock();
+            open.next_to_replace().and_then(|(address, number)| open.remove(address, number))
+        };
+        let Some(signals) = removed else { return false };
+        signals.replaced.cancel();
+        signals.left.cancelled().await;
+        true
+    }
+
     /// Adds a connection. Its task must end when [`Newcomer::dismissed`] returns.
     #[must_use]
     pub fn admit(self: &Arc<Self>, address: IpAddr) -> Newcomer {
         let mut open = self.open.lock();
         if let Some((address, number)) = open.replaced_by(address, self.limits)
-            && let Some(replaced) = open.remove(address, number)
+            && let Some(signals) = open.remove(address, number)
         {
-            replaced.cancel();
+            signals.replaced.cancel();
         }
         open.last_number += 1;
         open.total += 1;
-        let (number, replaced) = (open.last_number, CancellationToken::new());
-        open.by_address.entry(address).or_default().insert(number, replaced.clone());
-        let (all, deadline) = (Arc::clone(self), Instant::now() + self.limits.time);
+        let (number, signals) = (open.last_number, Signals::default());
+        open.by_address.entry(address).or_default().insert(number, signals.clone());
+        let (all, deadline) = (Arc::clone(self), Instant::now().checked_add(self.limits.time));
         Newcomer {
             all,
             address,
             number,
             deadline,
-            replaced,
+            signals,
             is_authenticated: AtomicBool::new(false),
         }
     }
@@ -124,8 +149,12 @@ impl Newcomer {
     /// Waits until the time is over or a newer connection replaces this one. Never returns once it
     /// has authenticated.
     pub async fn dismissed(&self) {
-        // Both causes have the same effect.
-        let _ = timeout_at(self.deadline, self.replaced.cancelled()).await;
+        if let Some(deadline) = self.deadline {
+            // Both causes have the same effect.
+            let _ = timeout_at(deadline, self.signals.replaced.cancelled()).await;
+        } else {
+            self.signals.replaced.cancelled().await;
+        }
         if self.is_authenticated() {
             std::future::pending::<()>().await;
         }
@@ -133,6 +162,7 @@ impl Newcomer {
 
     fn leave(&self) {
         self.all.open.lock().remove(self.address, self.number);
+        self.signals.left.cancel();
     }
 }
 
@@ -157,11 +187,14 @@ mod tests {
         let (honest, authenticated) = (from(1), from(2));
         authenticated.authenticate();
         let flood: Vec<Newcomer> = (0..100).map(|number| from(2 + number % 2)).collect();
-        assert!(!honest.replaced.is_cancelled() && !authenticated.replaced.is_cancelled());
-        assert_eq!(flood.iter().filter(|it| !it.replaced.is_cancelled()).count(), 4);
+        assert!(
+            !honest.signals.replaced.is_cancelled()
+                && !authenticated.signals.replaced.is_cancelled()
+        );
+        assert_eq!(flood.iter().filter(|it| !it.signals.replaced.is_cancelled()).count(), 4);
         drop((honest, flood));
         let flood: Vec<Newcomer> = (0..100).map(|_| from(2)).collect();
-        assert_eq!(flood.iter().position(|it| !it.replaced.is_cancelled()), Some(97));
+        assert_eq!(flood.iter().position(|it| !it.signals.replaced.is_cancelled()), Some(97));
         drop(flood);
         assert!(all.open.lock().by_address.is_empty());
     }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 
 use axum::body::Body;
-use budget::Transit;
+use budget::{Newcomer, Transit};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use http::header::CONNECTION;
@@ -30,8 +30,9 @@ impl Server {
         mut stream: S,
         received: Bytes,
         peer: Option<SocketAddr>,
+        newcomer: Option<&Newcomer>,
     ) {
-        if let Err(error) = self.serve_requests(&mut stream, received, peer).await {
+        if let Err(error) = self.serve_requests(&mut stream, received, peer, newcomer).await {
             tracing::debug!(%error, ?peer, "HTTP connection ended");
             let cause = error.source().and_then(|it| it.downcast_ref::<io::Error>());
             if cause.is_some_and(|it| it.kind() == io::ErrorKind::OutOfMemory) {
@@ -48,6 +49,7 @@ impl Server {
         stream: &mut S,
         received: Bytes,
         peer: Option<SocketAddr>,
+        newcomer: Option<&Newcomer>,
     ) -> hyper::Result<()> {
         let memory = Transit::get().heads.open(peer.map(|it| it.ip()));
         let (stream, progress) = Escaping::new(stream, received, memory);
@@ -55,6 +57,7 @@ impl Server {
         // Each poll locks the token, so each connection has its own.
         let stop = &self.stop.child_token();
         let service = service_fn(move |request: Request<Incoming>| {
+            self.recognize(&request, newcomer);
             progress.report_body(request.body().size_hint().exact());
             progress.set_waiting(is_blocking(&request) && request.body().is_end_stream());
             self.handle(request.map(Body::new), peer).map(|mut answer| {

@@ -6,16 +6,17 @@ mod raw_target;
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
 use backend::connection_limit::ConnectionLimiter;
-use budget::{Transit, Trust};
+use budget::{Charge, MemoryBudget, Newcomer, NewcomerLimits, Newcomers, Transit, Trust};
 use bytes::BytesMut;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, Either, Map};
+use futures::future::{BoxFuture, Either, Map, select};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
 use hyper::body::Body as _;
@@ -28,10 +29,11 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::extract::{Client, token_of};
+use super::extract::{Client, has_own_token, token_of};
 use super::limits::{
-    CONNECTION_BYTES, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT,
-    LINGER_BYTES_MAX, LINGER_WAIT, REFUSAL_WAIT, REFUSALS_MAX, STOP_WAIT, TLS_CONNECTION_BYTES,
+    ARRIVALS_MAX, CONNECTION_BYTES, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT,
+    LINGER_BYTES_MAX, LINGER_WAIT, REFUSAL_WAIT, REFUSALS_MAX, REPLACEMENTS_MAX, STOP_WAIT,
+    TLS_CONNECTION_BYTES,
 };
 use super::query::Query;
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
@@ -57,6 +59,10 @@ pub fn serve(
             let query = Query::parse(uri.query().unwrap_or_default()).unwrap_or_default();
             shared.acl_resolver.account(&token_of(&shared, &query, headers))
         });
+        let shared = Arc::clone(&state);
+        let has_token: HasToken = Box::new(move |uri, headers| {
+            has_own_token(&shared, uri.query().unwrap_or_default(), headers)
+        });
         let trust: TrustOf = Box::new(move |uri, headers| {
             let query = Query::parse(uri.query().unwrap_or_default()).unwrap_or_default();
             let (resolver, token) = (state.acl_resolver.clone(), token_of(&state, &query, headers));
@@ -64,8 +70,12 @@ pub fn serve(
         });
         let waits =
             Timeouts { head: configured.head_timeout.unwrap_or(HEAD_WAIT), stop: STOP_WAIT };
-        let server =
-            Server { configured, account, ..Server::new(handler, trust, limiter, waits, stop) };
+        let server = Server {
+            configured,
+            account,
+            has_token,
+            ..Server::new(handler, trust, limiter, waits, stop)
+        };
         Arc::new(server).run(listeners).await
     })
 }
@@ -97,11 +107,22 @@ type TrustOf = Box<dyn Fn(&Uri, &HeaderMap) -> BoxFuture<'static, Trust> + Send 
 /// Function that returns the [account](backend::authentication::account) of a request's caller.
 type AccountOf = Box<dyn Fn(&Uri, &HeaderMap) -> Option<model::Token> + Send + Sync>;
 
+/// Function that returns whether a request has a valid token of its own.
+type HasToken = Box<dyn Fn(&Uri, &HeaderMap) -> bool + Send + Sync>;
+
 struct Server {
     handler: Handler,
     trust: TrustOf,
     account: AccountOf,
+    has_token: HasToken,
+    /// Limit of all accepted connections.
     connections: Arc<Semaphore>,
+    /// Limit of the TCP connections that are served.
+    places: Semaphore,
+    /// Budget for the buffers of connections.
+    memory: Arc<MemoryBudget>,
+    /// TCP connections that have never had a valid token. Only a lack of room closes them.
+    newcomers: Arc<Newcomers>,
     /// Limit of the refused connections that are still open.
     refusals: Semaphore,
     limiter: Arc<ConnectionLimiter>,
@@ -123,7 +144,15 @@ impl Server {
             handler,
             trust,
             account: Box::new(|_, _| None),
-            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            has_token: Box::new(|_, _| false),
+            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX + ARRIVALS_MAX)),
+            places: Semaphore::new(CONNECTIONS_MAX),
+            memory: Arc::clone(&Transit::get().connections),
+            newcomers: Newcomers::new(NewcomerLimits {
+                per_address: usize::MAX,
+                total: usize::MAX,
+                time: Duration::MAX,
+            }),
             refusals: Semaphore::new(REFUSALS_MAX),
             limiter,
             waits,
@@ -170,11 +199,10 @@ impl Server {
 
     async fn serve_accepted(self: Arc<Self>, accepted: Accepted, permit: OwnedSemaphorePermit) {
         let _permit = permit;
-        let mut memory = Transit::get().connections.open(None);
         match accepted {
             // Unix sockets are protected by their permissions and have no client address for the
             // connection limit.
-            Accepted::Unix(stream) => self.serve_connection(stream, None).await,
+            Accepted::Unix(stream) => self.serve_connection(stream, None, None).await,
             Accepted::Tcp(stream, peer, tls) => {
                 let Some(_permit) = self.limiter.take(peer.ip()) else {
                     // The rejection is not encrypted even if TLS is enabled, because a handshake
@@ -182,41 +210,90 @@ impl Server {
                     Box::pin(refuse(stream, &self.refusals, TOO_MANY)).await;
                     return;
                 };
-                if !memory.add(CONNECTION_BYTES + tls.as_ref().map_or(0, |_| TLS_CONNECTION_BYTES))
-                {
+                let bytes = CONNECTION_BYTES + tls.as_ref().map_or(0, |_| TLS_CONNECTION_BYTES);
+                let take = || Some((self.places.try_acquire().ok()?, self.take_memory(bytes)?));
+                let Some(room) = self.make_room(take).await else {
                     Box::pin(refuse(stream, &self.refusals, NO_MEMORY)).await;
                     return;
-                }
+                };
                 if let Err(error) = stream.set_nodelay(true) {
                     tracing::debug!(%error, %peer, "cannot set TCP_NODELAY");
                 }
-                match tls {
-                    None => self.serve_connection(stream, Some(peer)).await,
-                    // Boxed, because a TLS connection needs five times the memory, which would
-                    // otherwise be reserved for all connections.
-                    Some(tls) => Box::pin(self.serve_tls(stream, peer, &tls)).await,
+                let newcomer = self.newcomers.admit(peer.ip());
+                // Dropped before `newcomer`, whose end tells a new connection that there is room.
+                let _room = room;
+                let served = pin!(async {
+                    match tls {
+                        None => self.serve_connection(stream, Some(peer), Some(&newcomer)).await,
+                        // Boxed, because a TLS connection needs five times the memory, which would
+                        // otherwise be reserved for all connections.
+                        Some(tls) => Box::pin(self.serve_tls(stream, peer, &tls, &newcomer)).await,
+                    }
+                });
+                if let Either::Left(_) = select(pin!(newcomer.dismissed()), served).await {
+                    tracing::debug!(%peer, "closed an HTTP connection without a token to make room");
                 }
             }
         }
     }
 
-    async fn serve_tls(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr, tls: &AgentTls) {
+    fn take_memory(&self, bytes: usize) -> Option<Charge> {
+        let mut memory = self.memory.open(None);
+        memory.add(bytes).then_some(memory)
+    }
+
+    /// Closes connections that have never had a valid token until `take` succeeds. It waits for the
+    /// end of each, so the limits hold at all times.
+    async fn make_room<T>(&self, take: impl Fn() -> Option<T>) -> Option<T> {
+        for _ in 0..REPLACEMENTS_MAX {
+            if let Some(room) = take() {
+                return Some(room);
+            }
+            if !self.newcomers.dismiss_one().await {
+                break;
+            }
+        }
+        take()
+    }
+
+    /// Protects a connection from being replaced if this request has a valid token.
+    fn recognize<T>(&self, request: &Request<T>, newcomer: Option<&Newcomer>) {
+        if let Some(newcomer) = newcomer
+            && !newcomer.is_authenticated()
+            && (self.has_token)(request.uri(), request.headers())
+        {
+            newcomer.authenticate();
+        }
+    }
+
+    async fn serve_tls(
+        self: &Arc<Self>,
+        stream: TcpStream,
+        peer: SocketAddr,
+        tls: &AgentTls,
+        newcomer: &Newcomer,
+    ) {
         match tls.accept_https(stream).await {
-            Ok(stream) => self.serve_connection(stream, Some(peer)).await,
+            Ok(stream) => self.serve_connection(stream, Some(peer), Some(newcomer)).await,
             Err(reason) => tracing::debug!(%reason, %peer, "TLS handshake failed"),
         }
     }
 
-    async fn serve_connection<S: Wire>(self: &Arc<Self>, mut stream: S, peer: Option<SocketAddr>) {
+    async fn serve_connection<S: Wire>(
+        self: &Arc<Self>,
+        mut stream: S,
+        peer: Option<SocketAddr>,
+        newcomer: Option<&Newcomer>,
+    ) {
         let mut received = BytesMut::new();
         if !self.read_start(&mut stream, &mut received).await {
             return;
         }
         if received.starts_with(http2::PREFACE) {
             // Boxed, to keep the memory use of other connections small.
-            Box::pin(self.serve_http2(stream, &received, peer)).await;
+            Box::pin(self.serve_http2(stream, &received, peer, newcomer)).await;
         } else {
-            self.serve_http1(stream, received.freeze(), peer).await;
+            self.serve_http1(stream, received.freeze(), peer, newcomer).await;
         }
     }
 

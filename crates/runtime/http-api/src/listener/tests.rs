@@ -96,6 +96,38 @@ async fn too_many_connections_of_one_client_are_refused_with_a_reason() {
 }
 
 #[tokio::test]
+async fn a_connection_that_does_not_fit_replaces_the_oldest_without_a_token() {
+    const WITH_TOKEN: &[u8] = b"GET /ok HTTP/1.1\r\nHost: x\r\nTrusted: yes\r\n\r\n";
+    let three = 3 * CONNECTION_BYTES + crate::limits::HTTP2_CONNECTION_BYTES;
+    for (places, bytes) in [(3, usize::MAX), (CONNECTIONS_MAX, three)] {
+        let server = server(ok_router(), 0, WAITS, CancellationToken::new());
+        let mut server = Arc::into_inner(server).expect("the only reference");
+        server.has_token = Box::new(|_, headers| headers.contains_key("trusted"));
+        server.places = Semaphore::new(places);
+        server.memory = MemoryBudget::new(usize::MAX, bytes);
+        let any = SocketAddr::from(([127, 0, 0, 1], 0));
+        let listeners = bind(&[any], None).expect("a free port");
+        let address = listeners[0].local_addr().expect("bound");
+        tokio::spawn(Arc::new(server).run(listeners));
+
+        let mut trusted = connect(address, WITH_TOKEN).await;
+        read_ok(&mut trusted).await;
+        let mut oldest = connect(address, http2::PREFACE).await;
+        oldest.read_u8().await.expect("the settings of the server");
+        let mut younger = connect(address, OK).await;
+        read_ok(&mut younger).await;
+
+        read_ok(&mut connect(address, OK).await).await;
+        let end = timeout(WAITS.head / 2, oldest.read_to_end(&mut Vec::new())).await;
+        assert!(end.is_ok(), "the oldest connection without a token is still open");
+        for mut stream in [trusted, younger] {
+            stream.write_all(OK).await.expect("connected");
+            read_ok(&mut stream).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_refusal_is_sent_after_the_request_has_begun() {
     let (mut client, stream) = tokio::io::duplex(4096);
     let refusals = Semaphore::new(1);
@@ -277,7 +309,7 @@ async fn through_pipe(router: Router, capacity: usize, requests: &str) -> String
     let (written, read, ()) = tokio::join!(
         writer.write_all(requests.as_bytes()),
         reader.read_to_string(&mut text),
-        server.serve_connection(stream, None)
+        server.serve_connection(stream, None, None)
     );
     assert!(written.is_ok() && read.is_ok());
     text
@@ -318,7 +350,7 @@ async fn a_blocking_query_does_not_cut_an_earlier_response_that_is_still_being_s
         client.read_to_string(&mut text).await?;
         client.shutdown().await
     };
-    tokio::join!(exchange, server.serve_connection(stream, None)).0.expect("connected");
+    tokio::join!(exchange, server.serve_connection(stream, None, None)).0.expect("connected");
     assert!(text.contains("e!HTTP/1.1 200") && text.contains("[w]"));
 }
 

@@ -16,7 +16,7 @@ use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use backend::connection_limit::{ConnectionPermit, PARTS_PER_CONNECTION};
 use budget::limits::{REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
-use budget::{Exhausted, Share, Transit, Trust};
+use budget::{Exhausted, Newcomer, Share, Transit, Trust};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use http::header::{HeaderValue, VARY};
@@ -58,11 +58,12 @@ impl Server {
         stream: S,
         received: &[u8],
         peer: Option<SocketAddr>,
+        newcomer: Option<&Newcomer>,
     ) {
-        let mut memory = Transit::get().connections.open(None);
-        if !memory.add(HTTP2_CONNECTION_BYTES) {
+        let Some(_memory) = self.make_room(|| self.take_memory(HTTP2_CONNECTION_BYTES)).await
+        else {
             return tracing::debug!(?peer, "no memory for an HTTP/2 connection");
-        }
+        };
         // Each request holds a receiver, and changes the value when it starts.
         let activity = watch::Sender::new(());
         let (server, requests) = (Arc::clone(self), activity.clone());
@@ -76,7 +77,8 @@ impl Server {
             flooded: flooded.clone(),
             unsent: watch::Sender::new(0),
         });
-        let service = service_fn(move |request| {
+        let service = service_fn(move |request: Request<Incoming>| {
+            server.recognize(&request, newcomer);
             let (server, active) = (Arc::clone(&server), requests.subscribe());
             requests.send_replace(());
             let shared = Arc::clone(&shared);
