@@ -326,3 +326,38 @@ fn failover_passes_a_datacenter_only_when_its_instances_are_dead() {
     });
     assert_failover(&one, two, &json!({"Service": "api", "Datacenter": "dc2"}));
 }
+
+#[test]
+fn slow_requests_do_not_close_the_only_failover_target_with_instances() {
+    let ([east, west], dir) = (peered(), tempfile::tempdir().expect("a temporary folder"));
+    for agent in [&east, &west] {
+        set_entry(
+            agent,
+            &entry("proxy-defaults", "global", json!({"Config": {"protocol": "http"}})),
+        );
+    }
+    http_at(east.address().port(5000), "api");
+    register(&east, "api", 5000, 21000, &[]);
+    let _api = RunningEnvoy::start(&east, "api", 19000, dir.path());
+    export(&east, &["api"], "west");
+    let targets = json!([{"Service": "api", "Peer": "east"}, {"Service": "spare"}]);
+    let resolver = json!({"RequestTimeout": "2s", "Failover": {"*": {"Targets": targets}}});
+    set_entry(&west, &entry("service-resolver", "none", resolver));
+    register_web(&west, json!([{"DestinationName": "none"}]));
+    let web = RunningEnvoy::start_as(&west, &["-proxy-id=web-proxy"], 19001, dir.path());
+    let upstream = west.address().port(9001);
+    until_response(upstream, "/", &[], "200 api /");
+    eventually("the endpoint is ejected", TIMEOUT, || {
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| crate::response(upstream, "/never", &[]));
+            }
+        });
+        match web.metric("cluster.failover-target~1~.*ejections_active")? {
+            0 => Err("no ejection".to_owned()),
+            _ => Ok(()),
+        }
+    });
+    // A slow machine may cause another timeout.
+    assert_ne!(crate::response(upstream, "/", &[]), Ok("503".to_owned()));
+}

@@ -6,7 +6,7 @@
 use model::Json;
 
 /// Time for which an endpoint is left out after failed connections. It is short and does not grow,
-/// because the later targets may have no instances.
+/// so that traffic returns soon.
 const EJECTION_TIME: &str = "10s";
 /// Interval of probes, and of Envoy's search for ejections that have ended.
 const INTERVAL: &str = "2s";
@@ -36,6 +36,9 @@ impl Knowledge {
                 "base_ejection_time": EJECTION_TIME,
                 "max_ejection_time": EJECTION_TIME,
             });
+            // Timeouts of requests count too, so ejected endpoints may work. With a threshold
+            // above 0, Envoy calls them if no target has others.
+            cluster["common_lb_config"] = json!({"healthy_panic_threshold": {"value": 1.0}});
         }
         match self {
             // The other cluster checks its instances, which is cheaper than probes of all callers.
