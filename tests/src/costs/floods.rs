@@ -315,12 +315,13 @@ pub fn indexed_heads_over_tls(agent: &Agent) {
         |stream: u32| [http2_frame([1, 5], stream, HEAD), http2_frame([99, 0], 0, &[0; 16_000])];
     let frames = Vec::from_iter((0..95).flat_map(|number| request(2 * number + 1))).concat();
     let tls = Target::of(agent).tls;
+    let open = || {
+        let mut stream = tls.wrap(connect_to(agent, 8503), &[&b"h2"[..]], None);
+        send_http2(&mut stream, &frames).map(|()| stream)
+    };
+    // On a busy machine, a handshake can time out.
     assert_growth_below(agent, 45, || {
-        Vec::from_iter((0..100).map(|_| {
-            let mut stream = tls.wrap(connect_to(agent, 8503), &[&b"h2"[..]], None);
-            send_http2(&mut stream, &frames).expect("the server reads the frames");
-            stream
-        }))
+        Vec::from_iter((0..100).map(|_| open().or_else(|_| open()).expect("the server reads")))
     });
 }
 

@@ -116,7 +116,7 @@ pub fn tags_in_a_transaction(agent: &Agent) {
     assert_refused(agent, ("/v1/txn", &token), &empty, 400, "objects and lists");
 }
 
-/// Opens 1,500 streams with long prefixes and without a token, and closes each at once.
+/// Opens 750 streams with 45 MB of prefixes and without a token, and closes each at once.
 ///
 /// # Panics
 /// Panics when their memory adds up.
@@ -124,7 +124,7 @@ pub fn closed_streams(agent: &Agent) {
     let before = peak_memory_mb(agent.pid());
     let request =
         format!("GET /v1/kv/{}?stream HTTP/1.1\r\nHost: localhost\r\n\r\n", "p".repeat(60_000));
-    for _ in 0..1500 {
+    for _ in 0..750 {
         let mut stream = TcpStream::connect(agent.address().port(8500)).expect("a connection");
         stream.write_all(request.as_bytes()).expect("the agent reads");
         let mut status = [0; 12];

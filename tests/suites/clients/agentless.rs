@@ -90,7 +90,12 @@ fn the_spring_example_does_not_wait_for_a_silent_server() {
         let own = std::net::SocketAddr::new(address, 8080);
         tests::http::request(own, "GET", path, &[], b"").expect("a response")
     };
-    assert_eq!(get("/instances/web").text(), "[]");
+    // On a busy machine, a running server can miss the timeout of the example too.
+    let instances = tests::eventually("the instances", std::time::Duration::from_secs(60), || {
+        let response = get("/instances/web");
+        if response.status == 200 { Ok(response.text()) } else { Err(response.text()) }
+    });
+    assert_eq!(instances, "[]");
     server.signal(Signal::SIGSTOP);
     assert_eq!((get("/actuator/health").status, get("/instances/web").status), (200, 500));
     server.signal(Signal::SIGCONT);

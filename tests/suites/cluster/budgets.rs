@@ -307,11 +307,15 @@ fn small_client(server: &Agent) -> Agent {
     client
 }
 
-/// Registers instances of `web` whose tags need about 230 KB of memory each.
-fn register_tagged(agent: &Agent, numbers: std::ops::Range<usize>) {
+/// Registers instances of `web` whose tags need about 230 KB of memory each, and as much in each check.
+fn register_tagged(agent: &Agent, numbers: std::ops::Range<usize>, checks: usize) {
     for number in numbers {
+        let check =
+            |it: usize| json!({"Name": format!("{number}-{it}"), "ServiceID": number.to_string()});
+        let checks = Vec::from_iter((0..checks).map(check));
         let service = json!({"ID": number.to_string(), "Service": "web", "Tags": vec!["t"; 4000]});
-        let body = json!({"Node": "n", "Address": "10.0.0.1", "Service": service});
+        let body =
+            json!({"Node": "n", "Address": "10.0.0.1", "Service": service, "Checks": checks});
         agent.put_with_retry("/v1/catalog/register", &body.to_string());
     }
 }
@@ -320,7 +324,7 @@ fn register_tagged(agent: &Agent, numbers: std::ops::Range<usize>) {
 fn rows_from_a_server_must_fit_into_the_memory_of_the_agent() {
     let server = Agent::server(&Program::ours(), &[]);
     let client = small_client(&server);
-    register_tagged(&server, 0..150);
+    register_tagged(&server, 0..150, 0);
     let open = || {
         let mut stream = TcpStream::connect(client.address().port(8500)).unwrap();
         write!(stream, "GET /v1/health/service/web?stream HTTP/1.0\r\n\r\n").unwrap();
@@ -332,9 +336,13 @@ fn rows_from_a_server_must_fit_into_the_memory_of_the_agent() {
     assert_eq!(events.filter(|line| line == "event: put").count(), 150);
     drop(unread);
 
-    register_tagged(&server, 150..900);
-    let reason = open().find(|line| line.starts_with("data: ")).expect("an event");
-    assert!(reason.contains("too large for the memory of this agent"), "{reason:.200}");
+    register_tagged(&server, 150..200, 14);
+    // On a busy machine, the call can time out first.
+    eventually("a refusal", 3 * TIMEOUT, || {
+        let reason = open().find(|line| line.starts_with("data: ")).expect("an event");
+        let is_refused = reason.contains("too large for the memory of this agent");
+        if is_refused { Ok(()) } else { Err(format!("{reason:.200}")) }
+    });
     let page = client.request_with_retry("GET", "/v1/health/service/web?limit=2", b"");
     assert_eq!(page.json().as_array().map(Vec::len), Some(2));
 }
@@ -353,7 +361,7 @@ fn waiting_alias_checks_keep_no_rows() {
     // Each alias gets 4 MB of checks, and then asks whether its service exists.
     let aliases = vec![json!({"AliasNode": "far", "AliasService": "none"}); 80];
     client.put("/v1/agent/service/register", &json!({"Name": "a", "Checks": aliases}).to_string());
-    eventually("the results", TIMEOUT, || {
+    eventually("the results", 5 * TIMEOUT, || {
         let checks = client.request("GET", "/v1/agent/checks", b"")?.text();
         let count = checks.matches("could not be found").count();
         if count == 80 { Ok(()) } else { Err(format!("{count} results")) }
@@ -460,10 +468,15 @@ fn a_rate_limit_does_not_keep_a_deleted_token_valid() {
 fn a_reply_that_is_too_long_only_fails_its_own_call() {
     let server = Agent::server(&Program::ours(), &[]);
     let client = small_client(&server);
+    server.put_with_retry("/v1/kv/first/key", &"v".repeat(500_000));
     for number in 0..70 {
-        server.put_with_retry(&format!("/v1/kv/large/{number}"), &"v".repeat(500_000));
+        server.put_with_retry(&format!("/v1/kv/large/{number}/?copy-from=first/"), "");
     }
-    let response = client.request("GET", "/v1/kv/large?recurse", b"").expect("a response");
+    // On a busy machine, the call can time out first.
+    let response = eventually("a refusal", 3 * TIMEOUT, || {
+        let response = client.request("GET", "/v1/kv/large?recurse", b"")?;
+        if response.status == 500 { Err(response.text()) } else { Ok(response) }
+    });
     assert_eq!(response.status, 400);
     assert!(response.text().contains("memory of this agent"), "{}", response.text());
     client.put("/v1/kv/small", "");

@@ -314,7 +314,8 @@ fn checks_that_follow_a_session_update_their_instances_once() {
             &json!({"Node": node, "Name": "x", "NodeChecks": []}).to_string(),
         );
         let used = tests::usage::cpu_time(agent.pid()) - before;
-        let checks = agent.get_json(&format!("/v1/health/service/{node}"))[0]["Checks"].to_string();
+        let checks =
+            agent.get_json(&format!("/v1/health/service/{node}?limit=1"))[0]["Checks"].to_string();
         assert_eq!(checks.matches("in force").count(), followers, "{checks}");
         used.max(Duration::from_millis(50))
     };

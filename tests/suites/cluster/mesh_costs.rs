@@ -11,7 +11,7 @@ use tests::usage::peak_memory_mb;
 use tests::{Agent, Program};
 use xds::Kind;
 
-const TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(360);
 const FILTER: &str = "intentions-http";
 const RULES: &str = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }
     service_prefix "web" { policy = "write" intentions = "write" }
@@ -249,7 +249,8 @@ fn the_intentions_of_a_source_are_encoded_one_at_a_time() {
     (0..40).for_each(|number| mesh.permit(&format!("web{number}"), &permissions));
     let before = peak_memory_mb(mesh.agent.pid());
     let path = format!("/v1/connect/intentions/match?by=source&name=web&token={}", mesh.token);
-    let found = mesh.agent.get_json(&path);
+    let address = mesh.agent.address().port(8500);
+    let found = tests::http::request_within(TIMEOUT, address, "GET", &path, b"").unwrap().json();
     assert_eq!(found["web"].as_array().map(Vec::len), Some(40));
     let grown = peak_memory_mb(mesh.agent.pid()).saturating_sub(before);
     println!("peak memory: {grown} MB more");

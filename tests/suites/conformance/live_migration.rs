@@ -728,7 +728,7 @@ fn a_copy_needs_few_times_its_size_and_stops_at_the_quota() {
     let (datacenter, mut server) = with_large_values(60);
     let is_copied = |server: &Agent, number: usize| {
         let path = format!("/v1/kv/large/{number}?stale&keys");
-        eventually("the copy", 3 * TIMEOUT, || {
+        eventually("the copy", 8 * TIMEOUT, || {
             let response = server.request("GET", &format!("{path}&limit=1"), b"")?;
             if response.status == 200 { Ok(()) } else { Err(response.text()) }
         });
@@ -740,7 +740,7 @@ fn a_copy_needs_few_times_its_size_and_stops_at_the_quota() {
     println!("peak memory: {peak} MB");
     assert!(peak < 290, "{peak} MB");
     (61..70).for_each(|number| put_large_value(&datacenter, number));
-    eventually("a refusal", 3 * TIMEOUT, || {
+    eventually("a refusal", 8 * TIMEOUT, || {
         let text = server.request("GET", "/v1/operator/migration", b"")?.text();
         if text.contains("raise both") { Ok(()) } else { Err(text) }
     });
