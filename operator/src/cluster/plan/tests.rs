@@ -116,6 +116,18 @@ fn an_update_waits_for_outside_servers_that_the_majority_needs() {
 }
 
 #[test]
+fn healthy_outside_servers_count_for_the_repair_of_a_server() {
+    let joined = PlanSpec { has_others: true, ..desired(3) };
+    let mut observed = observed(&[(true, "new"); 5], Some(0));
+    observed.pods.truncate(3);
+    observed.claims.truncate(3);
+    observed.pods[2] = ServerPod { connected: false, ..pod(2, true, "old") };
+    assert_eq!(act(&joined, &observed, 3), Action::None);
+    observed.connected = vec!["id-3".to_owned()];
+    assert_eq!(act(&joined, &observed, 3), restart(2));
+}
+
+#[test]
 fn followers_restart_first_and_the_leader_last_after_a_transfer() {
     let three = desired(3);
     assert_eq!(

@@ -59,8 +59,9 @@ pub fn next(inputs: &PlanInputs<'_>) -> Option<Step> {
 pub fn broken<'a>(inputs: &PlanInputs<'a>) -> Option<&'a ServerPod> {
     let voters = || inputs.peers().iter().filter(|peer| peer.voter);
     let is_spare = |pod: &ServerPod| {
-        let others = voters().filter(|peer| peer.node != pod.name && inputs.is_well(peer));
-        others.count() * 2 > voters().count()
+        let others = voters().filter(|peer| peer.node != pod.name);
+        let healthy = others.filter(|peer| inputs.is_well(peer) || inputs.is_well_outside(peer));
+        healthy.count() * 2 > voters().count()
     };
     outdated(inputs).into_iter().find(|pod| match (pod.ready, pod.connected) {
         (true, true) => false,
