@@ -64,7 +64,7 @@ pub async fn act(
             (Reason::LeadershipTransferred, format!("{from} transfers leadership"))
         }
         Action::Leave { pod } => {
-            leave(observed, pod, access);
+            leave(names, observed, pod, access);
             (
                 Reason::ServerLeaves,
                 format!("{pod} leaves, because the number of servers was reduced"),
@@ -100,13 +100,19 @@ fn address_of<'a>(observed: &'a Observed, id: &str) -> Option<&'a str> {
 
 /// Starts the departure of a server. The request only returns when the server has left, so this
 /// function does not wait for it: the next reconciliation sees the result.
-fn leave(observed: &Observed, pod: &str, access: &Access) {
+fn leave(names: &Names, observed: &Observed, pod: &str, access: &Access) {
     let address =
         observed.pods.iter().find(|one| one.name == pod).and_then(|one| one.address.clone());
     if let Some(client) = address.and_then(|address| client_of(&address, access).ok()) {
+        let pod = format!("{}/{pod}", names.namespace);
         tokio::spawn(async move {
-            if let Err(error) = client.leave().await {
-                tracing::debug!("a server failed to leave: {error}");
+            match client.leave().await {
+                Ok(()) => {}
+                Err(error @ client::Error::Status { .. }) => {
+                    tracing::warn!("{pod} refuses to leave: {error}");
+                }
+                // A server that leaves closes its connections.
+                Err(error) => tracing::debug!("{pod} did not confirm that it left: {error}"),
             }
         });
     }
