@@ -206,6 +206,9 @@ impl Upkeep<'_> {
                     (acl::accessors(client, &current).await?, acl::accessors(client, next).await?);
                 replaced.retain(|accessor| !kept.contains(accessor));
                 rotation.retire(replaced);
+                if next.agent != current.agent {
+                    rotation.note_replaced(&current.agent);
+                }
                 if next.management != current.management {
                     rotation.note_replaced(&current.management);
                 }

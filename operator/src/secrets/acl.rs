@@ -276,6 +276,7 @@ pub async fn issue(client: &Client, next: &TokenPair, rotation: &Rotation) -> Re
         match find(client, &secret).await? {
             Some(_) if reads_acls(client, &secret).await? => return Err(AclError::Excessive),
             Some(known) => known.require("agentToken", &policy.id, purpose.policy().0)?,
+            None if rotation.was_replaced(&next.agent) => return Err(AclError::Revoked),
             None if policy.description == issued_note(&secret) => return Err(AclError::Revoked),
             None => create(client, purpose, &secret).await?,
         }
@@ -389,8 +390,10 @@ async fn reads_acls(client: &Client, secret: &Token) -> Result<bool, AclError> {
 
 /// Reports whether a secret can become that of the agents: it is new, or its token has their policy
 /// and is no management token. `None` if the servers do not respond.
-pub async fn suits_agents(client: &Client, secret: &Token) -> Option<bool> {
-    let Some(known) = find(client, secret).await.ok()? else { return Some(true) };
+pub async fn suits_agents(client: &Client, secret: &Token, rotation: &Rotation) -> Option<bool> {
+    let Some(known) = find(client, secret).await.ok()? else {
+        return Some(!rotation.was_replaced(secret));
+    };
     let policy: AclPolicy =
         read(client, &["policy", "name", AGENT_POLICY.0]).await.ok()?.unwrap_or_default();
     Some(
@@ -469,6 +472,16 @@ mod tests {
             }
         });
         client
+    }
+
+    #[tokio::test]
+    async fn a_rotation_does_not_create_a_replaced_agent_token() {
+        let (client, mut rotation) = (servers().await, Rotation::default());
+        let next = TokenPair { management: Token::new("m"), agent: Token::new("older") };
+        issue(&client, &next, &rotation).await.unwrap();
+        rotation.note_replaced(&next.agent);
+        let again = issue(&client, &next, &rotation).await;
+        assert!(matches!(again, Err(AclError::Revoked)), "{again:?}");
     }
 
     #[tokio::test]

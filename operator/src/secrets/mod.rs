@@ -378,12 +378,14 @@ impl<'a> Store<'a> {
         let Ok(client) = connect(&self.client, cluster).await else { return Ok(old) };
         // The servers may not know the management token yet.
         let is_separate = new.agent != new.management;
-        match acl::suits_agents(&client, &new.agent).await.map(|suits| suits && is_separate) {
-            Some(true) => Ok(new.agent.clone()),
+        let rotation = self.rotation().await?;
+        let suits = acl::suits_agents(&client, &new.agent, &rotation).await;
+        match suits.map(|suits| suits && is_separate) {
+            Some(true) => self.note_replaced(&old).await.map(|()| new.agent.clone()),
             Some(false) => {
                 let name = self.names.agent_token();
                 tracing::warn!(
-                    "restored the Secret {name}: it needs a new UUID, not an existing token"
+                    "restored the Secret {name}: it needs a new UUID, not an existing or revoked token"
                 );
                 self.write_token(&name, &old).await.map(|()| old)
             }
@@ -498,9 +500,12 @@ impl<'a> Store<'a> {
         Ok(in_use_token)
     }
 
-    async fn note_replaced(&self, management: &Token) -> Result<(), SecretError> {
+    async fn note_replaced(&self, secret: &Token) -> Result<(), SecretError> {
         let mut rotation = self.rotation().await?;
-        rotation.note_replaced(management);
+        if rotation.was_replaced(secret) {
+            return Ok(());
+        }
+        rotation.note_replaced(secret);
         self.write_rotation(&rotation).await
     }
 

@@ -34,7 +34,7 @@ pub struct Rotation {
     pub retiring: Vec<String>,
     /// Accessor IDs of the tokens to delete, also after a restore has brought them back.
     pub revoked: Vec<String>,
-    /// Digests of management tokens that were replaced. They are only accepted while they exist.
+    /// Digests of the tokens that were replaced. They are only accepted while they exist.
     #[serde(rename = "deleted")]
     replaced: Vec<String>,
 }
@@ -96,7 +96,7 @@ impl Rotation {
         Step::Record
     }
 
-    /// Records a management token that is being replaced, so that it is never created again.
+    /// Records a token that is being replaced, so that it is never created again.
     pub fn note_replaced(&mut self, secret: &Token) {
         if !self.was_replaced(secret) {
             self.replaced.push(digest(secret));

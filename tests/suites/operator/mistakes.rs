@@ -190,6 +190,7 @@ pub fn management_token(world: &World) {
         world.patch(&secret(name), &json!({"stringData": {"token": token["SecretID"]}}));
         wait_for_field(world, &secret(name), "/data", &before);
     }
+    replaced_agent_token_stays_deleted(world, &secret("consul-agent-acl-token"));
     store(&expiring);
     wait_for_condition(world, &path, "ACLReady", "False", "a token that expires");
     world.consul(
@@ -233,6 +234,21 @@ pub fn management_token(world: &World) {
     let data = json!({"token": model::encode_base64(new.as_bytes())});
     wait_for_field(world, &secret("consul-bootstrap-acl-token"), "/data", &data);
     world.delete(&path);
+}
+
+/// Replaces the token in the agents' Secret twice, and stores the revoked one again.
+fn replaced_agent_token_stays_deleted(world: &World, secret: &str) {
+    let (old, new) =
+        ("0e00e000-0000-4000-8000-00000000000a", "0e00e000-0000-4000-8000-00000000000b");
+    let store = |token: &str| world.patch(secret, &json!({"stringData": {"token": token}}));
+    store(old);
+    world.wait_for_consul("/v1/acl/tokens", |all| all.text().contains(old));
+    let data = store(new)["data"].take();
+    world.wait_for_consul("/v1/acl/tokens", |all| {
+        all.text().contains(new) && !all.text().contains(old)
+    });
+    store(old);
+    wait_for_field(world, secret, "/data", &data);
 }
 
 /// Rotates to a management token and back, deletes it, and stores it again.
