@@ -81,6 +81,35 @@ fn a_cluster_is_switched_to_tls_while_it_runs() {
     });
 }
 
+#[test]
+fn public_roots_do_not_extend_a_configured_authority() {
+    let (public, own) = (TestCa::new("public"), TestCa::new("own"));
+    public.issue("server", &["server.dc1.consul", "localhost"], 2090);
+    let (server, _dir) = tls_server(&public, "server", "");
+    let [roots, ca] = [&public, &own].map(|it| it.path("ca.pem").display().to_string());
+    let environment = [("SSL_CERT_FILE", roots.as_str())];
+    let members = |flags: &[&str]| {
+        let address = format!("-http-addr=https://{}", server.address().port(8501));
+        let mut command = Command::new(Program::ours().path());
+        command.args(["members", "-tls-server-name=localhost", &address]).args(flags);
+        command.envs(environment).output().expect("it runs")
+    };
+    let (trusted, refused) = (members(&[]), members(&["-ca-file", &ca]));
+    assert!(trusted.status.success(), "{trusted:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("UnknownIssuer"), "{refused:?}");
+    let join = format!("-retry-join={}", server.address());
+    let settings = format!("-hcl=ca_file = {ca:?} verify_outgoing = true");
+    let no_retries = r#"-hcl=performance { rpc_hold_timeout = "100ms" }"#;
+    let arguments = ["-node=caller", "-retry-interval=1s", no_retries, &join, &settings];
+    let client =
+        Agent::start_with(&Program::ours(), LoopbackAddress::free(), &environment, &arguments);
+    eventually("the refusal of the server's certificate", TIMEOUT, || {
+        let text =
+            format!("{}{}", client.request("GET", "/v1/status/leader", b"")?.text(), client.log());
+        if text.contains("an authority that is not in ca_file") { Ok(()) } else { Err(text) }
+    });
+}
+
 /// Output of OpenSSL's client for a connection.
 struct Scanned {
     is_handshake_done: bool,
@@ -116,6 +145,20 @@ fn tls_server(authority: &TestCa, rendered: &str, more: &str) -> (Agent, tempfil
     let text = format!("{}{more}\nports {{ https = 8501 }}\n", authority.config(rendered));
     std::fs::write(&config, text).expect("written");
     (Agent::server(&Program::ours(), &[&format!("-config-file={}", config.display())]), dir)
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn versions_below_the_minimum_are_refused() {
+    let authority = TestCa::new("versions");
+    authority.issue("server", &["server.dc1.consul"], 2090);
+    let (agent, _dir) = tls_server(&authority, "server", r#"tls_min_version = "tls13""#);
+    for (port, line) in [(8501, REQUEST), (8300, GARBAGE)] {
+        for (version, is_accepted) in [("-tls1_3", true), ("-tls1_2", false)] {
+            let found = scan(agent.address().port(port), line, &[version]);
+            assert_eq!(found.is_handshake_done, is_accepted, "{port} {version}: {}", found.text);
+        }
+    }
 }
 
 #[test]
