@@ -445,7 +445,7 @@ fn an_imported_node_resolves_only_below_its_peer() {
 fn a_token_has_the_wan_addresses_of_the_servers() {
     let wan = tests::LoopbackAddress::free();
     let agent = Agent::server(&Program::ours(), &[MESH, &format!("-advertise-wan={wan}")]);
-    let decoded = model::decode_base64(&token(&agent, "east")).expect("base64");
+    let decoded = model::decode_base64(token(&agent, "east")).expect("base64");
     let decoded: Value = serde_json::from_slice(&decoded).expect("JSON");
     assert_eq!(decoded["ServerAddresses"], json!([wan.port(8503).to_string()]));
 }
