@@ -171,6 +171,8 @@ async fn pull(
         }
         set_state(context, &peering.id, PeeringState::Active).await;
         *last_contact = Instant::now();
+        // Also before the rest of a large transfer, because a peer can always claim to have more.
+        sleep(limits::PUSH_PAUSE).await;
     }
 }
 

@@ -22,7 +22,7 @@ pub const RETRY_FIRST: Duration = Duration::from_millis(250);
 /// Maximum delay between attempts to connect.
 pub const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Delay after sending changes, so that several changes are combined.
+/// Delay after sending or fetching changes, so that several changes are combined.
 pub const PUSH_PAUSE: Duration = Duration::from_millis(100);
 
 /// Interval at which the dialing cluster requests changed services.
