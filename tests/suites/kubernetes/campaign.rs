@@ -1,7 +1,8 @@
 //! Campaign in the manner of Acto (SOSP 2023): applies and reverts the changes in
 //! `tests/data/campaign.yaml` while clients write, read and resolve, and sometimes kills the operator.
+//! At the end, it compares the result of the valid changes with a cluster that has them from its start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -30,6 +31,10 @@ const EXPOSURE: Duration = Duration::from_secs(10);
 const GAP_MAX: u64 = 30_000;
 /// Address of the registered instance.
 const INSTANCE: &str = "192.0.2.7";
+/// Parts of the valid changes that are not combined with others: they delay or hide them, only affect
+/// new clusters, or depend on the storage class.
+const ALONE: [&str; 6] =
+    ["paused", "Supervised", r#""enabled":false"#, "coreDNS", "fromBackup", "storage"];
 
 /// Expected effect of a change; the file describes each.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,7 +86,9 @@ pub fn run(environment: &Environment) -> Result<()> {
             }
             tokens.extend(tokens_of(site)?);
         }
-        if let Err(error) = capture.check(environment, "campaign", tokens) {
+        let captured = capture.check(environment, "campaign", tokens);
+        let compared = equals_a_new_cluster(site, &changes[&Kind::Valid]);
+        for error in [captured, compared].into_iter().filter_map(Result::err) {
             println!("FAULT: {error:#}");
             faults += 1;
         }
@@ -89,6 +96,46 @@ pub fn run(environment: &Environment) -> Result<()> {
         ensure!(faults == 0, "seed {seed}: {summary}");
         environment.measurements.ours(&format!("campaign with the seed {seed}"), summary);
         Ok(())
+    })
+}
+
+/// Applies changes without waiting for any of them, and then replaces the cluster with a new one that
+/// has the resulting spec. Both must have the same objects.
+fn equals_a_new_cluster(site: &Site<'_>, changes: &[Value]) -> Result<()> {
+    let is_combined = |change: &&Value| !ALONE.iter().any(|it| change.to_string().contains(it));
+    let combined: Vec<&Value> = changes.iter().filter(is_combined).collect();
+    combined.iter().try_for_each(|change| site.patch(change))?;
+    site.patch(&json!({"deletionPolicy": "Delete"}))?;
+    site.settled()?;
+    let (changed, mut cluster) = (objects(site)?, site.get("cc/consul")?);
+    site.run(&["delete", "cc/consul"])?;
+    wait_for("the deletion", CHANGE_MAX, || {
+        let left = objects(site)?;
+        ensure!(left.is_empty(), "left: {:?}", left.keys());
+        Ok(Some(()))
+    })?;
+    cluster["metadata"] = json!({"name": "consul"});
+    cluster["status"].take();
+    site.environment.kubectl.apply(&cluster.to_string())?;
+    site.settled()?;
+    wait_for_objects(site, &changed)?;
+    let summary = format!("{} changes, {} objects", combined.len(), changed.len());
+    site.environment.measurements.ours("equal to a new cluster", summary);
+    Ok(())
+}
+
+/// Waits until the cluster has exactly these objects.
+fn wait_for_objects(site: &Site<'_>, wanted: &BTreeMap<String, Value>) -> Result<()> {
+    wait_for("the objects of a fresh cluster", READY_MAX, || {
+        let now = objects(site)?;
+        let names: BTreeSet<&String> = now.keys().chain(wanted.keys()).collect();
+        let difference = |name: &String| {
+            let (is, was) = (json!(now.get(name)), json!(wanted.get(name)));
+            (is != was).then(|| format!("{name} is {is} and was {was}"))
+        };
+        let differences: Vec<String> = names.into_iter().filter_map(difference).collect();
+        ensure!(differences.is_empty(), "{}", differences.join("\n"));
+        Ok(Some(()))
     })
 }
 
@@ -153,14 +200,7 @@ impl Fresh<'_> {
         let patch = json!([{"op": "replace", "path": "/spec", "value": self.spec}]).to_string();
         self.site.run(&["patch", "cc/consul", "--type=json", "-p", &patch])?;
         self.site.settled()?;
-        wait_for("the objects of a fresh cluster", READY_MAX, || {
-            let now = objects(self.site)?;
-            for name in now.keys().chain(self.objects.keys()) {
-                let (is, was) = (json!(now.get(name)), json!(self.objects.get(name)));
-                ensure!(is == was, "{name} is {is} and was {was}");
-            }
-            Ok(Some(()))
-        })?;
+        wait_for_objects(self.site, &self.objects)?;
         check_status(self.site)
     }
 }
@@ -169,9 +209,24 @@ impl Fresh<'_> {
 fn objects(site: &Site<'_>) -> Result<BTreeMap<String, Value>> {
     let kinds = "sa,cm,secrets,svc,sts,ds,pdb,networkpolicies,pvc";
     let all = site.environment.kubectl.list(&[kinds, "-l", "app.kubernetes.io/instance=consul"])?;
+    let dns =
+        all.iter().find(|it| it["kind"] == "Service" && it["metadata"]["name"] == "consul-dns");
+    let dns = dns.map(|service| text(service, "/spec/clusterIP"));
     let essence = |mut object: Value| {
+        if let (Some(Value::String(block)), Some(dns)) =
+            (object.pointer_mut("/data/Corefile"), &dns)
+        {
+            *block = block.replace(dns, "DNS");
+        }
         for chosen in ["clusterIP", "clusterIPs", "volumeName"] {
             object["spec"][chosen].take();
+        }
+        for port in object["spec"]["ports"].as_array_mut().into_iter().flatten() {
+            port["nodePort"].take();
+        }
+        // Kubernetes deletes an object whose owner has another UID.
+        for owner in object["metadata"]["ownerReferences"].as_array_mut().into_iter().flatten() {
+            owner["uid"].take();
         }
         let (metadata, kind) = (&object["metadata"], text(&object, "/kind"));
         let data = (kind != "Secret").then_some(&object["data"]);
