@@ -2,12 +2,14 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use load::ProxyStream;
 use serde_json::json;
 use tests::proxies::register;
 use tests::{Agent, Program};
 use xds::Kind;
+use xds::discovery::DeltaDiscoveryRequest;
 
 use crate::{GRPC, TIMEOUT};
 
@@ -108,4 +110,41 @@ async fn garbage_and_floods_end_only_their_own_connection() {
     register(&agent, "web", 80, 21000, &[("api", 9000)]);
     let changed = served.next().await.expect("the stream is open");
     assert_eq!(changed.resources.len(), 1, "{changed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_overtakes_the_repeated_subscriptions_of_proxies() {
+    let agent = Agent::server(&Program::ours(), &[GRPC]);
+    let names = Vec::from_iter((0..200).map(|number| format!("u{number}")));
+    let upstreams = Vec::from_iter(names.iter().map(String::as_str).zip(9000..));
+    register(&agent, "web", 80, 21000, &upstreams);
+    let (address, mut streams) = (agent.address().port(8502), Vec::new());
+    for _ in 0..4 {
+        let mut stream =
+            ProxyStream::open(address, "web-sidecar-proxy", "").await.expect("a stream");
+        stream.subscribe(Kind::Cluster, Vec::new()).expect("a connection");
+        stream.next().await.expect("the clusters");
+        streams.push(stream);
+    }
+    for stream in &mut streams {
+        stream.subscribe(Kind::Endpoints, vec!["first".to_owned()]).expect("a connection");
+        for _ in 0..900 {
+            let again = DeltaDiscoveryRequest {
+                type_url: Kind::Cluster.type_url(),
+                resource_names_subscribe: vec!["*".to_owned()],
+                ..DeltaDiscoveryRequest::default()
+            };
+            stream.send(again).expect("a connection");
+        }
+        stream.subscribe(Kind::Routes, vec!["last".to_owned()]).expect("a connection");
+    }
+    for stream in &mut streams {
+        stream.next().await.expect("the response to the first request");
+    }
+    agent.put_with_retry("/v1/kv/a", "1");
+    for stream in &mut streams {
+        if let Ok(response) = tokio::time::timeout(Duration::from_millis(20), stream.next()).await {
+            assert_ne!(response.expect("an open stream").type_url, Kind::Routes.type_url());
+        }
+    }
 }

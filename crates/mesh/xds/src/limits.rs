@@ -57,6 +57,10 @@ pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which the token of a stream is checked again.
 pub const AUTHORIZE_INTERVAL: Duration = Duration::from_secs(30);
 
+/// Time in each such interval for which the requests of a stream are answered on the threads that
+/// serve other requests.
+pub const REQUESTS_TIME_MAX: Duration = Duration::from_millis(100);
+
 /// First pause before rejected listeners and clusters are sent again.
 pub const RESEND_INTERVAL: Duration = Duration::from_secs(2);
 /// Longest such pause, as a multiple of the first.

@@ -5,16 +5,18 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::pin::pin;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use backend::authentication::account;
 use budget::{Exhausted, Share, Transit, Trust, run_expensive};
 use model::Token;
 use tokio::sync::Mutex;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::{Code, Status};
 use xds::discovery::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
 use xds::limits::{
-    AUTHORIZE_INTERVAL, HANDSHAKE_TIMEOUT, NAME_BYTES_MAX, REPORTS_MAX, RESEND_INTERVAL, TURN_LANES,
+    AUTHORIZE_INTERVAL, HANDSHAKE_TIMEOUT, NAME_BYTES_MAX, REPORTS_MAX, REQUESTS_TIME_MAX,
+    RESEND_INTERVAL, TURN_LANES,
 };
 use xds::{
     InputKey, Inputs, Kind, Limit, Proxy, Resource, Session, Snapshot, TooLarge, Value, Wanted,
@@ -66,6 +68,8 @@ struct Stream {
     is_too_large: bool,
     /// Some further inputs had no memory, and are tried again from time to time.
     lacks_targets: bool,
+    /// Time that the requests of the proxy have taken since its token was last checked.
+    requests_time: Duration,
     log: Log,
 }
 
@@ -157,15 +161,21 @@ async fn run(
     loop {
         let has_rejections = stream.session.state.rejections().next().is_some();
         tokio::select! {
-            request = requests.next() => match request? {
-                Some(request) => stream.session.handle(request, &stream.token, &node.id)?,
-                None => return Ok(()),
-            },
+            request = requests.next() => {
+                let Some(request) = request? else { return Ok(()) };
+                stream.session.handle(request, &stream.token, &node.id)?;
+                stream.answer(responses).await?;
+                connected.set_rejections(&stream.session.state);
+                // A thousand further requests may be ready.
+                tokio::task::yield_now().await;
+                continue;
+            }
             changes = stream.followers.changes() => stream.take_changes(changes),
             proxy = registration.next() => stream.replace(proxy?)?,
             _ = authorization.tick() => {
                 stream.authorize().await?;
                 stream.must_follow |= stream.lacks_targets;
+                stream.requests_time = Duration::ZERO;
             }
             _ = retries.tick(), if has_rejections => stream.session.state.tick(),
             Some(view) = views.recv() => stream.show(view).await,
@@ -269,6 +279,7 @@ impl Stream {
             is_complete: false,
             is_too_large: false,
             lacks_targets: false,
+            requests_time: Duration::ZERO,
             log: Log::default(),
         })
     }
@@ -310,10 +321,27 @@ impl Stream {
     /// Follows the current inputs, and sends the responses that are due. Small configurations are
     /// computed at once, and large ones when it is their turn.
     async fn update(&mut self, to: &mut Responses) -> Result<(), Status> {
-        let bytes_max = Transit::get().proxy_bytes_max;
-        if self.advance(Limit::Quick(bytes_max), to)? {
+        if self.advance(Limit::Quick(Transit::get().proxy_bytes_max), to)? {
             return Ok(());
         }
+        self.update_in_turn(to).await
+    }
+
+    /// Like [`Self::update`], after a request. Each request can cause a computation, so many small
+    /// ones count as a large one.
+    async fn answer(&mut self, to: &mut Responses) -> Result<(), Status> {
+        if self.requests_time > REQUESTS_TIME_MAX && self.session.state.is_outdated() {
+            return self.update_in_turn(to).await;
+        }
+        let started = Instant::now();
+        self.update(to).await?;
+        self.requests_time += started.elapsed();
+        Ok(())
+    }
+
+    /// Like [`Self::update`], for a large configuration.
+    async fn update_in_turn(&mut self, to: &mut Responses) -> Result<(), Status> {
+        let bytes_max = Transit::get().proxy_bytes_max;
         Box::pin(self.in_turn(|stream| stream.advance(Limit::Full(bytes_max), to))).await.map(drop)
     }
 

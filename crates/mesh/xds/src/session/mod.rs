@@ -400,12 +400,13 @@ impl Subscription {
         current: Vec<Resource>,
         may_remove: bool,
     ) -> (Vec<(Resource, bool)>, Vec<String>) {
-        self.rejected.retain(|name, rejections| {
-            let version = rejections.first().map(|rejection| rejection.version);
-            current
-                .iter()
-                .any(|resource| resource.name == *name && Some(resource.version) == version)
-        });
+        let mut earlier = std::mem::take(&mut self.rejected);
+        for resource in &current {
+            let first = earlier.get(&resource.name).and_then(|all| all.first());
+            if first.is_some_and(|it| it.version == resource.version) {
+                self.rejected.extend(earlier.remove_entry(&resource.name));
+            }
+        }
         if let Some(resource) = self.next_retry(&current) {
             return (vec![(resource, true)], Vec::new());
         }
