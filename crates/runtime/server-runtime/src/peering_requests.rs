@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use backend::tokens::now;
+use budget::{Trust, run_expensive};
 use model::{MemberStatus, Peering, PeeringState, hex};
 use raft::node::ProposeError;
 use serf::member_tags::{AgentKind, kind, peering_address, status, tag};
@@ -173,6 +174,7 @@ impl Server {
             Err(reply) => return Ok(reply),
         };
         self.peer_contacts.note(&known.id);
+        let _turn = self.peer_contacts.turn(&known.id).await;
         match &call.message {
             PeerMessage::Versions => Ok(PeerReply::Versions(self.imported_versions(&known))),
             PeerMessage::Pull(versions) => Ok(self.wait_for_exports(&known, versions).await),
@@ -192,24 +194,25 @@ impl Server {
     async fn wait_for_exports(&self, peering: &Peering, versions: &ImportedVersions) -> PeerReply {
         let give_up = Instant::now() + PEERING_HEARTBEAT;
         loop {
-            let (exports, watches) = {
+            let compare = async {
                 let view = self.raft.reader().load();
-                if let Err(reply) = self.usable_peering(&view, &peering.id) {
-                    return reply;
-                }
+                self.usable_peering(&view, &peering.id)?;
                 // The watches must be created before the state is read, so that no change is
                 // missed.
                 let watches = peering::watches(&view, &peering.name);
-                (
-                    peering::changes(
-                        &view,
-                        &self.datacenter,
-                        &peering.name,
-                        versions,
-                        rpc::message::share,
-                    ),
-                    watches,
-                )
+                let exports = peering::changes(
+                    &view,
+                    &self.datacenter,
+                    &peering.name,
+                    versions,
+                    rpc::message::share,
+                );
+                Ok::<_, PeerReply>((exports, watches))
+            };
+            let compared = run_expensive(Trust::Authenticated, peering.id.clone(), compare);
+            let (exports, watches) = match Box::pin(compared).await {
+                Ok(found) => found,
+                Err(reply) => return reply,
             };
             if !exports.is_empty() || timeout_at(give_up, watches.fired()).await.is_err() {
                 let server_addresses = self.peer_addresses();

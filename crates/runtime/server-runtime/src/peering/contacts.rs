@@ -1,14 +1,20 @@
 //! Contacts with the clusters that dial this one.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+
+use super::limits::MESSAGES_AT_ONCE_MAX;
 
 /// Last contact to each cluster that dials this one, by peering ID.
 #[derive(Debug, Default)]
 pub struct PeerContacts {
     last: Mutex<HashMap<String, Instant>>,
+    /// Limits of the messages in progress.
+    turns: Mutex<HashMap<String, Arc<Semaphore>>>,
     /// Peerings whose end was reported to their dialers.
     notified: tokio::sync::watch::Sender<HashSet<String>>,
 }
@@ -16,6 +22,17 @@ pub struct PeerContacts {
 impl PeerContacts {
     pub(crate) fn note(&self, id: &str) {
         self.last.lock().insert(id.to_owned(), Instant::now());
+    }
+
+    /// Waits until a message of a peer can be handled, so that a flood only delays its sender.
+    pub(crate) async fn turn(&self, id: &str) -> Option<OwnedSemaphorePermit> {
+        let new = || Arc::new(Semaphore::new(MESSAGES_AT_ONCE_MAX));
+        let turns = Arc::clone(self.turns.lock().entry(id.to_owned()).or_insert_with(new));
+        // The semaphore is never closed.
+        let turn = turns.acquire_owned().await.ok();
+        // Otherwise, messages that never wait would all find a free turn.
+        tokio::task::yield_now().await;
+        turn
     }
 
     /// Records that the dialer of a peering has been notified of its end.
@@ -35,5 +52,25 @@ impl PeerContacts {
     pub fn last(&self, id: &str, since: Instant) -> Instant {
         let last_contact = self.last.lock().get(id).copied();
         last_contact.map_or(since, |last_contact| last_contact.max(since))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_messages_of_a_peer_only_wait_for_each_other() {
+        let (contacts, mut held) = (PeerContacts::default(), Vec::new());
+        for _ in 0..MESSAGES_AT_ONCE_MAX {
+            held.push(contacts.turn("east").await);
+        }
+        let further = tokio::time::timeout(Duration::from_millis(10), contacts.turn("east"));
+        assert!(further.await.is_err());
+        assert!(contacts.turn("west").await.is_some());
+        drop(held);
+        assert!(contacts.turn("east").await.is_some());
     }
 }

@@ -6,6 +6,10 @@ use std::time::Duration;
 /// 1,024.
 pub const CONNECTIONS_MAX: usize = 1024 + budget::limits::GRPC_NEWCOMERS.total;
 
+/// Number of messages of one peer that the leader handles at once. A dialer sends two, and two more
+/// may remain from a lost connection.
+pub const MESSAGES_AT_ONCE_MAX: usize = 4;
+
 /// Timeout for the connection and for the TLS handshake.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
