@@ -43,7 +43,9 @@ async fn serve_connection(server: &Current, stream: TcpStream, client: IpAddr) {
     let (read, mut write) = stream.into_split();
     let mut read = BufReader::new(read);
     while let Ok(Ok(Some(packet))) = timeout(TCP_IDLE, read_message(&mut read)).await {
-        let Some(answer) = server.load_full().handle(&packet, client, Transport::Tcp).await else {
+        let handle = async { server.load_full().handle(&packet, client, Transport::Tcp).await };
+        // Thousands of requests may be ready, and no rate limit applies to cached results.
+        let Some(answer) = budget::run_in_turns(client, Box::pin(handle)).await else {
             return;
         };
         let Ok(length) = u16::try_from(answer.len()) else { return };

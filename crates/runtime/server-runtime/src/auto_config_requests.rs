@@ -20,6 +20,9 @@ fn denied(text: impl std::fmt::Display) -> RequestError {
     RequestError::new(ErrorKind::Denied, format!("Permission denied: {text}"))
 }
 
+/// The caller for which signatures are verified before an agent has proved anything.
+const NEW_AGENTS: &str = "new agents";
+
 impl Server {
     /// Handles a request from an agent without a certificate.
     ///
@@ -54,7 +57,7 @@ impl Server {
                 Err(denied("auto_encrypt.allow_tls is not enabled on this server"))
             }
             AutoConfigRequest::Certificate { token, request } => {
-                agent_of(&request)?;
+                budget::run_in_turns(NEW_AGENTS, async { agent_of(&request) }).await?;
                 let action = Action::Cluster(Cluster::SignCertificate { request });
                 let response =
                     self.call(Request { datacenter: String::new(), token, action }).await;
@@ -70,10 +73,12 @@ impl Server {
                         "invalid datacenter {datacenter:?} - agent auto configuration cannot target a remote datacenter"
                     )));
                 }
-                if agent_of(&request)? != name.node() {
+                let agent = budget::run_in_turns(NEW_AGENTS, async { agent_of(&request) }).await?;
+                if agent != name.node() {
                     return Err(denied("the CSR is for another node"));
                 }
-                Box::pin(self.check_jwt(auto_config, jwt, &name)).await?;
+                let check = Box::pin(self.check_jwt(auto_config, jwt, &name));
+                budget::run_in_turns(NEW_AGENTS, check).await?;
                 let action = Action::Cluster(Cluster::SignCertificate { request });
                 let response = self.call_trusted(request_of(action)).await;
                 let issued = certificate(response?)?;

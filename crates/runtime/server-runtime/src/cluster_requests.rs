@@ -151,7 +151,11 @@ impl Server {
             // Available without ACL permissions, as in Consul.
             return Ok(Response::Replication(self.replication(true)));
         }
+        // No rate limit applies yet to reading a CSR, which verifies its signature.
+        let has_csr = matches!(cluster, Cluster::SignCertificate { .. });
+        let turn = if has_csr { Some(budget::take_turn(("CSR", token)).await) } else { None };
         self.check_cluster(token, cluster).map_err(ProposeError::Failed)?;
+        drop(turn);
         match cluster {
             Cluster::RaftConfiguration { .. } => {
                 Ok(Response::RaftConfiguration(self.raft.configuration()))

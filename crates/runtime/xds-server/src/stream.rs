@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use backend::authentication::account;
-use budget::{Exhausted, Share, Transit, Trust, run_expensive};
+use budget::{Exhausted, Share, Transit, Trust, run_expensive, take_turn};
 use model::Token;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -163,7 +163,9 @@ async fn run(
         tokio::select! {
             request = requests.next() => {
                 let Some(request) = request? else { return Ok(()) };
+                let started = Instant::now();
                 stream.session.handle(request, &stream.token, &node.id)?;
+                stream.requests_time += started.elapsed();
                 stream.answer(responses).await?;
                 connected.set_rejections(&stream.session.state);
                 // A thousand further requests may be ready.
@@ -319,23 +321,32 @@ impl Stream {
     }
 
     /// Follows the current inputs, and sends the responses that are due. Small configurations are
-    /// computed at once, and large ones when it is their turn.
-    async fn update(&mut self, to: &mut Responses) -> Result<(), Status> {
-        if self.advance(Limit::Quick(Transit::get().proxy_bytes_max), to)? {
-            return Ok(());
+    /// computed in a turn of the token, and large ones one at a time. Returns the time of the former.
+    async fn update(&mut self, to: &mut Responses) -> Result<Duration, Status> {
+        let is_due = self.must_follow || (self.is_complete && self.session.state.is_outdated());
+        if !is_due {
+            return Ok(Duration::ZERO);
         }
-        self.update_in_turn(to).await
+        let turn = take_turn(self.token.clone());
+        let turn = Box::pin(self.wait_for(turn)).await;
+        let started = Instant::now();
+        let is_done = self.advance(Limit::Quick(Transit::get().proxy_bytes_max), to)?;
+        let time = started.elapsed();
+        drop(turn);
+        if !is_done {
+            self.update_in_turn(to).await?;
+        }
+        Ok(time)
     }
 
     /// Like [`Self::update`], after a request. Each request can cause a computation, so many small
     /// ones count as a large one.
     async fn answer(&mut self, to: &mut Responses) -> Result<(), Status> {
-        if self.requests_time > REQUESTS_TIME_MAX && self.session.state.is_outdated() {
+        if self.requests_time > REQUESTS_TIME_MAX {
             return self.update_in_turn(to).await;
         }
-        let started = Instant::now();
-        self.update(to).await?;
-        self.requests_time += started.elapsed();
+        let time = self.update(to).await?;
+        self.requests_time += time;
         Ok(())
     }
 
@@ -349,15 +360,20 @@ impl Stream {
     async fn in_turn<T>(&mut self, compute: impl FnOnce(&mut Self) -> T) -> T {
         let token = self.token.clone();
         let lane = &LANES[HASHER.hash_one(&token) as usize % TURN_LANES];
-        let mut turn = pin!(async { (lane.lock().await, TURN.lock().await) });
+        let _turn = self.wait_for(async { (lane.lock().await, TURN.lock().await) }).await;
+        run_expensive(Trust::Authenticated, &token, async { compute(self) }).await
+    }
+
+    /// Waits for a turn, and takes the changes of inputs until then.
+    async fn wait_for<F: Future>(&mut self, turn: F) -> F::Output {
+        let mut turn = pin!(turn);
         // Otherwise it would keep documents that no longer count toward any budget.
-        let _turn = loop {
+        loop {
             tokio::select! {
                 turn = &mut turn => break turn,
                 changes = self.followers.changes() => self.take_changes(changes),
             }
-        };
-        run_expensive(Trust::Authenticated, &token, async { compute(self) }).await
+        }
     }
 
     /// Does what [`Self::update`] describes. Returns false if that needs a higher limit.

@@ -73,12 +73,19 @@ pub async fn run_expensive<F: Future>(trust: Trust, caller: impl Hash, work: F) 
             return output;
         }
         // The work has registered the waker of this task.
-        let mut is_woken = false;
-        poll_fn(|_| {
-            if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+        next_wake().await;
     }
+}
+
+/// Waits until something wakes the current task.
+pub(crate) async fn next_wake() {
+    let mut is_woken = false;
+    poll_fn(
+        |_| {
+            if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending }
+        },
+    )
+    .await;
 }
 
 /// Returns the time at which the next unauthenticated step can start; `None` if it can start now.

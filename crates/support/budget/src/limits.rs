@@ -30,6 +30,15 @@ pub const EXPENSIVE_CORE_PART: u32 = 4;
 /// Time by which these requests can get ahead of their share, so that occasional ones never wait.
 pub const EXPENSIVE_BURST: Duration = Duration::from_secs(1);
 
+/// Divisor of one core's time above which the short computations of a caller take turns.
+pub const BUSY_CORE_PART: u32 = 8;
+
+/// Time by which a caller can get ahead of that share.
+pub const BUSY_BURST: Duration = Duration::from_millis(200);
+
+/// Time after which the computations of a caller are forgotten.
+pub const BUSY_DEBT_MAX: Duration = Duration::from_secs(2);
+
 /// Number of threads for Raft: heartbeats continue on one while the other applies a large entry.
 pub const RAFT_THREADS: usize = 2;
 
