@@ -235,7 +235,7 @@ impl Server {
     /// refused. The other parts are then stored.
     pub async fn take_exports(&self, id: &str, exports: Exports) -> Result<(), ProposeError> {
         // Concurrent messages would each see room below the limits.
-        let _alone = self.imports.lock().await;
+        let alone = Arc::new(Arc::clone(&self.imports).lock_owned().await);
         let services = exports.services.iter().map(|it| &it.service);
         let named = Vec::from_iter(services.chain(&exports.removed).cloned());
         let import = {
@@ -255,7 +255,7 @@ impl Server {
             let parts =
                 server::cost::divide_import(&self.raft.reader().load(), command, self.quota);
             for part in parts {
-                match self.propose_limited(&part).await {
+                match self.propose_holding(&part, Arc::clone(&alone)).await {
                     Err(ProposeError::Failed(error))
                         if error.kind != server::request::ErrorKind::Unknown =>
                     {

@@ -65,7 +65,7 @@ pub struct Server {
     pub(super) peer_contacts: PeerContacts,
     pub(super) deferred_imports: DeferredImports,
     /// Held while the data of a peer is checked and stored.
-    pub(super) imports: tokio::sync::Mutex<()>,
+    pub(super) imports: Arc<tokio::sync::Mutex<()>>,
     pub(super) migrator: Migrator,
 }
 
@@ -188,7 +188,7 @@ impl Server {
             host: config.auto_config,
             peer_contacts: PeerContacts::default(),
             deferred_imports: DeferredImports::default(),
-            imports: tokio::sync::Mutex::default(),
+            imports: Arc::default(),
             migrator: Migrator::new(config.source),
         }
     }

@@ -30,18 +30,24 @@ impl Server {
         &self,
         command: &state::Command,
     ) -> Result<Outcome, ProposeError> {
-        let admitted = server::cost::admit(
-            &self.raft.reader().load(),
-            &Caller::everything(),
-            command,
-            self.quota,
-        );
-        match self.raft.propose(admitted.map_err(ProposeError::Failed)?.into()).await? {
-            Outcome::Outdated => {
-                Err(ProposeError::failed("a concurrent write has prevented this one; try again"))
-            }
-            outcome => Ok(outcome),
-        }
+        let admitted = self.admit_cost(command)?;
+        unless_outdated(self.raft.propose(admitted.into()).await?)
+    }
+
+    /// Like [`Self::propose_limited`]. It keeps `held` until the proposal ends, even if it is canceled.
+    pub(crate) async fn propose_holding<T: Send + 'static>(
+        &self,
+        command: &state::Command,
+        held: T,
+    ) -> Result<Outcome, ProposeError> {
+        let admitted = self.admit_cost(command)?;
+        unless_outdated(self.propose_in_task(admitted, held).await?)
+    }
+
+    /// Checks the cost of a command, and encodes it.
+    fn admit_cost(&self, command: &state::Command) -> Result<Vec<u8>, ProposeError> {
+        server::cost::admit(&self.raft.reader().load(), &Caller::everything(), command, self.quota)
+            .map_err(ProposeError::Failed)
     }
 
     /// Proposes a command when there is memory for it and its result, and room for its `steps` in the
@@ -66,9 +72,17 @@ impl Server {
         if place.is_empty() && work.is_empty() && memory.is_empty() {
             return self.raft.propose(command.into()).await;
         }
+        self.propose_in_task(command, (place, work, memory)).await
+    }
+
+    /// Proposes a command in a task that keeps `held`.
+    async fn propose_in_task<T: Send + 'static>(
+        &self,
+        command: Vec<u8>,
+        held: T,
+    ) -> Result<Outcome, ProposeError> {
         let raft = self.raft.clone();
-        let task =
-            tokio::spawn(async move { (raft.propose(command.into()).await, place, work, memory) });
+        let task = tokio::spawn(async move { (raft.propose(command.into()).await, held) });
         task.await
             .map_err(|error| {
                 ProposeError::Failed(RequestError::new(ErrorKind::Unknown, error.to_string()))
@@ -177,6 +191,16 @@ impl Server {
             Ok(()) => Attempt::Done(Ok(response)),
             Err(error) => error.into(),
         }
+    }
+}
+
+/// Returns an error for a command that a concurrent one has prevented.
+fn unless_outdated(outcome: Outcome) -> Result<Outcome, ProposeError> {
+    match outcome {
+        Outcome::Outdated => {
+            Err(ProposeError::failed("a concurrent write has prevented this one; try again"))
+        }
+        outcome => Ok(outcome),
     }
 }
 
