@@ -39,7 +39,7 @@ pub const UNVERIFIED_FREE_BYTES: usize = 12 * 1024;
 pub const CONNECTIONS_MAX: usize = 20_000;
 /// Maximum number of further connections, which wait for the end of another one or are refused.
 pub const ARRIVALS_MAX: usize = 256;
-/// Maximum number of connections that are closed for one demand for memory. Others may take what
+/// Maximum number of connections that are closed for the place of a new one. Others may take what
 /// becomes free.
 pub const REPLACEMENTS_MAX: usize = 16;
 /// Maximum number of concurrent requests on one HTTP/2 connection. Go clients open another

@@ -54,6 +54,14 @@ impl MemoryBudget {
         })
     }
 
+    /// Returns a charge regardless of the limits. The caller must free as much before it uses it.
+    #[must_use]
+    pub fn overdraw(self: &Arc<Self>, bytes: usize) -> Charge {
+        self.used.lock().total += bytes;
+        self.ceiling.add(Party::Unknown, bytes);
+        Charge { budget: Arc::clone(self), address: None, bytes }
+    }
+
     /// Returns an empty charge. Without an address, only the total limit applies to it.
     #[must_use]
     pub fn open(self: &Arc<Self>, address: Option<IpAddr>) -> Charge {

@@ -44,6 +44,7 @@ struct Signals {
     replaced: CancellationToken,
     /// The connection has ended or authenticated.
     left: CancellationToken,
+    is_authenticated: Arc<AtomicBool>,
 }
 
 impl Open {
@@ -84,7 +85,6 @@ pub struct Newcomer {
     number: u64,
     deadline: Option<Instant>,
     signals: Signals,
-    is_authenticated: AtomicBool,
 }
 
 impl Newcomers {
@@ -95,16 +95,21 @@ impl Newcomers {
     }
 
     /// Dismisses the oldest connection of the address that has the most, and waits until its
-    /// [`Newcomer`] is dropped or has authenticated after all. Returns false if there is none.
+    /// [`Newcomer`] is dropped. Returns false if there is none.
     pub async fn dismiss_one(&self) -> bool {
-        let removed = {
-            let mut open = self.open.lock();
-            open.next_to_replace().and_then(|(address, number)| open.remove(address, number))
-        };
-        let Some(signals) = removed else { return false };
-        signals.replaced.cancel();
-        signals.left.cancelled().await;
-        true
+        loop {
+            let removed = {
+                let mut open = self.open.lock();
+                open.next_to_replace().and_then(|(address, number)| open.remove(address, number))
+            };
+            let Some(signals) = removed else { return false };
+            signals.replaced.cancel();
+            signals.left.cancelled().await;
+            // One that has authenticated after all stays open.
+            if !signals.is_authenticated.load(Ordering::Relaxed) {
+                return true;
+            }
+        }
     }
 
     /// Adds a connection. Its task must end when [`Newcomer::dismissed`] returns.
@@ -121,21 +126,14 @@ impl Newcomers {
         let (number, signals) = (open.last_number, Signals::default());
         open.by_address.entry(address).or_default().insert(number, signals.clone());
         let (all, deadline) = (Arc::clone(self), Instant::now().checked_add(self.limits.time));
-        Newcomer {
-            all,
-            address,
-            number,
-            deadline,
-            signals,
-            is_authenticated: AtomicBool::new(false),
-        }
+        Newcomer { all, address, number, deadline, signals }
     }
 }
 
 impl Newcomer {
     /// Releases the connection from the limits.
     pub fn authenticate(&self) {
-        if !self.is_authenticated.swap(true, Ordering::Relaxed) {
+        if !self.signals.is_authenticated.swap(true, Ordering::Relaxed) {
             self.leave();
         }
     }
@@ -143,7 +141,7 @@ impl Newcomer {
     /// Returns whether the connection has authenticated.
     #[must_use]
     pub fn is_authenticated(&self) -> bool {
-        self.is_authenticated.load(Ordering::Relaxed)
+        self.signals.is_authenticated.load(Ordering::Relaxed)
     }
 
     /// Waits until the time is over or a newer connection replaces this one. Never returns once it

@@ -23,7 +23,7 @@ use hyper::body::Body as _;
 use rpc::tls::AgentTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
@@ -211,8 +211,7 @@ impl Server {
                     return;
                 };
                 let bytes = CONNECTION_BYTES + tls.as_ref().map_or(0, |_| TLS_CONNECTION_BYTES);
-                let take = || Some((self.places.try_acquire().ok()?, self.take_memory(bytes)?));
-                let Some(room) = self.make_room(take).await else {
+                let Some(room) = self.take_room(bytes).await else {
                     Box::pin(refuse(stream, &self.refusals, NO_MEMORY)).await;
                     return;
                 };
@@ -240,6 +239,28 @@ impl Server {
     fn take_memory(&self, bytes: usize) -> Option<Charge> {
         let mut memory = self.memory.open(None);
         memory.add(bytes).then_some(memory)
+    }
+
+    /// Takes a place and the memory for a new connection.
+    async fn take_room(&self, bytes: usize) -> Option<(SemaphorePermit<'_>, Charge)> {
+        let place = self.make_room(|| self.places.try_acquire().ok()).await?;
+        Some((place, self.claim_memory(bytes).await?))
+    }
+
+    /// Takes free memory, or else that of connections that have never had a valid token.
+    async fn claim_memory(&self, bytes: usize) -> Option<Charge> {
+        if let Some(memory) = self.take_memory(bytes) {
+            return Some(memory);
+        }
+        // Charged first, so that nothing else takes what becomes free.
+        let memory = self.memory.overdraw(bytes);
+        for _ in 0..bytes.div_ceil(CONNECTION_BYTES) {
+            if !self.newcomers.dismiss_one().await {
+                drop(memory);
+                return self.take_memory(bytes);
+            }
+        }
+        Some(memory)
     }
 
     /// Closes connections that have never had a valid token until `take` succeeds. It waits for the

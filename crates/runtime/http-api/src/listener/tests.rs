@@ -128,6 +128,26 @@ async fn a_connection_that_does_not_fit_replaces_the_oldest_without_a_token() {
 }
 
 #[tokio::test]
+async fn a_connection_replaces_only_one_while_the_memory_is_exceeded() {
+    let server = server(ok_router(), 0, WAITS, CancellationToken::new());
+    let mut server = Arc::into_inner(server).expect("the only reference");
+    server.memory = MemoryBudget::new(usize::MAX, 3 * CONNECTION_BYTES);
+    let mut other = server.memory.open(None);
+    let listeners = bind(&[SocketAddr::from(([127, 0, 0, 1], 0))], None).expect("a free port");
+    let address = listeners[0].local_addr().expect("bound");
+    tokio::spawn(Arc::new(server).run(listeners));
+    let mut oldest = connect(address, OK).await;
+    read_ok(&mut oldest).await;
+    let mut younger = connect(address, OK).await;
+    read_ok(&mut younger).await;
+    assert!(other.add(100 * CONNECTION_BYTES));
+
+    read_ok(&mut connect(address, OK).await).await;
+    younger.write_all(OK).await.expect("connected");
+    read_ok(&mut younger).await;
+}
+
+#[tokio::test]
 async fn a_refusal_is_sent_after_the_request_has_begun() {
     let (mut client, stream) = tokio::io::duplex(4096);
     let refusals = Semaphore::new(1);

@@ -60,8 +60,7 @@ impl Server {
         peer: Option<SocketAddr>,
         newcomer: Option<&Newcomer>,
     ) {
-        let Some(_memory) = self.make_room(|| self.take_memory(HTTP2_CONNECTION_BYTES)).await
-        else {
+        let Some(_memory) = self.claim_memory(HTTP2_CONNECTION_BYTES).await else {
             return tracing::debug!(?peer, "no memory for an HTTP/2 connection");
         };
         // Each request holds a receiver, and changes the value when it starts.
