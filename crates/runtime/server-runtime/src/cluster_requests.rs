@@ -66,6 +66,7 @@ impl Server {
                 }
                 Cluster::Usage { stale: true } => {
                     let checked = self.check_cluster(&request.token, cluster);
+                    let _turn = budget::take_turn(checked.is_ok().then_some(&request.token)).await;
                     Some(checked.map(|()| self.usage(Consistency::Stale)))
                 }
                 Cluster::FireEvent { .. } | Cluster::Keys { .. } => {
@@ -193,6 +194,7 @@ impl Server {
             | Cluster::AutopilotState
             | Cluster::Usage { .. } => {
                 self.raft.ready_to_read(Consistency::Default).await?;
+                let _turn = budget::take_turn(Some(token)).await;
                 Ok(self.autopilot_response(cluster))
             }
             Cluster::SaveSnapshot { .. } => {

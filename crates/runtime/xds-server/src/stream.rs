@@ -163,9 +163,7 @@ async fn run(
         tokio::select! {
             request = requests.next() => {
                 let Some(request) = request? else { return Ok(()) };
-                let started = Instant::now();
                 stream.session.handle(request, &stream.token, &node.id)?;
-                stream.requests_time += started.elapsed();
                 stream.answer(responses).await?;
                 connected.set_rejections(&stream.session.state);
                 // A thousand further requests may be ready.
@@ -342,7 +340,7 @@ impl Stream {
     /// Like [`Self::update`], after a request. Each request can cause a computation, so many small
     /// ones count as a large one.
     async fn answer(&mut self, to: &mut Responses) -> Result<(), Status> {
-        if self.requests_time > REQUESTS_TIME_MAX {
+        if self.requests_time > REQUESTS_TIME_MAX && self.session.state.is_outdated() {
             return self.update_in_turn(to).await;
         }
         let time = self.update(to).await?;
