@@ -481,3 +481,21 @@ fn a_reply_that_is_too_long_only_fails_its_own_call() {
     assert!(response.text().contains("memory of this agent"), "{}", response.text());
     client.put("/v1/kv/small", "");
 }
+
+#[test]
+fn a_write_overtakes_events_with_slow_filters() {
+    let agent = server(&[]);
+    let filter = format!("(%3Fi){}", "%5Cp%7BAny%7D".repeat(4));
+    let request = format!("PUT /v1/event/fire/e?node={filter}&token={ROOT} HTTP/1.0\r\n\r\n");
+    let mut streams = Vec::from_iter((0..60).map(|_| connect(ATTACKER, &agent, 8500)));
+    for stream in &mut streams {
+        stream.write_all(request.as_bytes()).expect("a connection");
+        stream.set_nonblocking(true).expect("a socket");
+    }
+    let answered = || streams.iter().filter(|stream| stream.peek(&mut [0]).is_ok()).count();
+    eventually("the first event", TIMEOUT, || {
+        if answered() > 0 { Ok(()) } else { Err("no response".to_owned()) }
+    });
+    put(&agent, "a", b"1");
+    assert!(answered() < 50, "the write has waited for the events");
+}

@@ -156,7 +156,10 @@ impl Filters {
 /// # Errors
 /// See [`Events::fire`].
 pub async fn fire(lan: &Pool, event: &UserEvent) -> Result<(), FireError> {
-    event.filters.check()?;
+    if event.filters != Filters::default() {
+        let check = async { event.filters.check() };
+        budget::run_expensive(budget::Trust::Authenticated, "fired events", check).await?;
+    }
     let refused = |error: &dyn std::fmt::Display| FireError::Refused(error.to_string());
     let payload = encode(event).map_err(|error| refused(&error))?;
     let name = format!("{NAME_PREFIX}{}", event.name);
