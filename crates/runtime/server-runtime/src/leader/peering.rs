@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use budget::{Trust, run_expensive};
 use model::{Peering, PeeringState};
 use raft::node::ProposeError;
 use server::limits::PEERING_SILENCE_MAX;
@@ -193,7 +194,8 @@ async fn push(
         set_state(context, &peering.id, PeeringState::Active).await;
         let compared = Instant::now();
         while compared.elapsed() < limits::COMPARE_INTERVAL {
-            let (exports, watches) = {
+            // This compiles the filters of default subsets.
+            let compare = async {
                 let view = context.raft.reader().load();
                 let watches = peering::watches(&view, &peering.name);
                 (
@@ -207,6 +209,8 @@ async fn push(
                     watches,
                 )
             };
+            let compare = run_expensive(Trust::Authenticated, peering.id.clone(), compare);
+            let (exports, watches) = Box::pin(compare).await;
             if exports.is_empty() && exports.roots == roots {
                 // Continue on a change and on a timeout.
                 let _ = timeout(limits::COMPARE_INTERVAL, watches.fired()).await;
