@@ -487,15 +487,33 @@ fn a_write_overtakes_events_with_slow_filters() {
     let agent = server(&[]);
     let filter = format!("(%3Fi){}", "%5Cp%7BAny%7D".repeat(4));
     let request = format!("PUT /v1/event/fire/e?node={filter}&token={ROOT} HTTP/1.0\r\n\r\n");
-    let mut streams = Vec::from_iter((0..60).map(|_| connect(ATTACKER, &agent, 8500)));
+    assert_write_overtakes(&agent, &request);
+}
+
+/// Sends a slow request many times, and checks that a write does not wait for all of them.
+fn assert_write_overtakes(agent: &Agent, request: &str) {
+    let mut streams = Vec::from_iter((0..60).map(|_| connect(ATTACKER, agent, 8500)));
     for stream in &mut streams {
         stream.write_all(request.as_bytes()).expect("a connection");
         stream.set_nonblocking(true).expect("a socket");
     }
     let answered = || streams.iter().filter(|stream| stream.peek(&mut [0]).is_ok()).count();
-    eventually("the first event", TIMEOUT, || {
+    eventually("the first response", TIMEOUT, || {
         if answered() > 0 { Ok(()) } else { Err("no response".to_owned()) }
     });
-    put(&agent, "a", b"1");
-    assert!(answered() < 50, "the write has waited for the events");
+    put(agent, "a", b"1");
+    assert!(answered() < 50, "the write has waited for the slow requests");
+}
+
+#[test]
+fn a_write_overtakes_intentions_with_slow_expressions() {
+    let agent = server(&[]);
+    let defaults = r#"{"Kind": "service-defaults", "Name": "w", "Protocol": "http"}"#;
+    agent.put(&format!("/v1/config?token={ROOT}"), defaults);
+    let http = json!({"PathRegex": format!("(?i){}", r"\p{Any}".repeat(4))});
+    // The second permission is invalid, so the responses do not wait for the log.
+    let body = json!({"Permissions": [{"Action": "allow", "HTTP": http}, {}]}).to_string();
+    let path = format!("/v1/connect/intentions/exact?source=a&destination=w&token={ROOT}");
+    let request = format!("PUT {path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    assert_write_overtakes(&agent, &request);
 }

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use budget::{Pool, Transit};
+use model::entry::Permission;
 use model::{EntryKind, KvVerb, Token, TxnOp, TxnRead};
 use raft::node::ProposeError;
 use server::acl::{Caller, rows};
@@ -218,12 +219,24 @@ fn depends_on_state(write: &Write) -> bool {
     }
 }
 
+/// Returns whether a permission has a regular expression.
+fn has_regex(permissions: &[Permission]) -> bool {
+    let mut all = permissions.iter().filter_map(|permission| permission.http.as_ref());
+    all.any(|http| !http.path_regex.is_empty() || http.header.iter().any(|it| !it.regex.is_empty()))
+}
+
 /// Returns whether the validation of a write compiles filters or discovery chains, or tries a slow
-/// transaction. Intentions never wait behind those, because they can revoke access.
+/// transaction. Intentions can revoke access, so only those with regular expressions wait.
 fn is_expensive(view: &View, write: &Write) -> bool {
     match write {
         Write::Mesh(write) => match &**write {
-            MeshWrite::PutEntry { entry, .. } => entry.kind() != EntryKind::ServiceIntentions,
+            MeshWrite::PutEntry { entry, .. } => {
+                entry.kind() != EntryKind::ServiceIntentions
+                    || entry.sources().iter().any(|source| has_regex(&source.permissions))
+            }
+            MeshWrite::CreateIntention(intention)
+            | MeshWrite::UpdateIntention(intention)
+            | MeshWrite::PutIntention(intention) => has_regex(&intention.permissions),
             MeshWrite::DeleteEntry { kind, .. } => *kind != EntryKind::ServiceIntentions,
             _ => false,
         },
