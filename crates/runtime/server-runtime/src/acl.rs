@@ -49,7 +49,10 @@ impl Server {
         let (reset_index, datacenter) = (self.reset_index(write), self.datacenter.as_str());
         let context = acl::Context { now: now(), new_id: &new_id, reset_index, datacenter };
         let prepared = match write {
-            AclWrite::Login(login) => self.prepare_login(login, &context).await,
+            AclWrite::Login(login) => {
+                // This verifies signatures and compiles selectors for callers without a token.
+                budget::run_in_turns("logins", Box::pin(self.prepare_login(login, &context))).await
+            }
             AclWrite::DryRun(write) => self.rehearse(token, write, &context).await,
             _ => self.prepare_acl_write(token, write, &context).await,
         };

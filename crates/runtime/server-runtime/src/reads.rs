@@ -8,7 +8,8 @@ use model::Token;
 use rpc::limits::ROUTE_CHECK_INTERVAL;
 use server::blocking::{self, Reading, Requester};
 use server::request::{
-    Action, Body, Consistency, Query, ReadMeta, ReadOptions, Request, RequestError, Response, Rows,
+    Action, Body, Consistency, MeshQuery, Query, ReadMeta, ReadOptions, Request, RequestError,
+    Response, Rows,
 };
 use server::{acl, endpoint};
 
@@ -29,7 +30,7 @@ impl Server {
             || !self.owns_data()
             || options.min_index > 0
             || blocking::is_expensive(options)
-            || matches!(query, Query::ExecuteQuery(_))
+            || matches!(query, Query::ExecuteQuery(_) | Query::Mesh(MeshQuery::Chain { .. }))
         {
             return None;
         }
@@ -121,6 +122,13 @@ impl Server {
         if blocking::is_expensive(options) {
             return Box::pin(budget::run_expensive(
                 self.trust(token),
+                token,
+                self.read_here(token, options, query, done),
+            ))
+            .await;
+        }
+        if matches!(query, Query::Mesh(MeshQuery::Chain { .. })) {
+            return Box::pin(budget::run_in_turns(
                 token,
                 self.read_here(token, options, query, done),
             ))

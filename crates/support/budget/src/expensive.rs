@@ -42,9 +42,7 @@ tokio::task_local! {
 ///
 /// A `caller` has only few steps in the queue, so that its flood does not starve the others.
 pub async fn run_expensive<F: Future>(trust: Trust, caller: impl Hash, work: F) -> F::Output {
-    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread
-        || HAS_TURN.try_with(|()| ()).is_ok()
-    {
+    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread || is_in_step() {
         // Simulations have one thread and a simulated clock.
         return work.await;
     }
@@ -75,6 +73,11 @@ pub async fn run_expensive<F: Future>(trust: Trust, caller: impl Hash, work: F) 
         // The work has registered the waker of this task.
         next_wake().await;
     }
+}
+
+/// Returns whether the caller runs in a step of [`run_expensive`].
+pub(crate) fn is_in_step() -> bool {
+    HAS_TURN.try_with(|()| ()).is_ok()
 }
 
 /// Waits until something wakes the current task.

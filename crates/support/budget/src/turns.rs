@@ -12,7 +12,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use crate::expensive::next_wake;
+use crate::expensive::{is_in_step, next_wake};
 use crate::limits::{BUSY_BURST, BUSY_CORE_PART, BUSY_DEBT_MAX, EXPENSIVE_LANES};
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -65,8 +65,9 @@ impl Drop for Turn<'_> {
 
 /// Waits until a caller may compute. Returns at once unless it has recently computed a lot.
 pub async fn take_turn(caller: impl Hash) -> Turn<'static> {
-    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
-        // Simulations have one thread and a simulated clock.
+    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread || is_in_step() {
+        // Simulations have one thread and a simulated clock. An expensive request would keep a turn
+        // from others while it waits for its next step.
         return Turn { lane: None, started: Instant::now(), _thread: None };
     }
     let lane = &LANES[HASHER.hash_one(caller) as usize % EXPENSIVE_LANES];
@@ -112,6 +113,12 @@ mod tests {
         assert!(!is_ready(lane.turn()), "it yields");
         let _held = lane.turn().await;
         assert!(tokio::time::timeout(Duration::from_millis(10), lane.turn()).await.is_err());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn an_expensive_step_takes_no_turn() {
+        let turn = crate::run_expensive(crate::Trust::Authenticated, (), take_turn(2_u8)).await;
+        assert!(turn.lane.is_none());
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
