@@ -30,6 +30,7 @@ impl Server {
             || !self.owns_data()
             || options.min_index > 0
             || blocking::is_expensive(options)
+            || matches!(query, Query::ExplainQuery { .. })
             || matches!(query, Query::ExecuteQuery(_) | Query::Mesh(MeshQuery::Chain { .. }))
         {
             return None;
@@ -119,7 +120,8 @@ impl Server {
         query: &Query,
         done: Consistency,
     ) -> Result<Response, RequestError> {
-        if blocking::is_expensive(options) {
+        let compiles = endpoint::compiles_template(&self.raft.reader().load(), query);
+        if compiles || blocking::is_expensive(options) {
             return Box::pin(budget::run_expensive(
                 self.trust(token),
                 token,

@@ -140,6 +140,16 @@ pub(crate) fn is_sorted_by_distance(query: &Query) -> bool {
     }
 }
 
+/// Returns whether a query has to compile the regular expression of a template.
+#[must_use]
+pub fn compiles_template(view: &View, query: &Query) -> bool {
+    match query {
+        Query::ExecuteQuery(wanted) => prepared_query::needs_compiling(view, &wanted.id_or_name),
+        Query::ExplainQuery { id_or_name } => prepared_query::needs_compiling(view, id_or_name),
+        _ => false,
+    }
+}
+
 /// Returns the query's own token, which replaces the caller's token, if it has one.
 pub(crate) fn own_token<'a>(view: &'a View, query: &Query) -> Option<&'a Token> {
     match query {

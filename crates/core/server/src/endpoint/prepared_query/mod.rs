@@ -88,6 +88,11 @@ pub(super) fn own_token<'a>(view: &'a View, id_or_name: &str) -> Option<&'a Toke
     find(view, id_or_name).map(|query| &query.token).filter(|token| !token.secret().is_empty())
 }
 
+/// Returns whether a name leads to a template whose regular expression is not cached.
+pub(super) fn needs_compiling(view: &View, id_or_name: &str) -> bool {
+    find(view, id_or_name).is_some_and(|query| template::needs_compiling(query))
+}
+
 fn find<'a>(view: &'a View, id_or_name: &str) -> Option<&'a Arc<PreparedQuery>> {
     let by_id = check_id(id_or_name).ok().and_then(|()| view.prepared_query(id_or_name));
     by_id

@@ -16,6 +16,12 @@ use crate::request::RequestError;
 static REGEXES: LazyLock<BoundedCache<String, Result<Arc<Pattern>, RequestError>>> =
     LazyLock::new(|| BoundedCache::new(TEMPLATE_REGEXES_MAX));
 
+/// Returns whether a regular expression must be compiled before its next use.
+pub(super) fn needs_compiling(query: &PreparedQuery) -> bool {
+    let text = &query.template.regexp;
+    query.is_template() && !text.is_empty() && REGEXES.get(text).is_none()
+}
+
 /// Template with its compiled regular expression.
 pub(super) struct Template<'a> {
     query: &'a PreparedQuery,
