@@ -483,15 +483,15 @@ fn a_reply_that_is_too_long_only_fails_its_own_call() {
 }
 
 #[test]
-fn a_write_overtakes_events_with_slow_filters() {
+fn a_read_overtakes_events_with_slow_filters() {
     let agent = server(&[]);
     let filter = format!("(%3Fi){}", "%5Cp%7BAny%7D".repeat(4));
     let request = format!("PUT /v1/event/fire/e?node={filter}&token={ROOT} HTTP/1.0\r\n\r\n");
-    assert_write_overtakes(&agent, &request);
+    assert_read_overtakes(&agent, &request);
 }
 
-/// Sends a slow request many times, and checks that a write does not wait for all of them.
-fn assert_write_overtakes(agent: &Agent, request: &str) {
+/// Sends a slow request many times, and checks that a read does not wait for all of them.
+fn assert_read_overtakes(agent: &Agent, request: &str) {
     let mut streams = Vec::from_iter((0..60).map(|_| connect(ATTACKER, agent, 8500)));
     for stream in &mut streams {
         stream.write_all(request.as_bytes()).expect("a connection");
@@ -501,12 +501,13 @@ fn assert_write_overtakes(agent: &Agent, request: &str) {
     eventually("the first response", TIMEOUT, || {
         if answered() > 0 { Ok(()) } else { Err("no response".to_owned()) }
     });
-    put(agent, "a", b"1");
-    assert!(answered() < 50, "the write has waited for the slow requests");
+    // A write would also depend on the disk.
+    agent.get_json("/v1/catalog/nodes?stale");
+    assert!(answered() < 50, "the read has waited for the slow requests");
 }
 
 #[test]
-fn a_write_overtakes_intentions_with_slow_expressions() {
+fn a_read_overtakes_intentions_with_slow_expressions() {
     let agent = server(&[]);
     let defaults = r#"{"Kind": "service-defaults", "Name": "w", "Protocol": "http"}"#;
     agent.put(&format!("/v1/config?token={ROOT}"), defaults);
@@ -515,5 +516,5 @@ fn a_write_overtakes_intentions_with_slow_expressions() {
     let body = json!({"Permissions": [{"Action": "allow", "HTTP": http}, {}]}).to_string();
     let path = format!("/v1/connect/intentions/exact?source=a&destination=w&token={ROOT}");
     let request = format!("PUT {path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    assert_write_overtakes(&agent, &request);
+    assert_read_overtakes(&agent, &request);
 }

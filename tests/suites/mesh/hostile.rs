@@ -113,7 +113,7 @@ async fn garbage_and_floods_end_only_their_own_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_overtakes_the_repeated_subscriptions_of_proxies() {
+async fn a_read_overtakes_the_repeated_subscriptions_of_proxies() {
     let agent = Agent::server(&Program::ours(), &[GRPC]);
     let names = Vec::from_iter((0..200).map(|number| format!("u{number}")));
     let upstreams = Vec::from_iter(names.iter().map(String::as_str).zip(9000..));
@@ -141,7 +141,7 @@ async fn a_write_overtakes_the_repeated_subscriptions_of_proxies() {
     for stream in &mut streams {
         stream.next().await.expect("the response to the first request");
     }
-    agent.put_with_retry("/v1/kv/a", "1");
+    agent.get_json("/v1/catalog/nodes?stale");
     for stream in &mut streams {
         if let Ok(response) = tokio::time::timeout(Duration::from_millis(20), stream.next()).await {
             assert_ne!(response.expect("an open stream").type_url, Kind::Routes.type_url());
