@@ -502,7 +502,7 @@ fn assert_read_overtakes(agent: &Agent, request: &str) {
         if answered() > 0 { Ok(()) } else { Err("no response".to_owned()) }
     });
     // A write would also depend on the disk.
-    agent.get_json("/v1/catalog/nodes?stale");
+    assert!(agent.get_json("/v1/catalog/nodes?stale").is_array());
     assert!(answered() < 50, "the read has waited for the slow requests");
 }
 

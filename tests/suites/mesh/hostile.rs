@@ -141,7 +141,7 @@ async fn a_read_overtakes_the_repeated_subscriptions_of_proxies() {
     for stream in &mut streams {
         stream.next().await.expect("the response to the first request");
     }
-    agent.get_json("/v1/catalog/nodes?stale");
+    assert!(agent.get_json("/v1/catalog/nodes?stale").is_array());
     for stream in &mut streams {
         if let Ok(response) = tokio::time::timeout(Duration::from_millis(20), stream.next()).await {
             assert_ne!(response.expect("an open stream").type_url, Kind::Routes.type_url());
