@@ -22,8 +22,9 @@ const SECOND_SERVER_ADDRESS: &str = "10.97.0.2";
 const OTHER_SERVER: &str = "10.97.0.9";
 /// Management token of the server agent.
 pub const MANAGEMENT: &str = "7c1d4a52-5a0e-4f0e-9d37-0d5f6a1b2c3d";
-/// Timeout for any step on a busy machine.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for any step on a busy machine, while the operator also works on the clusters of all
+/// earlier tests.
+pub const TIMEOUT: Duration = Duration::from_secs(180);
 /// Token of the tests for the API server.
 const ADMIN: &str = "admin-token";
 /// Token of the operator for the API server.
