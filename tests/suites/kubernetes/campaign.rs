@@ -114,11 +114,15 @@ fn equals_a_new_cluster(site: &Site<'_>, changes: &[Value]) -> Result<()> {
         ensure!(left.is_empty(), "left: {:?}", left.keys());
         Ok(Some(()))
     })?;
+    let created = |cluster: &Value| text(cluster, "/metadata/creationTimestamp");
+    let first = created(&cluster);
     cluster["metadata"] = json!({"name": "consul"});
     cluster["status"].take();
     site.environment.kubectl.apply(&cluster.to_string())?;
     site.settled()?;
-    wait_for_objects(site, &changed)?;
+    // By this time, client agents recognize the data of an earlier cluster.
+    let wanted = json!(changed).to_string().replace(&first, &created(&site.get("cc/consul")?));
+    wait_for_objects(site, &serde_json::from_str(&wanted)?)?;
     let summary = format!("{} changes, {} objects", combined.len(), changed.len());
     site.environment.measurements.ours("equal to a new cluster", summary);
     Ok(())
