@@ -11,8 +11,8 @@ use crate::environment::Environment;
 use crate::http::TOKEN;
 use crate::kubectl::{text, wait_for};
 
-/// Timeout for a cluster to become ready.
-pub const READY_MAX: Duration = Duration::from_secs(120);
+/// Timeout for a cluster to become ready. On a busy machine, restarting all servers takes two minutes.
+pub const READY_MAX: Duration = Duration::from_secs(300);
 
 /// Kinds of all objects of a cluster, except pods and volumes.
 const OWNED_KINDS: &str =
@@ -30,7 +30,7 @@ pub fn becomes_ready(environment: &Environment) -> Result<()> {
         "wait",
         "--for=condition=Ready",
         "consulcluster/consul",
-        "--timeout=120s",
+        "--timeout=300s",
     ])?;
     environment
         .measurements

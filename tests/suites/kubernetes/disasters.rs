@@ -96,7 +96,7 @@ pub fn lost_volumes(environment: &Environment) -> Result<()> {
 /// Recreates a cluster: with a restore, with a wrong backup, and on volumes with and without data.
 pub fn deleted_cluster(environment: &Environment) -> Result<()> {
     Site { environment, namespace: "deleted-cluster" }.test(|site| {
-        let delete = || site.run(&["delete", CLUSTER, "--cascade=foreground", "--timeout=120s"]);
+        let delete = || site.run(&["delete", CLUSTER, "--cascade=foreground", "--timeout=300s"]);
         let delete_data =
             || site.run(&["delete", "pvc,secrets", "-l", "app.kubernetes.io/instance=consul"]);
         let from = |file: &str| json!({"fromBackup": {"store": store(), "file": file}});
@@ -147,7 +147,7 @@ pub fn outdated_token(environment: &Environment) -> Result<()> {
             serde_json::from_str(&site.call("PUT", "/v1/acl/token", &token.to_string())?)?;
         site.call("DELETE", &format!("/v1/acl/token/{}", text(&token, "/AccessorID")), "")?;
         let file = back_up(site)?;
-        site.run(&["delete", CLUSTER, "--cascade=foreground", "--timeout=120s"])?;
+        site.run(&["delete", CLUSTER, "--cascade=foreground", "--timeout=300s"])?;
         site.run(&["delete", "pvc,secrets", "-l", "app.kubernetes.io/instance=consul"])?;
         site.run(&["create", "secret", "generic", SECRET, &format!("--from-literal=token={OLD}")])?;
         cluster(site, 1, &json!({"fromBackup": {"store": store(), "file": file}}))?;

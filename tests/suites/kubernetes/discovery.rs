@@ -64,7 +64,7 @@ pub fn register_and_resolve(environment: &Environment) -> Result<()> {
     )?;
     let api = text(&kubectl.get(&["service", "kubernetes"])?, "/spec/clusterIP");
     ensure!(outside.contains(&format!("{api}\n")), "other names must resolve as before: {outside}");
-    kubectl.run(&["wait", "--for=condition=DNSReady", "cc/consul", "--timeout=120s"]).map(drop)
+    kubectl.run(&["wait", "--for=condition=DNSReady", "cc/consul", "--timeout=300s"]).map(drop)
 }
 
 /// Starts a pod with a shell on a node, if there is none.
@@ -81,7 +81,7 @@ pub fn start_shell(environment: &Environment, node: &str) -> Result<()> {
     });
     environment.kubectl.apply(&pod.to_string())?;
     let name = format!("pod/shell-{node}");
-    environment.kubectl.run(&["wait", "--for=condition=Ready", &name, "--timeout=60s"])?;
+    environment.kubectl.run(&["wait", "--for=condition=Ready", &name, "--timeout=180s"])?;
     Ok(())
 }
 

@@ -21,7 +21,7 @@ const EAST: (&str, &str) = ("east", "dc1");
 const WEST: (&str, &str) = ("west", "dc2");
 const FAR: (&str, &str) = ("far", "dc3");
 /// Timeout for a datacenter to notice a change in another one.
-const NOTICED_MAX: Duration = Duration::from_secs(60);
+const NOTICED_MAX: Duration = Duration::from_secs(180);
 
 /// Creates two datacenters from one manifest. Each must forward requests to the other, and the
 /// second must keep working while the first is down. Then a third one joins.
@@ -44,10 +44,10 @@ pub fn two_datacenters(environment: &Environment) -> Result<()> {
     world.query_across(WEST)?;
     limited_to_nodes(environment, WEST.0)?;
     world.west_goes_on_alone()?;
-    kubectl.run(&["delete", "consulcluster", "consul", "-n", WEST.0, "--timeout=60s"])?;
+    kubectl.run(&["delete", "consulcluster", "consul", "-n", WEST.0, "--timeout=180s"])?;
     from_elsewhere(environment)?;
     world.query_across(FAR)?;
-    kubectl.run(&["delete", "consulcluster", "consul", "-n", FAR.0, "--timeout=60s"])?;
+    kubectl.run(&["delete", "consulcluster", "consul", "-n", FAR.0, "--timeout=180s"])?;
     kubectl.run(&["delete", "namespace", EAST.0, WEST.0, FAR.0, "--wait=false"])?;
     kubectl.run(&["label", "nodes", "--all", &format!("{SITE}-")]).map(drop)
 }
@@ -113,7 +113,7 @@ fn cluster(environment: &Environment, site: (&str, &str)) -> Result<Value> {
 
 fn ready(environment: &Environment, site: (&str, &str)) -> Result<()> {
     let wait =
-        ["wait", "-n", site.0, "--for=condition=Ready", "consulcluster/consul", "--timeout=120s"];
+        ["wait", "-n", site.0, "--for=condition=Ready", "consulcluster/consul", "--timeout=300s"];
     environment.kubectl.run(&wait).map(drop)
 }
 
@@ -228,7 +228,7 @@ impl<'a> World<'a> {
         self.sees(WEST, EAST, 0)?;
         let west = cluster(self.environment, WEST)?;
         ensure!(!condition(&west, "PrimaryReachable"), "nobody noticed: {}", west["status"]);
-        kubectl.run(&["delete", "pod", "consul-server-0", "-n", WEST.0, "--timeout=60s"])?;
+        kubectl.run(&["delete", "pod", "consul-server-0", "-n", WEST.0, "--timeout=180s"])?;
         wait_for("the second datacenter alone", READY_MAX, || {
             self.consul(WEST, ["kv", "put"], &["alone", "yes"])?;
             // The request goes through the Service, which is updated with a delay after an address

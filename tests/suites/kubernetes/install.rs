@@ -10,7 +10,7 @@ use crate::cluster::{condition, seconds};
 use crate::environment::Environment;
 use crate::kubectl::wait_for;
 
-const GONE_MAX: Duration = Duration::from_secs(60);
+const GONE_MAX: Duration = Duration::from_secs(180);
 
 /// Applies `operator.yaml` and `cluster.yaml` in immediate succession on a new Kubernetes.
 pub fn by_kubectl(environment: &Environment) -> Result<()> {
@@ -19,12 +19,12 @@ pub fn by_kubectl(environment: &Environment) -> Result<()> {
     let start = Instant::now();
     kubectl.run(&["apply", "-f", &operator])?;
     kubectl.run(&["apply", "-f", &environment.file("cluster.yaml")])?;
-    kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=120s"])?;
+    kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=300s"])?;
     environment
         .measurements
         .ours("operator.yaml + cluster.yaml on an empty cluster", seconds(start.elapsed()));
     cluster_deleted(environment)?;
-    kubectl.run(&["delete", "-f", &operator, "--timeout=60s"])?;
+    kubectl.run(&["delete", "-f", &operator, "--timeout=180s"])?;
     let left = kubectl.run(&["get", "crds,clusterroles,clusterrolebindings", "-o", "name"])?;
     ensure!(!left.contains("concord"), "left behind: {left}");
     Ok(())
@@ -47,7 +47,7 @@ pub fn by_helm(environment: &Environment) -> Result<()> {
         "concord-system",
         "--for=condition=Ready",
         "consulcluster/small",
-        "--timeout=120s",
+        "--timeout=300s",
     ];
     kubectl.run(&wait)?;
     has_the_values_of_the_chart(environment)?;
@@ -73,7 +73,7 @@ pub fn by_helm(environment: &Environment) -> Result<()> {
     // The cluster is kept when it is disabled in the chart, and removed when a user deletes it.
     helm(environment, &["upgrade"], None)?;
     kubectl.run(&["get", "-n", "concord-system", "consulcluster/small"])?;
-    kubectl.run(&["delete", "-n", "concord-system", "consulcluster/small", "--timeout=60s"])?;
+    kubectl.run(&["delete", "-n", "concord-system", "consulcluster/small", "--timeout=180s"])?;
     // Only now, because other tests need a Kubernetes without another mesh.
     ensure!(test.status.success(), "helm test: {}", String::from_utf8_lossy(&test.stderr));
     wait_for("the chart's cluster gone", GONE_MAX, || {
@@ -133,7 +133,7 @@ fn has_the_values_of_the_chart(environment: &Environment) -> Result<()> {
 /// Deletes the cluster in `cluster.yaml`, with all its objects except the volumes.
 pub fn cluster_deleted(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
-    kubectl.run(&["delete", "consulcluster", "consul", "--timeout=60s"])?;
+    kubectl.run(&["delete", "consulcluster", "consul", "--timeout=180s"])?;
     wait_for("everything of the cluster gone", GONE_MAX, || {
         let kinds =
             "pods,serviceaccounts,configmaps,services,statefulsets,daemonsets,poddisruptionbudgets";
@@ -160,7 +160,7 @@ pub fn cluster_deleted(environment: &Environment) -> Result<()> {
     let claims =
         kubectl.run(&["get", "pvc", "-l", "app.kubernetes.io/instance=consul", "-o", "name"])?;
     ensure!(claims.lines().count() == 3, "volumes must outlive the cluster: {claims}");
-    kubectl.run(&["delete", "pvc", "-l", "app.kubernetes.io/instance=consul", "--timeout=60s"])?;
+    kubectl.run(&["delete", "pvc", "-l", "app.kubernetes.io/instance=consul", "--timeout=180s"])?;
     Ok(())
 }
 
@@ -191,7 +191,7 @@ pub fn uninstalled(environment: &Environment) -> Result<()> {
     let output = helm.args(["uninstall", "concord", "--namespace", "concord-system"]).output()?;
     ensure!(output.status.success(), "helm uninstall: {}", String::from_utf8_lossy(&output.stderr));
     ensure!(held()? == 0, "the objects are still held");
-    kubectl.run(&["delete", "namespace", NAMESPACE, "--timeout=60s"])?;
+    kubectl.run(&["delete", "namespace", NAMESPACE, "--timeout=180s"])?;
     let left =
         kubectl.run(&["get", "jobs,clusterroles,clusterrolebindings", "-A", "-o", "name"])?;
     ensure!(!left.contains("concord"), "left behind: {left}");

@@ -18,7 +18,7 @@ use crate::load::{Load, get};
 /// Time for which clients write before and after a change.
 const MARGIN: Duration = Duration::from_millis(700);
 /// Timeout for detecting the loss of a majority.
-const NOTICED_MAX: Duration = Duration::from_secs(60);
+const NOTICED_MAX: Duration = Duration::from_secs(180);
 
 /// Scales the cluster from three servers to five and back. Each new server must vote, and the
 /// volumes of removed servers must be deleted.

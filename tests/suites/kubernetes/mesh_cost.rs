@@ -153,7 +153,7 @@ pub fn measure(environment: &Environment) -> Result<()> {
         "--for=condition=Available",
         "deployment",
         "--all",
-        "--timeout=120s",
+        "--timeout=300s",
     ];
     kubectl.run(&ready)?;
     let address = kubectl.run(&[
@@ -180,7 +180,7 @@ pub fn measure(environment: &Environment) -> Result<()> {
     report("without a mesh", (0.0, 0.0), (0.0, 0.0), &outcome);
 
     set_mesh(kubectl, &json!({"enabled": true, "envoyImage": environment.envoy_image}))?;
-    kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=60s"])?;
+    kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=180s"])?;
     let with_envoy = [
         deployment(environment, "served-by-envoy", &[ENVOY]),
         deployment(environment, "caller-with-envoy", &[ENVOY, UPSTREAM]),
@@ -204,5 +204,5 @@ pub fn measure(environment: &Environment) -> Result<()> {
         report(name, before, usage(&proxies)?, &outcome);
     }
     set_mesh(kubectl, &json!({"enabled": false}))?;
-    kubectl.run(&["delete", "namespace", NAMESPACE, "--timeout=60s"]).map(drop)
+    kubectl.run(&["delete", "namespace", NAMESPACE, "--timeout=180s"]).map(drop)
 }

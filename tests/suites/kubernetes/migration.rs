@@ -84,5 +84,5 @@ pub fn from_a_stateful_set(environment: &Environment) -> Result<()> {
     for (key, value) in [("before", "1"), ("during", "2")] {
         has("moved-server-1", key, value)?;
     }
-    kubectl.run(&["delete", "consulcluster", "moved", "--timeout=60s"]).map(drop)
+    kubectl.run(&["delete", "consulcluster", "moved", "--timeout=180s"]).map(drop)
 }

@@ -11,7 +11,7 @@ use crate::lifecycle::{greeting, settled, under_load};
 use crate::production;
 
 /// Timeout argument of `kubectl wait`.
-const TIMEOUT: &str = "--timeout=120s";
+const TIMEOUT: &str = "--timeout=300s";
 
 /// Backs up the state to a volume, changes it, and restores the backup.
 pub fn backup_and_restore(environment: &Environment) -> Result<()> {

@@ -102,7 +102,7 @@ pub fn on_request(environment: &Environment) -> Result<()> {
         "--for=condition=Available",
         "deployment",
         "--all",
-        "--timeout=120s",
+        "--timeout=300s",
     ])?;
     environment.measurements.ours(
         "pods with Envoy as a sidecar container, from nothing to ready",
