@@ -1,4 +1,5 @@
-// A proxy that gets its configuration as Envoy does, and rejects its first part. See DeltaDiscoveryRequest in Envoy's API.
+// A proxy that gets its configuration as Envoy does, and rejects all listeners. See DeltaDiscoveryRequest in Envoy's API.
+import { once } from "node:events";
 import { connect } from "node:http2";
 
 const METHOD = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
@@ -42,11 +43,15 @@ export async function rejectListeners(agent, id, reason) {
   };
   send(field(1, field(1, id)), field(2, LISTENERS));
   let received = Buffer.alloc(0);
-  for await (const chunk of stream.iterator({ destroyOnReturn: false })) {
+  // The agent sends a rejected response again in parts, to find the invalid ones.
+  stream.on("data", (chunk) => {
     received = Buffer.concat([received, chunk]);
-    if (received.length >= 5 && received.length >= 5 + received.readUInt32BE(1)) break;
-  }
-  const response = received.subarray(5, 5 + received.readUInt32BE(1));
-  send(field(2, LISTENERS), field(6, read(response, NONCE)), field(7, field(2, reason)));
+    while (!stream.destroyed && received.length >= 5 && received.length >= 5 + received.readUInt32BE(1)) {
+      const end = 5 + received.readUInt32BE(1);
+      send(field(2, LISTENERS), field(6, read(received.subarray(5, end), NONCE)), field(7, field(2, reason)));
+      received = received.subarray(end);
+    }
+  });
+  await once(stream, "data");
   return () => session.destroy();
 }
