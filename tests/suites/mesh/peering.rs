@@ -281,29 +281,34 @@ fn a_root_of_a_peer_that_envoy_rejects_does_not_stop_local_callers() {
 /// Checks that callers in `near` use `api` in `far` without its server, and `spare` without its proxy.
 fn assert_failover(near: &Agent, mut far: Agent, target: &Value) {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let start = |agent: &Agent, name: &'static str, admin: u16| {
-        http_at(agent.address().port(5000), name);
+    let start = |agent: &Agent, name: &str, id: &'static str, admin: u16| {
+        id_at(agent.address().port(5000), id);
         register(agent, name, 5000, 21000, &[]);
         RunningEnvoy::start(agent, name, admin, dir.path())
     };
-    let (api, _spare) = (start(&far, "api", 19000), start(near, "spare", 19002));
+    let (api, _spare) = (start(&far, "api", "v1", 19000), start(near, "spare", "v2", 19002));
     let failover = json!({"Failover": {"*": {"Targets": [target, {"Service": "spare"}]}}});
     set_entry(near, &entry("service-resolver", "none", failover));
     register_web(near, json!([{"DestinationName": "none"}]));
     let web = RunningEnvoy::start_as(near, &["-proxy-id=web-proxy"], 19001, dir.path());
-    let upstream = near.address().port(9001);
-    until_response(upstream, "/", &[], "200 api /");
+    let until_reached = |id: &str| {
+        eventually(&format!("{id} answers"), TIMEOUT, || match instance_id(near)? {
+            found if found == id => Ok(()),
+            found => Err(found),
+        });
+    };
+    until_reached("v1");
 
     far.kill();
     eventually("the old endpoint is probed", 2 * TIMEOUT, || {
-        assert_eq!(crate::response(upstream, "/", &[]), Ok("200 api /".to_owned()));
+        assert_eq!(instance_id(near), Ok("v1".to_owned()));
         match web.metric("cluster.failover-target~1~.*health_check.success")? {
             0 | 1 => Err("too few probes".to_owned()),
             _ => Ok(()),
         }
     });
     drop(api);
-    until_response(upstream, "/", &[], "200 spare /");
+    until_reached("v2");
 }
 
 #[test]
