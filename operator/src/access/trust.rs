@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use kube::ResourceExt as _;
 use operator_api::catalog_sync::ConsulCatalogSyncSpec;
+use operator_api::peering::{ConsulPeering, ConsulPeeringSpec};
 use operator_api::{ClusterRef, ConsulCatalogSync, ConsulCluster, ConsulClusterSpec, CoreDnsMode};
 use thiserror::Error;
 
@@ -100,6 +101,7 @@ impl Trust {
             migration: _,
             network_policy: _,
             paused: _,
+            peering: _,
             recovery: _,
             server: _,
             agentless: _,
@@ -153,6 +155,19 @@ impl Trust {
             ("spec.toKubernetes", to_kubernetes.enabled),
         ];
         self.check(&namespace, &fields)
+    }
+
+    /// Checks the spec of a peering.
+    ///
+    /// # Errors
+    /// Fails when it reads or reaches something outside of an untrusted namespace.
+    pub fn check_peering(&self, peering: &ConsulPeering) -> Result<(), NotPermitted> {
+        let namespace = peering.namespace().unwrap_or_default();
+        // The servers of the namespace dial the addresses in a token, not the operator.
+        let ConsulPeeringSpec { cluster, cluster_set, role: _, token: _, meta: _, deletion: _ } =
+            &peering.spec;
+        self.check_reference(&namespace, cluster)?;
+        self.check(&namespace, &[("spec.clusterSet", cluster_set.is_some())])
     }
 
     fn check(&self, namespace: &str, fields: &[(&'static str, bool)]) -> Result<(), NotPermitted> {

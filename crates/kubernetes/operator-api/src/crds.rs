@@ -11,7 +11,7 @@ use crate::operation::ConsulOperation;
 use crate::{
     ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
     ConsulCluster, ConsulClusterSpec, ConsulConfigEntry, ConsulExternalService, ConsulIntention,
-    ConsulKV,
+    ConsulKV, ConsulPeering,
 };
 
 /// Returns all definitions in the order to apply them.
@@ -36,6 +36,7 @@ pub fn other_definitions() -> Vec<CustomResourceDefinition> {
         ConsulIntention::crd(),
         ConsulKV::crd(),
         ConsulOperation::crd(),
+        ConsulPeering::crd(),
         ConsulRestore::crd(),
     ]
 }

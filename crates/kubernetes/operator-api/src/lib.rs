@@ -30,6 +30,7 @@ pub mod names;
 pub mod network_policy;
 pub mod objects;
 pub mod operation;
+pub mod peering;
 pub mod pod_template;
 mod ports;
 pub mod resources;
@@ -68,6 +69,7 @@ pub use mesh::{Cni, Delegation, Mesh, MeshService, Plaintext, pod_names};
 pub use migration::{Migration, MigrationProgress};
 pub use network_policy::NetworkPolicy;
 pub use operation::ConsulOperation;
+pub use peering::{ClusterSet, ConsulPeering, Peering, PeeringRole};
 pub use pod_template::PodTemplate;
 pub use resources::{Amount, Quantity, Resources, Toleration};
 pub use security::{Acl, AclPolicy, Anonymous, Gossip, HttpMode, Tls, TlsMode, TlsVersion};
@@ -153,6 +155,9 @@ pub struct ConsulClusterSpec {
     pub join: Vec<String>,
     /// Connection with other datacenters.
     pub federation: Federation,
+    /// Settings for links to other clusters. Each link is a `ConsulPeering`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peering: Option<Peering>,
     /// Running Consul whose data this new cluster takes over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub migration: Option<Migration>,
@@ -315,6 +320,7 @@ impl Default for ConsulClusterSpec {
             migration: None,
             bootstrap: None,
             federation: Federation::default(),
+            peering: None,
             server: Server::default(),
             client: ClientAgent::default(),
             services: Services::default(),

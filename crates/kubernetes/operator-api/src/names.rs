@@ -82,6 +82,11 @@ impl Names {
         format!("{}-bootstrap", self.cluster)
     }
 
+    /// Returns the name of the Service and the `NetworkPolicy` for peered clusters.
+    pub fn peering(&self) -> String {
+        format!("{}-peering", self.cluster)
+    }
+
     /// Returns the name of the Service for DNS on port 53.
     pub fn dns_service(&self) -> String {
         format!("{}-dns", self.cluster)

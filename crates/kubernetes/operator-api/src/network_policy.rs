@@ -22,6 +22,11 @@ pub struct NetworkPolicy {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub agents: Vec<Source>,
+    /// Clusters that dial this one, if `spec.peering` has a Service or addresses. If unset, all can
+    /// connect. Behind a load balancer or a node port, the source can be the address of a node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64))]
+    pub peers: Option<Vec<Source>>,
 }
 
 /// Source of connections.
