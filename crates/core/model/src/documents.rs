@@ -45,6 +45,21 @@ pub struct PeeringDocument {
     pub peer_server_addresses: Vec<String>,
 }
 
+/// Connection of a peering, as the current leader has observed it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct PeeringLink {
+    /// Milliseconds since the last message of the peer; absent if this leader has received none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silence_millis: Option<u64>,
+    /// Cause of the last failure to dial since that message.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failure: String,
+    /// The peer responds, but does not accept the peering or its secret.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_rejected: bool,
+}
+
 /// Services that two peers share.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]

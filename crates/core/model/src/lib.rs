@@ -84,7 +84,7 @@ pub use discovery_chain::{
 };
 pub use documents::{
     AccessChange, AccessChanges, AclExplanation, AffectedToken, LegacyAclToken, ListedPolicy,
-    PeeringDocument, PeeringRemote, PeeringStreams, PolicyTemplate,
+    PeeringDocument, PeeringLink, PeeringRemote, PeeringStreams, PolicyTemplate,
 };
 pub use duration::{InvalidDuration, Nanos, format_duration, parse_duration, parse_nanos};
 pub use entry::{ConfigEntry, EntryKind, IntentionSource, UnknownEntryKind};

@@ -17,6 +17,7 @@ use operator_api::operation::ConsulOperation;
 use operator_api::{
     ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
     ConsulCluster, ConsulConfigEntry, ConsulExternalService, ConsulIntention, ConsulKV,
+    ConsulPeering,
 };
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -57,6 +58,7 @@ fn parsers_of(path: &str) -> Option<Parsers> {
         entry::<ConsulIntention>(),
         entry::<ConsulKV>(),
         entry::<ConsulOperation>(),
+        entry::<ConsulPeering>(),
         entry::<ConsulRestore>(),
     ];
     all.into_iter().find(|(name, _)| name == plural).map(|(_, parsers)| parsers)

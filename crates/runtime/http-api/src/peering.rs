@@ -25,7 +25,7 @@ pub async fn generate_token(call: &mut Call<'_>) -> HttpResult {
     let addresses = body.server_external_addresses;
     let request =
         PeeringRequest::GenerateToken { name: body.peer_name, meta: body.meta, addresses };
-    match change(call, request).await? {
+    match send(call, request).await? {
         Response::Json(json) => Ok(Reply::json(json)),
         other => Err(unexpected(&other)),
     }
@@ -43,7 +43,7 @@ pub async fn establish(call: &mut Call<'_>) -> HttpResult {
         meta: body.meta,
         token: body.peering_token,
     };
-    match change(call, request).await? {
+    match send(call, request).await? {
         Response::Done => Ok(Reply::json(Bytes::from_static(b"{}"))),
         other => Err(unexpected(&other)),
     }
@@ -57,6 +57,15 @@ pub async fn read(call: &Call<'_>) -> HttpResult {
     Ok(reply.unwrap_or_else(|| Reply::text(StatusCode::NOT_FOUND, missing)).with_read(&meta))
 }
 
+/// `GET /v1/internal/peering-link/:name`
+pub async fn link(call: &Call<'_>) -> HttpResult {
+    let name = call.name("Must specify a name to fetch.")?.into_owned();
+    match send(call, PeeringRequest::Link { name }).await? {
+        Response::Json(json) => Ok(Reply::json(json)),
+        other => Err(unexpected(&other)),
+    }
+}
+
 /// `GET /v1/peerings`
 pub async fn list(call: &Call<'_>) -> HttpResult {
     let (meta, reply) = call.document(Query::Peering(PeeringQuery::Peerings)).await?;
@@ -66,12 +75,12 @@ pub async fn list(call: &Call<'_>) -> HttpResult {
 /// `DELETE /v1/peering/:name`
 pub async fn delete(call: &Call<'_>) -> HttpResult {
     let name = call.name("Must specify a name to delete.")?.into_owned();
-    match change(call, PeeringRequest::Delete { name }).await? {
+    match send(call, PeeringRequest::Delete { name }).await? {
         Response::Done => Ok(Reply::empty(StatusCode::OK)),
         other => Err(unexpected(&other)),
     }
 }
 
-async fn change(call: &Call<'_>, request: PeeringRequest) -> Result<Response, Failure> {
+async fn send(call: &Call<'_>, request: PeeringRequest) -> Result<Response, Failure> {
     call.cluster(Cluster::Peering(Box::new(request))).await
 }

@@ -144,6 +144,7 @@ pub static ROUTES: &[Route] = routes! {
     }
 
     "/v1/peerings" => { GET PeeringEnabled => peering::list }
+    "/v1/internal/peering-link/" => { GET PeeringEnabled => peering::link }
 
     "/v1/openapi.json" => { GET Nothing => openapi::description }
 

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize as _, Serialize};
 use server::output::Output;
+use server::peering::PeeringRequest;
 use server::request::migration::MigrationRequest;
 use server::request::{Action, Availability, Cluster, ErrorKind, Request, RequestError, Response};
 use telemetry::traces::{self, TraceContext};
@@ -316,6 +317,7 @@ pub fn is_read(request: &Request) -> bool {
                 SharedChange::DeregisterService(_) | SharedChange::DeregisterCheck(_)
             )
         ),
+        Action::Cluster(Cluster::Peering(it)) => matches!(**it, PeeringRequest::Link { .. }),
         Action::Cluster(it) => !matches!(
             it,
             Cluster::RemovePeer { .. }
@@ -324,7 +326,6 @@ pub fn is_read(request: &Request) -> bool {
                 | Cluster::RotateServerSecret
                 | Cluster::FireEvent { .. }
                 | Cluster::Keys { .. }
-                | Cluster::Peering(_)
         ),
     }
 }

@@ -12,7 +12,7 @@ use server::peering::{
     self, Admission, Exports, ImportedVersions, Local, PeerCall, PeerMessage, PeerReply,
     PeeringRequest, TokenRequest,
 };
-use server::request::{ErrorKind, RequestError, Response};
+use server::request::{Consistency, ErrorKind, RequestError, Response};
 use state::{Command, Outcome, View};
 use tokio::time::{Instant, timeout, timeout_at};
 use uuid::Uuid;
@@ -26,7 +26,8 @@ const TRIES: u32 = 8;
 
 const CHANGING: &str = "the peering was changed concurrently; try again";
 
-const WRONG_SECRET: &str =
+/// Response to a peer that is not authenticated.
+pub(crate) const WRONG_SECRET: &str =
     "the secret of the peering is wrong: generate a new token, and establish the peering with it";
 
 impl Server {
@@ -74,6 +75,12 @@ impl Server {
                     }
                 }
                 Err(ProposeError::failed(CHANGING))
+            }
+            PeeringRequest::Link { name } => {
+                self.raft.ready_to_read(Consistency::Default).await?;
+                let view = self.raft.reader().view();
+                let link = view.peering(name).map(|it| self.peer_contacts.link(&it.id));
+                Ok(Response::Json(model::to_value(&link).to_string().into()))
             }
             PeeringRequest::Peer(call) => {
                 let reply = self.handle_peer(call).await?;
@@ -123,7 +130,7 @@ impl Server {
         addresses
     }
 
-    /// Returns the last contacts to clusters that dial this one.
+    /// Returns the last contacts to peers.
     #[must_use]
     pub fn peer_contacts(&self) -> &PeerContacts {
         &self.peer_contacts

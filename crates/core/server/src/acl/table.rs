@@ -185,6 +185,7 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
         Cluster::Peering(request) => match **request {
             // Authenticated by the secret of the peering.
             PeeringRequest::Peer(_) => return Ok(()),
+            PeeringRequest::Link { .. } => return caller.require(Peering, "", Read),
             PeeringRequest::GenerateToken { .. }
             | PeeringRequest::Establish { .. }
             | PeeringRequest::Delete { .. } => {

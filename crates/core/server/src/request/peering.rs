@@ -17,7 +17,7 @@ pub enum PeeringQuery {
     Peerings,
 }
 
-/// Peering changes, executed by the leader.
+/// Peering requests that the leader executes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PeeringRequest {
     /// Generate a token with which another cluster can establish the peering.
@@ -45,6 +45,11 @@ pub enum PeeringRequest {
     },
     /// Message of a cluster that dials this one.
     Peer(PeerCall),
+    /// Read what the leader has observed about the connection of a peering.
+    Link {
+        /// Name of the peering.
+        name: String,
+    },
 }
 
 /// Message of the dialing cluster.

@@ -11,7 +11,7 @@ use model::{
     ChainResponse, CheckServiceNode, ConnectVerdict, DatacenterCoordinates, Deregistration,
     EntryKind, GatewayLink, HealthCheck, Intention, Json, Keyword as _, KvEntry, LegacyAclToken,
     ListedPolicy, MigrationStatus, Node, NodeCoordinate, NodeService, NodeServices,
-    PeeringDocument, PolicyTemplate, PreparedQuery, QueryExecution, RaftConfiguration,
+    PeeringDocument, PeeringLink, PolicyTemplate, PreparedQuery, QueryExecution, RaftConfiguration,
     Registration, Session, TemplateVariables,
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -345,6 +345,8 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Deletes a peering.";
     GET "/v1/peerings" [READ] Nothing => json::<Vec<PeeringDocument>>(),
         "Lists peerings.";
+    GET "/v1/internal/peering-link/{name}" [] Nothing => json::<Option<PeeringLink>>(),
+        "Reads the last contact and failure of a peering; null if it does not exist.";
     GET "/v1/health/services" [LIST, "tag passing node-meta"] Nothing => json::<Json>(),
         "Lists the instances of all services with their checks.";
     GET "/v1/health/service/{service}" [INSTANCES, "passing"] Nothing => json::<Vec<CheckServiceNode>>(),

@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::context::{LeaderContext, RETRY_INTERVAL};
 use crate::peering::dial::{self, PeerConnection};
 use crate::peering::limits;
+use crate::peering_requests::WRONG_SECRET;
 
 /// Reason why a connection has ended.
 enum DisconnectReason {
@@ -24,6 +25,8 @@ enum DisconnectReason {
     Terminated,
     /// The other cluster does not respond, or not as expected.
     Lost(String),
+    /// The other cluster does not accept the peering or its secret.
+    Rejected(String),
 }
 
 /// ID and secret of the peering, and whether it is being deleted. A peering that is established
@@ -51,12 +54,15 @@ pub(super) async fn maintain_peerings(context: &Arc<LeaderContext>) {
         sleep(RETRY_INTERVAL).await;
     }
     let started = Instant::now();
+    // Other leaders have had newer contacts since the last term of this server.
+    context.local.peer_contacts().retain(|_| false);
     let mut links: HashMap<LinkKey, AbortOnDropHandle<()>> = HashMap::new();
     loop {
         let (peerings, watches) = {
             let view = context.raft.reader().load();
             // The watches must be created before the state is read, so that no change is missed.
             let watches = view.watches(Source::Tables(&[Table::Peerings]));
+            context.local.peer_contacts().retain(|id| view.peering_by_id(id).is_some());
             (view.peerings().map(Arc::clone).collect::<Vec<_>>(), watches)
         };
         let wanted: HashMap<LinkKey, &Arc<Peering>> = peerings
@@ -88,6 +94,7 @@ pub(super) async fn maintain_peerings(context: &Arc<LeaderContext>) {
 }
 
 async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
+    context.local.peer_contacts().clear_failure(&peering.id);
     match peering.state {
         PeeringState::Deleting => return delete(&context, &peering).await,
         PeeringState::Establishing => sleep(limits::FIRST_DIAL_DELAY).await,
@@ -106,6 +113,7 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
         if last_contact > before {
             (pause, is_lost) = (limits::RETRY_FIRST, false);
         }
+        let is_rejected = matches!(ended, DisconnectReason::Rejected(_));
         match ended {
             DisconnectReason::Terminated => match context.local.end_peering(&peering.id).await {
                 Ok(()) => return,
@@ -116,7 +124,8 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
                     );
                 }
             },
-            DisconnectReason::Lost(cause) => {
+            DisconnectReason::Lost(cause) | DisconnectReason::Rejected(cause) => {
+                context.local.peer_contacts().note_failure(&peering.id, &cause, is_rejected);
                 if !is_lost {
                     tracing::warn!(
                         target: "agent::peering", name, cause,
@@ -172,6 +181,7 @@ async fn pull(
         }
         set_state(context, &peering.id, PeeringState::Active).await;
         *last_contact = Instant::now();
+        context.local.peer_contacts().note(&peering.id);
         // Also before the rest of a large transfer, because a peer can always claim to have more.
         sleep(limits::PUSH_PAUSE).await;
     }
@@ -191,6 +201,7 @@ async fn push(
             Ok(PeerReply::Versions(known)) => known,
             other => return ended(other),
         };
+        context.local.peer_contacts().note(&peering.id);
         set_state(context, &peering.id, PeeringState::Active).await;
         let compared = Instant::now();
         while compared.elapsed() < limits::COMPARE_INTERVAL {
@@ -233,10 +244,11 @@ async fn push(
 fn ended(response: Result<PeerReply, dial::DialError>) -> DisconnectReason {
     match response {
         Ok(PeerReply::Terminated) => DisconnectReason::Terminated,
-        Ok(PeerReply::Unknown) => DisconnectReason::Lost(
-            "the other cluster does not know this peering: restore a snapshot that has it there, or delete it here"
+        Ok(PeerReply::Unknown) => DisconnectReason::Rejected(
+            "the other cluster does not know this peering: restore a snapshot that has it there, use a new token, or delete it here"
                 .to_owned(),
         ),
+        Ok(PeerReply::Failed(cause)) if cause == WRONG_SECRET => DisconnectReason::Rejected(cause),
         Ok(PeerReply::Failed(cause)) => DisconnectReason::Lost(cause),
         Err(error) => DisconnectReason::Lost(error.to_string()),
         Ok(_) => DisconnectReason::Lost("unexpected response from the other cluster".to_owned()),

@@ -1,18 +1,21 @@
-//! Contacts with the clusters that dial this one.
+//! Contacts with peers.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use model::PeeringLink;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use super::limits::MESSAGES_AT_ONCE_MAX;
+use super::limits::{FAILURE_CHARS_MAX, MESSAGES_AT_ONCE_MAX};
 
-/// Last contact to each cluster that dials this one, by peering ID.
+/// Last contact to each peer, by peering ID.
 #[derive(Debug, Default)]
 pub struct PeerContacts {
     last: Mutex<HashMap<String, Instant>>,
+    /// Last failure to dial since that contact.
+    failures: Mutex<HashMap<String, PeeringLink>>,
     /// Limits of the messages in progress.
     turns: Mutex<HashMap<String, Arc<Semaphore>>>,
     /// Peerings whose end was reported to their dialers.
@@ -22,6 +25,32 @@ pub struct PeerContacts {
 impl PeerContacts {
     pub(crate) fn note(&self, id: &str) {
         self.last.lock().insert(id.to_owned(), Instant::now());
+        self.clear_failure(id);
+    }
+
+    /// Records why a peer could not be dialed.
+    pub(crate) fn note_failure(&self, id: &str, cause: &str, is_rejected: bool) {
+        let printable = cause.chars().filter(|it| !it.is_control());
+        let failure = printable.take(FAILURE_CHARS_MAX).collect();
+        let link = PeeringLink { silence_millis: None, failure, is_rejected };
+        self.failures.lock().insert(id.to_owned(), link);
+    }
+
+    pub(crate) fn clear_failure(&self, id: &str) {
+        self.failures.lock().remove(id);
+    }
+
+    /// Forgets the contacts and failures of all peerings but the selected ones.
+    pub(crate) fn retain(&self, is_kept: impl Fn(&str) -> bool) {
+        self.last.lock().retain(|id, _| is_kept(id));
+        self.failures.lock().retain(|id, _| is_kept(id));
+    }
+
+    /// Returns the observations about a peering.
+    pub(crate) fn link(&self, id: &str) -> PeeringLink {
+        let silence = self.last.lock().get(id).map(Instant::elapsed);
+        let silence_millis = silence.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+        PeeringLink { silence_millis, ..self.failures.lock().get(id).cloned().unwrap_or_default() }
     }
 
     /// Waits until a message of a peer can be handled, so that a flood only delays its sender.

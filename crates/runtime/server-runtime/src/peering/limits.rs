@@ -10,6 +10,9 @@ pub const CONNECTIONS_MAX: usize = 1024 + budget::limits::GRPC_NEWCOMERS.total;
 /// may remain from a lost connection.
 pub const MESSAGES_AT_ONCE_MAX: usize = 4;
 
+/// Maximum length of the cause of a failure, in characters. The peer can choose the text.
+pub const FAILURE_CHARS_MAX: usize = 500;
+
 /// Timeout for the connection and for the TLS handshake.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
