@@ -14,6 +14,7 @@ mod report;
 mod side;
 mod summary;
 mod targets;
+mod traffic;
 mod workloads;
 
 use std::path::Path;
@@ -73,7 +74,7 @@ fn setting(options: &Options) -> String {
         format!("the measured programs run on {}", options.cores)
     };
     format!(
-        "{} rounds of {} s for each piece of work, Concord and Consul in turn, on {cores} cores: {where_}. Median [least..greatest].",
+        "{} rounds of {} s for each piece of work, the programs in turn, on {cores} cores: {where_}. Median [least..greatest].",
         options.rounds,
         options.time.as_secs_f64()
     )
@@ -126,6 +127,7 @@ fn settings(options: &Options, side: Side) -> WorkloadSettings {
     WorkloadSettings {
         time: options.time,
         agents: options.agents,
+        rollout: options.rollout,
         has_floor: side == Side::Concord,
     }
 }

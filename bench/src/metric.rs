@@ -21,6 +21,12 @@ pub enum Unit {
     Kb,
     /// CPU time per request, in microseconds.
     CpuMicros,
+    /// Bytes of traffic.
+    Bytes,
+    /// Quotient of two costs.
+    Factor,
+    /// Percentage of failures.
+    Percent,
 }
 
 impl Unit {
@@ -35,6 +41,9 @@ impl Unit {
             Self::CpuMillis => "CPU ms",
             Self::Kb => "KB",
             Self::CpuMicros => "CPU µs",
+ Self::Bytes => "bytes",
+Self::Factor => "factor",
+Self::Percent => "%",
         }
     }
 

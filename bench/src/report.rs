@@ -37,7 +37,7 @@ impl Row {
 
     /// Returns the factor by which Concord is better than `side`.
     pub fn ratio(&self, side: Side) -> Option<f64> {
-        Some(self.unit.ratio(self.summary(Side::Concord)?.median, self.summary(side)?.median))
+        Some(self.unit.ratio(self.summary(Side::Concord)?.median, self.summary(side)?.median)).filter(|ratio| ratio.is_finite())
     }
 }
 

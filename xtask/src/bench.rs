@@ -14,7 +14,7 @@ use crate::stage::Log;
 use crate::{debian, go, image, mesh, standalone, tools};
 
 /// Debian packages that the benchmarks need, by program.
-const PROGRAMS: &[(&str, &str)] = &[("taskset", "util-linux")];
+const PROGRAMS: &[(&str, &str)] = &[("taskset", "util-linux"), ("ss", "iproute2")];
 /// Markers around the table in the page.
 const MARKS: [&str; 2] = ["<!-- results -->\n", "<!-- end of results -->\n"];
 /// Rows of the table that the page shows.
@@ -36,8 +36,9 @@ const PUBLISHED: &[&str] = &[
     "restore, ms",
     "leader killed: time until the next write, ms",
 ];
-/// Argument of partial runs, whose results are not stored.
-const PARTIAL: &str = "--only";
+/// Benchmarks that compare builds of Concord. They need no other programs, and send too few
+/// requests to need an optimized load generator.
+const CONCORD_ONLY: [&str; 2] = ["growth", "rollout"];
 
 /// Runs the benchmarks with these arguments; `--help` lists them.
 ///
@@ -61,33 +62,19 @@ pub fn run(arguments: &[String]) -> Result<()> {
         return Ok(());
     }
     debian::install(PROGRAMS)?;
-    standalone::UNBOUND.unpack()?;
-    let (oracle, etcd) = (debian::oracle()?, tools::cache()?.join("bin/etcd-v3.7.3/etcd"));
-    go::build(
-        &tools::root().join("bench/tools/etcd"),
-        "go.etcd.io/etcd/server/v3",
-        &[go::OPTIMIZED],
-        &etcd,
-    )?;
-    println!("building optimized programs");
-    let concord = image::build_agent(Architecture::host()?)?;
-    // With the agent's package, Cargo selects the same features and reuses its libraries.
-    let built = Architecture::host()?
-        .build_static("release", &["--package=agent", "--package=bench", "--bin=bench"])?;
-    let keep = !arguments
-        .iter()
-        .any(|argument| argument.starts_with(PARTIAL) || argument.starts_with("--out"));
+    let only = option(arguments, "--only");
+    let mut suite = if only.is_some_and(|name| CONCORD_ONLY.contains(&name)) {
+        tools::run(tools::cargo().args(["build", "--package=bench", "--bin=bench"]))?;
+        Command::new(tools::target_dir().join("debug/bench"))
+    } else {
+        comparison()?
+    };
+    if option(arguments, "--concord").is_none() {
+        suite.arg("--concord").arg(image::build_agent(Architecture::host()?)?);
+    }
+    suite.current_dir(tools::target_dir()).args(arguments);
+    let keep = only.is_none() && option(arguments, "--out").is_none();
     let results = tools::root().join("bench/results");
-    let envoy = mesh::envoy(&Log::create("bench")?)?;
-    let mut suite = Command::new(built.join("bench"));
-    suite
-        .current_dir(tools::target_dir())
-        .env("CONCORD_ENVOY", envoy)
-        .arg(format!("--concord={}", concord.display()))
-        .arg(format!("--consul={}", oracle.display()))
-        .arg(format!("--etcd={}", etcd.display()))
-        .arg(format!("--unbound={}", debian::server_program("unbound")?.display()))
-        .args(arguments);
     if keep {
         suite.arg(format!("--out={}", results.display()));
     }
@@ -97,6 +84,37 @@ pub fn run(arguments: &[String]) -> Result<()> {
         println!("the results are in bench/results and docs/performance.md");
     }
     Ok(())
+}
+
+/// Returns the last value of an option, given as `NAME=VALUE` or `NAME VALUE`.
+fn option<'a>(arguments: &'a [String], name: &str) -> Option<&'a str> {
+    arguments.iter().enumerate().rev().find_map(|(at, argument)| match argument.strip_prefix(name)? {
+        "" => arguments.get(at + 1).map(String::as_str),
+        rest => rest.strip_prefix('='),
+    })
+}
+
+/// Fetches the programs to compare with, and returns the command of the optimized benchmarks.
+fn comparison() -> Result<Command> {
+    standalone::UNBOUND.unpack()?;
+    let (oracle, etcd) = (debian::oracle()?, tools::cache()?.join("bin/etcd-v3.7.3/etcd"));
+    go::build(
+        &tools::root().join("bench/tools/etcd"),
+        "go.etcd.io/etcd/server/v3",
+        &[go::OPTIMIZED],
+        &etcd,
+    )?;
+    println!("building optimized programs");
+    // With the agent's package, Cargo selects the same features and reuses its libraries.
+    let built = Architecture::host()?
+        .build_static("release", &["--package=agent", "--package=bench", "--bin=bench"])?;
+    let mut suite = Command::new(built.join("bench"));
+    suite
+        .env("CONCORD_ENVOY", mesh::envoy(&Log::create("bench")?)?)
+        .arg(format!("--consul={}", oracle.display()))
+        .arg(format!("--etcd={}", etcd.display()))
+        .arg(format!("--unbound={}", debian::server_program("unbound")?.display()));
+    Ok(suite)
 }
 
 /// Returns the published rows of the table without the column of aims, and the text around it.

@@ -105,7 +105,7 @@ impl Connection {
         while self.buffer.len() < length {
             self.fill().await?;
         }
-        Ok(self.buffer.drain(..length).collect())
+        Ok(self.buffer.drain(..length).as_slice().to_vec())
     }
 
     async fn fill(&mut self) -> Result<()> {

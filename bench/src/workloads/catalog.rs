@@ -16,6 +16,11 @@ const PARTS: usize = 32;
 
 /// Returns the request body that registers an instance with a check on its own node.
 pub(super) fn registration(service: &str, instance: usize, output: &str) -> Vec<u8> {
+    self::instance(service, instance, output).to_string().into_bytes()
+}
+
+/// Returns the body of [`registration`] as a value.
+pub(super) fn instance(service: &str, instance: usize, output: &str) -> serde_json::Value {
     let node = format!("node-{service}-{instance}");
     serde_json::json!({
         "Node": node, "Address": format!("10.{}.{}.{}", instance >> 16, (instance >> 8) & 255, instance & 255),
@@ -23,15 +28,13 @@ pub(super) fn registration(service: &str, instance: usize, output: &str) -> Vec<
         "Check": {"CheckID": format!("c-{instance}"), "Name": "alive", "Status": "passing", "Output": output,
                   "ServiceID": format!("{service}-{instance}")},
     })
-    .to_string()
-    .into_bytes()
 }
 
 /// Sends one `PUT` request for each number over several connections. Each must return status 200.
 pub(super) async fn in_parts(
     address: SocketAddr,
     count: usize,
-    make: fn(usize) -> (String, Vec<u8>),
+    make: impl Fn(usize) -> (String, Vec<u8>) + Copy + Send + 'static,
 ) -> Result<()> {
     let mut tasks = tokio::task::JoinSet::new();
     for part in 0..PARTS {

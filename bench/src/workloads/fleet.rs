@@ -12,6 +12,8 @@ use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
 use crate::program::Program;
 
+/// Default number of client agents.
+const AGENTS: usize = 1000;
 /// Number of services of each agent.
 const SERVICES: usize = 5;
 /// Time between the starts of two agents.
@@ -30,16 +32,17 @@ const POLL: Duration = Duration::from_secs(1);
 const PROGRESS_SECONDS: u64 = 10;
 
 pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
+    let count = settings.agents.unwrap_or(AGENTS);
     let mut metrics = Vec::new();
     let mut note = |what: &str, unit: Unit, value: f64| {
         eprintln!("      {what}: {value:.1} {}", unit.text());
-        metrics.push(Metric::new(format!("{} agents: {what}", settings.agents), unit, value));
+        metrics.push(Metric::new(format!("{count} agents: {what}"), unit, value));
     };
     let services: Vec<String> = (0..SERVICES)
         .map(|number| format!("-hcl=services = [{{ name = \"fleet-{number}\", port = 80 }}]"))
         .collect();
     let (started, mut agents) = (Instant::now(), Vec::new());
-    for _ in 0..settings.agents {
+    for _ in 0..count {
         agents.push(cluster.start_background_client(&services)?);
         tokio::time::sleep(START_INTERVAL).await;
     }

@@ -2,16 +2,19 @@
 
 mod agents;
 mod catalog;
+mod changing_service;
 mod costs;
 mod dns_queries;
 mod failover;
 mod fleet;
+mod growth;
 mod keys;
 mod kv;
 mod many_watchers;
 pub mod other_programs;
 mod proxies;
 mod proxy;
+mod rollout;
 mod snapshot;
 mod subscribers;
 mod watches;
@@ -25,6 +28,7 @@ use load::{Client, closed_loop};
 
 use crate::cluster::Cluster;
 use crate::metric::{self, Metrics};
+use crate::options::Rollout;
 use crate::program::Program;
 
 /// Settings of all workloads.
@@ -32,8 +36,10 @@ use crate::program::Program;
 pub struct WorkloadSettings {
     /// Duration of each run.
     pub time: Duration,
-    /// Number of client agents of the fleet.
-    pub agents: usize,
+    /// Number of client agents, instead of the workload's default.
+    pub agents: Option<usize>,
+    /// Sizes of the rollout.
+    pub rollout: Rollout,
     /// Workloads that have a floor measure it too.
     pub has_floor: bool,
 }
@@ -124,6 +130,20 @@ pub const GROUPS: &[Group] = &[
         has_acls: false,
         on_request: true,
         workloads: &[work!("fleet", fleet::run)],
+    },
+    Group {
+        name: "small and large results",
+        servers: 1,
+        has_acls: false,
+        on_request: true,
+        workloads: &[work!("growth", growth::run)],
+    },
+    Group {
+        name: "many agents that follow a service",
+        servers: 3,
+        has_acls: false,
+        on_request: true,
+        workloads: &[work!("rollout", rollout::run)],
     },
     Group {
         name: "one server",
