@@ -41,9 +41,9 @@ impl Unit {
             Self::CpuMillis => "CPU ms",
             Self::Kb => "KB",
             Self::CpuMicros => "CPU µs",
- Self::Bytes => "bytes",
-Self::Factor => "factor",
-Self::Percent => "%",
+            Self::Bytes => "bytes",
+            Self::Factor => "factor",
+            Self::Percent => "%",
         }
     }
 

@@ -37,7 +37,8 @@ impl Row {
 
     /// Returns the factor by which Concord is better than `side`.
     pub fn ratio(&self, side: Side) -> Option<f64> {
-        Some(self.unit.ratio(self.summary(Side::Concord)?.median, self.summary(side)?.median)).filter(|ratio| ratio.is_finite())
+        Some(self.unit.ratio(self.summary(Side::Concord)?.median, self.summary(side)?.median))
+            .filter(|ratio| ratio.is_finite())
     }
 }
 

@@ -46,7 +46,8 @@ impl Traffic {
             if let [_, _, _, local, remote, details @ ..] = &words[..]
                 && let Ok(local) = local.parse::<SocketAddr>()
                 && self.agents.contains(&local.ip())
-                && let Some(bytes) = details.iter().find_map(|it| it.strip_prefix("bytes_received:"))
+                && let Some(bytes) =
+                    details.iter().find_map(|it| it.strip_prefix("bytes_received:"))
             {
                 self.connections.insert((local, remote.parse()?), bytes.parse()?);
             }

@@ -88,9 +88,11 @@ pub fn run(arguments: &[String]) -> Result<()> {
 
 /// Returns the last value of an option, given as `NAME=VALUE` or `NAME VALUE`.
 fn option<'a>(arguments: &'a [String], name: &str) -> Option<&'a str> {
-    arguments.iter().enumerate().rev().find_map(|(at, argument)| match argument.strip_prefix(name)? {
-        "" => arguments.get(at + 1).map(String::as_str),
-        rest => rest.strip_prefix('='),
+    arguments.iter().enumerate().rev().find_map(|(at, argument)| {
+        match argument.strip_prefix(name)? {
+            "" => arguments.get(at + 1).map(String::as_str),
+            rest => rest.strip_prefix('='),
+        }
     })
 }
 

@@ -80,7 +80,8 @@ async fn measure(
     first: usize,
 ) -> Result<(f64, f64)> {
     let service = Service { instances: rows };
-    let write = |number| if query == Query::Keys { key(rows, number) } else { service.write(number) };
+    let write =
+        |number| if query == Query::Keys { key(rows, number) } else { service.write(number) };
     let mut writer = Connection::open(server.http()).await?;
     let mut readers = Vec::new();
     for agent in agents {

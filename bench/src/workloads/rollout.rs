@@ -128,7 +128,8 @@ impl Run {
         rate: u32,
     ) -> Result<()> {
         let (service, first, server) = (self.service, self.next, servers[0].http());
-        let cpu = |programs: &[Program]| programs.iter().map(Program::cpu_seconds).sum::<Result<f64>>();
+        let cpu =
+            |programs: &[Program]| programs.iter().map(Program::cpu_seconds).sum::<Result<f64>>();
         let mut traffic = Traffic::start(agents).await?;
         let (before, start) = ((cpu(servers)?, cpu(agents)?), Instant::now());
         let end = start + self.settings.time;
@@ -165,7 +166,11 @@ impl Run {
             self.metrics.push(Metric::new(format!("rollout, {name}: {what}"), unit, value));
         };
         if rate > 0 {
-            note(&format!("achieved changes of {rate}"), Unit::PerSecond, achieved(&changes, start..end));
+            note(
+                &format!("achieved changes of {rate}"),
+                Unit::PerSecond,
+                achieved(&changes, start..end),
+            );
         }
         if !changes.is_empty() {
             note("to an agent per change", Unit::Bytes, bytes / count / changes.len() as f64);
@@ -241,7 +246,12 @@ fn write(
 type Sightings = HashMap<usize, Instant>;
 
 /// Reads an agent's DNS until it has shown all these writes, or until the deadline.
-async fn probe(service: Service, agent: SocketAddr, writes: Range<usize>, deadline: Instant) -> Sightings {
+async fn probe(
+    service: Service,
+    agent: SocketAddr,
+    writes: Range<usize>,
+    deadline: Instant,
+) -> Sightings {
     let mut seen = Sightings::new();
     while seen.len() < writes.len() && Instant::now() < deadline {
         let next = Instant::now() + PROBE_INTERVAL;
@@ -261,7 +271,12 @@ async fn probe(service: Service, agent: SocketAddr, writes: Range<usize>, deadli
 
 /// Returns the delays of all changes on all probed agents, and the number of those that never
 /// appeared. These count with their delay at the deadline.
-fn delays(changes: &[Write], first: usize, probes: &[Sightings], deadline: Instant) -> Result<(Outcome, usize)> {
+fn delays(
+    changes: &[Write],
+    first: usize,
+    probes: &[Sightings],
+    deadline: Instant,
+) -> Result<(Outcome, usize)> {
     let (mut delays, mut missing) = (Outcome::new()?, 0);
     for seen in probes {
         for change in changes {

@@ -46,6 +46,7 @@ mod snapshot_agent;
 mod stalls;
 mod tls;
 mod upgrades;
+mod views;
 mod vulnerabilities;
 mod walkthrough;
 mod wan;
