@@ -124,6 +124,8 @@ enum Command {
     ///
     /// Inputs that add coverage are stored in the target directory for the next run.
     Fuzz(fuzz::Plan),
+    /// Test two peered Kubernetes clusters: the Multi-Cluster Services API, failures and scale.
+    MultiCluster(kubernetes::multi_cluster::Options),
     /// Check that tests notice changes of the ACL, intention and certificate checks.
     ///
     /// Fails if a mutant survives that has no reason in xtask/surviving-mutants.txt.
@@ -178,6 +180,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Disasters => kubernetes::stage::disasters(),
         Command::Faults(plan) => faults::run_command(&plan),
         Command::Fuzz(plan) => fuzz::run_command(plan),
+        Command::MultiCluster(options) => kubernetes::multi_cluster::run_command(&options),
         Command::Mutants(options) => mutants::run_command(&options),
         Command::Programs => programs::run_command(),
         Command::Simulate(plan) => simulate::run_command(&plan),
@@ -209,6 +212,7 @@ mod tests {
             "costs shared_instances",
             "faults --runs=1 --from=7",
             "fuzz --seconds=5 hcl",
+            "multi-cluster --keep conformance drill",
             "mutants rules -- --shard 1/2",
             "simulate --liveness --seed=7 --broken=kept-voter",
             "example-service web.port",

@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::time::Instant;
 
 use serde_json::{Value, json};
 use tests::proxies::{RunningEnvoy, connect, echo_at, http_at, register};
@@ -278,8 +279,15 @@ fn a_root_of_a_peer_that_envoy_rejects_does_not_stop_local_callers() {
     eventually("web reaches db", TIMEOUT, || connect(west.address().port(9001)));
 }
 
+/// Order in which a cluster loses its server and its proxy.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Loss {
+    ServerFirst,
+    Simultaneous,
+}
+
 /// Checks that callers in `near` use `api` in `far` without its server, and `spare` without its proxy.
-fn assert_failover(near: &Agent, mut far: Agent, target: &Value) {
+fn assert_failover(near: &Agent, mut far: Agent, target: &Value, loss: Loss) {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let start = |agent: &Agent, name: &str, id: &'static str, admin: u16| {
         id_at(agent.address().port(5000), id);
@@ -300,22 +308,33 @@ fn assert_failover(near: &Agent, mut far: Agent, target: &Value) {
     until_reached("v1");
 
     far.kill();
-    eventually("the old endpoint is probed", 2 * TIMEOUT, || {
-        assert_eq!(instance_id(near), Ok("v1".to_owned()));
-        match web.metric("cluster.failover-target~1~.*health_check.success")? {
-            0 | 1 => Err("too few probes".to_owned()),
-            _ => Ok(()),
-        }
-    });
+    if loss == Loss::ServerFirst {
+        eventually("the old endpoint is probed", 2 * TIMEOUT, || {
+            assert_eq!(instance_id(near), Ok("v1".to_owned()));
+            match web.metric("cluster.failover-target~1~.*health_check.success")? {
+                0 | 1 => Err("too few probes".to_owned()),
+                _ => Ok(()),
+            }
+        });
+    }
     drop(api);
+    let lost = Instant::now();
     until_reached("v2");
+    println!("measured: Envoy fails over from {target} after {:.1?} ({loss:?})", lost.elapsed());
 }
 
 #[test]
 fn failover_passes_a_peer_only_when_its_instances_are_dead() {
     let [east, west] = peered();
     export(&east, &["api"], "west");
-    assert_failover(&west, east, &json!({"Service": "api", "Peer": "east"}));
+    assert_failover(&west, east, &json!({"Service": "api", "Peer": "east"}), Loss::ServerFirst);
+}
+
+#[test]
+fn failover_passes_a_peer_that_dies_at_once() {
+    let [east, west] = peered();
+    export(&east, &["api"], "west");
+    assert_failover(&west, east, &json!({"Service": "api", "Peer": "east"}), Loss::Simultaneous);
 }
 
 #[test]
@@ -329,7 +348,7 @@ fn failover_passes_a_datacenter_only_when_its_instances_are_dead() {
         all if all == json!(["dc1", "dc2"]) => Ok(()),
         all => Err(all.to_string()),
     });
-    assert_failover(&one, two, &json!({"Service": "api", "Datacenter": "dc2"}));
+    assert_failover(&one, two, &json!({"Service": "api", "Datacenter": "dc2"}), Loss::ServerFirst);
 }
 
 #[test]

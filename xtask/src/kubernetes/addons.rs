@@ -13,7 +13,7 @@ use crate::shell::{run, run_with_input};
 use crate::tools;
 use crate::wait::wait_until;
 
-const DNS_READY_MAX: Duration = Duration::from_secs(90);
+const DNS_READY_MAX: Duration = Duration::from_secs(300);
 const STORAGE_CLASS: &str = "local";
 
 /// Installs the add-ons and waits until cluster DNS responds.
@@ -66,6 +66,7 @@ fn volumes_per_node(purpose: Purpose) -> usize {
     match purpose {
         Purpose::Use => 10,
         Purpose::Test => 80,
+        Purpose::East | Purpose::West => 20,
     }
 }
 

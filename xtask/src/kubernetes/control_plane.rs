@@ -9,7 +9,7 @@ use super::layout::Family;
 use crate::shell::run;
 use crate::wait::wait_until;
 
-const API_READY_MAX: Duration = Duration::from_secs(90);
+const API_READY_MAX: Duration = Duration::from_secs(300);
 
 /// Starts the control plane and waits until the API server responds.
 pub fn start(cluster: &Cluster) -> Result<()> {
@@ -80,9 +80,13 @@ fn start_controllers(cluster: &Cluster) -> Result<()> {
                 pki("root-ca-file", "ca.crt"),
                 pki("cluster-signing-cert-file", "ca.crt"),
                 pki("cluster-signing-key-file", "ca.key"),
-                format!("--cluster-cidr={}", cluster.layout.for_families(Family::pod_range)),
+                format!("--cluster-cidr={}", cluster.layout.pod_ranges()),
                 "--leader-elect=false".into(),
             ]);
+            if cluster.layout.purpose.node_count() == 1 {
+                // Pods have no other node, so a late heartbeat on a busy machine must not evict them.
+                manager.arg("--node-monitor-grace-period=24h");
+            }
         })
         .context("cannot start the controller manager")?;
     cluster.start(&first, "kube-scheduler", "kube-scheduler", |scheduler| {

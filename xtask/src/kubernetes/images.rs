@@ -13,8 +13,8 @@ use crate::shell::{command, run};
 
 /// Image of the pause container, which holds the network namespace of each pod.
 pub const PAUSE: &str = "concord-test/pause:1";
-/// Image of cluster DNS.
-pub const COREDNS: &str = "concord-test/coredns:1";
+/// Image of cluster DNS. The operator reads the version from its tag.
+pub const COREDNS: &str = "concord-test/coredns:v1.15.0";
 /// Image with a shell, for helper and test pods.
 pub const BUSYBOX: &str = "concord-test/busybox:1";
 

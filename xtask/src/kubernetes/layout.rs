@@ -1,7 +1,7 @@
 //! Names and addresses of the clusters.
 //!
 //! Node 1 also runs the control plane. All addresses exist only inside the network namespaces, so
-//! that two clusters can use the same ones.
+//! that clusters that are not connected can use the same ones.
 
 use std::path::PathBuf;
 
@@ -9,8 +9,6 @@ use anyhow::{Result, bail};
 
 use crate::tools;
 
-/// Number of nodes in a cluster.
-pub const NODES: usize = 3;
 /// Environment variable with the IP families of a new cluster: `ipv4` (the default), `ipv6`, or
 /// both, the primary one first.
 const FAMILIES: &str = "KUBERNETES_FAMILIES";
@@ -44,11 +42,6 @@ impl Family {
         self.choose("10.96.0.10", "fd96::10")
     }
 
-    /// Returns the address range of all pods.
-    pub fn pod_range(self) -> &'static str {
-        self.choose("10.244.0.0/16", "fd44::/16")
-    }
-
     /// Returns the range of all addresses.
     pub fn everywhere(self) -> &'static str {
         self.choose("0.0.0.0/0", "::/0")
@@ -71,17 +64,54 @@ pub enum Purpose {
     Use,
     /// Cluster of `cargo xtask test kubernetes`.
     Test,
+    /// First cluster of `cargo xtask multi-cluster`.
+    East,
+    /// Second cluster of `cargo xtask multi-cluster`.
+    West,
 }
 
 impl Purpose {
     /// All clusters, in the order in which `cargo xtask down` stops them.
-    pub const ALL: [Self; 2] = [Self::Test, Self::Use];
+    pub const ALL: [Self; 4] = [Self::East, Self::West, Self::Test, Self::Use];
+
+    /// Returns the number of nodes.
+    pub fn node_count(self) -> usize {
+        match self {
+            Self::Use | Self::Test => 3,
+            Self::East | Self::West => 1,
+        }
+    }
+
+    /// Returns the name of the cluster and its context in kubeconfig files.
+    pub fn context(self) -> &'static str {
+        match self {
+            Self::Use | Self::Test => "concord-test",
+            Self::East => "east",
+            Self::West => "west",
+        }
+    }
+
+    /// Returns the number that distinguishes the addresses of connected clusters.
+    fn network(self) -> usize {
+        match self {
+            Self::Use | Self::Test => 0,
+            Self::East => 1,
+            Self::West => 2,
+        }
+    }
+
+    /// Returns the first 16 bits of the addresses of pods.
+    fn pod_prefix(self, family: Family) -> String {
+        format!("{}{}", family.choose("10.2", "fd"), 44 + self.network())
+    }
 
     /// Prefix of the names of network namespaces and cgroups.
     fn prefix(self) -> &'static str {
         match self {
             Self::Use => "concord",
             Self::Test => "concord-test",
+            Self::East => "concord-east",
+            Self::West => "concord-west",
         }
     }
 
@@ -90,6 +120,8 @@ impl Purpose {
         match self {
             Self::Use => "run",
             Self::Test => "run-test",
+            Self::East => "run-east",
+            Self::West => "run-west",
         }
     }
 }
@@ -122,6 +154,13 @@ impl Layout {
     /// Returns a value for each IP family, separated by commas.
     pub fn for_families<T: Into<String>>(&self, value: impl Fn(Family) -> T) -> String {
         self.families.iter().map(|family| value(*family).into()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns the address ranges of all pods, separated by commas.
+    pub fn pod_ranges(&self) -> String {
+        self.for_families(|family| {
+            self.purpose.pod_prefix(family) + family.choose(".0.0/16", "::/16")
+        })
     }
 
     /// Returns the name of the network namespace with the bridge between the nodes.
@@ -162,7 +201,7 @@ impl Layout {
             number,
             dir: self.run.join(format!("node{number}")),
         };
-        (1..=NODES).map(node).collect()
+        (1..=self.purpose.node_count()).map(node).collect()
     }
 }
 
@@ -184,6 +223,9 @@ impl Node {
         match self.purpose {
             Purpose::Use => format!("concord-node{}", self.number),
             Purpose::Test => format!("test-node{}", self.number),
+            Purpose::East | Purpose::West => {
+                format!("{}-node{}", self.purpose.context(), self.number)
+            }
         }
     }
 
@@ -194,12 +236,18 @@ impl Node {
 
     /// Returns the node's address.
     pub fn address(&self, family: Family) -> String {
-        format!("{}{}", family.choose("10.10.0.1", "fd10::1"), self.number)
+        format!(
+            "{}{}{}",
+            family.choose("10.10.0.", "fd10::"),
+            1 + self.purpose.network(),
+            self.number
+        )
     }
 
     /// Returns the address range of the pods on this node.
     pub fn pod_range(&self, family: Family) -> String {
-        family.choose(format!("10.244.{}.0/24", self.number), format!("fd44:{}::/64", self.number))
+        let (prefix, number) = (self.purpose.pod_prefix(family), self.number);
+        family.choose(format!("{prefix}.{number}.0/24"), format!("{prefix}:{number}::/64"))
     }
 
     /// Returns the path of containerd's socket.

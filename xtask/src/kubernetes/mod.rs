@@ -1,5 +1,5 @@
-//! A real Kubernetes cluster with three nodes on this machine: one for `cargo xtask up` and another
-//! one for the tests.
+//! Real Kubernetes clusters on this machine: one with three nodes for `cargo xtask up`, another one
+//! for the tests, and two with one node each for `cargo xtask multi-cluster`.
 //!
 //! Each node is a network namespace with its own containerd, kubelet and kube-proxy; node 1 also
 //! runs the control plane. Requires root. The cluster is not for production: etcd does not sync,
@@ -12,6 +12,7 @@ mod control_plane;
 pub mod images;
 pub mod layout;
 pub mod mounts;
+pub mod multi_cluster;
 mod network;
 mod nodes;
 mod packages;
@@ -25,7 +26,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use self::layout::{Layout, NODES, Node, Purpose};
+use self::layout::{Layout, Node, Purpose};
 use crate::progress::step;
 use crate::shell::{command, run};
 use crate::wait::wait_until;
@@ -34,7 +35,7 @@ use crate::{debian, parallel, processes, tools};
 pub use self::cluster::Cluster;
 pub use self::stop::stop;
 
-const NODES_READY_MAX: Duration = Duration::from_secs(120);
+const NODES_READY_MAX: Duration = Duration::from_secs(300);
 /// Lines of each kubelet's log in an error.
 const EXPLAINED_LINES: usize = 5;
 impl Cluster {
@@ -73,7 +74,7 @@ impl Cluster {
             mounts::create(layout)
         })?;
         step("certificates", || pki::create(layout))?;
-        step("containerd on 3 nodes, base images", || control_plane_and_containerd(self))?;
+        step("containerd on each node, base images", || control_plane_and_containerd(self))?;
         step("kubelets, nodes ready", || {
             for node in layout.nodes() {
                 nodes::start_kubelet(self, &node)?;
@@ -86,7 +87,7 @@ impl Cluster {
 
     /// Reports whether the cluster started completely and all its processes still run.
     fn is_running(&self) -> bool {
-        let expected = 4 + 3 * NODES;
+        let expected = 4 + 3 * self.layout.purpose.node_count();
         processes::recorded(&self.layout.log())
             .iter()
             .filter(|pid| processes::is_alive(**pid))
@@ -98,7 +99,7 @@ impl Cluster {
     fn nodes_are_ready(&self) -> Result<bool> {
         let list = run(self.kubectl().args(["get", "nodes", "--no-headers"]))?;
         let ready = list.lines().filter(|line| line.split_whitespace().nth(1) == Some("Ready"));
-        Ok(ready.count() == NODES)
+        Ok(ready.count() == self.layout.purpose.node_count())
     }
 
     /// Returns what the nodes report, and the last lines of their kubelets' logs, which are removed
@@ -172,7 +173,7 @@ fn control_plane_and_containerd(cluster: &Cluster) -> Result<()> {
 }
 
 fn for_each_node(cluster: &Cluster, work: impl Fn(&Node) -> Result<()> + Sync) -> Result<()> {
-    parallel::for_each(NODES, cluster.layout.nodes().iter(), work)
+    parallel::for_each(cluster.layout.purpose.node_count(), cluster.layout.nodes().iter(), work)
 }
 
 /// Returns the path of a Kubernetes component. Builds it if it is not cached.

@@ -19,8 +19,26 @@ pub fn create(layout: &Layout) -> Result<()> {
     for node in &nodes {
         create_node(layout, node)?;
     }
-    for node in &nodes {
-        for peer in nodes.iter().filter(|peer| peer.number != node.number) {
+    add_pod_routes(layout, &nodes)
+}
+
+/// Connects the bridges of two clusters, and routes between their pods.
+pub fn connect(one: &Layout, other: &Layout) -> Result<()> {
+    ip_in(
+        &one.fabric(),
+        &format!("link add uplink type veth peer name uplink netns {}", other.fabric()),
+    )?;
+    for (from, to) in [(one, other), (other, one)] {
+        ip_in(&from.fabric(), "link set uplink master br0 up")?;
+        add_pod_routes(from, &to.nodes())?;
+    }
+    Ok(())
+}
+
+/// Gives each node of a cluster routes to the pods of other nodes.
+fn add_pod_routes(layout: &Layout, peers: &[Node]) -> Result<()> {
+    for node in layout.nodes() {
+        for peer in peers.iter().filter(|peer| peer.name() != node.name()) {
             for &family in &layout.families {
                 let route =
                     format!("route add {} via {}", peer.pod_range(family), peer.address(family));

@@ -14,7 +14,7 @@ use crate::debian::server_program;
 use crate::shell::{command, run};
 use crate::wait::wait_until;
 
-const CONTAINERD_READY_MAX: Duration = Duration::from_secs(30);
+const CONTAINERD_READY_MAX: Duration = Duration::from_secs(120);
 const CGROUPS: &str = "/sys/fs/cgroup";
 /// Network plugins of the Debian package.
 const INSTALLED_PLUGINS: &str = "/usr/lib/cni";
@@ -246,7 +246,7 @@ fn proxy_config(layout: &Layout, node: &Node) -> String {
         "clientConnection": {"kubeconfig": layout.run.join("proxy.kubeconfig")},
         "hostnameOverride": node.name(),
         "mode": "iptables",
-        "clusterCIDR": layout.for_families(Family::pod_range),
+        "clusterCIDR": layout.pod_ranges(),
         // Otherwise, kube-proxy tries to change limits of the whole machine and fails.
         "conntrack": {"maxPerCore": 0, "min": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s"},
         "healthzBindAddress": "0.0.0.0:10256",

@@ -83,13 +83,14 @@ fn kubeconfig(layout: &Layout, api: &str, user: &str) -> String {
     let pki = layout.pki("");
     let pki = pki.display().to_string();
     let pki = pki.trim_end_matches('/');
+    let context = layout.purpose.context();
     format!(
         "apiVersion: v1
 kind: Config
-clusters: [{{name: concord-test, cluster: {{server: \"https://{api}:6443\", certificate-authority: {pki}/ca.crt}}}}]
-users: [{{name: {user}, user: {{client-certificate: {pki}/{user}.crt, client-key: {pki}/{user}.key}}}}]
-contexts: [{{name: concord-test, context: {{cluster: concord-test, user: {user}}}}}]
-current-context: concord-test
+clusters: [{{name: {context}, cluster: {{server: \"https://{api}:6443\", certificate-authority: {pki}/ca.crt}}}}]
+users: [{{name: {context}-{user}, user: {{client-certificate: {pki}/{user}.crt, client-key: {pki}/{user}.key}}}}]
+contexts: [{{name: {context}, context: {{cluster: {context}, user: {context}-{user}}}}}]
+current-context: {context}
 "
     )
 }

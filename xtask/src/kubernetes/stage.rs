@@ -138,8 +138,8 @@ fn on_new_cluster(work: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
     result
 }
 
-/// Locks the test cluster of this machine. The lock is released when the file is closed.
-fn lock(layout: &Layout) -> Result<File> {
+/// Locks the test clusters of this machine. The lock is released when the file is closed.
+pub(super) fn lock(layout: &Layout) -> Result<File> {
     let dir = File::open(&layout.cache)?;
     if dir.try_lock().is_err() {
         println!("    waiting for another run of the Kubernetes tests on this machine");
