@@ -130,6 +130,12 @@ pub struct ExportedServices {
     pub meta: TextMap,
 }
 
+impl ExportedServices {
+    /// Prefix of the names of further entries, in which operators list the exports of their cluster
+    /// sets. These names sort after `default`, because older servers read only the first entry.
+    pub const CLUSTER_SET_PREFIX: &str = "kubernetes-";
+}
+
 /// Service that other clusters can use.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]

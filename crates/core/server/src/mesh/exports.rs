@@ -54,7 +54,7 @@ pub(crate) fn exported_to(view: &View, peer: &str) -> BTreeSet<String> {
 /// Returns the rows of the entry that have a peer among their consumers.
 fn rows_for<'v>(view: &'v View, peer: &str) -> impl Iterator<Item = &'v Export> {
     let mut groups = BTreeMap::new();
-    exports(view).iter().filter(move |row| {
+    exports(view).filter(move |row| {
         row.consumers.iter().any(|consumer| {
             let covers = || peers_of(view, consumer).iter().any(|name| name == peer);
             match consumer.sameness_group.as_str() {
@@ -134,9 +134,9 @@ fn peers_of(view: &View, Consumer { peer, sameness_group: group }: &Consumer) ->
     sameness::members(view, group).into_iter().filter(|peer| !peer.is_empty()).collect()
 }
 
-fn exports(view: &View) -> &[Export] {
-    let entry = view.config_entries_of(EntryKind::ExportedServices).next();
-    entry.and_then(|entry| entry.get::<ExportedServices>()).map_or(&[], |entry| &entry.services)
+fn exports(view: &View) -> impl Iterator<Item = &Export> {
+    let entries = view.config_entries_of(EntryKind::ExportedServices);
+    entries.filter_map(|entry| entry.get::<ExportedServices>()).flat_map(|entry| &entry.services)
 }
 
 /// Returns the exported services by name that match a filter.

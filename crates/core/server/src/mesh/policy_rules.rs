@@ -14,7 +14,8 @@ use crate::request::{RequestError, failure};
 
 /// Validates an entry.
 pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
-    if let Some(only) = entry.kind().only_name().filter(|only| *only != entry.name) {
+    let only = entry.kind().only_name().filter(|_| !entry.is_of_cluster_set());
+    if let Some(only) = only.filter(|only| *only != entry.name) {
         return Err(failure!("{} Name must be \"{only}\"", entry.kind()));
     }
     match &entry.body {

@@ -124,7 +124,7 @@ fn newer_field(parent: &str, value: &Json, version: ConsulVersion) -> Option<Str
             ("Failover" | "Subsets", _) => newer_field("*", field, version),
             (_, "Config" | "Meta") => None,
             _ => match version_with_field(parent, name) {
-                first if first > version => Some(name.clone()),
+                first if first > version || entry.is_of_cluster_set() => Some(name.clone()),
                 (1, 8) => newer_field(name, field, version),
                 _ => None,
             },
