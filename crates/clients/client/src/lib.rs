@@ -27,6 +27,7 @@ mod read;
 mod session;
 mod shared_token;
 mod snapshot;
+mod stream;
 pub mod tls;
 mod transport;
 
@@ -42,4 +43,5 @@ pub use query::{QueryOptions, QueryResponse};
 pub use session::SessionRequest;
 pub use shared_token::SharedToken;
 pub use snapshot::SaveError;
+pub use stream::{InstanceEvent, InstanceName};
 pub use transport::{Client, Method, Receiving, Reply};
