@@ -13,6 +13,7 @@ use kube::client::Body;
 use kube::core::WatchEvent;
 use operator_api::backup::{ConsulBackup, ConsulBackupSchedule, ConsulRestore};
 use operator_api::catalog_sync::ConsulCatalogSync;
+use operator_api::multi_cluster::{self, ServiceExport, ServiceImport};
 use operator_api::operation::ConsulOperation;
 use operator_api::{
     ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
@@ -41,7 +42,11 @@ fn entry<K: kube::Resource<DynamicType = ()> + DeserializeOwned>() -> (String, P
 
 /// Returns the parsers for the path of a list; `None` for other paths.
 fn parsers_of(path: &str) -> Option<Parsers> {
-    let segments: Vec<&str> = path.strip_prefix("/apis/concord.dev/")?.split('/').collect();
+    let (group, rest) = path.strip_prefix("/apis/")?.split_once('/')?;
+    if !["concord.dev", multi_cluster::GROUP].contains(&group) {
+        return None;
+    }
+    let segments: Vec<&str> = rest.split('/').collect();
     let ([_, plural] | [_, "namespaces", _, plural]) = segments[..] else { return None };
     let all = [
         entry::<ConsulACLAuthMethod>(),
@@ -60,6 +65,8 @@ fn parsers_of(path: &str) -> Option<Parsers> {
         entry::<ConsulOperation>(),
         entry::<ConsulPeering>(),
         entry::<ConsulRestore>(),
+        entry::<ServiceExport>(),
+        entry::<ServiceImport>(),
     ];
     all.into_iter().find(|(name, _)| name == plural).map(|(_, parsers)| parsers)
 }

@@ -26,6 +26,7 @@ pub mod lifecycle;
 pub mod login;
 pub mod mesh;
 pub mod migration;
+pub mod multi_cluster;
 pub mod names;
 pub mod network_policy;
 pub mod objects;

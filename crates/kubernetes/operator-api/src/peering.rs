@@ -118,8 +118,10 @@ pub enum PeeringRole {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ClusterSet {
-    /// Namespaces whose Services are exported to the peer and imported from it. `*` selects all.
-    #[schemars(length(min = 1, max = 256), inner(regex(pattern = r"^(\*|[a-z0-9-]{1,63})$")))]
+    /// Namespaces whose Services are exported to the peer and imported from it. `*` selects all,
+    /// and `team-*` those with this prefix.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256), inner(regex(pattern = r"^[a-z0-9-]{0,62}[a-z0-9*]$")))]
     pub namespaces: Vec<String>,
     /// Ranges in which the endpoints of the peer must be, such as `10.245.0.0/16`.
     #[schemars(
@@ -127,6 +129,33 @@ pub struct ClusterSet {
         inner(regex(pattern = r"^[0-9a-fA-F:.]{2,45}/[0-9]{1,3}$"))
     )]
     pub endpoint_ranges: Vec<String>,
+    /// Services in the catalog of the peer, such as those of machines, that become imports. The
+    /// peer lists them in its `exported-services` entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1024), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["namespace", "name"]))]
+    pub services: Vec<CatalogImport>,
+}
+
+/// Service in the catalog of a peer that becomes a `ServiceImport`.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct CatalogImport {
+    /// Name of the import.
+    #[schemars(regex(pattern = r"^[a-z]([a-z0-9-]{0,61}[a-z0-9])?$"))]
+    pub name: String,
+    /// Namespace of the import. It need not be in `namespaces`.
+    #[schemars(regex(pattern = r"^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"))]
+    pub namespace: String,
+    /// Name of the service in the catalog. Defaults to `name`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 256))]
+    pub service: Option<String>,
+    /// Port of the import. It leads to the port of each instance.
+    #[schemars(range(min = 1, max = 65535))]
+    pub port: i32,
+    /// Protocol of the port.
+    #[serde(default)]
+    pub protocol: crate::multi_cluster::Protocol,
 }
 
 /// Status of a link. If the local servers do not respond, the last observation stays.
