@@ -66,20 +66,18 @@ pub(crate) fn admit_with_cost(
 pub fn divide_import(view: &View, command: Command, quota: Quota) -> Vec<Command> {
     let fits = view.cost(&command).is_ok_and(|cost| view.check_quota(&cost, quota).is_ok());
     match command {
-        Command::ImportServices(ImportServices { name, id, services, removed }) if !fits => {
-            let part = |services, removed| {
-                Command::ImportServices(ImportServices {
-                    name: name.clone(),
-                    id: id.clone(),
-                    services,
-                    removed,
-                })
-            };
-            let removal = (!removed.is_empty()).then(|| part(Vec::new(), removed));
-            removal
+        Command::ImportServices(import) if !fits => {
+            let ImportServices { name, id, services, removed, differences } = import;
+            let empty = ImportServices { name, id, ..ImportServices::default() };
+            let removal =
+                (!removed.is_empty()).then(|| ImportServices { removed, ..empty.clone() });
+            let whole = services
                 .into_iter()
-                .chain(services.into_iter().map(|it| part(vec![it], Vec::new())))
-                .collect()
+                .map(|it| ImportServices { services: vec![it], ..empty.clone() });
+            let changed = differences
+                .into_iter()
+                .map(|it| ImportServices { differences: vec![it], ..empty.clone() });
+            removal.into_iter().chain(whole).chain(changed).map(Command::ImportServices).collect()
         }
         whole => vec![whole],
     }

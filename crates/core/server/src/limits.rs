@@ -148,6 +148,13 @@ pub const EXPORTED_PART_PER_MESSAGE: u64 = WHOLE_MESSAGE / 16;
 /// Part for a service without its instances, in addition to the bytes of its name.
 pub const EXPORTED_SERVICE_PART_MIN: u64 = 50;
 
+/// Part for the position of a row in a difference.
+pub const EXPORTED_POSITION_PART: u64 = 4;
+
+/// Number of sent rows that the leader remembers for each peer, with 24 bytes each. Further services
+/// are always sent whole.
+pub const REMEMBERED_EXPORTED_ROWS_MAX: usize = 200_000;
+
 /// Memory for a consumer in the list of exported services, without its name, in bytes.
 pub const EXPORTED_PAIR_BYTES: usize = 64;
 

@@ -18,6 +18,7 @@ use crate::level::Level;
 use crate::limits::NESTING_MAX;
 use crate::migration_step::MigrationStep;
 use crate::restore::{RestoreChange, RestoreStep};
+use crate::service_difference::ServiceDifference;
 use crate::shared_command::{CheckChanges, Share};
 
 /// Initial buffer size, in bytes. It is sufficient for most commands and avoids repeated
@@ -285,6 +286,9 @@ pub struct ImportServices {
     pub services: Vec<ImportedService>,
     /// Services that are no longer exported.
     pub removed: Vec<ServiceName>,
+    /// Changes of other services. Those that do not fit the stored version are skipped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub differences: Vec<ServiceDifference>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -362,6 +366,7 @@ impl Command {
                 Level::VAULT_CA
             }
             Self::Share(_) | Self::ChangeChecks(_) => Level::AGENTLESS,
+            Self::ImportServices(import) if !import.differences.is_empty() => Level::DIFFERENCES,
             _ if self.has_timing() => Level::AGENTLESS,
             Self::Register(_)
             | Self::Deregister(_)

@@ -14,6 +14,7 @@
 //! | 6 | [`crate::Command::NoteConfiguredEntry`]; the ID of the last restore |
 //! | 7 | a session only changes the status and the output of the checks that follow it |
 //! | 8 | [`crate::Command::Share`], [`crate::Command::ChangeChecks`]; the interval and the timeout of checks |
+//! | 9 | [`crate::ImportServices::differences`]; an instance that moves to a new service changes the index of the service names |
 
 use std::fmt;
 
@@ -52,8 +53,10 @@ impl Level {
     pub const SESSION_CHECKS: Self = Self(7);
     /// Level from which the cluster has shared registrations and runs checks.
     pub const AGENTLESS: Self = Self(8);
+    /// Level from which imported services are updated with differences.
+    pub const DIFFERENCES: Self = Self(9);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::AGENTLESS;
+    pub const SUPPORTED: Self = Self::DIFFERENCES;
 
     /// Returns the level of an encoded command.
     #[must_use]

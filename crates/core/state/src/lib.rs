@@ -35,6 +35,7 @@ mod repetition;
 mod restore;
 #[cfg(test)]
 mod round_trip;
+mod service_difference;
 mod shared_command;
 mod size;
 mod snapshot;
@@ -65,6 +66,7 @@ pub use outcome::Outcome;
 pub use quota::Quota;
 pub use repetition::repeats_too_much;
 pub use restore::{RestoreChange, RestoreStep, StoredChunk};
+pub use service_difference::{Positions, ServiceDifference};
 pub use shared_command::{CheckChange, CheckChanges, CheckEffect, Share};
 pub use snapshot::Snapshot;
 pub use source::{Source, Table};

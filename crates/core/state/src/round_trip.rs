@@ -353,7 +353,18 @@ fn peering(a: u8, b: u8, store: &Store) -> Command {
                 ..ImportedService::default()
             };
             let removed = vec![format!("s{}", a % 3).as_str().into()];
+            let difference = crate::ServiceDifference {
+                base: version,
+                added: imported.clone(),
+                instances: crate::Positions {
+                    old_length: 1,
+                    removed: vec![0; usize::from(b % 2)],
+                    added: vec![0],
+                },
+                mesh_instances: crate::Positions::default(),
+            };
             Command::ImportServices(ImportServices {
+                differences: vec![difference; usize::from(a % 2)],
                 name,
                 id: id(a),
                 services: vec![imported],

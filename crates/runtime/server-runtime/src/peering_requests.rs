@@ -7,13 +7,13 @@ use budget::{Trust, run_expensive};
 use model::{MemberStatus, Peering, PeeringState, hex};
 use raft::node::ProposeError;
 use serf::member_tags::{AgentKind, kind, peering_address, status, tag};
-use server::limits::PEERING_HEARTBEAT;
+use server::limits::{EXPORTED_REMOVALS_PER_MESSAGE, PEERING_HEARTBEAT};
 use server::peering::{
-    self, Admission, Exports, ImportedVersions, Local, PeerCall, PeerMessage, PeerReply,
-    PeeringRequest, TokenRequest,
+    self, Admission, ExportSession, Exports, ImportedVersions, Local, PeerCall, PeerMessage,
+    PeerReply, PeeringRequest, TokenRequest,
 };
 use server::request::{Consistency, ErrorKind, RequestError, Response};
-use state::{Command, Outcome, View};
+use state::{Command, Level, Outcome, View};
 use tokio::time::{Instant, timeout, timeout_at};
 use uuid::Uuid;
 
@@ -184,11 +184,25 @@ impl Server {
         let _turn = self.peer_contacts.turn(&known.id).await;
         match &call.message {
             PeerMessage::Versions => Ok(PeerReply::Versions(self.imported_versions(&known))),
-            PeerMessage::Pull(versions) => Ok(self.wait_for_exports(&known, versions).await),
-            PeerMessage::Push(exports) => {
-                self.take_exports(&known.id, exports.clone()).await?;
-                Ok(PeerReply::Done)
+            PeerMessage::Pull(versions) | PeerMessage::PullDifferences(versions) => {
+                let new = || ExportSession::new(&self.datacenter, &known.name, rpc::message::share);
+                let mut session = self.peer_contacts.take_session(&known.id).unwrap_or_else(new);
+                session.set_known(versions.clone());
+                session.sends_differences = matches!(call.message, PeerMessage::PullDifferences(_));
+                Ok(self.wait_for_exports(&known, session).await)
             }
+            PeerMessage::PullNext(digest) => match self.peer_contacts.take_session(&known.id) {
+                Some(mut session) if session.digest() == *digest => {
+                    session.sends_differences = true;
+                    Ok(self.wait_for_exports(&known, session).await)
+                }
+                Some(session) => {
+                    self.peer_contacts.keep_session(&known.id, session);
+                    Ok(PeerReply::OtherVersions)
+                }
+                None => Ok(PeerReply::OtherVersions),
+            },
+            PeerMessage::Push(exports) => self.take_exports(&known.id, exports.clone()).await,
             PeerMessage::Terminate => {
                 self.end_peering(&known.id).await?;
                 Ok(PeerReply::Done)
@@ -198,32 +212,32 @@ impl Server {
 
     /// Waits for changes of the exported services. Returns no changes if there are none within the
     /// heartbeat interval.
-    async fn wait_for_exports(&self, peering: &Peering, versions: &ImportedVersions) -> PeerReply {
+    async fn wait_for_exports(&self, peering: &Peering, mut session: ExportSession) -> PeerReply {
         let give_up = Instant::now() + PEERING_HEARTBEAT;
         loop {
             let compare = async {
                 let view = self.raft.reader().load();
                 self.usable_peering(&view, &peering.id)?;
-                // The watches must be created before the state is read, so that no change is
-                // missed.
-                let watches = peering::watches(&view, &peering.name);
-                let exports = peering::changes(
-                    &view,
-                    &self.datacenter,
-                    &peering.name,
-                    versions,
-                    rpc::message::share,
-                );
-                Ok::<_, PeerReply>((exports, watches))
+                Ok::<_, PeerReply>(session.changes(&view))
             };
             let compared = run_expensive(Trust::Authenticated, peering.id.clone(), compare);
-            let (exports, watches) = match Box::pin(compared).await {
+            let exports = match Box::pin(compared).await {
                 Ok(found) => found,
                 Err(reply) => return reply,
             };
-            if !exports.is_empty() || timeout_at(give_up, watches.fired()).await.is_err() {
+            if !exports.is_empty() || timeout_at(give_up, session.watches().fired()).await.is_err()
+            {
+                // Until all removals are sent, the session has names whose number the peer chooses.
+                if exports.removed.len() < EXPORTED_REMOVALS_PER_MESSAGE {
+                    self.peer_contacts.keep_session(&peering.id, session);
+                }
+                let knows_differences = self.raft.level() >= Level::DIFFERENCES;
                 let server_addresses = self.peer_addresses();
-                return PeerReply::Exports(Exports { server_addresses, ..exports });
+                return PeerReply::Exports(Exports {
+                    server_addresses,
+                    knows_differences,
+                    ..exports
+                });
             }
         }
     }
@@ -235,19 +249,25 @@ impl Server {
         versions
     }
 
-    /// Stores the services that a peer exports, and its CA roots if they have changed.
+    /// Stores the services that a peer exports, and its CA roots if they have changed. Returns the
+    /// response for a peer that has pushed them.
     ///
     /// # Errors
     /// Returns an error if this server is no longer the leader, the write failed, or a part was
     /// refused. The other parts are then stored.
-    pub async fn take_exports(&self, id: &str, exports: Exports) -> Result<(), ProposeError> {
+    pub async fn take_exports(
+        &self,
+        id: &str,
+        exports: Exports,
+    ) -> Result<PeerReply, ProposeError> {
         // Concurrent messages would each see room below the limits.
         let alone = Arc::new(Arc::clone(&self.imports).lock_owned().await);
-        let services = exports.services.iter().map(|it| &it.service);
+        let changed = exports.differences.iter().map(|it| &it.added);
+        let services = exports.services.iter().chain(changed).map(|it| &it.service);
         let named = Vec::from_iter(services.chain(&exports.removed).cloned());
         let import = {
             let view = self.raft.reader().load();
-            let Some(peering) = view.peering_by_id(id) else { return Ok(()) };
+            let Some(peering) = view.peering_by_id(id) else { return Ok(PeerReply::Done) };
             let import = peering::import(&view, peering, exports, self.quota);
             if let Some((service, cause)) = &import.incomplete {
                 let peer = &peering.name;
@@ -274,7 +294,9 @@ impl Server {
         }
         result?;
         self.deferred_imports.add(id, import.deferred);
-        import.refused.map_or(Ok(()), |refusal| Err(ProposeError::failed(refusal.to_string())))
+        let reply =
+            if import.skips_differences { PeerReply::OtherVersions } else { PeerReply::Done };
+        import.refused.map_or(Ok(reply), |refusal| Err(ProposeError::failed(refusal.to_string())))
     }
 
     /// Marks a peering as deleted by the other cluster, and removes the services that were imported

@@ -1,34 +1,26 @@
 //! Services exported to a peer: those in the `exported-services` config entry, with their
 //! instances.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::{CheckServiceNode, ImportedService, ServiceName};
-use state::{Source, Table, View, Watches};
+use model::{ExportVersion, ServiceName};
+use state::{Level, Source, Table, View, Watches};
 
+use super::sent::{PartOfRow, Sent, part_of_positions};
 use crate::limits::{
     ENCODED, EXPORTED_INSTANCES_MAX, EXPORTED_PART_PER_MESSAGE, EXPORTED_REMOVALS_PER_MESSAGE,
     EXPORTED_ROWS_PER_MESSAGE, EXPORTED_SERVICE_PART_MAX, EXPORTED_SERVICE_PART_MIN,
-    EXPORTED_SERVICES_MAX, WHOLE_MESSAGE,
+    EXPORTED_SERVICES_MAX, REMEMBERED_EXPORTED_ROWS_MAX, WHOLE_MESSAGE,
 };
 use crate::mesh;
-use crate::mesh::views::exports::{Exporter, mesh_gateways};
-use crate::request::peering::{Exports, ImportedVersions};
+use crate::mesh::views::exports::{Exporter, Selection, mesh_gateways};
+use crate::request::peering::{Exports, ImportedVersions, VersionsDigest};
 
 impl Exports {
     /// Returns whether no service has changed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.services.is_empty() && self.removed.is_empty()
-    }
-
-    /// Updates the versions that the peer has after it has received these changes.
-    pub fn add_to(&self, known: &mut ImportedVersions) {
-        known
-            .extend(self.services.iter().map(|service| (service.service.clone(), service.version)));
-        for name in &self.removed {
-            known.remove(name);
-        }
+        self.services.is_empty() && self.differences.is_empty() && self.removed.is_empty()
     }
 }
 
@@ -45,78 +37,187 @@ pub fn exported_services(view: &View, peer: &str) -> Vec<ServiceName> {
     valid.take(EXPORTED_SERVICES_MAX).collect()
 }
 
-/// Returns the changes for a peer that has `known`. Large changes are split. `share` returns
-/// the part of the receiver's limits that an instance takes, in millionths.
-#[must_use]
-pub fn changes(
-    view: &View,
-    datacenter: &str,
-    peer: &str,
-    known: &ImportedVersions,
-    share: fn(&CheckServiceNode) -> u64,
-) -> Exports {
-    let exported = exported_services(view, peer);
-    let mut gone = known.keys().filter(|name| exported.binary_search(name).is_err());
-    let removed = gone.by_ref().take(EXPORTED_REMOVALS_PER_MESSAGE).cloned().collect();
-    let roots =
-        view.mesh_ca().map(|ca| ca.roots.iter().map(|root| root.root_cert.clone()).collect());
-    let mut exports = Exports { removed, roots: roots.unwrap_or_default(), ..Exports::default() };
-    exports.has_more = gone.next().is_some();
-    if exported.is_empty() {
-        return exports;
-    }
-    let (exporter, mut rows) = (Exporter::new(view, peer, datacenter), 0);
-    let mut used = 0;
-    for service in exported {
-        let protocol = mesh::protocol(view, &service);
-        if known.get(&service) == Some(&exporter.version(&service, &protocol)) {
-            continue;
-        }
-        if rows >= EXPORTED_ROWS_PER_MESSAGE || used >= EXPORTED_PART_PER_MESSAGE {
-            exports.has_more = true;
-            break;
-        }
-        let mut service = exporter.service(&service, &protocol, EXPORTED_INSTANCES_MAX);
-        let of_name = service.service.len() as u64 * WHOLE_MESSAGE / ENCODED.max;
-        used += EXPORTED_SERVICE_PART_MIN + of_name + retain_fitting(&mut service, share);
-        rows += service.instances.len() + service.mesh_instances.len();
-        exports.services.push(service);
-    }
-    exports
+/// Exported services, with the data that is only computed again when its watches fire.
+#[derive(Debug)]
+struct Listing {
+    /// Watches for the list itself, and for the inputs that all services share.
+    watches: Watches,
+    gateways: Vec<ServiceName>,
+    services: BTreeMap<ServiceName, Listed>,
 }
 
-/// Removes the instances that fit in no message, because the peer would then get no other service
-/// either. Returns the part of a message that the others take.
-fn retain_fitting(service: &mut ImportedService, share: fn(&CheckServiceNode) -> u64) -> u64 {
-    let mut total = 0;
-    for rows in [&mut service.mesh_instances, &mut service.instances] {
-        let fitting = rows
-            .iter()
-            .take_while(|row| {
-                total += share(row);
-                total <= EXPORTED_SERVICE_PART_MAX
-            })
-            .count();
-        rows.truncate(fitting);
-    }
-    total.min(EXPORTED_SERVICE_PART_MAX)
+#[derive(Debug)]
+struct Listed {
+    is_ordinary: bool,
+    watches: Watches,
+    /// Current version; `None` until it is needed.
+    version: Option<ExportVersion>,
 }
 
-/// Returns watches that fire when the result of [`changes`] may differ.
-#[must_use]
-pub fn watches(view: &View, peer: &str) -> Watches {
-    let mut watches = view.watches(Source::Tables(&[
-        Table::ConfigEntries,
-        Table::ServiceNames,
-        Table::MeshCa,
-        Table::Peerings,
-    ]));
-    for service in exported_services(view, peer) {
-        watches.extend(view.watches(Source::Service(&service)));
-        watches.extend(view.watches(Source::Mesh(&service)));
+impl Listed {
+    fn new(view: &View, name: &ServiceName) -> Self {
+        let mut watches = view.watches(Source::Service(name));
+        watches.extend(view.watches(Source::Mesh(name)));
+        Self { is_ordinary: view.is_ordinary(name), watches, version: None }
     }
-    for gateway in mesh_gateways(view) {
-        watches.extend(view.watches(Source::Service(&gateway.service.service)));
+}
+
+impl Listing {
+    fn new(view: &View, peer: &str) -> Self {
+        let tables = &[Table::ConfigEntries, Table::ServiceNames, Table::MeshCa, Table::Peerings];
+        let (mut watches, gateways) = (view.watches(Source::Tables(tables)), mesh_gateways(view));
+        for gateway in &gateways {
+            watches.extend(view.watches(Source::Service(gateway)));
+        }
+        let names = exported_services(view, peer);
+        let services = names.iter().map(|name| (name.clone(), Listed::new(view, name))).collect();
+        Self { watches, gateways, services }
     }
-    watches
+
+    /// Renews the services that have changed. Returns `None` if the list itself may have.
+    fn renewed(mut self, view: &View) -> Option<Self> {
+        // At lower levels, the watch for the names misses instances that move to a new service.
+        if !self.watches.are_fresh() || view.level() < Level::DIFFERENCES {
+            return None;
+        }
+        for (name, listed) in self.services.iter_mut().filter(|(_, it)| !it.watches.are_fresh()) {
+            let old = std::mem::replace(listed, Listed::new(view, name));
+            if old.is_ordinary != listed.is_ordinary {
+                return None;
+            }
+        }
+        Some(self)
+    }
+}
+
+/// Exports to one peer over several messages. A new session is always correct; it only sends the
+/// first change of each service whole.
+#[derive(Debug)]
+pub struct ExportSession {
+    datacenter: String,
+    peer: String,
+    share: PartOfRow,
+    listing: Option<Listing>,
+    /// Versions that the peer has once it has stored all messages.
+    known: ImportedVersions,
+    sent: BTreeMap<ServiceName, Sent>,
+    /// Number of rows in `sent`.
+    sent_rows: usize,
+    /// The peer accepts differences.
+    pub sends_differences: bool,
+}
+
+impl ExportSession {
+    /// Creates a session for a peer that has nothing. `share` returns the part of the receiver's
+    /// limits that an instance takes, in millionths.
+    #[must_use]
+    pub fn new(datacenter: &str, peer: &str, share: PartOfRow) -> Self {
+        Self {
+            datacenter: datacenter.to_owned(),
+            peer: peer.to_owned(),
+            share,
+            listing: None,
+            known: ImportedVersions::new(),
+            sent: BTreeMap::new(),
+            sent_rows: 0,
+            sends_differences: false,
+        }
+    }
+
+    /// Continues from the versions that the peer reports.
+    pub fn set_known(&mut self, known: ImportedVersions) {
+        self.sent.retain(|name, sent| known.get(name) == Some(&sent.version));
+        self.sent_rows = self.sent.values().map(Sent::rows).sum();
+        self.known = known;
+    }
+
+    /// Returns the digest of the versions that the peer should have.
+    #[must_use]
+    pub fn digest(&self) -> VersionsDigest {
+        VersionsDigest::of(&self.known)
+    }
+
+    /// Returns the next changes, and takes them for delivered. Large changes are split. The view
+    /// must be the latest one.
+    pub fn changes(&mut self, view: &View) -> Exports {
+        let listing = self.listing.take().and_then(|it| it.renewed(view));
+        let mut listing = listing.unwrap_or_else(|| Listing::new(view, &self.peer));
+        let mut gone = self.known.keys().filter(|name| !listing.services.contains_key(*name));
+        let removed = gone.by_ref().take(EXPORTED_REMOVALS_PER_MESSAGE).cloned().collect();
+        let roots = view.mesh_ca().into_iter().flat_map(|ca| &ca.roots);
+        let roots = roots.map(|root| root.root_cert.clone()).collect();
+        let has_more = gone.next().is_some();
+        let mut exports = Exports { removed, roots, has_more, ..Exports::default() };
+        for name in &exports.removed {
+            self.known.remove(name);
+            self.take_sent(name);
+        }
+        let (peer, datacenter) = (self.peer.clone(), self.datacenter.clone());
+        let exporter = Exporter::new(view, &peer, &datacenter, &listing.gateways);
+        let (mut rows, mut used) = (0, 0);
+        for (name, listed) in &mut listing.services {
+            let protocol = || mesh::protocol(view, name);
+            let version =
+                *listed.version.get_or_insert_with(|| exporter.version(name, &protocol()));
+            if self.known.get(name) == Some(&version) {
+                continue;
+            }
+            if rows >= EXPORTED_ROWS_PER_MESSAGE || used >= EXPORTED_PART_PER_MESSAGE {
+                exports.has_more = true;
+                break;
+            }
+            let service = exporter.service(name, &protocol(), EXPORTED_INSTANCES_MAX);
+            listed.version = Some(service.version);
+            let (added, part) = self.add(&service, &mut exports);
+            let of_name = name.len() as u64 * WHOLE_MESSAGE / ENCODED.max;
+            used += EXPORTED_SERVICE_PART_MIN + of_name + part;
+            rows += added;
+        }
+        self.listing = Some(listing);
+        exports
+    }
+
+    fn take_sent(&mut self, name: &ServiceName) -> Option<Sent> {
+        self.sent.remove(name).inspect(|sent| self.sent_rows -= sent.rows())
+    }
+
+    /// Adds a service to a message, as a difference if possible. Returns the number of added rows,
+    /// and the part of the message that they take.
+    fn add(&mut self, service: &Selection<'_>, exports: &mut Exports) -> (usize, u64) {
+        let base = self.take_sent(service.service);
+        let base = base.filter(|sent| self.sends_differences && sent.meta == service.meta);
+        let changed = base.and_then(|mut sent| {
+            let (difference, part) = sent.advance(service, self.share);
+            let part = part + part_of_positions(&difference);
+            (part <= EXPORTED_SERVICE_PART_MAX).then_some((sent, difference, part))
+        });
+        let (sent, rows, part) = if let Some((sent, difference, part)) = changed {
+            let rows = difference.added.instances.len() + difference.added.mesh_instances.len();
+            exports.differences.push(difference);
+            (sent, rows, part)
+        } else {
+            let mut sent = Sent::default();
+            let (from_nothing, part) = sent.advance(service, self.share);
+            exports.services.push(from_nothing.added);
+            let rows = sent.rows();
+            (sent, rows, part)
+        };
+        self.known.insert(service.service.clone(), service.version);
+        if self.sent_rows + sent.rows() <= REMEMBERED_EXPORTED_ROWS_MAX {
+            self.sent_rows += sent.rows();
+            self.sent.insert(service.service.clone(), sent);
+        }
+        (rows, part)
+    }
+
+    /// Returns watches that fire when the last result of [`Self::changes`] may be outdated.
+    #[must_use]
+    pub fn watches(&self) -> Watches {
+        let Some(listing) = &self.listing else { return Watches::default() };
+        let mut watches = listing.watches.clone();
+        for listed in listing.services.values() {
+            watches.extend(listed.watches.clone());
+        }
+        watches
+    }
 }

@@ -9,7 +9,7 @@ use model::{
     CheckServiceNode, ExportVersion, HealthCheck, ImportedService, PeerMeta, Peering, Status,
     same_name,
 };
-use state::{Command, ImportServices, Imported, Instance, Quota, View};
+use state::{Command, ImportServices, Imported, Instance, Level, Quota, ServiceDifference, View};
 
 use super::rules::put;
 use crate::limits::{
@@ -67,6 +67,8 @@ pub struct Import {
     pub deferred: ImportedVersions,
     /// First other reason for ignoring a service or the roots. The peer will send them again.
     pub refused: Option<Refusal>,
+    /// A difference is not stored. After a comparison of versions, the peer sends its service whole.
+    pub skips_differences: bool,
 }
 
 /// Takes the valid ones of the server addresses that a peer reports. Returns whether the peering has
@@ -97,7 +99,7 @@ fn follow_servers(peering: &mut Peering, reported: &[String]) -> bool {
 /// Validates the changes that a peer has sent.
 #[must_use]
 pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) -> Import {
-    let Exports { services, mut removed, roots, server_addresses, has_more: _ } = exports;
+    let Exports { services, mut differences, mut removed, roots, server_addresses, .. } = exports;
     let (mut result, mut peering) = (Import::default(), peering.clone());
     let mut is_changed = follow_servers(&mut peering, &server_addresses);
     if !roots.is_empty() && roots != peering.peer_ca_pems {
@@ -110,7 +112,7 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
     if is_changed {
         result.commands.push(put(view, peering.clone()));
     }
-    if services.is_empty() && removed.is_empty() {
+    if services.is_empty() && differences.is_empty() && removed.is_empty() {
         return result;
     }
     let stored = view.imported_services(&peering.name);
@@ -118,8 +120,12 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
     removed.retain(|name| names.remove(&name.to_lowercase()));
     let bytes_of =
         |name: &str| view.imported_service(&peering.name, name).map_or(0, |it| it.bytes());
-    let used: u64 = names.iter().map(|name| bytes_of(name)).sum();
     let freed: u64 = removed.iter().map(|name| bytes_of(name)).sum();
+    let used = view
+        .imported_services(&peering.name)
+        .map(|it| it.bytes())
+        .sum::<u64>()
+        .saturating_sub(freed);
     let mut free = (quota.0 / PEER_QUOTA_PART)
         .saturating_sub(used)
         .min(quota.0.saturating_sub(view.size().saturating_sub(freed)));
@@ -167,16 +173,44 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
         names.insert(name);
         accepted.push(service);
     }
-    if !accepted.is_empty() || !removed.is_empty() {
+    differences.retain_mut(|difference| {
+        let name = difference.added.service.to_lowercase();
+        let is_untouched = names.contains(&name) && seen.insert(name);
+        let growth = is_untouched.then(|| growth_by(difference, &domains)).flatten();
+        let left = growth.and_then(|growth| free.checked_sub(growth));
+        free = left.unwrap_or(free);
+        result.skips_differences |= left.is_none();
+        left.is_some()
+    });
+    if !accepted.is_empty() || !differences.is_empty() || !removed.is_empty() {
         let Peering { name, id, .. } = peering;
         result.commands.push(Command::ImportServices(ImportServices {
             name,
             id,
             services: accepted,
             removed,
+            differences,
         }));
     }
     result
+}
+
+/// Validates a difference, and returns the bytes by which its service grows. Returns `None` unless
+/// all of it can be stored: the rules for anything else need the whole service.
+fn growth_by(difference: &mut ServiceDifference, domains: &Domains<'_>) -> Option<u64> {
+    let (view, peer) = (domains.view, &domains.peering.name);
+    let ServiceDifference { added, instances, mesh_instances, base: _ } = &mut *difference;
+    let stored = view.imported_service(peer, &added.service)?;
+    let is_valid = view.level() >= Level::DIFFERENCES
+        && added.service == stored.service.service
+        && instances.new_length().max(mesh_instances.new_length()) <= EXPORTED_INSTANCES_MAX
+        && added
+            .mesh_instances
+            .iter()
+            .all(|it| it.service.peer_server_name() == stored.server_name())
+        && retain_valid(added, peer, domains).is_none();
+    let bytes = stored.bytes_after(difference).filter(|_| is_valid)?;
+    Some(bytes.saturating_sub(stored.bytes()))
 }
 
 /// Makes a service fit: it leaves out new instances, and then the growth of the stored ones. Returns

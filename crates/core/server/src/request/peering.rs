@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{ExportVersion, ImportedService, ServiceName, TextMap, Token};
 use serde::{Deserialize, Serialize};
+use state::ServiceDifference;
 
 /// Peering queries. Their results are JSON documents.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -77,6 +78,11 @@ pub enum PeerMessage {
     Push(Exports),
     /// Notify the receiver that the peering is being deleted.
     Terminate,
+    /// Like [`Self::Pull`], and the response can have differences. Needs [`Exports::knows_differences`].
+    PullDifferences(ImportedVersions),
+    /// Like [`Self::PullDifferences`], with only a digest of the versions, which the receiver knows
+    /// from the previous messages.
+    PullNext(VersionsDigest),
 }
 
 /// Responses to these messages.
@@ -95,6 +101,9 @@ pub enum PeerReply {
     Unknown,
     /// The request failed, with the error message.
     Failed(String),
+    /// The versions must be compared again. Response to a [`PeerMessage::PullNext`] with another
+    /// digest, and to a [`PeerMessage::Push`] with differences that were not all stored.
+    OtherVersions,
 }
 
 /// Changes of the services exported to a peer.
@@ -103,6 +112,12 @@ pub enum PeerReply {
 pub struct Exports {
     /// New and changed services with all their instances.
     pub services: Vec<ImportedService>,
+    /// Changed services of which the peer has the previous version.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub differences: Vec<ServiceDifference>,
+    /// All servers of the accepting cluster can send, forward and store differences.
+    #[serde(skip_serializing_if = "model::is_default")]
+    pub knows_differences: bool,
     /// Services that are no longer exported.
     pub removed: Vec<ServiceName>,
     /// Root certificates of the exporting cluster, in PEM format.
@@ -116,3 +131,23 @@ pub struct Exports {
 
 /// Services that a peer has imported, with their versions.
 pub type ImportedVersions = BTreeMap<ServiceName, ExportVersion>;
+
+/// First bytes of the SHA-256 hash of [`ImportedVersions`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionsDigest([u8; 16]);
+
+impl VersionsDigest {
+    /// Computes the digest.
+    #[must_use]
+    pub fn of(versions: &ImportedVersions) -> Self {
+        let mut bytes = Vec::new();
+        for (name, ExportVersion(plain, mesh)) in versions {
+            for number in [*plain, *mesh, name.len() as u64] {
+                bytes.extend_from_slice(&number.to_be_bytes());
+            }
+            bytes.extend_from_slice(name.as_bytes());
+        }
+        let hash = model::digest::sha256(bytes);
+        Self(std::array::from_fn(|at| hash.as_ref()[at]))
+    }
+}

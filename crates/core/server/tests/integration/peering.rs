@@ -3,11 +3,11 @@
 use crate::common::{Fixture, health};
 use crate::permitted_requests::{caller, from};
 use acl::Default as Policy;
-use model::{Peering, PeeringState, ServiceName, TextMap};
+use model::{Peering, PeeringState, TextMap};
 use serde_json::json;
 use server::acl::Caller;
 use server::endpoint::{self, FailoverDestination};
-use server::peering::{self, ImportedVersions};
+use server::peering::{self, ExportSession, Exports, VersionsDigest};
 use server::request::{ExecuteQuery, Page, Query, Rows, ServeQuery};
 use state::{Command, PutConfigEntry};
 
@@ -60,7 +60,9 @@ fn sync(from: &Fixture, to: &mut Fixture) -> Vec<String> {
         let known = peering::imported_versions(&view, &peering);
         (peering, known)
     };
-    let exports = peering::changes(&from.reader.load(), "dc1", "east", &known, share);
+    let mut session = ExportSession::new("dc1", "east", share);
+    session.set_known(known);
+    let exports = session.changes(&from.reader.load());
     let names = exports.services.iter().map(|service| service.service.to_string()).collect();
     for command in
         peering::import(&to.reader.view(), &peering, exports, state::Quota::UNLIMITED).commands
@@ -133,7 +135,7 @@ fn imported_services_are_removed_with_the_peering() {
     sync(&one, &mut other);
     let view = other.reader.view();
     let peering = view.peering("west").expect("a peering");
-    let late = peering::changes(&one.reader.load(), "dc1", "east", &ImportedVersions::new(), share);
+    let late = ExportSession::new("dc1", "east", share).changes(&one.reader.load());
     let late = peering::import(&view, peering, late, state::Quota::UNLIMITED)
         .commands
         .pop()
@@ -175,17 +177,14 @@ fn large_exports_are_split() {
         register(&mut one, &format!("s{number}"), "", "passing");
     }
     export(&mut one, &["*"], "east");
-    let mut known = ImportedVersions::new();
-    let by_size = peering::changes(&one.reader.load(), "dc1", "east", &known, share);
+    let mut session = ExportSession::new("dc1", "east", |_| 1);
+    let by_size = ExportSession::new("dc1", "east", share).changes(&one.reader.load());
     assert!(by_size.has_more && by_size.services.len() < 1000, "{}", by_size.services.len());
-    let first = peering::changes(&one.reader.load(), "dc1", "east", &known, |_| 1);
+    let first = session.changes(&one.reader.load());
     assert!(first.has_more && first.services.len() == 1000, "{}", first.services.len());
-    first.add_to(&mut known);
-    let second = peering::changes(&one.reader.load(), "dc1", "east", &known, |_| 1);
+    let second = session.changes(&one.reader.load());
     assert_eq!((second.has_more, second.services.len()), (false, 100));
-    second.add_to(&mut known);
-    assert!(known.contains_key(&ServiceName::new("s7")));
-    assert!(peering::changes(&one.reader.load(), "dc1", "east", &known, |_| 1).is_empty());
+    assert!(session.changes(&one.reader.load()).is_empty());
 }
 
 #[test]
@@ -405,8 +404,7 @@ fn a_peer_replaces_only_the_addresses_of_its_servers_and_only_with_remote_ones()
     let is_taken = |follows_servers: bool, address: &str| {
         let peer_server_addresses = vec!["10.0.0.1:8503".to_owned()];
         let known = Peering { follows_servers, peer_server_addresses, ..Peering::default() };
-        let exports =
-            peering::Exports { server_addresses: vec![address.to_owned()], ..Default::default() };
+        let exports = Exports { server_addresses: vec![address.to_owned()], ..Default::default() };
         let import =
             peering::import(&fixture.reader.view(), &known, exports, state::Quota::UNLIMITED);
         !import.commands.is_empty()
@@ -417,4 +415,160 @@ fn a_peer_replaces_only_the_addresses_of_its_servers_and_only_with_remote_ones()
     for address in ["127.0.0.1:1", "[::ffff:127.0.0.1]:1", "169.254.0.1:1", "a:1", "10.0.0.2:0"] {
         assert!(!is_taken(true, address), "{address}");
     }
+}
+
+/// Two clusters that exchange differences.
+struct Link {
+    from: Fixture,
+    to: Fixture,
+    session: ExportSession,
+}
+
+impl Link {
+    /// Creates clusters that share `web` with this number of instances and of proxies.
+    fn new(rows: usize) -> Self {
+        let session = ExportSession::new("dc1", "east", share);
+        let mut link = Self { from: peered("east"), to: peered("west"), session };
+        link.session.sends_differences = true;
+        for fixture in [&mut link.from, &mut link.to] {
+            fixture.apply(&Command::Checkpoint(state::Level::DIFFERENCES).encode());
+        }
+        export(&mut link.from, &["*"], "east");
+        for id in 0..rows {
+            link.put(2 * id, "web", "", "passing");
+            link.put(2 * id + 1, "proxy", "connect-proxy", "passing");
+        }
+        link.deliver();
+        link
+    }
+
+    fn put(&mut self, id: usize, name: &str, kind: &str, status: &str) {
+        let proxy =
+            json!({"DestinationServiceName": if kind == "connect-proxy" { "web" } else { "" }});
+        let (node, id) = (format!("n{}", id % 3), id.to_string());
+        let service = json!({"ID": id, "Service": name, "Kind": kind, "Port": 80, "Proxy": proxy});
+        let check = json!({"Node": node, "CheckID": id, "ServiceID": id, "Status": status});
+        let body =
+            json!({"Node": node, "Address": "10.0.0.1", "Service": service, "Checks": [check]});
+        self.from.register(body).expect("registered");
+    }
+
+    fn changes(&mut self) -> Exports {
+        let view = self.to.reader.view();
+        let known = peering::imported_versions(&view, view.peering("west").unwrap());
+        if VersionsDigest::of(&known) != self.session.digest() {
+            self.session.set_known(known);
+        }
+        self.session.changes(&self.from.reader.load())
+    }
+
+    fn import(&self, exports: Exports, quota: state::Quota) -> peering::Import {
+        let view = self.to.reader.view();
+        peering::import(&view, view.peering("west").unwrap(), exports, quota)
+    }
+
+    /// Sends the changes. Returns the bytes of the message as JSON, and those in the Raft log.
+    fn deliver(&mut self) -> [usize; 2] {
+        let exports = self.changes();
+        let sent = model::to_json(&exports).unwrap().len();
+        let import = self.import(exports, state::Quota::UNLIMITED);
+        assert!(!import.skips_differences);
+        import.commands.iter().for_each(|command| apply(&mut self.to, command));
+        [sent, import.commands.iter().map(|it| it.encode().len()).sum()]
+    }
+
+    /// Checks that the importer has the rows and sizes that a new peer would get.
+    fn assert_current(&self) {
+        let imports = |fixture: &Fixture| {
+            let view = fixture.reader.view();
+            Vec::from_iter(view.imported_services("west").map(|it| {
+                let lists = [&it.instances, &it.mesh_instances];
+                (it.bytes(), lists.map(|list| Vec::from_iter(list.iter().map(|it| it.row()))))
+            }))
+        };
+        let mut new = peered("west");
+        sync(&self.from, &mut new);
+        assert_eq!(imports(&self.to), imports(&new));
+    }
+}
+
+#[test]
+fn one_changed_instance_costs_the_same_in_a_large_service() {
+    for rows in [5, 500] {
+        let mut link = Link::new(rows);
+        link.put(4, "web", "", "critical");
+        assert!(link.session.watches().any_fired());
+        let bytes = link.deliver();
+        assert!(bytes.iter().all(|it| *it < 1500), "{rows} rows: {bytes:?}");
+        link.assert_current();
+    }
+}
+
+#[test]
+fn differences_add_up_to_the_whole_services_despite_lost_messages() {
+    use rand::{Rng as _, SeedableRng as _};
+    let (mut link, mut random) = (Link::new(4), rand::rngs::StdRng::seed_from_u64(1));
+    for _ in 0..1500 {
+        let id: usize = random.random_range(0..12);
+        let status = if random.random_bool(0.5) { "passing" } else { "critical" };
+        match random.random_range(0..20) {
+            0..5 => link.put(id, "web", "", status),
+            5..9 => link.put(id, "proxy", "connect-proxy", status),
+            9 => link.put(id, "db", "", status),
+            10 => link.put(id, "db", "mesh-gateway", status),
+            11..14 => {
+                let gone = json!({"Node": format!("n{}", id % 3), "ServiceID": id.to_string()});
+                link.from.apply(&Command::Deregister(from(gone)).encode());
+            }
+            14 => drop(link.changes()),
+            _ => {
+                link.deliver();
+                link.assert_current();
+            }
+        }
+    }
+}
+
+#[test]
+fn older_peers_get_whole_services() {
+    let mut link = Link::new(3);
+    link.session.sends_differences = false;
+    link.put(0, "web", "", "critical");
+    let exports = link.changes();
+    assert_eq!((exports.services[0].instances.len(), exports.differences.len()), (3, 0));
+}
+
+#[test]
+fn a_difference_cannot_bypass_the_rules_for_imports() {
+    use std::sync::Arc;
+    let mut link = Link::new(3);
+    link.put(6, "web", "", "passing");
+    link.put(7, "proxy", "connect-proxy", "passing");
+    let valid = link.changes();
+    let attacks: [fn(&mut state::ServiceDifference); 9] = [
+        |it| it.base.0 += 1,
+        |it| it.added.service = "db".into(),
+        |it| it.instances.old_length = usize::MAX,
+        |it| it.instances.removed = vec![3],
+        |it| it.instances.removed = vec![0, 0],
+        |it| it.instances.added = vec![4],
+        |it| Arc::make_mut(&mut it.added.instances[0].service).service = "db".into(),
+        |it| Arc::make_mut(&mut it.added.mesh_instances[0].service).connect.peer_meta = None,
+        |it| {
+            let count = server::limits::EXPORTED_INSTANCES_MAX - 2;
+            it.added.instances = vec![it.added.instances[0].clone(); count];
+            it.instances.added = (0..count).collect();
+        },
+    ];
+    let is_skipped =
+        |import: peering::Import| import.skips_differences && import.commands.is_empty();
+    assert!(!is_skipped(link.import(valid.clone(), state::Quota::UNLIMITED)));
+    assert!(is_skipped(link.import(valid.clone(), state::Quota(1))));
+    for (number, attack) in attacks.iter().enumerate() {
+        let mut exports = valid.clone();
+        attack(&mut exports.differences[0]);
+        assert!(is_skipped(link.import(exports, state::Quota::UNLIMITED)), "attack {number}");
+    }
+    link.deliver();
+    link.assert_current();
 }

@@ -151,13 +151,7 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         Command::Checkpoint(level) => raise_level(draft, level),
         Command::PutDataId(body) => put_data_id(draft, body),
         Command::Migration(step) => crate::migration::apply_step(draft, index, step),
-        Command::ImportServices(body) => Outcome::Bool(draft.import_services(
-            index,
-            &body.name,
-            &body.id,
-            body.services,
-            &body.removed,
-        )),
+        Command::ImportServices(body) => Outcome::Bool(draft.import_services(index, body)),
     }
 }
 

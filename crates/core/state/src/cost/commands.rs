@@ -71,10 +71,18 @@ impl Cost {
                 let old = tables.prepared_queries.size_of(&key([&query.id]));
                 cost.put_object((&query.name, OBJECT), query.size(), old, None)
             }
-            Command::ImportServices(import) => import.services.iter().try_for_each(|it| {
-                let old = tables.imported_services.size_of(&key([&import.name, &it.service]));
-                cost.put(it.size(), old, None)
-            }),
+            Command::ImportServices(import) => {
+                let stored = |name: &str| tables.imported_services.get(&key([&import.name, name]));
+                let whole = import.services.iter();
+                let whole =
+                    whole.map(|it| (it.size(), stored(&it.service).map_or(0, |old| old.size())));
+                // The whole result counts as written, so that no service outgrows that limit in steps.
+                let changed = import.differences.iter().filter_map(|it| {
+                    let old = stored(&it.added.service)?;
+                    Some((old.bytes_after(it)?, old.size()))
+                });
+                whole.chain(changed).try_for_each(|(new, old)| cost.put(new, old, None))
+            }
             Command::PutPeering(put) => {
                 let old = tables.peerings.size_of(&key([&put.peering.name]));
                 // The new roots of a peer must arrive.

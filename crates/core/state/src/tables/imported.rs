@@ -6,6 +6,7 @@ use model::{CheckServiceNode, ImportedService};
 
 use crate::instance::Instance;
 use crate::radix::Stamp;
+use crate::service_difference::{Positions, ServiceDifference};
 use crate::size::Row;
 
 /// Imported service with its joined instances.
@@ -32,17 +33,55 @@ impl Stamp for Arc<Imported> {
     }
 }
 
+fn joined(rows: Vec<CheckServiceNode>) -> Vec<Arc<Instance>> {
+    rows.into_iter().map(|row| Arc::new(Instance::new(row.node, row.service, row.checks))).collect()
+}
+
 impl Imported {
     pub(super) fn new(mut service: ImportedService) -> Self {
         let size = service.size();
-        let joined = |rows: Vec<CheckServiceNode>| {
-            rows.into_iter()
-                .map(|row| Arc::new(Instance::new(row.node, row.service, row.checks)))
-                .collect()
-        };
         let instances = joined(std::mem::take(&mut service.instances));
         let mesh_instances = joined(std::mem::take(&mut service.mesh_instances));
         Self { service, instances, mesh_instances, size }
+    }
+
+    /// Returns the service after a difference; `None` if that does not fit. Both share their
+    /// unchanged rows.
+    pub(super) fn after(&self, difference: ServiceDifference, index: u64) -> Option<Self> {
+        let size = self.bytes_after(&difference)?;
+        let ServiceDifference { added, instances, mesh_instances, base: _ } = difference;
+        let version = added.version;
+        Some(Self {
+            service: ImportedService { version, modify_index: index, ..self.service.clone() },
+            instances: instances.apply(&self.instances, joined(added.instances)),
+            mesh_instances: mesh_instances
+                .apply(&self.mesh_instances, joined(added.mesh_instances)),
+            size,
+        })
+    }
+
+    /// Returns the bytes that it takes from the quota after a difference; `None` if that does not
+    /// fit this version.
+    #[must_use]
+    pub fn bytes_after(&self, difference: &ServiceDifference) -> Option<u64> {
+        let ServiceDifference { base, added, instances, mesh_instances } = difference;
+        if *base != self.service.version
+            || !instances.fit(self.instances.len(), added.instances.len())
+            || !mesh_instances.fit(self.mesh_instances.len(), added.mesh_instances.len())
+        {
+            return None;
+        }
+        let rows = |positions: &Positions, old: &[Arc<Instance>]| {
+            Vec::from_iter(positions.removed.iter().map(|at| old[*at].row()))
+        };
+        // A size is the sum of a part for the name and a part for each row.
+        let removed = ImportedService {
+            service: added.service.clone(),
+            instances: rows(instances, &self.instances),
+            mesh_instances: rows(mesh_instances, &self.mesh_instances),
+            ..ImportedService::default()
+        };
+        (self.size + added.size()).checked_sub(removed.size())
     }
 
     /// Returns the bytes that it takes from the quota.

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use model::{ImportedService, Peering, ServiceName};
+use model::{ImportedService, Peering};
 
 use super::imported::Imported;
 use super::{Draft, Tables};
+use crate::command::ImportServices;
 use crate::key::key;
 use crate::radix::Stamp;
 use crate::source::Table;
@@ -65,14 +66,9 @@ impl Draft {
 
     /// Updates and removes imported services. Returns false if the peering does not exist or has
     /// ended.
-    pub(crate) fn import_services(
-        &mut self,
-        index: u64,
-        name: &str,
-        id: &str,
-        services: Vec<ImportedService>,
-        removed: &[ServiceName],
-    ) -> bool {
+    pub(crate) fn import_services(&mut self, index: u64, import: ImportServices) -> bool {
+        let ImportServices { name, id, services, removed, differences } = import;
+        let name = name.as_str();
         if self
             .tables
             .peering(name)
@@ -80,7 +76,7 @@ impl Draft {
         {
             return false;
         }
-        for service in removed {
+        for service in &removed {
             self.tables.imported_services.remove(&key([name, service]), &mut self.changes);
         }
         for mut service in services {
@@ -89,6 +85,13 @@ impl Draft {
             service.modify_index = index;
             name.clone_into(&mut service.peer);
             self.insert_imported(service);
+        }
+        for difference in differences {
+            let key = key([name, &difference.added.service]);
+            let stored = self.tables.imported_services.get(&key);
+            if let Some(changed) = stored.and_then(|it| it.after(difference, index)) {
+                self.tables.imported_services.insert(&key, Arc::new(changed), &mut self.changes);
+            }
         }
         self.bump(Table::ImportedServices, index);
         true

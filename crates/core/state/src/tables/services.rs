@@ -10,6 +10,7 @@ use model::{
 use super::{Draft, Tables};
 use crate::instance::Instance;
 use crate::key::key;
+use crate::level::Level;
 use crate::source::Table;
 
 impl Tables {
@@ -74,12 +75,16 @@ impl Draft {
             self.update_mesh_index(&before, index);
         }
         let service = Arc::new(service);
-        let is_known_name = existing.as_ref().is_some_and(|existing| existing.kind == service.kind)
-            || self
-                .tables
-                .instances
-                .prefix(&key([&name]))
-                .any(|instance| instance.service.kind == service.kind);
+        let keeps_name = |existing: &NodeService| {
+            self.tables.level < Level::DIFFERENCES || existing.service.eq_ignore_ascii_case(&name)
+        };
+        let is_known_name =
+            existing.as_ref().is_some_and(|it| it.kind == service.kind && keeps_name(it))
+                || self
+                    .tables
+                    .instances
+                    .prefix(&key([&name]))
+                    .any(|instance| instance.service.kind == service.kind);
         self.insert_service(node, Arc::clone(&service));
         if !is_known_name {
             self.bump(Table::ServiceNames, index);

@@ -209,7 +209,23 @@ fn import() -> ImportServices {
         ..ImportedService::default()
     };
     let (name, id) = ("west".to_owned(), PEERING.to_owned());
-    ImportServices { name, id, services: vec![service], removed: vec!["db".into()] }
+    ImportServices {
+        name,
+        id,
+        services: vec![service],
+        removed: vec!["db".into()],
+        differences: Vec::new(),
+    }
+}
+
+fn import_differences() -> ImportServices {
+    let difference = state::ServiceDifference {
+        base: ExportVersion(8, 7),
+        added: import().services.remove(0),
+        instances: state::Positions { old_length: 2, removed: vec![1], added: Vec::new() },
+        mesh_instances: state::Positions::default(),
+    };
+    ImportServices { differences: vec![difference], ..ImportServices::default() }
 }
 
 fn transaction() -> Vec<TxnOp> {
@@ -409,6 +425,7 @@ fn first_samples() -> Vec<(&'static str, Command)> {
             }),
         ),
         ("import_services", Command::ImportServices(import())),
+        ("import_differences", Command::ImportServices(import_differences())),
         (
             "put_data_id",
             Command::PutDataId(PutDataId {

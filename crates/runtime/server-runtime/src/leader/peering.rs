@@ -3,14 +3,15 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use budget::{Trust, run_expensive};
 use model::{Peering, PeeringState};
 use raft::node::ProposeError;
 use server::limits::PEERING_SILENCE_MAX;
-use server::peering::{self, PeerMessage, PeerReply};
+use server::peering::{self, ExportSession, PeerMessage, PeerReply, VersionsDigest};
 use server::request::Consistency;
-use state::{Outcome, Source, Table};
+use state::{Level, Outcome, Source, Table};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -154,9 +155,11 @@ async fn replicate(
     connection: &PeerConnection,
     last_contact: &mut Instant,
 ) -> DisconnectReason {
+    // Each response to a request for changes reports this about the other cluster.
+    let knows_differences = AtomicBool::new(false);
     tokio::select! {
-        ended = pull(context, peering, connection, last_contact) => ended,
-        ended = push(context, peering, connection) => ended,
+        ended = pull(context, peering, connection, &knows_differences, last_contact) => ended,
+        ended = push(context, peering, connection, &knows_differences) => ended,
     }
 }
 
@@ -166,14 +169,31 @@ async fn pull(
     context: &LeaderContext,
     peering: &Peering,
     connection: &PeerConnection,
+    knows_differences: &AtomicBool,
     last_contact: &mut Instant,
 ) -> DisconnectReason {
+    let mut needs_versions = false;
     loop {
         let known = context.local.imported_versions(peering);
-        let (exports, _memory) = match connection.exchange(PeerMessage::Pull(known)).await {
+        let message = if !knows_differences.load(Ordering::Relaxed)
+            || context.raft.level() < Level::DIFFERENCES
+        {
+            PeerMessage::Pull(known)
+        } else if needs_versions {
+            PeerMessage::PullDifferences(known)
+        } else {
+            PeerMessage::PullNext(VersionsDigest::of(&known))
+        };
+        let (exports, _memory) = match connection.exchange(message).await {
             Ok((PeerReply::Exports(exports), memory)) => (exports, memory),
+            Ok((PeerReply::OtherVersions, _)) if !needs_versions => {
+                needs_versions = true;
+                continue;
+            }
             other => return ended(other.map(|(reply, _)| reply)),
         };
+        needs_versions = false;
+        knows_differences.store(exports.knows_differences, Ordering::Relaxed);
         if let Err(error) = context.local.take_exports(&peering.id, exports).await {
             return DisconnectReason::Lost(format!(
                 "failed to write the imported services: {error:?}"
@@ -192,46 +212,39 @@ async fn push(
     context: &LeaderContext,
     peering: &Peering,
     connection: &PeerConnection,
+    knows_differences: &AtomicBool,
 ) -> DisconnectReason {
+    let mut session = ExportSession::new(&context.datacenter, &peering.name, rpc::message::share);
     let mut roots = Vec::new();
     loop {
         // The versions are requested again regularly, which repairs differences after a restore of
         // the other cluster.
-        let mut known = match connection.send(PeerMessage::Versions).await {
-            Ok(PeerReply::Versions(known)) => known,
+        match connection.send(PeerMessage::Versions).await {
+            Ok(PeerReply::Versions(known)) => session.set_known(known),
             other => return ended(other),
-        };
+        }
         context.local.peer_contacts().note(&peering.id);
         set_state(context, &peering.id, PeeringState::Active).await;
         let compared = Instant::now();
         while compared.elapsed() < limits::COMPARE_INTERVAL {
+            session.sends_differences = knows_differences.load(Ordering::Relaxed);
             // This compiles the filters of default subsets.
-            let compare = async {
-                let view = context.raft.reader().load();
-                let watches = peering::watches(&view, &peering.name);
-                (
-                    peering::changes(
-                        &view,
-                        &context.datacenter,
-                        &peering.name,
-                        &known,
-                        rpc::message::share,
-                    ),
-                    watches,
-                )
-            };
+            let compare = async { session.changes(&context.raft.reader().load()) };
             let compare = run_expensive(Trust::Authenticated, peering.id.clone(), compare);
-            let (exports, watches) = Box::pin(compare).await;
+            let exports = Box::pin(compare).await;
             if exports.is_empty() && exports.roots == roots {
                 // Continue on a change and on a timeout.
-                let _ = timeout(limits::COMPARE_INTERVAL, watches.fired()).await;
+                let _ = timeout(limits::COMPARE_INTERVAL, session.watches().fired()).await;
                 continue;
             }
-            exports.add_to(&mut known);
             roots.clone_from(&exports.roots);
             let has_more = exports.has_more;
             match connection.send(PeerMessage::Push(exports)).await {
                 Ok(PeerReply::Done) => {}
+                Ok(PeerReply::OtherVersions) => {
+                    sleep(limits::PUSH_PAUSE).await;
+                    break;
+                }
                 other => return ended(other),
             }
             if !has_more {

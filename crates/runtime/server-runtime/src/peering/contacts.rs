@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use model::PeeringLink;
 use parking_lot::Mutex;
+use server::limits::PEERING_SILENCE_MAX;
+use server::peering::ExportSession;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -18,6 +20,8 @@ pub struct PeerContacts {
     failures: Mutex<HashMap<String, PeeringLink>>,
     /// Limits of the messages in progress.
     turns: Mutex<HashMap<String, Arc<Semaphore>>>,
+    /// Sessions between two requests for changes, with the time of the last response.
+    sessions: Mutex<HashMap<String, (Instant, ExportSession)>>,
     /// Peerings whose end was reported to their dialers.
     notified: tokio::sync::watch::Sender<HashSet<String>>,
 }
@@ -62,6 +66,18 @@ impl PeerContacts {
         // Otherwise, messages that never wait would all find a free turn.
         tokio::task::yield_now().await;
         turn
+    }
+
+    /// Takes the session of a peer, so that no concurrent request changes it.
+    pub(crate) fn take_session(&self, id: &str) -> Option<ExportSession> {
+        self.sessions.lock().remove(id).map(|(_, session)| session)
+    }
+
+    /// Keeps a session for the next request, and drops those of silent peers.
+    pub(crate) fn keep_session(&self, id: &str, session: ExportSession) {
+        let mut sessions = self.sessions.lock();
+        sessions.retain(|_, (since, _)| since.elapsed() < PEERING_SILENCE_MAX);
+        sessions.insert(id.to_owned(), (Instant::now(), session));
     }
 
     /// Records that the dialer of a peering has been notified of its end.

@@ -126,7 +126,10 @@ impl PeerConnection {
         &self,
         message: PeerMessage,
     ) -> Result<(PeerReply, budget::Share<'static>), DialError> {
-        let wait = if matches!(message, PeerMessage::Pull(_)) {
+        let wait = if matches!(
+            message,
+            PeerMessage::Pull(_) | PeerMessage::PullDifferences(_) | PeerMessage::PullNext(_)
+        ) {
             PEERING_HEARTBEAT
         } else {
             Duration::ZERO

@@ -6,8 +6,8 @@ use connect_ca::Identity;
 use filter::Filter;
 use model::entry::{Protocol, ServiceResolver, Subset};
 use model::{
-    CheckId, CheckServiceNode, EntryKind, ExportVersion, HealthCheck, ImportedService, NodeService,
-    Open, PeerMeta, ProxySettings, ServiceKind, ServiceName, Status,
+    CheckId, CheckServiceNode, EntryKind, ExportVersion, HealthCheck, NodeService, Open, PeerMeta,
+    ProxySettings, ServiceKind, ServiceName, Status,
 };
 
 use state::{Instance, Source, View};
@@ -26,16 +26,74 @@ pub struct Exporter<'a> {
     gateway_indexes: Vec<u64>,
 }
 
-/// Returns the mesh gateways of the datacenter.
-pub fn mesh_gateways(view: &View) -> impl Iterator<Item = &Arc<Instance>> {
-    view.instances().filter(|instance| instance.service.kind == ServiceKind::MeshGateway)
+/// Way in which an instance becomes an exported row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum RowForm {
+    /// With one check that combines its checks.
+    Plain,
+    /// With a critical check.
+    Critical,
+    /// As a mesh gateway in front of the service.
+    Gateway { is_up: bool },
+}
+
+/// Source of an exported row.
+pub type RowSource<'a> = (&'a Arc<Instance>, RowForm);
+
+/// Exported service before its rows are built.
+pub struct Selection<'a> {
+    pub service: &'a ServiceName,
+    pub version: ExportVersion,
+    pub instances: Vec<RowSource<'a>>,
+    pub mesh_instances: Vec<RowSource<'a>>,
+    /// Part of each mesh endpoint; `None` if the service has none.
+    pub meta: Option<PeerMeta>,
+}
+
+impl Selection<'_> {
+    /// Builds the row of an instance.
+    pub fn row(&self, (instance, form): RowSource<'_>) -> CheckServiceNode {
+        match form {
+            RowForm::Plain => row(instance),
+            RowForm::Critical => {
+                let check = check_of(instance, &instance.service, Status::Critical.into());
+                CheckServiceNode { checks: vec![Arc::new(check)].into(), ..row(instance) }
+            }
+            RowForm::Gateway { is_up } => in_front_of(self.service, instance, is_up),
+        }
+    }
+
+    /// Builds the row of a mesh endpoint.
+    pub fn mesh_row(&self, source: RowSource<'_>) -> CheckServiceNode {
+        let mut row = self.row(source);
+        Arc::make_mut(&mut row.service).connect.peer_meta.clone_from(&self.meta);
+        row
+    }
+}
+
+fn is_mesh_gateway(instance: &Instance) -> bool {
+    instance.service.kind == ServiceKind::MeshGateway
+}
+
+/// Returns the services of the mesh gateways of the datacenter. It visits the whole catalog.
+pub fn mesh_gateways(view: &View) -> Vec<ServiceName> {
+    let gateways = view.instances().filter(|it| is_mesh_gateway(it));
+    let mut names = Vec::from_iter(gateways.map(|it| it.service.service.clone()));
+    names.dedup_by(|a, b| model::same_name(a, b));
+    names
 }
 
 impl<'a> Exporter<'a> {
-    /// Creates the exports of a datacenter to a peer.
+    /// Creates the exports of a datacenter to a peer. `gateways` is the result of [`mesh_gateways`].
     #[must_use]
-    pub fn new(view: &'a View, peer: &'a str, datacenter: &'a str) -> Self {
-        let gateways: Vec<_> = mesh_gateways(view).collect();
+    pub fn new(
+        view: &'a View,
+        peer: &'a str,
+        datacenter: &'a str,
+        gateways: &'a [ServiceName],
+    ) -> Self {
+        let gateways = gateways.iter().flat_map(|name| view.instances_of(name));
+        let gateways = Vec::from_iter(gateways.filter(|it| is_mesh_gateway(it)));
         let gateway_indexes =
             gateways.iter().map(|it| view.index_of(Source::Service(&it.service.service))).collect();
         let trust_domain = view.mesh_ca().map(|ca| ca.trust_domain()).unwrap_or_default();
@@ -56,7 +114,7 @@ impl<'a> Exporter<'a> {
     }
 
     /// Returns the mesh endpoints for the default subset of a service.
-    fn mesh_rows(&self, service: &ServiceName, rows_max: usize) -> Vec<CheckServiceNode> {
+    fn mesh_rows(&self, service: &ServiceName, rows_max: usize) -> Vec<RowSource<'a>> {
         let mut proxies: Vec<_> = self.proxies(service).collect();
         if proxies.is_empty() {
             return Vec::new();
@@ -75,13 +133,9 @@ impl<'a> Exporter<'a> {
             }
         }
         if self.gateways.is_empty() {
-            let direct = |proxy: &Arc<Instance>| {
-                let mut found = row(proxy);
-                if only_passing && !proxy.is_passing() {
-                    let check = check_of(proxy, &proxy.service, Status::Critical.into());
-                    found.checks = vec![Arc::new(check)].into();
-                }
-                found
+            let direct = |proxy: &'a Arc<Instance>| {
+                let is_excluded = only_passing && !proxy.is_passing();
+                (proxy, if is_excluded { RowForm::Critical } else { RowForm::Plain })
             };
             return proxies.into_iter().take(rows_max).map(direct).collect();
         }
@@ -93,7 +147,7 @@ impl<'a> Exporter<'a> {
         let has_instance = instances.into_iter().any(is_healthy);
         let is_up =
             proxies.iter().any(|it| is_healthy(it) && (has_instance || !it.service.is_gateway()));
-        self.gateways.iter().take(rows_max).map(|it| in_front_of(service, it, is_up)).collect()
+        self.gateways.iter().take(rows_max).map(|it| (*it, RowForm::Gateway { is_up })).collect()
     }
 
     /// Returns a version that changes whenever the result of [`Exporter::service`] does.
@@ -118,11 +172,11 @@ impl<'a> Exporter<'a> {
     #[must_use]
     pub fn service(
         &self,
-        service: &ServiceName,
+        service: &'a ServiceName,
         protocol: &Open<Protocol>,
         rows_max: usize,
-    ) -> ImportedService {
-        let mut mesh_instances = self.mesh_rows(service, rows_max);
+    ) -> Selection<'a> {
+        let mesh_instances = self.mesh_rows(service, rows_max);
         let (trust_domain, datacenter) =
             (self.trust_domain.to_lowercase(), self.datacenter.to_owned());
         let meta = PeerMeta {
@@ -132,20 +186,13 @@ impl<'a> Exporter<'a> {
             ],
             protocol: protocol.clone(),
         };
-        for row in &mut mesh_instances {
-            Arc::make_mut(&mut row.service).connect.peer_meta = Some(meta.clone());
-        }
-        ImportedService {
-            service: service.clone(),
+        let instances = self.view.instances_of(service).take(rows_max);
+        Selection {
+            service,
             version: self.version(service, protocol),
-            instances: self
-                .view
-                .instances_of(service)
-                .take(rows_max)
-                .map(|instance| row(instance))
-                .collect(),
+            instances: instances.map(|it| (it, RowForm::Plain)).collect(),
+            meta: (!mesh_instances.is_empty()).then_some(meta),
             mesh_instances,
-            ..ImportedService::default()
         }
     }
 }
