@@ -45,7 +45,7 @@ pub(crate) fn cluster_name(
     };
     let id = upstream_id(&service.name, protocol);
     let shares = snapshot.chain_of(&id).map(routes::shares).unwrap_or_default();
-    shares.into_iter().max_by(|one, other| one.1.total_cmp(&other.1)).map_or(id, |(name, ..)| name)
+    shares.into_iter().max_by(|one, other| one.1.total_cmp(&other.1)).map_or(id, |(name, _)| name)
 }
 
 /// Returns the filter for requests.

@@ -8,11 +8,11 @@ use model::entry::Subset;
 use model::protection::{Extension, ExtensionKind};
 use model::{EntryKind, Json, PeerMeta, ServiceKind};
 
-use crate::document::Entry;
+use crate::document::{Content, Entry};
 use crate::envoy::extension;
 use crate::filters;
 use crate::gateway::Resolver;
-use crate::inputs::InputKey;
+use crate::inputs::{InputKey, Inputs};
 use crate::meter::{self, Part};
 use crate::peers::Imported;
 use crate::settings::ProxyConfig;
@@ -70,15 +70,41 @@ fn peer_routes<'s>(snapshot: &'s Snapshot<'_>) -> BTreeMap<String, Option<&'s st
     routes
 }
 
-/// Returns the resolvers by their names in lowercase.
-fn resolvers<'s>(snapshot: &'s Snapshot<'_>) -> BTreeMap<String, &'s Entry> {
-    let all = snapshot.inputs.entries(EntryKind::ServiceResolver).iter().rev();
-    all.map(|it| (it.name.to_lowercase(), it)).collect()
+/// Knowledge about the resolver of a service.
+#[derive(Clone, Copy)]
+enum StoredResolver<'s> {
+    /// The list of resolvers cannot be read.
+    Unknown,
+    Absent,
+    Present(&'s Entry),
+}
+
+impl StoredResolver<'_> {
+    /// Returns the resolver; `None` if it cannot be read. Its service then gets no route, because
+    /// the defaults would lead to instances outside of its subsets.
+    fn decode(self) -> Option<Resolver> {
+        match self {
+            Self::Unknown => None,
+            Self::Absent => Some(Resolver::default()),
+            Self::Present(entry) => entry.decode().map(Resolver),
+        }
+    }
+}
+
+/// Returns a function that finds the resolver of a service.
+fn resolvers<'s>(inputs: &'s Inputs) -> impl Fn(&str) -> StoredResolver<'s> {
+    let (entries, otherwise) = match inputs.content(&RESOLVERS) {
+        Some(Content::Entries(entries)) => (entries.as_slice(), StoredResolver::Absent),
+        _ => (&[][..], StoredResolver::Unknown),
+    };
+    let by_name = BTreeMap::from_iter(entries.iter().rev().map(|it| (it.name.to_lowercase(), it)));
+    move |service| {
+        by_name.get(&service.to_lowercase()).copied().map_or(otherwise, StoredResolver::Present)
+    }
 }
 
 /// Returns the cluster with the default subset of a local service.
-fn default_cluster(snapshot: &Snapshot<'_>, service: &str, resolver: Option<&Entry>) -> String {
-    let resolver = Resolver(resolver.and_then(Entry::decode).unwrap_or_default());
+fn default_cluster(snapshot: &Snapshot<'_>, service: &str, resolver: &Resolver) -> String {
     snapshot
         .server_name(&resolver.0.default_subset, service, &snapshot.proxy.datacenter)
         .to_lowercase()
@@ -98,11 +124,11 @@ fn services<'s, T>(
     snapshot: &'s Snapshot<'_>,
     compute: impl Fn(&str, &Resolver) -> Vec<T> + Copy + 's,
 ) -> Vec<Part<'s, T>> {
-    let resolvers = resolvers(snapshot);
+    let resolver_of = resolvers(snapshot.inputs);
     let part = |service: &'s String| {
-        let entry = resolvers.get(&service.to_lowercase()).copied();
+        let resolver = resolver_of(service);
         Part::new(service, move || {
-            compute(service, &Resolver(entry.and_then(Entry::decode).unwrap_or_default()))
+            resolver.decode().map_or_else(Vec::new, |it| compute(service, &it))
         })
     };
     snapshot.service_names().iter().map(part).collect()
@@ -151,12 +177,17 @@ pub(crate) fn chains<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, Json>> {
         all.push(filters::tcp_proxy(snapshot, "mesh_gateway_peering", cluster));
         json!({"filter_chain_match": {"server_names": [name]}, "filters": all})
     };
-    let resolvers = resolvers(snapshot);
+    let resolver_of = resolvers(snapshot.inputs);
     let of_peers = peer_routes(snapshot).into_iter().map(|(name, exported)| {
-        let resolver = exported.and_then(|it| resolvers.get(&it.to_lowercase()).copied());
+        let exported = exported.map(|service| (service, resolver_of(service)));
         Part::new(&name.clone(), move || {
-            let cluster = exported.map(|service| default_cluster(snapshot, service, resolver));
-            vec![of_peer(&name, cluster.as_deref().unwrap_or(&name))]
+            let cluster = match exported {
+                Some((service, resolver)) => {
+                    resolver.decode().map(|it| default_cluster(snapshot, service, &it))
+                }
+                None => Some(name.clone()),
+            };
+            Vec::from_iter(cluster.map(|cluster| of_peer(&name, &cluster)))
         })
     });
     let datacenters =

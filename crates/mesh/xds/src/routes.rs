@@ -55,22 +55,20 @@ fn rewrite_guard(http: &HttpMatch, destination: &RouteDestination) -> Option<Jso
     destination.prefix_rewrite.ends_with('/').then(|| ambiguous(matcher(&http)))
 }
 
-/// Returns the clusters of a service with their shares in percent and their changes of headers. Its
-/// own routes do not apply.
-pub(crate) fn shares(chain: &DiscoveryChain) -> Vec<(String, f64, TrafficChanges)> {
+/// Returns the clusters of a service with their shares in percent. Its own routes do not apply.
+pub(crate) fn shares(chain: &DiscoveryChain) -> Vec<(String, f64)> {
     let start = chain.nodes.get(&chain.start_node);
     let default = start.and_then(|node| chain.nodes.get(&node.routes.as_ref()?.last()?.next_node));
     let Some(node) = default.or(start) else { return Vec::new() };
     let share = |split: &ChainSplit| {
         let resolver = chain.nodes.get(&split.next_node)?.resolver.as_ref()?;
-        Some((cluster_of(chain, resolver)?, split.weight.0, split.definition.clone()))
+        Some((cluster_of(chain, resolver)?, split.weight.0))
     };
     match (&node.splits, &node.resolver) {
         (Some(splits), _) => splits.iter().filter_map(share).collect(),
-        (None, Some(resolver)) => cluster_of(chain, resolver)
-            .map(|name| (name, 100.0, TrafficChanges::default()))
-            .into_iter()
-            .collect(),
+        (None, Some(resolver)) => {
+            cluster_of(chain, resolver).map(|name| (name, 100.0)).into_iter().collect()
+        }
         (None, None) => Vec::new(),
     }
 }

@@ -10,6 +10,7 @@ use crate::callers::Callers;
 use crate::envoy::{LEAF, ROOTS};
 use crate::inputs::InputKey;
 use crate::meter::{Part, Plan};
+use crate::resource::{Kind, Resource};
 use crate::snapshot::Snapshot;
 use crate::{edge, gateway, terminating_gateway};
 
@@ -62,6 +63,29 @@ fn own_roots(snapshot: &Snapshot<'_>) -> String {
 /// Returns whether a secret has the roots of a peer, which Envoy may be unable to parse.
 pub(crate) fn is_of_peer(name: &str) -> bool {
     name.split('/').nth(1).is_some_and(|peer| Callers::Peer(peer).roots() == name)
+}
+
+/// Returns the form in which a rejected secret is sent again, with the same version; `None` if it
+/// must not be.
+pub(crate) fn for_retry(secret: &Resource, attempt: u64) -> Option<Resource> {
+    match secret.name.as_str() {
+        // These would take the place of their replacement, even if they are rejected again.
+        name if is_of_peer(name) => None,
+        // These are valid, but Envoy skips them after an invalid certificate in the same response.
+        ROOTS => Some(secret.clone()),
+        // Envoy acknowledges the content that it has last rejected without loading it. A password
+        // makes it differ, and has no effect on an unencrypted key. Protobuf merges both messages.
+        name => {
+            let password = json!({"inline_string": format!("attempt {attempt}")});
+            let extra = json!({"tls_certificate": {"password": password}});
+            let extra =
+                Resource::new(Kind::Secret, name, &extra).expect("the message has this field");
+            Some(Resource {
+                bytes: [&*secret.bytes, &*extra.bytes].concat().into(),
+                ..secret.clone()
+            })
+        }
+    }
 }
 
 /// Returns a replacement for rejected roots that accepts no certificate. Envoy stores rejected

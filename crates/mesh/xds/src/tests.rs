@@ -256,3 +256,23 @@ fn an_input_without_memory_does_not_stay_in_force() {
         assert_eq!(mesh.resources(Kind::Filter).0[0].contains("spiffe://"), is_open);
     }
 }
+
+#[test]
+fn a_mesh_gateway_has_no_route_to_a_service_whose_resolver_it_cannot_read() {
+    let mut mesh = Mesh::new(ServiceKind::MeshGateway, json!({}));
+    mesh.set(InputKey::ServiceNames, &json!({"billing": []}));
+    let peers = json!([{"Name": "west", "Exported": ["billing"]}]);
+    mesh.set(InputKey::Peers { is_complete: true }, &peers);
+    let routes = |mesh: &Mesh| {
+        [Kind::Listener, Kind::Cluster].map(|it| mesh.resources(it).0.concat().contains("billing"))
+    };
+    let resolvers = || InputKey::ConfigEntries { kind: EntryKind::ServiceResolver };
+    for value in [Value::Unreadable, Value::TooLarge] {
+        mesh.inputs.set(resolvers(), value);
+        assert_eq!(routes(&mesh), [false; 2]);
+    }
+    mesh.set(resolvers(), &json!([{"Kind": "service-router", "Name": "billing"}]));
+    assert_eq!(routes(&mesh), [false; 2]);
+    mesh.set(resolvers(), &json!([]));
+    assert_eq!(routes(&mesh), [true; 2]);
+}

@@ -76,6 +76,8 @@ struct Subscription {
 struct Retries {
     /// Calls of [`Session::tick`] since the last new rejection.
     ticks: u64,
+    /// Number of retries on this stream.
+    attempts: u64,
     /// Versions to try. The last one is next.
     queue: Vec<(String, Version)>,
     /// Number of retries that may still fail before the next pause.
@@ -171,10 +173,10 @@ impl Session {
         }
     }
 
-    /// Schedules retries of rejected listeners and clusters, which depend on the ports and files of
+    /// Schedules retries of rejected listeners, clusters and secrets, which depend on the ports and files of
     /// the proxy's machine. Call it at each [`crate::limits::RESEND_INTERVAL`] while any are rejected.
     pub fn tick(&mut self) {
-        for kind in [Kind::Cluster, Kind::Listener] {
+        for kind in [Kind::Cluster, Kind::Secret, Kind::Listener] {
             if let Some(subscription) = self.subscriptions.get_mut(&kind) {
                 subscription.tick();
             }
@@ -307,7 +309,7 @@ impl Subscription {
         let Some(error) = &request.error_detail else { return Vec::new() };
         self.is_outdated = true;
         // The error does not reliably name the invalid resources, and Envoy may have skipped valid
-        // ones. Secrets are not repeated, because Envoy ignores one that it has seen.
+        // ones. Secrets wait for their retry, because Envoy ignores one that it has seen.
         if kind != Kind::Secret && sent.len() > 1 {
             let halves = sent.chunks(sent.len().div_ceil(2)).rev();
             self.suspects.extend(halves.map(|half| half.iter().cloned().collect::<BTreeSet<_>>()));
@@ -344,7 +346,7 @@ impl Subscription {
     }
 
     /// Returns the next rejected resource or replacement to try again.
-    fn next_retry(&mut self, current: &[Resource]) -> Option<Resource> {
+    fn next_retry(&mut self, kind: Kind, current: &[Resource]) -> Option<Resource> {
         while self.retries.failures_left > 0 {
             let (name, version) = self.retries.queue.pop()?;
             let is_rejected = self
@@ -357,8 +359,14 @@ impl Subscription {
             let mut form = current.iter().find(|it| it.name == name);
             while let Some(resource) = form {
                 if resource.version == version {
+                    self.retries.attempts += 1;
+                    let retry = match kind {
+                        Kind::Secret => secrets::for_retry(resource, self.retries.attempts),
+                        _ => Some(resource.clone()),
+                    };
+                    let Some(retry) = retry else { break };
                     self.retries.pending = Some((name, version));
-                    return Some(resource.clone());
+                    return Some(retry);
                 }
                 form = match &resource.on_rejection {
                     OnRejection::Replace(next) => Some(&**next),
@@ -407,7 +415,7 @@ impl Subscription {
                 self.rejected.extend(earlier.remove_entry(&resource.name));
             }
         }
-        if let Some(resource) = self.next_retry(&current) {
+        if let Some(resource) = self.next_retry(kind, &current) {
             return (vec![(resource, true)], Vec::new());
         }
         let mut current: Vec<Resource> =

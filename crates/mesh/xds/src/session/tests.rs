@@ -243,3 +243,23 @@ fn a_rejected_listener_is_retried_with_growing_pauses_until_it_is_accepted() {
     }
     assert_eq!(stream.session.rejections().count(), 0);
 }
+
+#[test]
+fn a_rejected_certificate_is_retried_with_new_bytes_but_not_the_roots_of_a_peer() {
+    let (mut stream, names) = (Stream::default(), ["leaf", "peer/a/roots"]);
+    stream.set(Kind::Secret, &names.map(|name| (name, "")));
+    stream.subscribe(Kind::Secret, &names);
+    stream.acknowledge(Kind::Secret, Some("no such file"));
+    stream.acknowledge(Kind::Secret, Some("invalid"));
+    let all = stream.resources[&Kind::Secret].clone();
+    let mut seen = BTreeSet::from([all[0].bytes.clone()]);
+    for error in [Some("no such file"), None] {
+        stream.session.tick();
+        let sent = stream.session.respond(|_, _| Some(all.clone())).remove(0).resources.remove(0);
+        assert_eq!(sent.version, all[0].version.to_string());
+        assert!(seen.insert(sent.resource.unwrap().value));
+        assert!(stream.acknowledge(Kind::Secret, error).is_empty());
+    }
+    let rejected: Vec<_> = stream.session.rejections().map(|(_, name, _)| name).collect();
+    assert_eq!(rejected, ["peer/a/roots"]);
+}
