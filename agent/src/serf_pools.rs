@@ -34,7 +34,7 @@ pub(crate) async fn start_lan(config: &Config, id: &NodeId) -> Result<Pool> {
     let settings = PoolConfig {
         name: config.node_name.clone(),
         bind: SocketAddr::new(config.serf_lan_bind, port),
-        advertise: SocketAddr::new(config.advertise_addr, port),
+        advertise: SocketAddr::new(config.advertise_addr, config.ports.serf_lan_advertised),
         tags: member_tags::lan_tags(config, id),
         timing: timing(&base, &config.gossip_lan),
         seed: rand::rng().random(),

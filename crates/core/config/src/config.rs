@@ -246,6 +246,8 @@ pub struct Ports {
     pub https: Option<u16>,
     /// LAN gossip, UDP and TCP.
     pub serf_lan: u16,
+    /// LAN gossip, as other agents reach it.
+    pub serf_lan_advertised: u16,
     /// WAN gossip, UDP and TCP.
     pub serf_wan: Option<u16>,
     /// RPC between agents.

@@ -128,6 +128,7 @@ pub(crate) fn ports(reader: &mut Reader<'_>) -> Ports {
         http: reader.port("ports.http"),
         https: reader.port("ports.https"),
         serf_lan,
+        serf_lan_advertised: reader.port("ports.serf_lan_advertised").unwrap_or(serf_lan),
         serf_wan: reader.port("ports.serf_wan"),
         server,
         sidecars: sidecar_ports(reader),

@@ -62,7 +62,7 @@ impl AutoConfigServer {
             gives_certificates: auto_config.gives_certificates,
             authorizer: authorizer.transpose()?,
             settings: settings(config),
-            gossip_port: config.ports.serf_lan,
+            gossip_port: config.ports.serf_lan_advertised,
             keyring: keyring.map(|dir| dir.join("serf/local.keyring")),
             has_acls: config.acl.enabled,
         }))

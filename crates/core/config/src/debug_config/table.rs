@@ -234,7 +234,7 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("SegmentName", Key("segment")),
     ("SegmentNameLimit", Fixed("64")),
     ("Segments", Fixed("[]")),
-    ("SerfAdvertiseAddrLAN", Of(|c| url(c.advertise_addr, Some(c.ports.serf_lan)))),
+    ("SerfAdvertiseAddrLAN", Of(|c| url(c.advertise_addr, Some(c.ports.serf_lan_advertised)))),
     ("SerfAdvertiseAddrWAN", Of(|c| url(c.advertise_addr_wan, c.ports.serf_wan))),
     ("SerfAllowedCIDRsLAN", Key("serf_lan_allowed_cidrs")),
     ("SerfAllowedCIDRsWAN", Key("serf_wan_allowed_cidrs")),

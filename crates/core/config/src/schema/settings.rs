@@ -81,6 +81,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("ports.expose_min_port", Int, "21500", "First port for checks that are exposed through proxies."),
     row("ports.expose_max_port", Int, "21755", "Last port for checks that are exposed through proxies."),
     row("ports.serf_lan", Int, "8301", "Port for LAN gossip.").flag("serf-lan-port"),
+    row("ports.serf_lan_advertised", Int, "0", "Port that other agents use for LAN gossip, if it is forwarded to ports.serf_lan; 0 for that port.").flag("serf-lan-advertised-port"),
     row("ports.serf_wan", Int, "8302", "Port for WAN gossip; 0 or -1 disables it.").flag("serf-wan-port"),
     row("ports.server", Int, "8300", "Port for RPC between agents.").flag("server-port"),
     row("advertise_addr_ipv4", Text, "\"\"", "Additional IPv4 address advertised in the LAN pool."),
