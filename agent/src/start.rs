@@ -32,6 +32,7 @@ use rpc::directory::Directory;
 use rpc::pool::{ConnectionPool, Origin};
 use rpc::router::Router;
 use rpc::tls::{AgentTls, Role};
+use rpc::views::Views;
 use serf::join::{self, Resolver, RetryJoin};
 use serf::{Pool, PoolEvent, coordinates, member_tags};
 use server_runtime::peering;
@@ -117,9 +118,8 @@ fn remote_backend(
     rates: &Arc<Rates>,
 ) -> Backend {
     let router = Router::new(config.datacenter.clone(), connections, directory.clone());
-    Backend::new(Arc::new(
-        router.with_hold(config.performance.rpc_hold_timeout).with_rates(rates.clone()),
-    ))
+    let router = router.with_hold(config.performance.rpc_hold_timeout).with_rates(rates.clone());
+    Backend::new(Arc::new(Views::new(router, config.acl.enabled.then(|| (&config.acl).into()))))
 }
 
 /// Builds and starts all parts.

@@ -10,6 +10,7 @@ use model::{Key, KvChange};
 use rpc::directory::Directory;
 use rpc::pool::ConnectionPool;
 use rpc::router::Router;
+use rpc::views::Views;
 use server::request::{
     Action, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response, Write,
 };
@@ -67,7 +68,8 @@ pub fn start_agents() {
         let pool = ConnectionPool::with_transport(world::transport);
         let directory = Directory::new(pool.clone(), None);
         for _ in 0..AGENTS {
-            let agent = Backend::new(Arc::new(Router::new("dc1", pool.clone(), directory.clone())));
+            let router = Router::new("dc1", pool.clone(), directory.clone());
+            let agent = Backend::new(Arc::new(Views::new(router, None)));
             let seen = start_watch(agent.clone());
             CLIENT_AGENTS.with_borrow_mut(|agents| agents.push((agent, seen)));
         }

@@ -215,6 +215,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "rpc",
         &[
             "backend",
+            "bounded-cache",
             "budget",
             "client",
             "config",

@@ -18,11 +18,14 @@ use state::{Reader, Source, Table, View, Watches};
 
 use crate::acl::{Caller, Guard};
 use crate::endpoint;
+use crate::endpoint::listing::Listing;
 use crate::limits::{
     FILTER_STEPS_MAX, JITTER_PART, UNAUTHENTICATED_FILTER_STEPS_MAX, WAIT_DEFAULT, WAIT_MAX,
 };
+use crate::request::views::HeldView;
 use crate::request::{Body, ErrorKind, Form, Page, Query, ReadOptions, RequestError};
 use crate::result_cache::{QueryResult, ReadKey, Shared};
+use crate::views::{FeedKey, has_differences};
 
 /// Requester of a read. Its permissions are resolved again for each view, because they can change
 /// while a read waits.
@@ -56,6 +59,8 @@ pub struct Reading {
     pub fencing_token: u64,
     /// True if ACLs removed at least one row.
     pub is_filtered: bool,
+    /// For a read with a view: time at which its token expires, or the latest possible time.
+    pub valid_until: Option<Timestamp>,
 }
 
 /// Returns the duration of a blocking query: the requested time within the limits, plus up to a
@@ -111,7 +116,11 @@ where
     let (accessor, permissions, _slot) = {
         let view = reader.load();
         let caller = requester.caller(&view, &read.query)?;
-        let slot = (read.form == Form::Json).then(|| shared.slot(&read.key(&caller)));
+        let waits = view.index_of(source.as_source()) <= min_index;
+        let listing = waits.then(|| read.listing(&caller)).flatten();
+        let feed = listing.and_then(|(key, listing)| shared.feeds.hold(&view, &key, &listing));
+        let is_cached = waits && feed.is_none() && read.form == Form::Json;
+        let slot = (feed, is_cached.then(|| shared.slot(&read.key(&caller))));
         (caller.accessor().to_owned(), view.permission_version(caller.accessor()), slot)
     };
     let mut sleep = Some(sleep);
@@ -172,13 +181,15 @@ struct Read<'a> {
     shared: &'a Shared,
     form: Form,
     is_waiting: bool,
+    held: Option<&'a HeldView>,
+    has_differences: bool,
 }
 
 impl<'a> Read<'a> {
     fn new(
         shared: &'a Shared,
         requester: Requester<'a>,
-        options: &ReadOptions,
+        options: &'a ReadOptions,
         query: Query,
         is_waiting: bool,
     ) -> Result<Self, RequestError> {
@@ -188,6 +199,8 @@ impl<'a> Read<'a> {
         let (filter_text, page, form) =
             (options.filter.clone(), options.page.clone(), options.form);
         Ok(Self {
+            held: options.view.as_deref(),
+            has_differences: options.view.is_some() && has_differences(options, &query),
             query,
             filter_text,
             page,
@@ -206,13 +219,30 @@ impl<'a> Read<'a> {
         ReadKey { query, filter, page, scope: caller.scope(), form: self.form }
     }
 
+    /// Returns the feed of the read, if it is permitted and can be answered with a difference.
+    fn listing(&self, caller: &Caller) -> Option<(FeedKey, Listing<'_>)> {
+        if !self.has_differences || crate::acl::table::check_query(caller, &self.query).is_err() {
+            return None;
+        }
+        let listing = Listing::new(&self.query, self.filter.as_ref(), self.form, caller)?;
+        let (query, filter) = (self.query.clone(), self.filter_text.clone());
+        let policies = listing.caller.policies_digest().to_vec();
+        Some((FeedKey { query, filter, form: self.form, policies }, listing))
+    }
+
     fn answer(&self, view: &View) -> Result<Reading, RequestError> {
         let caller = self.requester.caller(view, &self.query)?;
         let source = endpoint::source(&self.query, self.has_filter);
         // The index is taken from this view even if the cached result is from another one. The
         // result is never older than the index.
         let index = view.index_of(source.as_source()).max(1);
-        let QueryResult { body, fencing_token, is_filtered } = if self.is_shared() {
+        let difference = match self.held.zip(self.listing(&caller)) {
+            Some((held, (key, listing))) => self.shared.feeds.answer(view, &key, &listing, held)?,
+            None => None,
+        };
+        let QueryResult { body, fencing_token, is_filtered } = if let Some(result) = difference {
+            result
+        } else if self.is_shared() {
             let slot = self.shared.slot(&self.key(&caller));
             // The watches must be created before the state is read, so that later changes
             // invalidate the result.
@@ -223,7 +253,9 @@ impl<'a> Read<'a> {
         } else {
             self.make(view, &caller)?
         };
-        Ok(Reading { index, body, fencing_token, is_filtered })
+        let expiration = || caller.token().and_then(|token| token.expiration_time);
+        let valid_until = self.held.map(|_| expiration().unwrap_or(Timestamp(u64::MAX)));
+        Ok(Reading { index, body, fencing_token, is_filtered, valid_until })
     }
 
     /// Returns whether equal reads share a response.

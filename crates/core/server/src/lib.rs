@@ -24,5 +24,6 @@ pub mod replication;
 pub mod request;
 mod result_cache;
 pub mod validity;
+pub mod views;
 
 pub use result_cache::Shared;

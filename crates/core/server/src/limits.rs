@@ -45,6 +45,45 @@ pub const SHARED_BYTES_MAX: usize = 64 << 20;
 /// Size of a cached instance for that limit, in bytes.
 pub const SHARED_ROW_BYTES: usize = 80;
 
+/// Maximum number of feeds, from which a server updates the views of client agents.
+pub const FEEDS_MAX: usize = 16_384;
+
+/// Maximum memory of all feeds, in bytes. One feed can take a quarter.
+pub const FEEDS_BYTES_MAX: usize = 128 << 20;
+
+/// Memory of an empty feed, in bytes.
+pub const FEED_BYTES: usize = 2048;
+
+/// Memory of a row or a change in a feed without its key and data, in bytes.
+pub const FEED_ROW_BYTES: usize = 160;
+
+/// Size of the changes that a feed keeps before its last step, in bytes.
+pub const FEED_LOG_BYTES: usize = 1 << 20;
+
+/// Maximum size of the changes of one step that a feed keeps, in bytes.
+pub const FEED_STEP_BYTES_MAX: usize = 1 << 20;
+
+/// Number of sweeps, one per second, after which an unused feed expires.
+pub const FEED_IDLE_SWEEPS: u32 = 180;
+
+/// The same number while feeds take half of their room.
+pub const FEED_UNUSED_SWEEPS: u32 = 10;
+
+/// Maximum memory of a view on a client agent, in bytes. Larger results are sent as a whole.
+pub const VIEW_BYTES_MAX: usize = 48 << 20;
+
+/// Memory of a row in a view without its key and data, in bytes.
+pub const VIEW_ROW_BYTES: usize = 256;
+
+/// Memory of a new view up to which its rows are sent without pacing, in bytes.
+pub const VIEW_FIRST_BYTES_MAX: usize = 256 << 10;
+
+/// Memory of a view up to which a reset is cheaper than a summary, in bytes.
+pub const VIEW_RESET_BYTES_MAX: usize = 8 << 10;
+
+/// Maximum number of buckets in the summary of a view.
+pub const SUMMARY_BUCKETS_MAX: usize = 1024;
+
 /// Default minimum TTL of a session.
 pub const SESSION_TTL_MIN: Duration = Duration::from_secs(10);
 

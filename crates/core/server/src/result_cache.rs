@@ -21,6 +21,7 @@ use state::{Watches, weight};
 
 use crate::limits::{CACHED_RESULTS_MAX, SHARED_BYTES_MAX, SHARED_ROW_BYTES};
 use crate::request::{Body, Form, Page, Query, RequestError, Rows};
+use crate::views::Feeds;
 
 const SHARDS: usize = 16;
 
@@ -74,6 +75,7 @@ pub struct Shared {
     bytes: Arc<AtomicUsize>,
     /// Index of the state at the last search for outdated rows.
     swept_at: AtomicU64,
+    pub(crate) feeds: Feeds,
 }
 
 struct SizeGuard {
@@ -98,13 +100,14 @@ impl Shared {
             hasher: RandomState::new(),
             bytes: Arc::default(),
             swept_at: AtomicU64::new(0),
+            feeds: Feeds::new(usize::MAX),
         }
     }
 
     /// Sets the maximum size of an encoded result, in bytes. The cache holds no more than that.
     #[must_use]
     pub fn with_result_bytes_max(self, result_bytes_max: usize) -> Self {
-        Self { result_bytes_max, ..self }
+        Self { result_bytes_max, feeds: Feeds::new(result_bytes_max), ..self }
     }
 
     /// Returns the datacenter of the server.
@@ -116,6 +119,18 @@ impl Shared {
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the memory for updating the views of client agents, in bytes.
+    #[must_use]
+    pub fn feed_bytes(&self) -> usize {
+        self.feeds.bytes()
+    }
+
+    /// Frees outdated rows and unused feeds. Call it each second.
+    pub fn sweep(&self, reader: &state::Reader) {
+        self.drop_outdated_rows(reader.load().index());
+        self.feeds.sweep(reader);
     }
 
     /// Returns the cache entry of a query, and creates it if necessary. A query with a large key

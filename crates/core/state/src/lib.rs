@@ -73,7 +73,7 @@ pub use source::{Source, Table};
 pub use store::{Reader, Retired, Store};
 pub use tables::INITIAL_TOKEN_DESCRIPTION;
 pub use tables::Imported;
-pub use view::{HistoryError, View};
+pub use view::{HistoryError, RowSet, RowSource, StoredRow, View};
 pub use watch::{Watch, Watches};
 pub use weight::{escaped_len, weight};
 pub use write_set::{CONSUL_SERVICE, NodeContents, Object, WriteSet, chain_targets};

@@ -510,6 +510,8 @@ impl DnsServer {
         let options = ReadOptions {
             consistency,
             max_stale_ms: self.freshness.allows_stale.then_some(self.freshness.stale_ms_max),
+            // The cache has its own limit for the age.
+            survives_outage: !self.freshness.uses_cache || self.freshness.cache_age_max.is_none(),
             form: Form::Rows,
             ..ReadOptions::default()
         };

@@ -161,6 +161,8 @@ impl Call<'_> {
             form: Form::Json,
             page: Page::default(),
             needs_source: false,
+            view: None,
+            survives_outage: !self.query.has("cached"),
         })
     }
 

@@ -22,4 +22,5 @@ pub mod router;
 mod selection;
 pub mod tls;
 pub mod transfer;
+pub mod views;
 pub mod wire;

@@ -197,3 +197,39 @@ pub const VISITOR_WAIT: Duration = Duration::from_secs(2);
 
 /// Time for the writes of other agents to finish when a server stops.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum number of views of a client agent.
+pub const VIEWS_MAX: usize = 4096;
+
+/// Maximum number of them that it follows in the background.
+pub const VIEWS_FOLLOWED_MAX: usize = 256;
+
+/// Memory of a view without its key and its result, in bytes.
+pub const VIEW_BYTES: usize = 1024;
+
+/// Maximum size of a result without differences that is followed in the background, in bytes.
+pub const VIEW_FOLLOWED_WHOLE_BYTES_MAX: usize = 16 << 10;
+
+/// Time after which an unused view expires.
+pub const VIEW_IDLE_MAX: Duration = Duration::from_secs(600);
+
+/// Time after which an unused view can give way to others.
+pub const VIEW_UNUSED: Duration = Duration::from_secs(10);
+
+/// Minimum interval between two searches for such views.
+pub const VIEW_EVICTION_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum number of requests for one update of a view. The last one asks for all rows.
+pub const VIEW_ATTEMPTS_MAX: usize = 5;
+
+/// Time after which a view answers a stale read that no server has answered.
+pub const VIEW_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Longest pause between two background queries of a view. It doubles with each failure.
+pub const VIEW_FOLLOW_PAUSE: Duration = Duration::from_secs(1);
+
+/// Maximum of that pause after failures.
+pub const VIEW_FOLLOW_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Duration of a background query.
+pub const VIEW_FOLLOW_WAIT: Duration = Duration::from_secs(120);

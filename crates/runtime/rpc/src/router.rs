@@ -34,7 +34,7 @@ pub struct Router {
     datacenter: String,
     pool: ConnectionPool,
     directory: Directory,
-    selection: Arc<Selection>,
+    pub(crate) selection: Arc<Selection>,
     hold: Duration,
     rates: Arc<Rates>,
 }
@@ -119,7 +119,10 @@ impl Router {
                         failed.push(server.id);
                         continue;
                     }
-                    response => return response,
+                    response => {
+                        self.selection.note_response();
+                        return response;
+                    }
                 },
                 Err(CallError::TooLarge) => return Err(too_large(may_repeat)),
                 Err(error) => error,

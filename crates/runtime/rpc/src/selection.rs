@@ -50,12 +50,17 @@ pub(crate) struct Selection {
     avoided: watch::Sender<BTreeSet<ServerId>>,
     /// Requests an early check.
     urgent: Arc<Notify>,
+    /// True if no server could answer a stale read at the last check, and none has answered since.
+    is_down: watch::Sender<bool>,
+    /// Start of the last check that all servers with waiting requests passed.
+    passed: watch::Sender<Instant>,
 }
 
 impl Selection {
     pub fn new(pool: ConnectionPool, directory: Directory) -> Arc<Self> {
-        let (state, avoided, urgent) = Default::default();
-        Arc::new(Self { pool, directory, state, avoided, urgent })
+        let (state, avoided, urgent, is_down) = Default::default();
+        let passed = watch::Sender::new(Instant::now());
+        Arc::new(Self { pool, directory, state, avoided, urgent, is_down, passed })
     }
 
     fn with_state<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
@@ -111,6 +116,35 @@ impl Selection {
         })
     }
 
+    /// Returns whether no server can answer a stale read.
+    pub fn is_down(&self) -> bool {
+        let is_down = *self.is_down.borrow();
+        is_down || self.candidates().is_empty()
+    }
+
+    /// Waits until no server can answer a stale read.
+    pub async fn down(&self) {
+        if !self.is_down() {
+            // The sender lives as long as `self`.
+            let _ = self.is_down.subscribe().wait_for(|is_down| *is_down).await;
+        }
+    }
+
+    /// Records that a server works.
+    pub fn note_response(&self) {
+        self.is_down.send_if_modified(std::mem::take);
+    }
+
+    /// Returns the starts of the checks that all servers with waiting requests pass.
+    pub fn passed_checks(&self) -> watch::Receiver<Instant> {
+        self.passed.subscribe()
+    }
+
+    /// Checks all servers soon.
+    pub fn doubt_all(self: &Arc<Self>) {
+        self.candidates().iter().for_each(|server| self.doubt(&server.id));
+    }
+
     /// Checks a server soon.
     pub fn doubt(self: &Arc<Self>, server: &ServerId) {
         self.include(server);
@@ -143,14 +177,25 @@ impl Selection {
     /// all others.
     async fn check(&self) {
         let mut due = self.avoided.borrow().clone();
-        self.with_state(|State { watched, silent, .. }| {
+        let start = Instant::now();
+        let in_use = self.with_state(|State { watched, silent, .. }| {
             due.extend(watched.keys().chain(&*silent).cloned());
             watched.retain(|_, holders| Arc::strong_count(holders) > 1);
+            Vec::from_iter(watched.keys().cloned())
         });
         let (mut servers, others): (Vec<_>, Vec<_>) =
             self.candidates().into_iter().partition(|server| due.contains(&server.id));
         let mut found = join_all(servers.iter().map(|server| self.probe(server))).await;
         let has_fault = found.iter().any(|it| *it != Some(Availability::Full));
+        let has_passed = |id: &ServerId| {
+            servers
+                .iter()
+                .zip(&found)
+                .any(|(it, found)| it.id == *id && *found == Some(Availability::Full))
+        };
+        if !in_use.is_empty() && in_use.iter().all(has_passed) {
+            self.passed.send_replace(start);
+        }
         if has_fault {
             found.extend(join_all(others.iter().map(|server| self.probe(server))).await);
             servers.extend(others);
@@ -160,6 +205,8 @@ impl Selection {
             state.silent = silent.map(|(server, _)| server.id.clone()).collect();
         });
         let best = found.iter().max().copied().flatten();
+        let is_down = has_fault && best < Some(Availability::Stale);
+        self.is_down.send_if_modified(|was_down| std::mem::replace(was_down, is_down) != is_down);
         let worse = servers.into_iter().zip(found).filter(|(_, found)| *found < best);
         // Without a fault, the waiting requests need not wake.
         self.avoided.send_if_modified(|avoided| {

@@ -129,6 +129,11 @@ impl Server {
             ))
             .await;
         }
+        if options.view.as_ref().is_some_and(|view| view.summary.is_some()) {
+            // All agents share the turns, so that a storm of reconnections leaves threads for writes.
+            let read = self.read_here(token, options, query, done);
+            return Box::pin(budget::run_in_turns("views", read)).await;
+        }
         if matches!(query, Query::Mesh(MeshQuery::Chain { .. })) {
             return Box::pin(budget::run_in_turns(
                 token,
@@ -224,6 +229,7 @@ impl Server {
         let meta = ReadMeta {
             fencing_token: reading.fencing_token,
             is_filtered: reading.is_filtered,
+            valid_until: reading.valid_until,
             session_ttl_ms: session
                 .filter(|_| !reading.is_filtered)
                 .and_then(|id| self.sessions.remaining_ms(self.leading_term()?, id)),

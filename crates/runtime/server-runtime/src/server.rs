@@ -244,7 +244,7 @@ impl Server {
     pub async fn sweep_results(&self) {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            self.shared.drop_outdated_rows(self.raft.reader().load().index());
+            self.shared.sweep(self.raft.reader());
         }
     }
 

@@ -58,6 +58,8 @@ impl AclSettings {
 #[derive(Debug)]
 struct Scope {
     number: u64,
+    /// Digest of the policies. Unlike the number, it outlasts changes of other ACL objects.
+    digest: Vec<u8>,
     rules: Arc<Compiled>,
     /// Policy names in the order of the authorizer's policies.
     policies: Vec<String>,
@@ -113,7 +115,9 @@ impl Caller {
             Ok(Compiled { authorizer: Authorizer::new(&parsed, default), texts: texts.to_vec() })
         })?;
         // Agents do not share cached results between callers.
-        let scope = Scope { number: u64::MAX, rules, policies: Vec::new(), key_list_policy: false };
+        let digest = vec![0];
+        let scope =
+            Scope { number: u64::MAX, digest, rules, policies: Vec::new(), key_list_policy: false };
         let token = AclToken { accessor_id: accessor.to_owned(), ..AclToken::default() };
         let token = (!accessor.is_empty()).then(|| Arc::new(token));
         Ok(Self(Some(ResolvedToken { scope: Arc::new(scope), token })))
@@ -252,6 +256,11 @@ impl Caller {
     #[must_use]
     pub fn scope(&self) -> u64 {
         self.0.as_ref().map_or(0, |known| known.scope.number)
+    }
+
+    /// Returns a digest that identifies the permissions on a server; empty for full access.
+    pub(crate) fn policies_digest(&self) -> &[u8] {
+        self.0.as_ref().map_or(&[], |known| &known.scope.digest)
     }
 
     /// Returns the caller's token.
@@ -457,6 +466,7 @@ impl Guard {
         })?;
         Ok(Scope {
             number: self.last_number.fetch_add(1, Ordering::Relaxed) + 1,
+            digest: model::digest::sha256(&policies.key).as_ref().to_vec(),
             rules,
             policies: policies.texts.iter().map(|(name, ..)| name.clone()).collect(),
             key_list_policy: self.settings.key_list_policy,

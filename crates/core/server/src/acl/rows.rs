@@ -46,7 +46,7 @@ fn size(response: &Rows) -> usize {
         Rows::Execution(found) => found.nodes.len(),
         // Internal results, or results that already depend on the caller.
         Rows::KvHistory(..) | Rows::KvSince(_) | Rows::NodeDump(_) | Rows::SourceChanges(_) => 0,
-        Rows::Acl(_) | Rows::Document(_) | Rows::PreparedQueries(_) => 0,
+        Rows::Acl(_) | Rows::Document(_) | Rows::Difference(_) | Rows::PreparedQueries(_) => 0,
     }
 }
 
@@ -117,7 +117,11 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Rows) {
             found.nodes.retain(|row| can_read(caller, &row.node.node, &row.service.service));
         }
         // These results already depend on the caller.
-        Rows::SourceChanges(_) | Rows::Acl(_) | Rows::Document(_) | Rows::PreparedQueries(_) => {}
+        Rows::SourceChanges(_)
+        | Rows::Acl(_)
+        | Rows::Document(_)
+        | Rows::Difference(_)
+        | Rows::PreparedQueries(_) => {}
     }
 }
 

@@ -38,7 +38,7 @@ impl<'a> InstanceSelection<'a> {
         Self { tags: TagSelection::all(tags), passing, meta, filter }
     }
 
-    fn wants(&self, instance: &Instance) -> bool {
+    pub(super) fn wants(&self, instance: &Instance) -> bool {
         self.tags.matches(&instance.service.tags)
             && has_meta(instance.node.meta.as_ref(), self.meta)
             && (!self.passing || instance.is_passing())

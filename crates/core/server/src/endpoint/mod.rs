@@ -8,6 +8,7 @@ mod health;
 mod imported;
 mod kv;
 mod kv_history;
+pub(crate) mod listing;
 mod matching;
 mod page;
 mod prepared_query;
@@ -462,6 +463,7 @@ fn encode(response: &Rows, query: &Query, max: usize) -> Result<QueryResult, Req
         Rows::Coordinates(rows) => (!rows.is_empty(), Output::json(max, rows)),
         Rows::PreparedQueries(queries) => (true, Output::json(max, queries)),
         Rows::Execution(execution) => (true, Output::json(max, execution)),
+        Rows::Difference(difference) => (true, Output::json(max, difference)),
         Rows::SourceChanges(originals) => (true, Output::json(max, originals)),
     };
     Ok(QueryResult::json(found, json?))

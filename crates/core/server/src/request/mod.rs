@@ -26,6 +26,7 @@ pub mod mesh;
 pub mod migration;
 pub mod peering;
 pub mod replication;
+pub mod views;
 
 pub use mesh::{IntentionCheck, MeshQuery, MeshWrite, Overrides};
 
@@ -100,6 +101,12 @@ pub struct ReadOptions {
     /// True if Consul must answer during a migration, because the copy may be too old.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_source: bool,
+    /// View of the client agent, which lets the server answer with [`Rows::Difference`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub view: Option<Box<views::HeldView>>,
+    /// True if a client agent that reaches no server may answer a stale read from its view.
+    #[serde(skip)]
+    pub survives_outage: bool,
 }
 
 /// Part of a list, and additions to its rows.
@@ -542,6 +549,9 @@ pub struct ReadMeta {
     /// True if ACLs removed at least one row of the result.
     #[serde(default)]
     pub is_filtered: bool,
+    /// For a read with a view: time at which its token expires, or the latest possible time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_until: Option<model::Timestamp>,
 }
 
 /// Body of a read.
@@ -600,6 +610,8 @@ pub enum Rows {
     Execution(QueryExecution),
     /// Result of [`Query::Changes`].
     SourceChanges(SourceChanges),
+    /// Update of the view in [`ReadOptions::view`], in either format.
+    Difference(Box<views::Difference>),
 }
 
 /// Error of a request. `Display` returns the exact text that the client receives.

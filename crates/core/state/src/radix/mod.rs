@@ -9,11 +9,15 @@
 //! ancestor, so wake-ups may be spurious but are never lost. Keys can have any length, because no
 //! function is recursive.
 
+mod subtree;
+
 use std::sync::{Arc, OnceLock};
 
 use smallvec::SmallVec;
 
 use crate::watch::{Changes, Watch};
+
+pub(crate) use subtree::Subtree;
 
 /// Value with the index of its last change.
 pub(crate) trait Stamp {

@@ -3,6 +3,7 @@
 mod acl;
 mod cost;
 mod kv_history;
+mod row_set;
 mod shared;
 
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use crate::tables::{
 use crate::watch::Watches;
 
 pub use kv_history::HistoryError;
+pub use row_set::{RowSet, RowSource, StoredRow};
 
 /// Immutable version of the state. A view does not block the writer, but it keeps its memory
 /// allocated, so drop it before waiting.

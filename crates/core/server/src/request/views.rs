@@ -1,0 +1,78 @@
+//! Messages with which a client agent updates its view of a result. See [`crate::views`].
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Identity of the contents of a view. It is the same on all servers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    /// Index of the result; 0 if the agent has none.
+    pub index: u64,
+    /// Number of rows.
+    pub rows: usize,
+    /// Sum of the hashes of the rows.
+    pub sum: u128,
+}
+
+impl Version {
+    pub(crate) fn add(&mut self, hash: u128) {
+        (self.rows, self.sum) = (self.rows + 1, self.sum.wrapping_add(hash));
+    }
+
+    pub(crate) fn remove(&mut self, hash: u128) {
+        (self.rows, self.sum) = (self.rows - 1, self.sum.wrapping_sub(hash));
+    }
+}
+
+/// View that the sender of a read has. A server can always ignore it and send the ordinary result.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HeldView {
+    /// Version of the view.
+    pub version: Version,
+    /// Digests of its rows by bucket, after a server has asked for them.
+    pub summary: Option<Bytes>,
+    /// Memory that the agent has for the view, in bytes.
+    pub bytes_max: usize,
+    /// True if the server that forwards the read to the leader can decode a [`Difference`]. Older
+    /// ones pass the request on unchanged.
+    pub can_forward: bool,
+}
+
+/// Row of a view.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EncodedRow {
+    /// Hash of the key and the data.
+    pub hash: u128,
+    /// Memory that an agent needs for the row, in bytes.
+    pub size: usize,
+    /// JSON, or MessagePack for [`super::Form::Rows`].
+    pub data: Bytes,
+}
+
+/// Key of a row, and the new row unless it was removed.
+pub type RowChange = (Bytes, Option<EncodedRow>);
+
+/// Rows of a view to which the changes of a [`Difference`] are applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Base {
+    /// All rows.
+    Held,
+    /// The rows of the buckets of the summary for which this has the byte 1.
+    Buckets(Bytes),
+    /// No rows: the view is reset.
+    Empty,
+    /// The server does not know the version. The agent must ask again with a summary.
+    Unknown,
+}
+
+/// Update of a view.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference {
+    /// Rows that the agent keeps.
+    pub base: Base,
+    /// Changes, at most one for each key.
+    pub changes: Vec<RowChange>,
+    /// Version after the update.
+    pub version: Version,
+}

@@ -1,0 +1,351 @@
+//! Views of a client agent: it keeps the results of reads, so that servers only send differences
+//! (see [`server::views`]), and so that discovery survives the loss of all servers.
+//!
+//! This layer is below `Backend::call`, so it serves HTTP, DNS, streams and proxies alike. Each read
+//! still goes to a server, which checks its token and its consistency.
+
+mod table;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backend::acl_resolver::ResolverSettings;
+use backend::retry::{self, is_refusal};
+use backend::transfer::{Piece, Pull, Push};
+use backend::{Pending, RequestHandler};
+use config::DownPolicy;
+use model::{ServerId, Token};
+use parking_lot::Mutex;
+use server::acl::{Caller, not_found};
+use server::blocking::wait_time;
+use server::request::views::Base;
+use server::request::{
+    Action, Body, Consistency, ErrorKind, Page, Query, ReadMeta, ReadOptions, Request,
+    RequestError, Response, Rows,
+};
+use server::views::has_differences;
+use telemetry::Counter;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::limits::{
+    HOLD_RETRY_MAX, LAG_MAX, VIEW_ATTEMPTS_MAX, VIEW_FOLLOW_PAUSE, VIEW_FOLLOW_PAUSE_MAX,
+    VIEW_FOLLOW_WAIT, VIEW_IDLE_MAX, VIEW_PATIENCE, VIEWS_FOLLOWED_MAX,
+};
+use crate::router::Router;
+use table::{Contents, OpenView, View, ViewKey, ViewTable};
+
+static OFFLINE_READS: Counter = Counter::new("client.view.offline_reads");
+
+/// Request handler of a client agent: a router with views. Clones share them.
+#[derive(Clone)]
+pub struct Views {
+    router: Arc<Router>,
+    /// `None` if ACLs are disabled.
+    acl: Option<ResolverSettings>,
+    table: Arc<Mutex<ViewTable>>,
+    followers: Arc<Semaphore>,
+}
+
+/// Returns whether a view may answer a read without a server.
+fn accepts_view(options: &ReadOptions) -> bool {
+    options.survives_outage && options.consistency == Consistency::Stale
+}
+
+/// Returns whether a query is about one service or prefix, so that few changes concern it.
+fn is_narrow(query: &Query) -> bool {
+    match query {
+        Query::Imported { query, .. } => is_narrow(query),
+        Query::ServiceHealth { .. }
+        | Query::ServiceNodes { .. }
+        | Query::MeshHealth { .. }
+        | Query::MeshNodes { .. }
+        | Query::IngressHealth { .. }
+        | Query::KvList { .. }
+        | Query::KvKeys { .. } => true,
+        _ => false,
+    }
+}
+
+impl Views {
+    /// Creates the handler. `acl` is `None` if ACLs are disabled.
+    #[must_use]
+    pub fn new(router: Router, acl: Option<ResolverSettings>) -> Self {
+        let followers = Arc::new(Semaphore::new(VIEWS_FOLLOWED_MAX));
+        Self { router: Arc::new(router), acl, table: Arc::default(), followers }
+    }
+
+    /// Returns the view for a request, if it has one.
+    fn open(&self, request: &Request) -> Option<OpenView> {
+        let Action::Read(options, query) = &request.action else { return None };
+        let may_create = match query {
+            _ if has_differences(options, query) => true,
+            _ if !accepts_view(options) || options.page != Page::default() => return None,
+            Query::KvGet { .. } => options.min_index > 0,
+            Query::NodeServices { .. } | Query::Services { .. } => true,
+            _ if is_narrow(query) => true,
+            _ => return None,
+        };
+        let is_local = request.datacenter == self.router.datacenter();
+        let key = ViewKey {
+            datacenter: if is_local { String::new() } else { request.datacenter.clone() },
+            token: request.token.clone(),
+            query: query.clone(),
+            filter: options.filter.clone(),
+            form: options.form,
+        };
+        // Reads that cannot succeed must not displace the views that are needed now.
+        let may_create = may_create && !self.router.selection.is_down();
+        self.table.lock().open(key, may_create)
+    }
+
+    /// Sends a request. If its token no longer exists, all views of that token are dropped.
+    async fn send(&self, request: Request) -> Result<Response, RequestError> {
+        let token = request.token.clone();
+        self.router.call(request).await.inspect_err(|error| {
+            if error.kind == ErrorKind::Denied && error.message.ends_with(&not_found().message) {
+                self.table.lock().remove_if(|view| view.key.token == token);
+            }
+        })
+    }
+
+    /// Executes the read of a caller.
+    async fn read(&self, open: OpenView, options: ReadOptions) -> Result<Response, RequestError> {
+        let view = &open.0;
+        if options.min_index > 0 {
+            view.watched.notify_waiters();
+        }
+        let (meta, body) = if accepts_view(&options) {
+            let found = Box::pin(self.read_stale(view, options)).await?;
+            self.start_following(view);
+            found
+        } else {
+            self.refresh(view, options, Contents::body).await?
+        };
+        Ok(Response::Read(meta, body))
+    }
+
+    /// Updates a view from a server, and returns what `take` makes of exactly that result.
+    async fn refresh<T>(
+        &self,
+        view: &View,
+        mut options: ReadOptions,
+        take: fn(&mut Contents) -> T,
+    ) -> Result<(ReadMeta, T), RequestError> {
+        let (key, mut needs_summary) = (&*view.key, false);
+        for attempts_left in (0..VIEW_ATTEMPTS_MAX).rev() {
+            let mut held = Box::new(view.contents.lock().held(needs_summary));
+            if attempts_left == 0 {
+                // All rows fit any view.
+                (held.version, held.summary) = (Default::default(), Some(Default::default()));
+            }
+            let action = Action::Read(
+                ReadOptions { view: Some(held), ..options.clone() },
+                key.query.clone(),
+            );
+            let request =
+                Request { datacenter: key.datacenter.clone(), token: key.token.clone(), action };
+            let response = tokio::select! {
+                biased;
+                response = Box::pin(self.send(request)) => response,
+                never = self.confirm_while_waiting(view, options.min_index) => match never {},
+            };
+            if response.as_ref().is_err_and(is_refusal) {
+                self.table.lock().remove(key);
+            }
+            let Response::Read(meta, body) = response? else { break };
+            needs_summary =
+                matches!(&body, Body::Rows(Rows::Difference(it)) if it.base != Base::Held);
+            let mut contents = view.contents.lock();
+            if contents.update(key, meta, body)? {
+                let taken = take(&mut contents);
+                contents.settle(view);
+                return Ok((meta, taken));
+            }
+            // The wait is over.
+            options.min_index = 0;
+        }
+        Err(RequestError::failed("unexpected response from the server to a query"))
+    }
+
+    /// Keeps the age of a view low while a blocking query waits on a server that passes its checks.
+    async fn confirm_while_waiting(&self, view: &View, index: u64) -> std::convert::Infallible {
+        // The checks say nothing about other datacenters.
+        if index > 0 && view.key.datacenter.is_empty() {
+            let (start, mut checks) = (Instant::now(), self.router.selection.passed_checks());
+            while checks.changed().await.is_ok() {
+                // A server that passes can lag by this much.
+                let age = checks.borrow().elapsed() + LAG_MAX;
+                if age < start.elapsed() {
+                    view.contents.lock().confirm(index, age);
+                }
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Executes a stale read, from the view alone if no server answers.
+    async fn read_stale(
+        &self,
+        view: &View,
+        options: ReadOptions,
+    ) -> Result<(ReadMeta, Body), RequestError> {
+        let end = Instant::now() + wait_time(options.wait_ms, 0);
+        let from_servers = async {
+            let mut options = options.clone();
+            loop {
+                match self.refresh(view, options.clone(), Contents::body).await {
+                    // A blocking query outlasts the outage.
+                    Err(error)
+                        if !is_refusal(&error)
+                            && self.router.selection.is_down()
+                            && self.offline_meta(&view.contents.lock(), &options).is_some() => {}
+                    response => return response,
+                }
+                sleep(HOLD_RETRY_MAX).await;
+                options.wait_ms =
+                    (end.saturating_duration_since(Instant::now()).as_millis() as u64).max(1);
+            }
+        };
+        tokio::select! {
+            biased;
+            found = self.read_offline(view, &options, end) => Ok(found),
+            response = from_servers => response,
+        }
+    }
+
+    /// Returns the view once a read is due and the servers have failed to answer it. Never returns if
+    /// the view must not be used.
+    async fn read_offline(
+        &self,
+        view: &View,
+        options: &ReadOptions,
+        end: Instant,
+    ) -> (ReadMeta, Body) {
+        let index = view.contents.lock().meta().map_or(0, |meta| meta.index);
+        if options.min_index > 0 && index <= options.min_index {
+            sleep_until(end).await;
+        }
+        loop {
+            let is_down = timeout(VIEW_PATIENCE, self.router.selection.down()).await.is_ok();
+            // Any caller can make servers slow, so that must not extend the life of a token.
+            let is_recent = |meta: &ReadMeta| {
+                options.min_index == 0
+                    && view.key.datacenter.is_empty()
+                    && self
+                        .acl
+                        .is_none_or(|acl| Duration::from_millis(meta.last_contact_ms) < acl.ttl)
+            };
+            let found = {
+                let mut contents = view.contents.lock();
+                let meta =
+                    self.offline_meta(&contents, options).filter(|it| is_down || is_recent(it));
+                meta.map(|meta| (meta, contents.body()))
+            };
+            if let Some(found) = found {
+                OFFLINE_READS.count();
+                self.router.selection.doubt_all();
+                return found;
+            }
+            if is_down {
+                sleep(VIEW_PATIENCE).await;
+            }
+        }
+    }
+
+    /// Returns the metadata for an answer without a server, if the age of the view, the down policy
+    /// and the lifetime of the token permit one.
+    fn offline_meta(&self, contents: &Contents, options: &ReadOptions) -> Option<ReadMeta> {
+        let meta = contents.meta()?;
+        let is_permitted = self.acl.is_none_or(|acl| acl.down_policy != DownPolicy::Deny)
+            && meta.valid_until.is_some_and(|end| backend::tokens::now() < end)
+            && options.max_stale_ms.is_none_or(|max| meta.last_contact_ms <= max);
+        is_permitted.then_some(ReadMeta {
+            known_leader: false,
+            consistency: Consistency::Stale,
+            ..meta
+        })
+    }
+
+    /// Keeps a view current between the reads of its callers, so that it is recent in an outage.
+    fn start_following(&self, view: &Arc<View>) {
+        if !is_narrow(&view.key.query) || self.index_to_follow(view).is_none() {
+            return;
+        }
+        let Ok(permit) = Arc::clone(&self.followers).try_acquire_owned() else { return };
+        if std::mem::replace(&mut view.usage.lock().is_followed, true) {
+            return;
+        }
+        let (this, view) = (self.clone(), Arc::clone(view));
+        tokio::spawn(async move {
+            view.removed.run_until_cancelled(this.follow(&view)).await;
+            view.usage.lock().is_followed = false;
+            drop(permit);
+        });
+    }
+
+    fn index_to_follow(&self, view: &View) -> Option<u64> {
+        let contents = view.contents.lock();
+        let meta = self.offline_meta(&contents, &ReadOptions::default())?;
+        contents.is_worth_following().then_some(meta.index)
+    }
+
+    async fn follow(&self, view: &View) {
+        let mut failures = 0;
+        while view.idle() < VIEW_IDLE_MAX {
+            let pause = retry::pause(failures, VIEW_FOLLOW_PAUSE, VIEW_FOLLOW_PAUSE_MAX);
+            sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+            let watched = view.watched.notified();
+            if view.idle() < VIEW_FOLLOW_PAUSE / 4 {
+                continue;
+            }
+            let Some(index) = self.index_to_follow(view) else { return };
+            let options = ReadOptions {
+                consistency: Consistency::Stale,
+                // After an outage, the index may belong to a state that no longer exists.
+                min_index: if failures == 0 { index } else { 0 },
+                wait_ms: VIEW_FOLLOW_WAIT.as_millis() as u64,
+                filter: view.key.filter.clone(),
+                form: view.key.form,
+                ..ReadOptions::default()
+            };
+            tokio::select! {
+                // The query of that caller gets the same changes.
+                () = watched => {}
+                response = self.refresh(view, options, |_| ()) => match response {
+                    Ok(_) => failures = 0,
+                    // Callers need the remaining rate more.
+                    Err(error) if error.kind == ErrorKind::Busy => return,
+                    Err(_) => failures += 1,
+                },
+            }
+        }
+    }
+}
+
+impl RequestHandler for Views {
+    fn respond_immediately(&self, _: &Request) -> Option<Result<Response, RequestError>> {
+        None
+    }
+
+    fn call(&self, request: Request) -> Pending<'_, Response> {
+        match (self.open(&request), request) {
+            (Some(view), Request { action: Action::Read(options, _), .. }) => {
+                Box::pin(self.read(view, options))
+            }
+            (_, request) => Box::pin(self.send(request)),
+        }
+    }
+
+    fn pull(&self, server: ServerId, pull: Pull) -> Pending<'_, Piece> {
+        self.router.pull(server, pull)
+    }
+
+    fn push(&self, server: ServerId, push: Push) -> Pending<'_, ()> {
+        self.router.push(server, push)
+    }
+
+    fn caller(&self, _: &Token) -> Option<Caller> {
+        None
+    }
+}

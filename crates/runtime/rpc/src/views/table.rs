@@ -1,0 +1,287 @@
+//! Views of a client agent, within a memory limit.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bounded_cache::{KEY_BYTES_MAX, key_bytes};
+use model::Token;
+use parking_lot::Mutex;
+use server::request::views::{Base, HeldView};
+use server::request::{Body, Form, Query, ReadMeta, RequestError, Rows};
+use server::views::LocalView;
+use telemetry::Counter;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::limits::{
+    VIEW_BYTES, VIEW_EVICTION_INTERVAL, VIEW_FOLLOWED_WHOLE_BYTES_MAX, VIEW_IDLE_MAX, VIEW_UNUSED,
+    VIEWS_MAX,
+};
+
+static DIFFERENCES: Counter = Counter::new("client.view.differences");
+static RESUMES: Counter = Counter::new("client.view.resumes");
+static RESETS: Counter = Counter::new("client.view.resets");
+static BYTES: Counter = Counter::new("client.view.bytes");
+
+/// Identity of a view. Tokens never share one.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct ViewKey {
+    /// Empty for the agent's own datacenter.
+    pub datacenter: String,
+    pub token: Token,
+    pub query: Query,
+    pub filter: String,
+    pub form: Form,
+}
+
+/// Last result of a query.
+pub(super) struct View {
+    pub key: Arc<ViewKey>,
+    pub contents: Mutex<Contents>,
+    pub usage: Mutex<Usage>,
+    /// Notified when a caller starts a blocking query.
+    pub watched: Notify,
+    /// Canceled when the view leaves the table.
+    pub removed: CancellationToken,
+}
+
+/// Use of a view by callers.
+pub(super) struct Usage {
+    last: Instant,
+    callers: usize,
+    pub is_followed: bool,
+}
+
+/// Read of a caller in progress.
+pub(super) struct OpenView(pub Arc<View>);
+
+impl Drop for OpenView {
+    fn drop(&mut self) {
+        let mut usage = self.0.usage.lock();
+        (usage.last, usage.callers) = (Instant::now(), usage.callers - 1);
+    }
+}
+
+impl View {
+    /// Returns the time since the last read of a caller ended.
+    pub fn idle(&self) -> Duration {
+        let usage = self.usage.lock();
+        if usage.callers > 0 { Duration::ZERO } else { usage.last.elapsed() }
+    }
+
+    fn remove(&self) {
+        self.removed.cancel();
+        self.contents.lock().clear(&self.key);
+    }
+}
+
+/// Rows of a view, and their age.
+pub(super) struct Contents {
+    rows: LocalView,
+    /// Result that did not come as a difference, with its size. It replaces `rows`.
+    whole: Option<(Body, usize)>,
+    /// Metadata of the result, and the time at which its `last_contact_ms` was true.
+    meta: Option<(ReadMeta, Instant)>,
+    /// Memory of the view without its result.
+    own_bytes: usize,
+    /// Part of `total` that belongs to this view.
+    counted: usize,
+    total: Arc<AtomicUsize>,
+}
+
+impl Drop for Contents {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.counted, Ordering::Relaxed);
+    }
+}
+
+fn bytes_max() -> usize {
+    budget::Transit::get().cache_bytes_max
+}
+
+impl Contents {
+    /// Describes the view for a server.
+    pub fn held(&self, with_summary: bool) -> HeldView {
+        let others = self.total.load(Ordering::Relaxed) - self.counted;
+        HeldView {
+            version: self.rows.version(),
+            summary: with_summary.then(|| self.rows.summary()),
+            bytes_max: bytes_max().saturating_sub(others + self.own_bytes),
+            can_forward: false,
+        }
+    }
+
+    /// Stores a reply. Returns false if it is a difference that does not fit the rows. The caller
+    /// must call [`Self::settle`] when it has taken the body.
+    pub fn update(
+        &mut self,
+        key: &ViewKey,
+        meta: ReadMeta,
+        body: Body,
+    ) -> Result<bool, RequestError> {
+        if let Body::Rows(Rows::Difference(difference)) = body {
+            let counter = match difference.base {
+                Base::Held if !difference.changes.is_empty() => Some(&DIFFERENCES),
+                Base::Held | Base::Unknown => None,
+                Base::Buckets(_) => Some(&RESUMES),
+                Base::Empty => Some(&RESETS),
+            };
+            if let Some(counter) = counter {
+                counter.count();
+                let rows = difference.changes.iter().filter_map(|(_, row)| row.as_ref());
+                BYTES.add(rows.map(|row| row.data.len() as u64).sum());
+            }
+            if !self.rows.apply(*difference)? {
+                return Ok(false);
+            }
+            self.whole = None;
+        } else {
+            let bytes = match &body {
+                Body::Json { json, .. } => json.len(),
+                Body::Rows(rows) => server::cost::weight(rows) as usize,
+            };
+            (self.rows, self.whole) = (LocalView::new(&key.query, key.form), Some((body, bytes)));
+        }
+        self.meta = Some((meta, Instant::now()));
+        Ok(true)
+    }
+
+    /// Counts the result, and drops it if it must not be kept or there is no room.
+    pub fn settle(&mut self, view: &View) {
+        if self.count() > bytes_max() || view.removed.is_cancelled() {
+            self.clear(&view.key);
+        }
+    }
+
+    /// Updates the memory of all views, and returns it.
+    fn count(&mut self) -> usize {
+        let bytes = self.own_bytes + self.rows.bytes() + self.whole.as_ref().map_or(0, |it| it.1);
+        self.total.fetch_sub(std::mem::replace(&mut self.counted, bytes), Ordering::Relaxed);
+        self.total.fetch_add(bytes, Ordering::Relaxed) + bytes
+    }
+
+    fn clear(&mut self, key: &ViewKey) {
+        (self.rows, self.whole, self.meta) = (LocalView::new(&key.query, key.form), None, None);
+        self.count();
+    }
+
+    /// Returns the body of the result.
+    pub fn body(&mut self) -> Body {
+        match &self.whole {
+            Some((body, _)) => body.clone(),
+            None => self.rows.body(),
+        }
+    }
+
+    /// Returns the metadata with the present age of the result; `None` if there is no result.
+    pub fn meta(&self) -> Option<ReadMeta> {
+        let (meta, at) = self.meta?;
+        let last_contact_ms = meta.last_contact_ms.saturating_add(at.elapsed().as_millis() as u64);
+        Some(ReadMeta { last_contact_ms, ..meta })
+    }
+
+    /// Records that the result with an index is at most this old.
+    pub fn confirm(&mut self, index: u64, age: Duration) {
+        if let Some(meta) = self.meta().filter(|meta| meta.index == index) {
+            let last_contact_ms = meta.last_contact_ms.min(age.as_millis() as u64);
+            self.meta = Some((ReadMeta { last_contact_ms, ..meta }, Instant::now()));
+        }
+    }
+
+    /// Returns whether the result is not that of an unknown name, and its updates are small.
+    pub fn is_worth_following(&self) -> bool {
+        match &self.whole {
+            None => self.meta.is_some(),
+            Some((Body::Json { json, .. }, _)) if **json == *b"[]" => false,
+            Some((_, bytes)) => (1..=VIEW_FOLLOWED_WHOLE_BYTES_MAX).contains(bytes),
+        }
+    }
+}
+
+/// Views by query and token.
+#[derive(Default)]
+pub(super) struct ViewTable {
+    views: HashMap<Arc<ViewKey>, Arc<View>>,
+    bytes: Arc<AtomicUsize>,
+    evicted_at: Option<Instant>,
+}
+
+impl ViewTable {
+    /// Returns the view of a read; `None` if there is none, and none may or can be created.
+    pub fn open(&mut self, key: ViewKey, may_create: bool) -> Option<OpenView> {
+        if self.evicted_at.is_none_or(|at| at.elapsed() >= VIEW_EVICTION_INTERVAL) {
+            self.evicted_at = Some(Instant::now());
+            self.remove_if(|view| view.idle() > VIEW_IDLE_MAX);
+            if may_create {
+                self.make_room();
+            }
+        }
+        let view = match self.views.get(&key) {
+            Some(view) => Arc::clone(view),
+            None if may_create => self.create(key)?,
+            None => return None,
+        };
+        view.usage.lock().callers += 1;
+        Some(OpenView(view))
+    }
+
+    fn create(&mut self, key: ViewKey) -> Option<Arc<View>> {
+        let own_bytes = VIEW_BYTES + key_bytes(&key);
+        if self.views.len() >= VIEWS_MAX
+            || own_bytes > VIEW_BYTES + KEY_BYTES_MAX
+            || self.bytes.load(Ordering::Relaxed) + own_bytes > bytes_max()
+        {
+            return None;
+        }
+        let (rows, total) = (LocalView::new(&key.query, key.form), Arc::clone(&self.bytes));
+        let mut contents = Contents { rows, whole: None, meta: None, own_bytes, counted: 0, total };
+        contents.count();
+        let view = Arc::new(View {
+            key: Arc::new(key),
+            contents: Mutex::new(contents),
+            usage: Mutex::new(Usage { last: Instant::now(), callers: 0, is_followed: false }),
+            watched: Notify::new(),
+            removed: CancellationToken::new(),
+        });
+        self.views.insert(Arc::clone(&view.key), Arc::clone(&view));
+        Some(view)
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.views.len() > VIEWS_MAX / 4 * 3
+            || self.bytes.load(Ordering::Relaxed) > bytes_max() / 4 * 3
+    }
+
+    /// Removes unused views while the table is crowded: the oldest first, and followed ones last.
+    fn make_room(&mut self) {
+        if !self.is_crowded() {
+            return;
+        }
+        let mut unused =
+            Vec::from_iter(self.views.values().filter(|it| it.idle() > VIEW_UNUSED).cloned());
+        unused.sort_by_cached_key(|view| {
+            let usage = view.usage.lock();
+            (usage.is_followed, usage.last)
+        });
+        for view in unused {
+            if self.is_crowded() {
+                self.remove(&view.key);
+            }
+        }
+    }
+
+    /// Removes a view.
+    pub fn remove(&mut self, key: &ViewKey) {
+        if let Some(view) = self.views.remove(key) {
+            view.remove();
+        }
+    }
+
+    /// Removes the views that meet a condition.
+    pub fn remove_if(&mut self, condition: impl Fn(&View) -> bool) {
+        self.views.extract_if(|_, view| condition(view)).for_each(|(_, view)| view.remove());
+    }
+}
