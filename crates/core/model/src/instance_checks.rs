@@ -38,6 +38,12 @@ impl InstanceChecks {
         &self.shared
     }
 
+    /// Returns the second list that [`Self::new`] was given.
+    #[must_use]
+    pub fn own(&self) -> &CheckList {
+        &self.own
+    }
+
     /// Returns all checks in their order.
     pub fn iter(&self) -> <&Self as IntoIterator>::IntoIter {
         self.shared.iter().chain(self.own.iter())

@@ -110,7 +110,12 @@ pub const QUERY_PAIRS_MAX: usize = 1000;
 pub const STREAM_ROWS_MAX: usize = 100_000;
 
 /// Memory with which a stream remembers an instance, without its names, in bytes.
-pub const STREAM_ROW_BYTES: usize = 128;
+pub const STREAM_ROW_BYTES: usize = 176;
+
+/// Pause of a health stream after each result, for each of its rows, so that frequent changes of a
+/// large result are combined.
+pub const STREAM_PAUSE_PER_ROW: Duration = Duration::from_micros(20);
+
 /// Maximum number of queued events per stream.
 pub const STREAM_FRAMES_MAX: usize = 64;
 

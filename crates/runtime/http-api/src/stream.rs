@@ -9,10 +9,10 @@
 //! the rest again, so a slow client never keeps that memory from other streams.
 
 use std::collections::hash_map::DefaultHasher;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{Hash, Hasher};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::{Body as HttpBody, Bytes};
@@ -20,7 +20,7 @@ use backend::Backend;
 use budget::{Share, Transit};
 use futures::stream::{self, Stream, StreamExt as _};
 use http::header::{CACHE_CONTROL, HeaderValue};
-use model::{CheckServiceNode, Key, KvEntry, KvPosition, KvSince, Timestamp, Token};
+use model::{CheckServiceNode, HealthCheck, Node, NodeService, Key, KvEntry, KvPosition, KvSince, Timestamp, Token};
 use serde::Serialize;
 use serde_json::json;
 use server::request::{
@@ -32,7 +32,7 @@ use tokio::time::{Instant, timeout};
 
 use super::extract::{Call, parse_u64, unexpected};
 use super::limits::{
-    STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_KEY_BYTES, STREAM_QUEUED_FRAME_BYTES_MAX,
+    STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_KEY_BYTES, STREAM_PAUSE_PER_ROW, STREAM_QUEUED_FRAME_BYTES_MAX,
     STREAM_RESET_AFTER_RESTORE, STREAM_ROW_BYTES, STREAM_ROWS_MAX, STREAM_STALL_MAX, STREAM_TURN,
 };
 use super::reply::{Failure, HttpResult, Reply};
@@ -151,6 +151,23 @@ impl Frames {
         taken.map_err(|error| End::Because(format!("{error}; resume from the last event ID")))
     }
 
+    /// Takes memory for rows to send, if it is free.
+    fn try_turn(&self, bytes: usize) -> Option<Turn> {
+        Transit::get().streamed.try_take(bytes, || self.account.as_ref()).ok().map(Turn::new)
+    }
+
+    /// Waits for memory for rows to send. The caller must hold no rows.
+    async fn wait_for_turn(&self, bytes: usize) -> Turn {
+        let mut waiting = pin!(Transit::get().streamed.wait_for(bytes, || self.account.as_ref()));
+        loop {
+            match timeout(STREAM_KEEPALIVE, &mut waiting).await {
+                Ok(share) => return Turn::new(share),
+                // With a full queue, the client has something to read.
+                Err(_) => drop(self.sender.try_send(Bytes::from_static(NOTHING_NEW))),
+            }
+        }
+    }
+
     /// Waits until the queue has room for this number of events.
     async fn room(&self, count: usize) -> Result<(), End> {
         match timeout(STREAM_STALL_MAX, self.sender.reserve_many(count)).await {
@@ -252,23 +269,15 @@ impl StreamSource {
         query: Query,
         min_index: u64,
     ) -> Result<(ReadMeta, Rows, Turn), End> {
-        let pool = &Transit::get().streamed;
         let (meta, rows) = self.read(query.clone(), min_index).await?;
         let bytes = usize::try_from(server::cost::weight(&rows)).unwrap_or(usize::MAX);
-        if let Ok(share) = pool.try_take(bytes, || frames.account.as_ref()) {
-            return Ok((meta, rows, Turn::new(share)));
+        if let Some(turn) = frames.try_turn(bytes) {
+            return Ok((meta, rows, turn));
         }
         drop(rows);
-        let mut waiting = pin!(pool.wait_for(bytes, || frames.account.as_ref()));
-        let share = loop {
-            match timeout(STREAM_KEEPALIVE, &mut waiting).await {
-                Ok(share) => break share,
-                // With a full queue, the client has something to read.
-                Err(_) => drop(frames.sender.try_send(Bytes::from_static(NOTHING_NEW))),
-            }
-        };
+        let turn = frames.wait_for_turn(bytes).await;
         let (meta, rows) = self.read(query, 0).await?;
-        Ok((meta, rows, Turn::new(share)))
+        Ok((meta, rows, turn))
     }
 
     async fn read(&self, query: Query, min_index: u64) -> Result<(ReadMeta, Rows), End> {
@@ -594,8 +603,42 @@ impl KeyEvent {
 /// Service, node and ID of an instance.
 type InstanceName = (String, String, String);
 
-/// Hashes of the instances that a client has.
-type KnownInstances = HashMap<InstanceName, u64>;
+/// Instances that a client has.
+type KnownInstances = HashMap<InstanceName, Fingerprint>;
+
+/// Means to recognize an unchanged row.
+struct Fingerprint {
+    hash: u64,
+    /// Set if the state or a view shares the row, so that the next result can have the same parts.
+    parts: Option<Parts>,
+    /// The row is in the result that is being compared.
+    is_seen: bool,
+}
+
+/// Addresses of the parts of a row. Weak references keep them from being reused.
+struct Parts(Weak<Node>, Weak<NodeService>, [Weak<[Arc<HealthCheck>]>; 2]);
+
+impl Fingerprint {
+    fn of(row: &CheckServiceNode) -> Self {
+        let mut hasher = DefaultHasher::new();
+        model::to_json(row).unwrap_or_default().hash(&mut hasher);
+        let parts = (Arc::strong_count(&row.service) > 1).then(|| {
+            let checks = [row.checks.shared(), row.checks.own()].map(Arc::downgrade);
+            Parts(Arc::downgrade(&row.node), Arc::downgrade(&row.service), checks)
+        });
+        Self { hash: hasher.finish(), parts, is_seen: true }
+    }
+
+    /// Returns whether a row has the same parts, so that it need not be encoded for a comparison.
+    fn has_parts_of(&self, row: &CheckServiceNode) -> bool {
+        self.parts.as_ref().is_some_and(|Parts(node, service, [shared, own])| {
+            node.as_ptr() == Arc::as_ptr(&row.node)
+                && service.as_ptr() == Arc::as_ptr(&row.service)
+                && std::ptr::addr_eq(shared.as_ptr(), Arc::as_ptr(row.checks.shared()))
+                && std::ptr::addr_eq(own.as_ptr(), Arc::as_ptr(row.checks.own()))
+        })
+    }
+}
 
 async fn watch_health(
     source: StreamSource,
@@ -607,9 +650,10 @@ async fn watch_health(
     let (mut index, mut seen, mut resume) = (0, resume, Some(resume));
     // True if the leader has confirmed that the state is older than the last result.
     let mut is_replaced = false;
-    let mut start = 0;
+    let (mut start, mut awaited) = (0, None);
     loop {
-        let (meta, rows, turn) = source.next(&frames, query.clone(), index).await?;
+        let (turn, bytes_max) = awaited.take().unzip();
+        let (meta, rows) = source.read(query.clone(), index).await?;
         let Rows::Health(rows) = rows else {
             return Err(End::Because(
                 "unexpected rows from the server in place of instances".to_owned(),
@@ -628,18 +672,29 @@ async fn watch_health(
         let names = rows
             .iter()
             .map(|it| it.service.service.len() + it.node.node.len() + it.service.id.len());
-        let _previous = std::mem::replace(
+        let previous = std::mem::replace(
             &mut memory,
             frames.take(names.sum::<usize>() + rows.len() * STREAM_ROW_BYTES)?,
         );
         // Deleted instances are not stored, so a stream can only be resumed if the client has
         // missed nothing.
-        let last = resume.take().filter(|last| *last != 0);
+        let last = resume.filter(|last| *last != 0);
         if last == Some(meta.index) {
-            known = rows.iter().map(fingerprint).collect();
+            known = rows.iter().map(|row| (name_of(row), Fingerprint::of(row))).collect();
         }
-        let batch = Batch::of(&known, &rows, &mut start, Transit::get().streamed.share_bytes_max());
+        let bytes_max = bytes_max.unwrap_or(Transit::get().streamed.share_bytes_max());
+        let mut next_start = start;
+        let batch = Batch::of(&mut known, &rows, &mut next_start, bytes_max);
+        let (bytes, pause) = (batch.bytes, STREAM_PAUSE_PER_ROW * rows.len() as u32);
         drop(rows);
+        let Some(turn) = turn.or_else(|| frames.try_turn(bytes)) else {
+            drop(batch);
+            // The rows are read again, and more of them may have changed by then.
+            let bytes = bytes.saturating_mul(2).min(bytes_max);
+            (awaited, index) = (Some((frames.wait_for_turn(bytes).await, bytes)), 0);
+            continue;
+        };
+        (start, resume) = (next_start, None);
         if last.is_some_and(|last| last != meta.index) {
             frames.event("reset", None, &json!({"Index": meta.index})).await?;
         }
@@ -659,21 +714,21 @@ async fn watch_health(
         }
         (index, seen, is_replaced) = (meta.index, meta.index, false);
         frames.event("current", Some(index), &json!({"Index": index})).await?;
+        drop(previous);
+        tokio::time::sleep(pause).await;
     }
 }
 
-fn fingerprint(row: &CheckServiceNode) -> (InstanceName, u64) {
-    let mut hasher = DefaultHasher::new();
-    model::to_json(row).unwrap_or_default().hash(&mut hasher);
-    let name =
-        (row.service.service.to_string(), row.node.node.to_string(), row.service.id.to_string());
-    (name, hasher.finish())
+fn name_of(row: &CheckServiceNode) -> InstanceName {
+    (row.service.service.to_string(), row.node.node.to_string(), row.service.id.to_string())
 }
 
 /// Part of a result that a client lacks.
 struct Batch {
     /// New and changed instances, with their fingerprints.
-    changed: Vec<((InstanceName, u64), CheckServiceNode)>,
+    changed: Vec<(Fingerprint, CheckServiceNode)>,
+    /// Memory of these instances.
+    bytes: usize,
     /// Instances that are gone; `None` if further changes did not fit.
     gone: Option<Vec<InstanceName>>,
 }
@@ -682,27 +737,40 @@ impl Batch {
     /// Selects changes up to `bytes_max` of memory, and at least one. The search begins at the row
     /// `start` and moves it, so that early rows cannot keep later ones from being sent.
     fn of(
-        known: &KnownInstances,
+        known: &mut KnownInstances,
         rows: &[CheckServiceNode],
         start: &mut usize,
         bytes_max: usize,
     ) -> Self {
-        let mut gone: HashSet<&InstanceName> = known.keys().collect();
-        let (mut changed, mut bytes) = (Vec::new(), 0);
+        known.values_mut().for_each(|it| it.is_seen = false);
+        let (mut changed, mut bytes, mut name) = (Vec::new(), 0, InstanceName::default());
         let skipped = std::mem::take(start);
         for (number, row) in rows.iter().enumerate().cycle().skip(skipped).take(rows.len()) {
-            let (name, hash) = fingerprint(row);
-            gone.remove(&name);
-            if known.get(&name) != Some(&hash) {
-                bytes += server::cost::weight(row);
-                if bytes > bytes_max as u64 && !changed.is_empty() {
-                    *start = number;
-                    return Self { changed, gone: None };
+            row.service.service.as_str().clone_into(&mut name.0);
+            row.node.node.as_str().clone_into(&mut name.1);
+            row.service.id.as_str().clone_into(&mut name.2);
+            let mut old = known.get_mut(&name);
+            if let Some(old) = &mut old {
+                old.is_seen = true;
+                if old.has_parts_of(row) {
+                    continue;
                 }
-                changed.push(((name, hash), row.clone()));
             }
+            let new = Fingerprint::of(row);
+            if let Some(old) = old.filter(|old| old.hash == new.hash) {
+                *old = new;
+                continue;
+            }
+            let weight = server::cost::weight(std::slice::from_ref(row)) as usize;
+            if bytes + weight > bytes_max && !changed.is_empty() {
+                *start = number;
+                return Self { changed, bytes, gone: None };
+            }
+            bytes += weight;
+            changed.push((new, row.clone()));
         }
-        Self { changed, gone: Some(gone.into_iter().cloned().collect()) }
+        let gone = known.iter().filter(|(_, it)| !it.is_seen).map(|(name, _)| name.clone());
+        Self { changed, bytes, gone: Some(gone.collect()) }
     }
 
     /// Sends the instances. Returns those that are gone, or `None` if changes remain.
@@ -712,12 +780,38 @@ impl Batch {
         known: &mut KnownInstances,
         turn: Turn,
     ) -> Result<Option<Vec<InstanceName>>, End> {
-        for ((name, hash), row) in self.changed {
+        for (fingerprint, row) in self.changed {
             if !frames.offer(frame("put", None, &row), &turn).await? {
                 return Ok(None);
             }
-            known.insert(name, hash);
+            known.insert(name_of(&row), fingerprint);
         }
         Ok(self.gone)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rows_with_new_parts_are_encoded() {
+        let row = |id: &str| CheckServiceNode {
+            node: Arc::default(),
+            service: Arc::new(NodeService { id: id.into(), ..NodeService::default() }),
+            checks: Vec::new().into(),
+        };
+        let stored = ["same", "node", "service", "checks", "gone"].map(row);
+        let mut rows = stored.to_vec();
+        // With a wrong hash, each row that is encoded counts as changed.
+        let known = rows.iter().map(|it| (name_of(it), Fingerprint { hash: 0, ..Fingerprint::of(it) }));
+        let mut known: KnownInstances = known.collect();
+        rows[1].node = Arc::default();
+        rows[2].service = row("service").service;
+        rows[3].checks = vec![Arc::default()].into();
+        let batch = Batch::of(&mut known, &rows[..4], &mut 0, usize::MAX);
+        let changed = Vec::from_iter(batch.changed.iter().map(|(_, it)| it.service.id.as_str()));
+        assert_eq!(changed, ["node", "service", "checks"]);
+        assert_eq!(batch.gone, Some(vec![name_of(&stored[4])]));
     }
 }
