@@ -32,6 +32,7 @@ use crate::mesh::outside_callers;
 use crate::mesh::services::{self, PodWarnings};
 use crate::resources::ResourceContext;
 use crate::resources::context::{REQUEUE_FAILED, run_controller};
+use crate::sync::cache::Scope;
 use crate::sync::watches::{Task, Watches};
 use crate::sync::{change_instances, read_instances};
 
@@ -69,7 +70,7 @@ enum MeshError {
 struct Desired {
     pods: Vec<Arc<Pod>>,
     identities: Identities,
-    instances: Instances,
+    instances: Arc<Instances>,
 }
 
 /// Caches of pods, and of the namespaces that take part in the mesh.
@@ -182,11 +183,14 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
     let uid = cluster.uid().unwrap_or_default();
     let is_clean = || context.clean.lock().contains(&uid);
     let is_enabled = context.has_mesh(&cluster);
-    if cluster.spec.hibernate
+    let is_suspended = cluster.spec.hibernate
         || cluster.spec.paused
         || cluster.seeding().is_some()
-        || cluster.metadata.deletion_timestamp.is_some()
-    {
+        || cluster.metadata.deletion_timestamp.is_some();
+    if is_suspended || !is_enabled {
+        context.watches.forget(&uid);
+    }
+    if is_suspended {
         return Ok(Requeue::await_change());
     }
     // The status of a cluster explains why it does not get the mesh. Its catalog stays as it is.
@@ -232,9 +236,15 @@ async fn synchronize(
         if is_enabled { desired(context, cluster).await? } else { Desired::default() };
     if !cluster.spec.mesh.cni.enabled {
         // The node proxies remove their network plugin.
-        desired.instances.remove(mesh_pod::NAMESPACES);
+        Arc::make_mut(&mut desired.instances).remove(mesh_pod::NAMESPACES);
     }
-    let registered = read_instances(&consul, NODE, MESH).await?;
+    let scope = Scope { node: NODE.to_owned(), owner: MESH.to_owned(), has_services: false };
+    let uid = cluster.uid().unwrap_or_default();
+    let cache = is_enabled.then(|| context.watches.watch_consul(&uid, &consul, scope));
+    let registered = match cache.and_then(|cache| cache.registered(&desired.instances)) {
+        Some(registered) => registered,
+        None => read_instances(&consul, NODE, MESH).await?,
+    };
     let access = NodeAccess { kube, consul: &consul, cluster };
     let has_logins = is_enabled && cluster.spec.acl.enabled;
     // Nodes without services have a policy too, so that their proxies can log in.
@@ -247,8 +257,7 @@ async fn synchronize(
     let extended = if has_logins { access.ensure(&before, &context.issuers).await } else { Ok(()) };
     if extended.is_err() {
         // New pods would have no certificate. The others stay current.
-        desired
-            .instances
+        Arc::make_mut(&mut desired.instances)
             .retain(|id, new| registered.0.get(id).is_some_and(|old| old.name == new.name));
     }
     let refused = change_instances(&consul, NODE, &desired.instances, &registered).await?;
@@ -324,7 +333,7 @@ async fn desired(context: &Context, cluster: &ConsulCluster) -> Result<Desired, 
         &namespaces,
         context.resources.trust.own(),
     );
-    Ok(Desired { pods, identities, instances })
+    Ok(Desired { pods, identities, instances: Arc::new(instances) })
 }
 
 fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {

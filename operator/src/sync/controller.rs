@@ -1,7 +1,7 @@
 //! Controller of catalog syncs. It compares complete lists and applies the changes in both
 //! directions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use operator_api::catalog_sync::{ConsulCatalogSync, SyncStatus};
 use operator_api::names::MANAGER;
 use thiserror::Error;
 
+use super::cache::{CatalogCache, Scope};
 use super::watches::Watches;
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::lookup::Lookup as _;
@@ -134,23 +135,32 @@ async fn synchronize(
 ) -> Result<(), SyncError> {
     let namespace = sync.namespace().unwrap_or_default();
     let consul = access::connect(&sync.spec.cluster, &context.resources, &namespace).await?;
-    context.watches.watch_consul(&sync.uid().unwrap_or_default(), &consul);
+    let (node, owner) = identity(&context.resources, sync).await?;
+    let has_services = sync.spec.to_kubernetes.enabled;
+    let scope = Scope { node: node.clone(), owner: owner.clone(), has_services };
+    let cache = context.watches.watch_consul(&sync.uid().unwrap_or_default(), &consul, scope);
     let catalog = consul.services(&QueryOptions::default()).await?.rows;
     if !catalog.contains_key(SERVERS) {
         return Err(SyncError::NoWholeCatalog);
     }
-    let (node, owner) = identity(&context.resources, sync).await?;
     let instances = if sync.spec.to_consul.enabled {
         let list = context.watches.full_list().await.ok_or(SyncError::NoFullList)?;
         desired(&list, &sync.spec.to_consul, &namespace, &owner)
     } else {
         Instances::new()
     };
-    let skipped = register(&consul, &node, &owner, &instances).await?;
+    let instances = Arc::new(instances);
+    let registered = match cache.registered(&instances) {
+        Some(registered) => registered,
+        None => read_instances(&consul, &node, &owner).await?,
+    };
+    let mut skipped = change_instances(&consul, &node, &instances, &registered).await?;
+    let taken = instances.keys().filter(|id| registered.1.contains(*id));
+    skipped.extend(taken.map(|id| (id.clone(), "registered by another client".to_owned())));
     status.instances = u32::try_from(instances.len()).unwrap_or(u32::MAX);
     status.skipped.extend(skipped.into_iter().map(|(id, reason)| format!("{id}: {reason}")));
     let names = chosen(catalog.keys(), &sync.spec.to_kubernetes);
-    let created = read_services(&consul, &names, sync, status).await?;
+    let created = read_services(&consul, &cache, &names, sync, status).await?;
     status.services = u32::try_from(created.len()).unwrap_or(u32::MAX);
     ensure_services(&context.resources, sync, &created, status).await?;
     status.skipped.sort();
@@ -171,21 +181,6 @@ async fn identity(
     let short: String = uid.chars().take(UID_PREFIX_LENGTH).collect();
     let owner = format!("{uid}/{}/{}", sync.namespace().unwrap_or_default(), sync.name_any());
     Ok((format!("kubernetes-{short}"), owner))
-}
-
-/// Registers and deregisters the sync's instances on the node. Returns the wanted instances that
-/// are not registered.
-async fn register(
-    consul: &Client,
-    node: &str,
-    owner: &str,
-    desired: &Instances,
-) -> Result<Skipped, client::Error> {
-    let registered = read_instances(consul, node, owner).await?;
-    let mut skipped = change_instances(consul, node, desired, &registered).await?;
-    let taken = desired.keys().filter(|id| registered.1.contains(*id));
-    skipped.extend(taken.map(|id| (id.clone(), "registered by another client".to_owned())));
-    Ok(skipped)
 }
 
 /// Returns the instances of an owner on the node, and the IDs of other instances there.
@@ -243,12 +238,17 @@ pub async fn change_instances(
 /// so that nothing is deleted because of missing data.
 async fn read_services(
     consul: &Client,
+    cache: &CatalogCache,
     names: &[String],
     sync: &ConsulCatalogSync,
     status: &mut SyncStatus,
 ) -> Result<Vec<ServiceObjects>, client::Error> {
+    let cached = &cache.services();
     let send_request = |name: String| async move {
-        let rows = consul.health_service(&name, None, false, &QueryOptions::default()).await?.rows;
+        let rows = match cached {
+            Some(cached) => cached.get(&name.to_lowercase()).cloned().unwrap_or_default(),
+            None => consul.health_service(&name, None, false, &QueryOptions::default()).await?.rows,
+        };
         Ok::<(String, Vec<CheckServiceNode>), client::Error>((name, rows))
     };
     let mut responses =
@@ -275,10 +275,13 @@ async fn ensure_services(
     let slices: Api<EndpointSlice> = resources.api_in_namespace_of(sync);
     let query = ListParams::default().labels(&format!("{SYNC}={}", sync.name_any()));
     let (own_services, own_slices) = tokio::try_join!(services.list(&query), slices.list(&query))?;
+    let live_services =
+        BTreeMap::from_iter(own_services.items.iter().map(|it| (it.name_any(), it)));
+    let live_slices = BTreeMap::from_iter(own_slices.items.iter().map(|it| (it.name_any(), it)));
     let mut retained = BTreeSet::new();
     for ServiceObjects { service, slices: parts } in created {
         let name = service.name_any();
-        let live = own_services.items.iter().find(|it| it.name_any() == name);
+        let live = live_services.get(&name).copied();
         // Names that differ only in their case have the same Service.
         if retained.contains(&name) || live.is_none() && services.find(&name).await?.is_some() {
             status.skipped.push(format!("{name}: a Service with this name already exists"));
@@ -286,7 +289,7 @@ async fn ensure_services(
         }
         ensure(&services, &resources.applied, sync, service, live).await?;
         for slice in parts {
-            let live = own_slices.items.iter().find(|it| it.name_any() == slice.name_any());
+            let live = live_slices.get(&slice.name_any()).copied();
             ensure(&slices, &resources.applied, sync, slice, live).await?;
             retained.insert(slice.name_any());
         }
@@ -356,7 +359,10 @@ async fn finalize(
                 &sync.namespace().unwrap_or_default(),
             )
             .await?;
-            register(&consul, &node, &owner, &Instances::new()).await.map_err(SyncError::from)
+            let registered = read_instances(&consul, &node, &owner).await?;
+            change_instances(&consul, &node, &Instances::new(), &registered)
+                .await
+                .map_err(SyncError::from)
         };
         if let Err(error) = removed.await {
             if since < CLEAN_UP_MAX && !resources.is_ending(sync, &sync.spec.cluster).await {

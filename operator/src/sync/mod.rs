@@ -4,6 +4,7 @@
 //! Both directions compare complete lists of the wanted and the existing objects. Nothing is
 //! removed because of a list that may be incomplete, and objects of other owners are never changed.
 
+pub(crate) mod cache;
 mod controller;
 pub(crate) mod watches;
 

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use super::cache::{CatalogCache, Scope};
 use crate::resources::ResourceContext;
 
 /// Duration of blocking queries to Consul.
@@ -46,7 +47,7 @@ pub(crate) struct Watches {
     resources: Arc<ResourceContext>,
     wake: mpsc::Sender<()>,
     lists: Mutex<Option<Arc<Lists>>>,
-    catalogs: Mutex<HashMap<String, (Client, Task)>>,
+    catalogs: Mutex<HashMap<String, (Client, Arc<CatalogCache>, Task)>>,
 }
 
 impl Watches {
@@ -81,20 +82,30 @@ impl Watches {
         }
     }
 
-    /// Watches the Consul cluster of the sync with this UID. Restarts the watch if the client has
-    /// changed.
-    pub(crate) fn watch_consul(&self, uid: &str, consul: &Client) {
+    /// Watches the catalog for the resource with this UID, and returns its cache. Restarts the watch
+    /// if it has ended, or if the client or the scope has changed.
+    pub(crate) fn watch_consul(
+        &self,
+        uid: &str,
+        consul: &Client,
+        scope: Scope,
+    ) -> Arc<CatalogCache> {
         let mut catalogs = self.catalogs.lock();
-        let is_same = catalogs.get(uid).is_some_and(|(known, task)| {
-            !task.0.is_finished() && format!("{known:?}") == format!("{consul:?}")
-        });
-        if !is_same {
-            let task = Task(tokio::spawn(follow(consul.clone(), self.wake.clone())));
-            catalogs.insert(uid.to_owned(), (consul.clone(), task));
+        catalogs.retain(|_, (.., task)| !task.0.is_finished());
+        if let Some((known, cache, _)) = catalogs.get(uid)
+            && known.has_access_of(consul)
+            && cache.scope == scope
+        {
+            return Arc::clone(cache);
         }
+        let cache = Arc::new(CatalogCache::new(scope));
+        let task =
+            Task(tokio::spawn(follow(consul.clone(), Arc::clone(&cache), self.wake.clone())));
+        catalogs.insert(uid.to_owned(), (consul.clone(), Arc::clone(&cache), task));
+        cache
     }
 
-    /// Stops the watch of a deleted sync.
+    /// Stops the watch of a resource.
     pub(crate) fn forget(&self, uid: &str) {
         self.catalogs.lock().remove(uid);
     }
@@ -127,8 +138,19 @@ fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
     Lists { services, slices, _task: Task(task) }
 }
 
+/// Fills a cache while streams work, and then polls for a while. The reconciliation after its end
+/// starts it again, with a current client.
+async fn follow(consul: Client, cache: Arc<CatalogCache>, wake: mpsc::Sender<()>) {
+    while cache.follow(&consul, &wake).await {
+        tokio::time::sleep(PAUSE).await;
+    }
+    // Polling only ends with the timeout. A notification is already pending if sending fails.
+    let _ = tokio::time::timeout(WAIT, poll(consul, &wake)).await;
+    let _ = wake.try_send(());
+}
+
 /// Sends a notification after each change of the catalog or of a health check.
-async fn follow(consul: Client, wake: mpsc::Sender<()>) {
+async fn poll(consul: Client, wake: &mpsc::Sender<()>) {
     let consul = consul.with_timeout(PAUSE * 10);
     let (mut catalog, mut health) = (0, 0);
     loop {

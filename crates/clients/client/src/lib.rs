@@ -43,5 +43,5 @@ pub use query::{QueryOptions, QueryResponse};
 pub use session::SessionRequest;
 pub use shared_token::SharedToken;
 pub use snapshot::SaveError;
-pub use stream::{InstanceEvent, InstanceName};
+pub use stream::{InstanceChanges, InstanceEvent, InstanceName};
 pub use transport::{Client, Method, Receiving, Reply};

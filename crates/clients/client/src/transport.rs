@@ -140,7 +140,7 @@ pub struct Client {
     headers: http::HeaderMap,
     token: Option<SharedToken>,
     timeout: Duration,
-    response_bytes_max: usize,
+    pub(crate) response_bytes_max: usize,
     proxies: Option<&'static Proxies>,
 }
 
@@ -270,6 +270,14 @@ impl Client {
     pub fn with_response_limit(mut self, bytes: Option<usize>) -> Self {
         self.response_bytes_max = bytes.unwrap_or(BODY_SIZE_MAX);
         self
+    }
+
+    /// Returns whether both clients send the same headers, such as the token, to the same address.
+    #[must_use]
+    pub fn has_access_of(&self, other: &Self) -> bool {
+        let (one, two) = (&self.shared, &other.shared);
+        (one.way.scheme(), &one.authority, &one.prefix, &self.headers)
+            == (two.way.scheme(), &two.authority, &two.prefix, &other.headers)
     }
 
     /// Sets the request timeout. For blocking queries, the wait time is added.

@@ -73,31 +73,37 @@ pub fn present(
     owner: &str,
 ) -> (Instances, BTreeSet<String>) {
     let (mut ours, mut others) = (Instances::new(), BTreeSet::new());
+    let checks = BTreeMap::from_iter(checks.iter().map(|check| (check.check_id.as_str(), check)));
     for service in services {
         let id = service.id.to_string();
-        let meta = service.meta.clone().unwrap_or_default();
-        if meta.get(OWNER).map(String::as_str) != Some(owner) {
-            others.insert(id);
-            continue;
-        }
-        let check = checks.iter().find(|check| *check.check_id == *check_id(&id));
-        let instance = Instance {
-            name: service.service.to_string(),
-            address: service.address.clone(),
-            port: service.port,
-            tags: service.tags.clone(),
-            meta,
-            proxy_for: proxy_for(service),
-            // An instance without its check must be registered again.
-            ready: check.is_some_and(|check| check.status.as_str() == Status::Passing.as_str()),
-        };
-        if check.is_some() {
-            ours.insert(id, instance);
-        } else {
-            ours.insert(id, Instance { name: String::new(), ..instance });
+        match owned(service, checks.get(check_id(&id).as_str()).copied(), owner) {
+            Some(instance) => drop(ours.insert(id, instance)),
+            None => others.extend([id]),
         }
     }
     (ours, others)
+}
+
+/// Returns a registered instance, if it belongs to an owner. `checks` include its own.
+pub fn owned<'a>(
+    service: &NodeService,
+    checks: impl IntoIterator<Item = &'a HealthCheck>,
+    owner: &str,
+) -> Option<Instance> {
+    let meta =
+        service.meta.as_ref().filter(|meta| meta.get(OWNER).is_some_and(|it| it == owner))?;
+    let id = check_id(&service.id);
+    let check = checks.into_iter().find(|check| *check.check_id == *id);
+    Some(Instance {
+        // An instance without its check must be registered again.
+        name: if check.is_some() { service.service.to_string() } else { String::new() },
+        address: service.address.clone(),
+        port: service.port,
+        tags: service.tags.clone(),
+        meta: meta.clone(),
+        proxy_for: proxy_for(service),
+        ready: check.is_some_and(|check| check.status.as_str() == Status::Passing.as_str()),
+    })
 }
 
 /// Returns the changes from the present to the wanted instances. Registrations come first, so that

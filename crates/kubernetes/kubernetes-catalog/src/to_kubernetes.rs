@@ -51,6 +51,13 @@ pub enum SkipReason {
     NoEndpoint,
 }
 
+/// Returns whether an instance originates from Kubernetes, so that it must not be copied back.
+#[must_use]
+pub fn is_from_kubernetes(row: &CheckServiceNode) -> bool {
+    let source = row.service.meta.as_ref().and_then(|meta| meta.get("external-source"));
+    source.is_some_and(|it| it == "kubernetes")
+}
+
 /// Returns the objects for a service; `Ok(None)` if the service originates from Kubernetes.
 ///
 /// # Errors
@@ -61,15 +68,8 @@ pub fn objects(
     options: &ToKubernetes,
     sync: &str,
 ) -> Result<Option<ServiceObjects>, SkipReason> {
-    let from_kubernetes = |row: &CheckServiceNode| {
-        row.service
-            .meta
-            .as_ref()
-            .and_then(|meta| meta.get("external-source"))
-            .is_some_and(|it| it == "kubernetes")
-    };
     let rows: Vec<&CheckServiceNode> =
-        instances.iter().filter(|row| !from_kubernetes(row)).collect();
+        instances.iter().filter(|row| !is_from_kubernetes(row)).collect();
     if rows.is_empty() || rows.iter().any(|row| !row.service.kind.is_empty()) {
         return Ok(None);
     }

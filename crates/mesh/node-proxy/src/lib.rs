@@ -9,6 +9,7 @@
 //! them. With the network `plugin`, a pod starts when it is served. `unserved` keeps pods without a
 //! proxy closed.
 
+mod catalog;
 mod destinations;
 pub mod helper;
 pub mod limits;
@@ -32,7 +33,6 @@ use std::time::Duration;
 use client::Client;
 use parking_lot::{Mutex, RwLock};
 use proxy::CentralConfig;
-use proxy::follow::{Resource, follow_text};
 use proxy::metrics::Metrics;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -40,7 +40,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use limits::OUTSIDE_INTERVAL;
-use pods::{FILTER, Pods};
 use serving::Serving;
 use shared::NodeProxy;
 use sockets::Sockets;
@@ -81,12 +80,9 @@ pub async fn run(
         connections: TaskTracker::new(),
     });
     let serving = Arc::new(Serving::new(Arc::clone(&shared), node, ready, stop.clone()));
-    let parameters = [("filter", FILTER)];
-    let resource =
-        Resource { path: "/v1/health/services", name: "", parameters: &parameters, datacenter: "" };
     let (sender, namespaces) = watch::channel(BTreeSet::default());
-    let changes = follow_text(&client, resource, |rows| {
-        let pods = Arc::new(Pods::parse(rows));
+    let changes = catalog::follow(&client, |pods| {
+        let pods = Arc::new(pods);
         sender.send_if_modified(|known| {
             let is_new = *known != pods.namespaces;
             known.clone_from(&pods.namespaces);

@@ -82,3 +82,6 @@ pub const ENDED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Time for which the cluster's DNS may still resolve a deleted Service.
 pub const DNS_CACHE_MAX: Duration = Duration::from_secs(32);
+
+/// Time for which whole lists of the pods are read after the agent has refused a stream.
+pub(crate) const LISTING_TIME: Duration = Duration::from_secs(60);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use model::{CheckServiceNode, Status, VIRTUAL_ADDRESS_TAG, mesh_pod};
 use proxy::Instance;
@@ -119,7 +120,7 @@ pub(crate) fn port_of(server_name: &str) -> Option<u16> {
 #[derive(Debug, Default)]
 pub(crate) struct Pods {
     /// By UID.
-    pub all: BTreeMap<String, Pod>,
+    pub all: BTreeMap<String, Arc<Pod>>,
     /// Namespaces whose pods wait for the network plugin.
     pub namespaces: BTreeSet<String>,
     /// Values of `LocalServicePort` that are out of range, by the UID of the pod. These pods stay in
@@ -135,35 +136,74 @@ pub(crate) struct Pods {
     virtual_addresses: HashMap<IpAddr, Vec<String>>,
 }
 
+/// Row of the catalog, reduced to what a node proxy needs. Clones share a pod.
+#[derive(Clone, Debug)]
+pub(crate) enum Registration {
+    Namespaces(Vec<String>),
+    Members(Vec<String>),
+    Pod(Arc<RegisteredPod>),
+}
+
+/// A pod with the addresses that lead to it.
+#[derive(Debug)]
+pub(crate) struct RegisteredPod {
+    uid: String,
+    pod: Arc<Pod>,
+    /// `LocalServicePort`, which can be out of range.
+    port: i64,
+    virtual_address: Option<IpAddr>,
+    services: Services,
+}
+
+impl Registration {
+    /// Reads a row; `None` if it does not concern node proxies.
+    pub(crate) fn read(row: &CheckServiceNode) -> Option<Self> {
+        let service = &row.service;
+        Some(match service.service.as_str() {
+            mesh_pod::NAMESPACES => Self::Namespaces(service.tags.clone()),
+            mesh_pod::MEMBERS => Self::Members(service.tags.clone()),
+            _ => {
+                let (uid, pod, services) = read_row(row)?;
+                let tagged = service.tagged_addresses.get(VIRTUAL_ADDRESS_TAG);
+                let virtual_address = tagged.and_then(|tagged| tagged.address.parse().ok());
+                let (pod, port) = (Arc::new(pod), service.proxy.local_service_port);
+                Self::Pod(Arc::new(RegisteredPod { uid, pod, port, virtual_address, services }))
+            }
+        })
+    }
+}
+
 impl Pods {
     /// Reads the response of `/v1/health/services`.
     pub(crate) fn parse(json: &[u8]) -> Self {
+        Self::new(proxy::follow::rows(json).filter_map(|row| Registration::read(&row)))
+    }
+
+    /// Builds the indexes of registrations.
+    pub(crate) fn new(registrations: impl Iterator<Item = Registration>) -> Self {
         let mut pods = Self::default();
-        for row in proxy::follow::rows(json) {
-            if *row.service.service == *mesh_pod::NAMESPACES {
-                pods.namespaces.extend(row.service.tags.iter().cloned());
-                continue;
+        for registration in registrations {
+            match registration {
+                Registration::Namespaces(names) => pods.namespaces.extend(names),
+                Registration::Members(tags) => pods.members.get_or_insert_default().extend(tags),
+                Registration::Pod(pod) => pods.add(&pod),
             }
-            if *row.service.service == *mesh_pod::MEMBERS {
-                pods.members.get_or_insert_default().extend(row.service.tags.iter().cloned());
-                continue;
-            }
-            let Some((uid, pod, services)) = read_row(&row) else { continue };
-            let port = row.service.proxy.local_service_port;
-            if u16::try_from(port).is_err() {
-                pods.invalid_ports.insert(uid.clone(), port);
-            }
-            pods.addresses.extend(pod.addresses.iter().map(|address| (*address, uid.clone())));
-            let tagged = row.service.tagged_addresses.get(VIRTUAL_ADDRESS_TAG);
-            if let Some(address) = tagged.and_then(|tagged| tagged.address.parse().ok()) {
-                pods.virtual_addresses.entry(address).or_default().push(uid.clone());
-            }
-            for (address, route) in services {
-                pods.services.entry(address).or_default().push((uid.clone(), route));
-            }
-            pods.all.insert(uid, pod);
         }
         pods
+    }
+
+    fn add(&mut self, RegisteredPod { uid, pod, port, virtual_address, services }: &RegisteredPod) {
+        if u16::try_from(*port).is_err() {
+            self.invalid_ports.insert(uid.clone(), *port);
+        }
+        self.addresses.extend(pod.addresses.iter().map(|address| (*address, uid.clone())));
+        if let Some(address) = virtual_address {
+            self.virtual_addresses.entry(*address).or_default().push(uid.clone());
+        }
+        for (address, route) in services {
+            self.services.entry(*address).or_default().push((uid.clone(), *route));
+        }
+        self.all.insert(uid.clone(), Arc::clone(pod));
     }
 
     /// Logs the ports that are out of range, except those that were `before`.
@@ -262,9 +302,8 @@ fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
     // A missing list has no ports.
     let ports = |name: &str| list(name).filter_map(|port| port.parse().ok()).collect();
     let addresses = [service.address.as_str()].into_iter().chain(list(mesh_pod::OTHER_ADDRESSES));
-    let passing = |check: &std::sync::Arc<model::HealthCheck>| {
-        check.status.as_str() == Status::Passing.as_str()
-    };
+    let passing =
+        |check: &Arc<model::HealthCheck>| check.status.as_str() == Status::Passing.as_str();
     let pod = Pod {
         node: meta(mesh_pod::KUBERNETES_NODE)
             .or_else(|| meta(mesh_pod::ENVOY_NODE))

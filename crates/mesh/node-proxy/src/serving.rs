@@ -103,7 +103,7 @@ impl Serving {
         for (uid, pod) in pods.all.iter().filter(|(_, pod)| pod.node == self.name) {
             let has_network = starting.get(uid).map_or(!pod.addresses.is_empty(), Option::is_some);
             if has_network && !served.contains_key(uid) {
-                let (pod, stop) = (Arc::new(RwLock::new(pod.clone())), self.stop.child_token());
+                let (pod, stop) = (Arc::new(RwLock::new(Pod::clone(pod))), self.stop.child_token());
                 let (node, left) = (Arc::clone(&self.node), CancellationToken::new());
                 let serve = pod::serve(
                     node,

@@ -20,7 +20,10 @@ use backend::Backend;
 use budget::{Share, Transit};
 use futures::stream::{self, Stream, StreamExt as _};
 use http::header::{CACHE_CONTROL, HeaderValue};
-use model::{CheckServiceNode, HealthCheck, Node, NodeService, Key, KvEntry, KvPosition, KvSince, Timestamp, Token};
+use model::{
+    CheckServiceNode, HealthCheck, Key, KvEntry, KvPosition, KvSince, Node, NodeService, Timestamp,
+    Token,
+};
 use serde::Serialize;
 use serde_json::json;
 use server::request::{
@@ -32,8 +35,9 @@ use tokio::time::{Instant, timeout};
 
 use super::extract::{Call, parse_u64, unexpected};
 use super::limits::{
-    STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_KEY_BYTES, STREAM_PAUSE_PER_ROW, STREAM_QUEUED_FRAME_BYTES_MAX,
-    STREAM_RESET_AFTER_RESTORE, STREAM_ROW_BYTES, STREAM_ROWS_MAX, STREAM_STALL_MAX, STREAM_TURN,
+    STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_KEY_BYTES, STREAM_PAUSE_PER_ROW,
+    STREAM_QUEUED_FRAME_BYTES_MAX, STREAM_RESET_AFTER_RESTORE, STREAM_ROW_BYTES, STREAM_ROWS_MAX,
+    STREAM_STALL_MAX, STREAM_TURN,
 };
 use super::reply::{Failure, HttpResult, Reply};
 
@@ -804,7 +808,8 @@ mod tests {
         let stored = ["same", "node", "service", "checks", "gone"].map(row);
         let mut rows = stored.to_vec();
         // With a wrong hash, each row that is encoded counts as changed.
-        let known = rows.iter().map(|it| (name_of(it), Fingerprint { hash: 0, ..Fingerprint::of(it) }));
+        let known =
+            rows.iter().map(|it| (name_of(it), Fingerprint { hash: 0, ..Fingerprint::of(it) }));
         let mut known: KnownInstances = known.collect();
         rows[1].node = Arc::default();
         rows[2].service = row("service").service;

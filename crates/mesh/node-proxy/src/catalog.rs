@@ -1,0 +1,41 @@
+//! Follows the pods in the catalog.
+
+use std::collections::BTreeMap;
+
+use client::Client;
+use proxy::follow::{Resource, follow_text, pause};
+use tokio::time::{sleep, timeout};
+
+use crate::limits::LISTING_TIME;
+use crate::pods::{FILTER, Pods, Registration};
+
+/// Passes each new state of the pods to `take`, and never returns. While the agent is unreachable,
+/// the last state remains.
+pub(crate) async fn follow(client: &Client, mut take: impl FnMut(Pods)) {
+    loop {
+        let (mut known, mut has_worked) = (BTreeMap::new(), false);
+        let stream = client.follow_changes(
+            FILTER,
+            |row| Registration::read(&row),
+            |changes| {
+                has_worked = true;
+                changes.apply_to(&mut known);
+                take(Pods::new(known.values().cloned()));
+            },
+        );
+        let Err(error) = stream.await;
+        drop(known);
+        tracing::info!(target: "agent::proxy", %error, "the stream of pods has ended");
+        if has_worked {
+            sleep(pause(1)).await;
+            continue;
+        }
+        // An agent can lack the memory for a stream, and still answer blocking queries.
+        let parameters = &[("filter", FILTER)];
+        let resource =
+            Resource { path: "/v1/health/services", name: "", parameters, datacenter: "" };
+        let lists = follow_text(client, resource, |json| take(Pods::parse(json)));
+        // The lists only end with the timeout.
+        let _ = timeout(LISTING_TIME, lists).await;
+    }
+}
