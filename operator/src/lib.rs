@@ -14,6 +14,7 @@ pub mod kubernetes;
 pub mod mesh;
 pub mod objects;
 pub mod operation;
+pub mod peering;
 pub mod process;
 pub mod resources;
 pub mod secrets;

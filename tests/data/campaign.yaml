@@ -8,6 +8,8 @@ refused:
   - {acl: {enabled: false}}
   - {federation: {primaryDatacenter: dc2, cluster: {name: consul, namespace: default}}}
   - {gossip: {encrypted: false}}
+  - {networkPolicy: {peers: [{cidr: 192.0.2.0/24}]}}
+  - {peering: {clusterName: east, service: {nodePort: 30503}}}
   - {server: {replicas: 2}}
   - {server: {storage: {className: other}}}
   - {server: {storage: {ephemeral: true}}}
@@ -39,6 +41,8 @@ valid:
   - {networkPolicy: {enabled: false}}
   - {networkPolicy: {clients: [{cidr: 0.0.0.0/0}], agents: [{namespaceLabels: {a: b}, podLabels: {a: b}}]}}
   - {networkPolicy: {clients: [{namespaceLabels: {}, podLabels: {}}, {cidr: 0.0.0.0/0}], agents: [{cidr: 192.0.2.0/24}]}}
+  - {peering: {clusterName: east, service: {type: NodePort, nodePort: 30503, annotations: {note: a}}}}
+  - {peering: {clusterName: east, addresses: ["east.example:8503"]}, networkPolicy: {clients: [{cidr: 0.0.0.0/0}], peers: [{namespaceLabels: {a: b}, podLabels: {a: b}}]}}
   - {recovery: {replaceLostServer: Manual, replaceAfter: 1s}}
   - {server: {replicas: 1}}
   - {server: {storage: {size: 20Gi, onScaleDown: Retain}}}

@@ -16,12 +16,13 @@ use crate::access::rules::rule;
 /// Resources whose spec becomes a pod.
 const WITH_PODS: [&str; 4] =
     ["consulclusters", "consulbackups", "consulbackupschedules", "consulrestores"];
-/// References in a spec that the operator reads: the field, the field in it, and the resource that
-/// it names.
-const REFERENCES: [(&str, &str, &str); 3] = [
-    ("cluster", "token", "secrets"),
-    ("valueFrom", "secret", "secrets"),
-    ("valueFrom", "configMap", "configmaps"),
+/// References in a spec that the operator reads: the path of the field, and the resource that it
+/// names.
+const REFERENCES: [(&str, &str); 4] = [
+    ("cluster.token", "secrets"),
+    ("token", "secrets"),
+    ("valueFrom.secret", "secrets"),
+    ("valueFrom.configMap", "configmaps"),
 ];
 
 /// Returns the roles and the policy. Their names begin with `prefix`.
@@ -78,8 +79,9 @@ fn policy_spec(resources: &[String]) -> ValidatingAdmissionPolicySpec {
         ),
         "this resource runs pods: its author needs the permission to create pods in the namespace",
     )];
-    for (outer, inner, resource) in REFERENCES {
-        let (outer, field) = (format!("object.spec.{outer}"), format!("spec.{outer}.{inner}"));
+    for (path, resource) in REFERENCES {
+        let outer = path.split_once('.').map_or(path, |(outer, _)| outer);
+        let (outer, field) = (format!("object.spec.{outer}"), format!("spec.{path}"));
         let is_allowed =
             format!("{}.name(object.{field}.name).check('get').allowed()", may(resource));
         validations.push(require(

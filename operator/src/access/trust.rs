@@ -243,6 +243,20 @@ mod tests {
     }
 
     #[test]
+    fn tenants_can_peer_but_have_no_cluster_set() {
+        let is_permitted = |cluster: Value, set: Value| {
+            let token = json!({"name": "a", "key": "b"});
+            let spec = json!({"cluster": cluster, "role": "Dial", "token": token, "clusterSet": set});
+            let peering = serde_json::from_value(object("ConsulPeering", "tenant", &spec));
+            Trust::default().check_peering(&peering.expect("a peering")).is_ok()
+        };
+        let set = json!({"namespaces": ["tenant"], "endpointRanges": ["10.0.0.0/8"]});
+        assert!(is_permitted(json!({"name": "consul"}), Value::Null));
+        assert!(!is_permitted(json!({"name": "consul"}), set));
+        assert!(!is_permitted(json!({"address": "http://a"}), Value::Null));
+    }
+
+    #[test]
     fn syncs_of_tenants_read_only_their_namespace() {
         let is_permitted = |mut spec: Value| {
             if spec["cluster"].is_null() {

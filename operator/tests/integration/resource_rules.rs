@@ -7,7 +7,7 @@ use operator_api::catalog_sync::ConsulCatalogSync;
 use operator_api::operation::ConsulOperation;
 use operator_api::{
     ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
-    ConsulConfigEntry, ConsulIntention, ConsulKV,
+    ConsulConfigEntry, ConsulIntention, ConsulKV, ConsulPeering,
 };
 
 /// Returns the YAML of an object, with `cluster: {name: c}` if the spec names none.
@@ -262,4 +262,16 @@ fn a_sync_must_enable_a_direction() {
     refused!(ConsulCatalogSync, "toConsul: {tags: [a]}", "must be true");
     let long = object!(ConsulCatalogSync, &"a".repeat(64), "toConsul: {enabled: true}");
     assert_rejected(long.validate_cel(), "metadata.name");
+}
+
+#[test]
+fn a_peering_keeps_its_role_and_metadata() {
+    let dial = "role: Dial, token: {name: s, key: t}";
+    let set = format!("{dial}, clusterSet: {{namespaces: [a], endpointRanges: [10.0.0.0/8]}}");
+    accepted!(ConsulPeering, dial, &set);
+    refused!(ConsulPeering, &format!("{set}, cluster: {{address: 'http://c:1'}}"), "cluster.name");
+    assert_rejected(object!(ConsulPeering, "a.b", dial).validate_cel(), "no dot");
+    assert!(change!(ConsulPeering, dial, &set).is_ok());
+    assert_rejected(change!(ConsulPeering, dial, &dial.replace("Dial", "Accept")), "spec.role");
+    assert_rejected(change!(ConsulPeering, dial, &format!("{dial}, meta: {{a: b}}")), "spec.meta");
 }

@@ -15,6 +15,7 @@ mod leader_election;
 mod mesh_access;
 mod mistakes;
 mod operations;
+mod peering;
 mod problems;
 mod recreated;
 mod refusals;
@@ -80,6 +81,8 @@ const CASES: &[Case] = &[
     ("a_lost_server_is_removed_and_leaves", operations::lost_server),
     ("of_two_operators_one_works", leader_election::one_works),
     ("the_plug_in_manages_a_cluster", kubectl_plugin::plugin),
+    ("a_peering_is_created_and_repaired", peering::lifecycle),
+    ("a_peering_leaves_foreign_objects_alone", peering::foreign),
     ("the_schedule_has_made_a_backup", backups::end_schedule),
     ("a_lost_consul_holds_nobody_up", declared::end_lost),
 ];

@@ -304,6 +304,7 @@ pub fn authors(world: &World) {
             "create pods",
         ),
         ("ConsulCluster", json!({"paused": true}), "create pods"),
+        ("ConsulPeering", json!({"cluster": cluster, "role": "Dial", "token": secret}), "spec.token"),
     ] {
         let object = resource(&namespace, kind, &format!("case-{}", paths.len()), &spec);
         let refusal = world

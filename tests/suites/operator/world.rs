@@ -191,6 +191,13 @@ impl World {
         )
     }
 
+    /// Starts another cluster on the default ports. Returns its IP address too.
+    pub fn start_peer(&self) -> (Running, &'static str) {
+        let settings = json!({"bootstrap_expect": 1, "client_addr": OTHER_SERVER});
+        let mut command = server(&self.dir.path().join("peer"), "consul-server-0", OTHER_SERVER, settings);
+        (Running::start(&mut command, &self.dir.path().join("peer.log")), OTHER_SERVER)
+    }
+
     /// Starts a server that only has HTTPS, with the files of a TLS Secret. Returns its address too.
     pub fn start_https_server(&self, files: &Value) -> (Running, &'static str) {
         let dir = self.dir.path().join("https");
@@ -339,6 +346,13 @@ impl World {
         self.consul_as(MANAGEMENT, method, path, body)
     }
 
+    /// Restores a snapshot into the server agent.
+    pub fn restore(&self, snapshot: &[u8]) {
+        let address = format!("{SERVER}:8500").parse().expect("an address");
+        let response = plain::request(address, "PUT", "/v1/snapshot", &[("X-Consul-Token", MANAGEMENT)], snapshot);
+        assert_eq!(response.expect("a response").status, 200);
+    }
+
     /// Waits until a response of the server agent passes the check.
     pub fn wait_for_consul(&self, path: &str, check: impl Fn(&plain::Response) -> bool) {
         eventually(path, TIMEOUT, || {
@@ -365,7 +379,7 @@ impl World {
 
 /// Starts the server agent.
 fn start_consul(dir: &Path) -> Running {
-    let settings = json!({"bootstrap_expect": 1, "client_addr": "0.0.0.0", "external_checks": {"enabled": true}});
+    let settings = json!({"bootstrap_expect": 1, "client_addr": format!("{SERVER} 127.0.0.1"), "external_checks": {"enabled": true}});
     Running::start(
         &mut server(&dir.join("consul"), "consul-server-0", SERVER, settings),
         &dir.join("consul.log"),

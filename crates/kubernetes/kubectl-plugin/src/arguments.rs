@@ -1,8 +1,9 @@
 //! Command line of `kubectl consul`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 
 const TOKEN_HELP: &str = "CONSUL_HTTP_TOKEN is the access token; default: the cluster's management \
                           token, if you may read its Secret.";
@@ -16,13 +17,13 @@ pub struct Arguments {
     pub(crate) command: Command,
     /// The ConsulCluster; needed when there are several.
     #[arg(long, global = true, value_name = "NAME")]
-    pub(crate) cluster: Option<String>,
+    pub(crate) cluster: Vec<String>,
     /// Context of the kubeconfig.
     #[arg(long, global = true, value_name = "NAME")]
-    pub(crate) context: Option<String>,
+    pub(crate) context: Vec<String>,
     /// Namespace; default: that of the context.
     #[arg(long, short, global = true, value_name = "NAME")]
-    pub(crate) namespace: Option<String>,
+    pub(crate) namespace: Vec<String>,
 }
 
 /// Command of the plug-in.
@@ -32,6 +33,11 @@ pub(crate) enum Command {
     Status,
     /// List the servers in the Raft configuration.
     Peers,
+    /// Connect two clusters, or repair their link.
+    ///
+    /// Pass --context twice: the first cluster accepts, and the second one dials it. Pass
+    /// --namespace and --cluster once for both, or once for each.
+    Peer(PeerOptions),
     /// List calls between services of the mesh, and why some are denied.
     Calls,
     /// Save the whole state to a file.
@@ -73,6 +79,20 @@ pub(crate) enum Command {
     },
 }
 
+/// Options of `peer`.
+#[derive(Args, Debug, PartialEq, Eq)]
+pub(crate) struct PeerOptions {
+    /// Namespaces whose ServiceExports both clusters share; * for all.
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) cluster_set_namespaces: Vec<String>,
+    /// Pod addresses of a cluster, such as east=10.244.0.0/16; once for each context.
+    #[arg(long, value_name = "CONTEXT=RANGE,...", requires = "cluster_set_namespaces")]
+    pub(crate) endpoint_ranges: Vec<String>,
+    /// Maximum time to wait for the link.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = model::parse_duration)]
+    pub(crate) timeout: Duration,
+}
+
 #[cfg(test)]
 mod tests {
     use clap::error::ErrorKind;
@@ -88,7 +108,7 @@ mod tests {
         let found =
             read("-n prod restart --cluster=main main-server-1 --context lab").expect("it is read");
         assert_eq!(found.command, Command::Restart { server: Some("main-server-1".to_owned()) });
-        let text = |option: &Option<String>| option.clone().unwrap_or_default();
+        let text = |values: &[String]| values.concat();
         assert_eq!(
             [text(&found.cluster), text(&found.context), text(&found.namespace)],
             ["main", "lab", "prod"]

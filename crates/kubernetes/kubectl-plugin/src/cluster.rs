@@ -41,17 +41,23 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Finds the cluster named by the arguments, or the only one in the namespace.
     pub(crate) async fn find(arguments: &Arguments) -> Result<Self> {
+        Self::find_nth(arguments, usize::MAX).await
+    }
+
+    /// Like [`Self::find`]. Of a repeated option, uses the value with this index, or else the last.
+    pub(crate) async fn find_nth(arguments: &Arguments, index: usize) -> Result<Self> {
+        let nth = |values: &[String]| values.get(index).or(values.last()).cloned();
         let options = KubeConfigOptions {
-            context: arguments.context.clone(),
+            context: nth(&arguments.context),
             ..KubeConfigOptions::default()
         };
         let config =
             Config::from_kubeconfig(&options).await.context("cannot read the kubeconfig")?;
         let namespace =
-            arguments.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
+            nth(&arguments.namespace).unwrap_or_else(|| config.default_namespace.clone());
         let kube = Client::try_from(config)?;
         let api: Api<ConsulCluster> = Api::namespaced(kube.clone(), &namespace);
-        let resource = match &arguments.cluster {
+        let resource = match &nth(&arguments.cluster) {
             Some(name) => api
                 .get_opt(name)
                 .await?

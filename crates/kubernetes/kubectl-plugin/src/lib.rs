@@ -7,6 +7,7 @@ mod arguments;
 mod calls;
 mod cluster;
 mod convert;
+mod peer;
 mod report;
 mod show;
 
@@ -25,10 +26,11 @@ pub async fn run(arguments: &Arguments) -> Result<String> {
     match &arguments.command {
         Command::Convert { files, is_partial } => {
             let files = files.iter().map(|name| read(name)).collect::<Result<Vec<_>>>()?;
-            convert::convert(&files, arguments.cluster.as_deref(), *is_partial)
+            convert::convert(&files, arguments.cluster.last().map(String::as_str), *is_partial)
         }
         Command::Status => Ok(show::status(&find().await?.resource)),
         Command::Peers => Ok(show::peers(&find().await?.raft().await?)),
+        Command::Peer(options) => peer::run(arguments, options).await,
         Command::Calls => calls::show(&find().await?).await,
         Command::Snapshot { file } => {
             let bytes = find().await?.save(file).await?;

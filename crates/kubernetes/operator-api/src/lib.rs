@@ -121,6 +121,7 @@ pub const SERVERS_MAX: i32 = 7;
     ("self.tls.mode != 'None' || self.tls.http == 'Plain'", "spec.tls.http needs certificates: set spec.tls.mode"),
     ("self.tls.mode == 'None' || self.domain == oldSelf.domain || self.hibernate && oldSelf.hibernate", "spec.domain can only be changed while spec.hibernate is set: it is part of the name by which running servers verify each other"),
     ("!has(self.bootstrap) || !has(self.bootstrap.fromBackup) || !(has(self.migration) || has(self.join) && size(self.join) > 0)", "spec.bootstrap.fromBackup cannot be combined with spec.migration or spec.join, which are other sources of data"),
+    ("self.tls.mode != 'None' || !has(self.peering) || !(has(self.peering.service) || has(self.peering.addresses) && size(self.peering.addresses) > 0)", "spec.peering.service and spec.peering.addresses need spec.tls.mode: without it, the port for peers also gives out the configuration of proxies"),
     ("!self.mesh.enabled || self.client.enabled", "spec.mesh needs the client agents: set spec.client.enabled"),
     ("!has(self.federation.primaryDatacenter) || self.federation.primaryDatacenter != self.datacenter", "spec.federation.primaryDatacenter must be another one than spec.datacenter"),
     ("!has(self.federation.primaryDatacenter) || !(has(self.gossip.secretRef) || has(self.gossip.rotationInterval))", "the gossip key is that of spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there"),
@@ -196,6 +197,11 @@ pub struct ConsulClusterSpec {
 }
 
 impl ConsulClusterSpec {
+    /// Reports whether other clusters can dial this one.
+    pub fn accepts_peers(&self) -> bool {
+        self.peering.as_ref().is_some_and(Peering::accepts)
+    }
+
     /// Returns the snapshot that a new cluster starts from.
     pub fn backup_source(&self) -> Option<&BackupSource> {
         self.bootstrap.as_ref()?.from_backup.as_ref()

@@ -10,6 +10,9 @@ use crate::validation::rules;
 /// Restriction of the connections to the agents.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[schemars(extend("x-kubernetes-validations" = rules(&[
+    ("!has(self.peers) || has(self.clients)", "spec.networkPolicy.peers needs spec.networkPolicy.clients: callers of the API reach the same port"),
+])))]
 pub struct NetworkPolicy {
     /// Creates a `NetworkPolicy` that opens RPC and gossip only to agents. DNS stays open.
     pub enabled: bool,

@@ -9,6 +9,16 @@ use serde::{Deserialize, Serialize};
 use crate::validation::rules;
 use crate::{ClusterRef, Condition, Deletion, SecretKey, ServiceType};
 
+/// Condition that is true while both clusters exchange their services.
+pub const READY: &str = "Ready";
+/// Condition that is true if the peering has issued or used the token in the Secret.
+pub const TOKEN_READY: &str = "TokenReady";
+
+/// Returns the text that identifies a token without disclosing it.
+pub fn token_digest(token: &[u8]) -> String {
+    model::hex(model::digest::sha256(token))
+}
+
 /// Name of this cluster among its peers, and the way in which they reach it.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -168,6 +178,13 @@ pub struct PeeringStatus {
     /// ID of the peering in Consul. Unset if Consul has none that belongs to this resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
+    /// On the dialing side, the ID of the peering in the other cluster.
+    #[serde(rename = "peerID", skip_serializing_if = "Option::is_none")]
+    pub peer_id: Option<String>,
+    /// SHA-256 digest of the token in the Secret, once it was issued or used. If the two sides
+    /// differ, the dialing one lacks the newest token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token_digest: Option<String>,
     /// State in Consul, such as `ACTIVE` or `FAILING`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
@@ -186,4 +203,11 @@ pub struct PeeringStatus {
     /// Conditions. Ready is true while both clusters exchange their services.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+}
+
+impl PeeringStatus {
+    /// Returns the condition of a type.
+    pub fn condition(&self, type_: &str) -> Option<&Condition> {
+        self.conditions.iter().find(|it| it.type_ == type_)
+    }
 }

@@ -119,6 +119,11 @@ pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
         }
         settings.insert("migration".to_owned(), source);
     }
+    if let Some(tls) = settings.get_mut("tls").filter(|_| spec.accepts_peers()) {
+        // The port for peers also serves proxies, but those of pods use the client agents. Peers
+        // need no certificate.
+        tls["grpc"] = json!({"verify_incoming": true});
+    }
     let mut settings = merged(settings, &spec.server.extra_config);
     // Added to the user's limits.
     if let Some(quota) = state_quota(spec)

@@ -51,6 +51,22 @@ pub fn agents(input: &Input<'_>) -> NetworkPolicy {
     }
 }
 
+/// Returns the policy that admits peered clusters. It selects only the servers, because client
+/// agents serve proxies on the same port.
+pub fn peers(input: &Input<'_>) -> NetworkPolicy {
+    let names = &input.names;
+    let sources = input.spec().network_policy.peers.as_ref().map(|all| all.iter().map(peer).collect());
+    NetworkPolicy {
+        metadata: metadata(names.peering(), names.labels("peering")),
+        spec: Some(NetworkPolicySpec {
+            pod_selector: some(selector(names.component_selector("server"))),
+            policy_types: Some(strings(&["Ingress"])),
+            ingress: Some(vec![rule(sources, &[PORT_GRPC_TLS], &[])]),
+            egress: None,
+        }),
+    }
+}
+
 /// Returns the callers of the API; `None` for all.
 fn clients(input: &Input<'_>) -> Option<Vec<NetworkPolicyPeer>> {
     let (names, spec) = (&input.names, input.spec());

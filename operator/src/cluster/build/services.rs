@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use model::mesh_pod::METRICS_PORT;
-use operator_api::names::{Names, PORT_DNS, PORT_RPC, PORT_SERF_LAN};
+use operator_api::names::{Names, PORT_DNS, PORT_GRPC_TLS, PORT_RPC, PORT_SERF_LAN};
 use operator_api::objects::{metadata, named_port, some, unless_empty};
 use operator_api::{ConsulClusterSpec, HttpMode};
 
@@ -33,6 +33,16 @@ pub fn http(names: &Names, spec: &ConsulClusterSpec) -> Service {
     };
     let mut service = service(names, &names.http_service(), "server", spec);
     service.metadata.annotations = unless_empty(desired.annotations.clone());
+    service
+}
+
+/// Returns the Service that peered clusters dial.
+pub fn peering(names: &Names, spec: &ConsulClusterSpec) -> Service {
+    let desired = spec.peering.as_ref().and_then(|it| it.service.clone()).unwrap_or_default();
+    let port = ServicePort { node_port: desired.node_port, ..port("peering", PORT_GRPC_TLS, "TCP") };
+    let spec = ServiceSpec { type_: some(desired.type_.as_str()), ..routing(names, "server", vec![port]) };
+    let mut service = service(names, &names.peering(), "peering", spec);
+    service.metadata.annotations = unless_empty(desired.annotations);
     service
 }
 

@@ -71,6 +71,8 @@ pub async fn connect(peering: &Peering) -> Result<PeerConnection, DialError> {
             Err(_) => failures.push(format!("{address}: timed out")),
         }
     }
+    // The same failures give the same text, which resources in Kubernetes repeat.
+    failures.sort();
     Err(DialError::Unreachable(failures))
 }
 
