@@ -16,6 +16,7 @@ import { IntentionPage, Intentions } from "./pages/intentions";
 import { Kv } from "./pages/kv";
 import { NodePage } from "./pages/node";
 import { Nodes } from "./pages/nodes";
+import { ImportedService, PeerPage, Peers } from "./pages/peers";
 import { PolicyPage } from "./pages/policy";
 import { ProxyPage } from "./pages/proxies";
 import { RolePage } from "./pages/role";
@@ -29,6 +30,7 @@ const PAGES: [name: Sign, title: string][][] = [
   [
     ["services", "Services"],
     ["nodes", "Nodes"],
+    ["peers", "Peers"],
   ],
   [
     ["kv", "Key/value"],
@@ -53,6 +55,9 @@ function Shown({ route }: { route: Route }) {
       return a === undefined ? <Services route={route} /> : <Service key={a} route={route} name={a} />;
     case "nodes":
       return a === undefined ? <Nodes route={route} /> : <NodePage key={a} route={route} name={a} />;
+    case "peers":
+      if (a !== undefined && b !== undefined) return <ImportedService key={`${a}/${b}`} route={route} peer={a} name={b} />;
+      return a === undefined ? <Peers route={route} /> : <PeerPage key={a} route={route} name={a} />;
     case "kv":
       return <Kv route={route} />;
     case "sessions":

@@ -3,6 +3,7 @@
 const SHAPES = {
   services: "M12 3l8 4.5v9L12 21l-8-4.5v-9zM12 12l8-4.5M12 12v9M12 12L4 7.5",
   nodes: "M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01",
+  peers: "M3 8h6v8H3zM15 8h6v8h-6zM9 12h6",
   kv: "M4 5h6l2 2h8v12H4zM8 13h8",
   sessions: "M6 11h12v9H6zM8.5 11V8a3.5 3.5 0 0 1 7 0v3",
   intentions: "M4 8h14M14 4l4 4-4 4M20 16H6M10 12l-4 4 4 4",

@@ -1,0 +1,58 @@
+// Tests of two peered clusters through the agent of the dialing one.
+import { after, before, it } from "node:test";
+import { Agent, checkPage, openPage, startBrowser } from "./agent.mjs";
+
+let browser;
+let east;
+let west;
+let view;
+
+before(async () => {
+  [browser, east, west] = await Promise.all([startBrowser(), Agent.start(), Agent.start()]);
+  view = await openPage(browser, west);
+});
+
+after(async () => {
+  await browser?.close();
+  await Promise.all([east, west].map((agent) => agent?.stop()));
+});
+
+async function share(agent, name, peer) {
+  await agent.put("/v1/agent/service/register", { Name: name, Address: "10.1.0.7", Port: 80, Check: { TTL: "1h", Status: "passing" } });
+  await agent.put("/v1/config", { Kind: "exported-services", Name: "default", Services: [{ Name: name, Consumers: [{ Peer: peer }] }] });
+}
+
+it("follows a peer and its services", async () => {
+  const { page, row } = view;
+  await view.goto("dc1/peers");
+  await page.getByText("This cluster has no peers.").waitFor();
+  await Promise.all([share(east, "web", "west"), share(west, "billing", "east")]);
+  // A token needs the root certificate.
+  await east.request("GET", "/v1/connect/ca/roots?index=1&wait=60s");
+  const token = (await east.request("POST", "/v1/peering/token", { PeerName: "west" })).json();
+  await west.request("POST", "/v1/peering/establish", { PeerName: "east", ...token });
+  await row("1 imported, 1 exported").getByText("active").waitFor();
+  await checkPage(view, "peers");
+  await row("east").getByRole("link").click();
+  await page.getByText(/ ago$/).waitFor();
+  await page.getByRole("link", { name: "Exported" }).click();
+  await row("billing").waitFor();
+  await page.getByRole("link", { name: "Imported" }).click();
+  await row("web").getByRole("link").click();
+  await row("10.1.0.7:80").getByText("passing").waitFor();
+  await east.put("/v1/agent/check/fail/service:web");
+  await row("10.1.0.7:80").getByText("critical").waitFor();
+});
+
+it("says why a link is down, and that its services may be out of date", async () => {
+  const { page, row } = view;
+  await east.stop();
+  await page.getByText("may be out of date").waitFor();
+  await row("10.1.0.7:80").waitFor();
+  await checkPage(view, "peer-service");
+  await view.goto("dc1/peers/east");
+  await page.getByText("cannot connect to the other cluster").waitFor();
+  await checkPage(view, "peer");
+  await view.goto("dc1/peers/north");
+  await page.getByText("no peer with this name").waitFor();
+});
