@@ -246,7 +246,8 @@ mod tests {
     fn tenants_can_peer_but_have_no_cluster_set() {
         let is_permitted = |cluster: Value, set: Value| {
             let token = json!({"name": "a", "key": "b"});
-            let spec = json!({"cluster": cluster, "role": "Dial", "token": token, "clusterSet": set});
+            let spec =
+                json!({"cluster": cluster, "role": "Dial", "token": token, "clusterSet": set});
             let peering = serde_json::from_value(object("ConsulPeering", "tenant", &spec));
             Trust::default().check_peering(&peering.expect("a peering")).is_ok()
         };

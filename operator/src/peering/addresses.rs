@@ -39,7 +39,10 @@ pub(super) async fn read(
     let cluster = clusters.find(name).await?.ok_or_else(|| AccessError::NoCluster(name.clone()))?;
     let settings = cluster.spec.peering.as_ref();
     if let Some(settings) = settings.filter(|it| !it.addresses.is_empty()) {
-        return Ok(Addresses { all: settings.addresses.iter().cloned().collect(), are_nodes: false });
+        return Ok(Addresses {
+            all: settings.addresses.iter().cloned().collect(),
+            are_nodes: false,
+        });
     }
     let desired = settings.and_then(|it| it.service.as_ref()).ok_or(PeeringError::NoAddress(
         "set spec.peering.service or spec.peering.addresses in the ConsulCluster",

@@ -35,7 +35,8 @@ const ESTABLISH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
     let peerings = resources.watched::<ConsulPeering>();
-    run_controller(Controller::new(peerings, watcher::Config::default()), reconcile, resources).await;
+    run_controller(Controller::new(peerings, watcher::Config::default()), reconcile, resources)
+        .await;
 }
 
 async fn reconcile(
@@ -56,12 +57,14 @@ async fn reconcile(
         ready: verdict.clone(),
         token: verdict,
     };
-    let Report { status: mut new, ready, token } = if resource.metadata.deletion_timestamp.is_some() {
+    let Report { status: mut new, ready, token } = if resource.metadata.deletion_timestamp.is_some()
+    {
         let Err(error) = Box::pin(pass.finalize(&old)).await else {
             return Ok(Requeue::await_change());
         };
         let cause = error.verdict().message;
-        let text = format!("cannot end the peering: {cause}; to leave it, set spec.deletion to Retain");
+        let text =
+            format!("cannot end the peering: {cause}; to leave it, set spec.deletion to Retain");
         unmeasured(ConditionUpdate::no("Deleting", text))
     } else {
         resources.set_finalizer(&resource, FINALIZER, true).await?;
@@ -103,7 +106,10 @@ impl Pass<'_> {
         let consul = connect(&self.resource.spec.cluster, self.resources, &self.namespace).await?;
         let live = self.read(&consul).await?;
         let mut issued_addresses = Vec::new();
-        let handled = match (live.as_ref().map(|it| decision::check(self.resource, it)), self.resource.spec.role) {
+        let handled = match (
+            live.as_ref().map(|it| decision::check(self.resource, it)),
+            self.resource.spec.role,
+        ) {
             (Some(Err(error)), _) => Err(error),
             (_, PeeringRole::Dial) => self.dial(&consul, live.as_ref()).await,
             (_, PeeringRole::Accept) => self.accept(&consul, live.as_ref()).await.map(|issued| {
@@ -170,7 +176,8 @@ impl Pass<'_> {
             "Meta": decision::meta(resource, &issued.id),
             "ServerExternalAddresses": issued.addresses,
         });
-        let response = consul.write_document(Method::Post, &["peering", "token"], &[], &request).await?;
+        let response =
+            consul.write_document(Method::Post, &["peering", "token"], &[], &request).await?;
         let token = response["PeeringToken"].as_str().ok_or(PeeringError::EmptyResponse)?;
         issued.digest = token_digest(token.as_bytes());
         secret.write(token, &issued, false).await?;

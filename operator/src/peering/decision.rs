@@ -108,7 +108,8 @@ mod tests {
     use super::*;
 
     fn resource(role: &str) -> ConsulPeering {
-        let spec = json!({"cluster": {"name": "c"}, "role": role, "token": {"name": "t", "key": "k"}});
+        let spec =
+            json!({"cluster": {"name": "c"}, "role": role, "token": {"name": "t", "key": "k"}});
         ConsulPeering::new("west", serde_json::from_value(spec).unwrap())
     }
 

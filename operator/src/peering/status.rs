@@ -29,7 +29,8 @@ pub(super) fn measured(
 ) -> PeeringStatus {
     let empty = PeeringStatus { observed_at: Some(format!("{now:.0}")), ..Default::default() };
     let Some(Observation { live, link }) = found else { return empty };
-    let contact = link.silence_millis.and_then(|it| now.checked_sub(Duration::from_millis(it)).ok());
+    let contact =
+        link.silence_millis.and_then(|it| now.checked_sub(Duration::from_millis(it)).ok());
     // A new leader does not know the contacts of the previous one.
     let earlier = || old.last_contact.clone().filter(|_| old.id.as_ref() == Some(&live.id));
     let count = |names: &[String]| u32::try_from(names.len()).ok();

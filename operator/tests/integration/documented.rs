@@ -10,6 +10,9 @@ const SOURCES: &[&str] = &[
     include_str!("../../src/cluster/tokens.rs"),
     include_str!("../../src/resources/controller.rs"),
     include_str!("../../src/operation/controller.rs"),
+    include_str!("../../src/peering/controller.rs"),
+    include_str!("../../src/peering/error.rs"),
+    include_str!("../../src/peering/status.rs"),
     include_str!("../../src/sync/controller.rs"),
 ];
 /// Text before a reason in these files.

@@ -40,7 +40,8 @@ const CASES: &[(&str, &str, Option<&str>)] = &[
           dns: {coreDNS: {mode: Patch}, service: {clusterIP: 10.96.0.53}, recursors: [10.96.0.10]}, \
           tls: {mode: CertManager, http: Only, minVersion: TLSv1_3, issuerRef: {name: internal}, \
           extraAuthorities: {name: company, key: roots}}, acl: {enabled: true}, \
-          networkPolicy: {enabled: true, agents: [{cidr: 10.9.0.0/16}], clients: [{namespaceLabels: {team: a}}]}, \
+          networkPolicy: {enabled: true, agents: [{cidr: 10.9.0.0/16}], clients: [{namespaceLabels: {team: a}}], \
+          peers: [{cidr: 192.0.2.0/24}]}, peering: {clusterName: east, service: {type: NodePort, nodePort: 30503}}, \
           disruption: {maxUnavailable: 2}, mesh: {enabled: true, plaintext: Refused}}",
         Some("10.96.0.53"),
     ),

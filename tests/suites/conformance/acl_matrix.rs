@@ -210,6 +210,7 @@ const OURS: &[(&str, &str, [u16; 5])] = &[
     ("GET", "health/runs", [200, 403, 200, 200, 200]),
     ("GET", "imported-services", [403, 403, 403, 403, 200]),
     ("GET", "health/services", [200, 403, 200, 200, 200]),
+    ("GET", "internal/peering-link/none", [403, 403, 403, 403, 200]),
     ("PUT", "internal/service-virtual-ip", [400, 400, 400, 400, 400]),
     ("GET", "operator/autopilot/state", [403, 403, 403, 403, 200]),
     ("POST", "operator/raft/transfer-leader?id=none", [403, 403, 403, 403, 500]),

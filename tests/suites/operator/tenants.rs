@@ -304,7 +304,11 @@ pub fn authors(world: &World) {
             "create pods",
         ),
         ("ConsulCluster", json!({"paused": true}), "create pods"),
-        ("ConsulPeering", json!({"cluster": cluster, "role": "Dial", "token": secret}), "spec.token"),
+        (
+            "ConsulPeering",
+            json!({"cluster": cluster, "role": "Dial", "token": secret}),
+            "spec.token",
+        ),
     ] {
         let object = resource(&namespace, kind, &format!("case-{}", paths.len()), &spec);
         let refusal = world

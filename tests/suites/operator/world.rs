@@ -194,7 +194,8 @@ impl World {
     /// Starts another cluster on the default ports. Returns its IP address too.
     pub fn start_peer(&self) -> (Running, &'static str) {
         let settings = json!({"bootstrap_expect": 1, "client_addr": OTHER_SERVER});
-        let mut command = server(&self.dir.path().join("peer"), "consul-server-0", OTHER_SERVER, settings);
+        let mut command =
+            server(&self.dir.path().join("peer"), "consul-server-0", OTHER_SERVER, settings);
         (Running::start(&mut command, &self.dir.path().join("peer.log")), OTHER_SERVER)
     }
 
@@ -349,7 +350,13 @@ impl World {
     /// Restores a snapshot into the server agent.
     pub fn restore(&self, snapshot: &[u8]) {
         let address = format!("{SERVER}:8500").parse().expect("an address");
-        let response = plain::request(address, "PUT", "/v1/snapshot", &[("X-Consul-Token", MANAGEMENT)], snapshot);
+        let response = plain::request(
+            address,
+            "PUT",
+            "/v1/snapshot",
+            &[("X-Consul-Token", MANAGEMENT)],
+            snapshot,
+        );
         assert_eq!(response.expect("a response").status, 200);
     }
 

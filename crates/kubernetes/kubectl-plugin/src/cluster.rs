@@ -47,10 +47,8 @@ impl Cluster {
     /// Like [`Self::find`]. Of a repeated option, uses the value with this index, or else the last.
     pub(crate) async fn find_nth(arguments: &Arguments, index: usize) -> Result<Self> {
         let nth = |values: &[String]| values.get(index).or(values.last()).cloned();
-        let options = KubeConfigOptions {
-            context: nth(&arguments.context),
-            ..KubeConfigOptions::default()
-        };
+        let options =
+            KubeConfigOptions { context: nth(&arguments.context), ..KubeConfigOptions::default() };
         let config =
             Config::from_kubeconfig(&options).await.context("cannot read the kubeconfig")?;
         let namespace =

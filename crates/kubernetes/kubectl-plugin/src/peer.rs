@@ -23,7 +23,9 @@ const FINAL_REASONS: [&str; 2] = ["NotPermitted", "Exists"];
 /// Connects two clusters, or repairs their link.
 pub(crate) async fn run(arguments: &Arguments, options: &PeerOptions) -> Result<String> {
     let [first, second] = &arguments.context[..] else {
-        bail!("pass --context twice after peer: first the cluster that accepts, then the one that dials");
+        bail!(
+            "pass --context twice after peer: first the cluster that accepts, then the one that dials"
+        );
     };
     let for_first = cluster_set(options, second, &arguments.context)?;
     let for_second = cluster_set(options, first, &arguments.context)?;
@@ -163,7 +165,8 @@ impl<'a> Side<'a> {
         role: PeeringRole,
         cluster_set: Option<Value>,
     ) -> Result<Self> {
-        let peerings: Api<ConsulPeering> = Api::namespaced(cluster.kube.clone(), &cluster.namespace);
+        let peerings: Api<ConsulPeering> =
+            Api::namespaced(cluster.kube.clone(), &cluster.namespace);
         let before = peerings.get_opt(peer).await.with_context(|| context.to_owned())?;
         let mut spec = json!({"cluster": {"name": cluster.name}, "role": role});
         match &before {
@@ -171,7 +174,9 @@ impl<'a> Side<'a> {
                 before.spec.role == role,
                 "{context}: consulpeering/{peer} has the other role; swap the contexts, or delete it"
             ),
-            None => spec["token"] = json!({"name": format!("{peer}-peering-token"), "key": TOKEN_KEY}),
+            None => {
+                spec["token"] = json!({"name": format!("{peer}-peering-token"), "key": TOKEN_KEY})
+            }
         }
         if let Some(cluster_set) = cluster_set {
             spec["clusterSet"] = cluster_set;
@@ -189,7 +194,8 @@ impl<'a> Side<'a> {
             let params = PatchParams { dry_run, ..PatchParams::default() };
             self.peerings.patch(self.peer, &params, &Patch::Merge(json!({"spec": self.spec}))).await
         } else {
-            let resource = ConsulPeering::new(self.peer, serde_json::from_value(self.spec.clone())?);
+            let resource =
+                ConsulPeering::new(self.peer, serde_json::from_value(self.spec.clone())?);
             self.peerings.create(&PostParams { dry_run, ..PostParams::default() }, &resource).await
         };
         written.map(drop).with_context(|| self.failed("write"))
@@ -218,7 +224,10 @@ impl<'a> Side<'a> {
         let line = format!("{name}: {}", condition.message);
         // A condition from before this command may have been resolved.
         let is_new = is_fresh
-            || self.before.as_ref().is_none_or(|it| it.meta().generation != resource.meta().generation);
+            || self
+                .before
+                .as_ref()
+                .is_none_or(|it| it.meta().generation != resource.meta().generation);
         match condition.reason.as_str() {
             reason if is_new && FINAL_REASONS.contains(&reason) => bail!(line),
             // Their messages advise what this command does.
@@ -239,12 +248,14 @@ impl<'a> Side<'a> {
         let Some(digest) = current_status(resource).and_then(|it| it.token_digest.as_ref()) else {
             return Ok(None);
         };
-        let token = self.secret(resource).await?.and_then(|it| it.data?.remove(&resource.spec.token.key));
+        let token =
+            self.secret(resource).await?.and_then(|it| it.data?.remove(&resource.spec.token.key));
         Ok(token.filter(|token| token_digest(&token.0) == *digest))
     }
 
     async fn discard_token(&self, resource: &ConsulPeering) -> Result<()> {
-        let deleted = self.secrets.delete(&resource.spec.token.name, &DeleteParams::default()).await;
+        let deleted =
+            self.secrets.delete(&resource.spec.token.name, &DeleteParams::default()).await;
         deleted.with_context(|| self.failed("delete the token of"))?;
         eprintln!("{}: requested a new token", self.context);
         Ok(())
@@ -264,7 +275,8 @@ impl<'a> Side<'a> {
             self.context,
             place.name
         );
-        let mut secret = Secret { data: Some([(place.key.clone(), token)].into()), ..Secret::default() };
+        let mut secret =
+            Secret { data: Some([(place.key.clone(), token)].into()), ..Secret::default() };
         secret.metadata.name = Some(place.name.clone());
         let written = if live.is_some() {
             self.secrets.patch(&place.name, &PatchParams::default(), &Patch::Merge(&secret)).await
@@ -281,7 +293,8 @@ impl<'a> Side<'a> {
 /// Returns the status if it describes the current spec.
 fn current_status(resource: &ConsulPeering) -> Option<&PeeringStatus> {
     let status = resource.status.as_ref()?;
-    (Some(status.condition(READY)?.observed_generation) == resource.meta().generation).then_some(status)
+    (Some(status.condition(READY)?.observed_generation) == resource.meta().generation)
+        .then_some(status)
 }
 
 fn is_peering_token(bytes: &[u8]) -> bool {

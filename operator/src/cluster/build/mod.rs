@@ -51,7 +51,8 @@ pub fn build(input: &Input<'_>) -> Objects {
     objects.want(public(services::http(names, spec)));
     let has_peer_service = spec.peering.as_ref().is_some_and(|it| it.service.is_some());
     objects.want_if(has_peer_service, public(services::peering(names, spec)));
-    objects.want_if(spec.network_policy.enabled && spec.accepts_peers(), network_policy::peers(input));
+    objects
+        .want_if(spec.network_policy.enabled && spec.accepts_peers(), network_policy::peers(input));
     objects.want_if(is_seeding, services::restore(names, spec));
     objects.want_if(spec.dns.service.enabled, public(services::dns(names, spec)));
     objects.want_if(spec.client.enabled, services::agent(names, spec));

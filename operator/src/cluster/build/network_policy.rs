@@ -55,7 +55,8 @@ pub fn agents(input: &Input<'_>) -> NetworkPolicy {
 /// agents serve proxies on the same port.
 pub fn peers(input: &Input<'_>) -> NetworkPolicy {
     let names = &input.names;
-    let sources = input.spec().network_policy.peers.as_ref().map(|all| all.iter().map(peer).collect());
+    let sources =
+        input.spec().network_policy.peers.as_ref().map(|all| all.iter().map(peer).collect());
     NetworkPolicy {
         metadata: metadata(names.peering(), names.labels("peering")),
         spec: Some(NetworkPolicySpec {

@@ -39,8 +39,10 @@ pub fn http(names: &Names, spec: &ConsulClusterSpec) -> Service {
 /// Returns the Service that peered clusters dial.
 pub fn peering(names: &Names, spec: &ConsulClusterSpec) -> Service {
     let desired = spec.peering.as_ref().and_then(|it| it.service.clone()).unwrap_or_default();
-    let port = ServicePort { node_port: desired.node_port, ..port("peering", PORT_GRPC_TLS, "TCP") };
-    let spec = ServiceSpec { type_: some(desired.type_.as_str()), ..routing(names, "server", vec![port]) };
+    let port =
+        ServicePort { node_port: desired.node_port, ..port("peering", PORT_GRPC_TLS, "TCP") };
+    let spec =
+        ServiceSpec { type_: some(desired.type_.as_str()), ..routing(names, "server", vec![port]) };
     let mut service = service(names, &names.peering(), "peering", spec);
     service.metadata.annotations = unless_empty(desired.annotations);
     service

@@ -36,8 +36,11 @@ pub(super) fn convert(resource: &Value, cluster: &str, conversion: &mut Conversi
         );
     }
     let Some((_, kind)) = KINDS.iter().find(|(known, _)| *known == kind) else {
-        let is_harmless = matches!(kind, "PeeringAcceptor" | "PeeringDialer" | "Registration");
-        let impact = if is_harmless { Impact::Feature } else { Impact::Security };
+        if matches!(kind, "PeeringAcceptor" | "PeeringDialer") {
+            let advice = "run `kubectl consul peer` once both clusters use Concord";
+            return conversion.report_unsupported(input, advice, Impact::Feature);
+        }
+        let impact = if kind == "Registration" { Impact::Feature } else { Impact::Security };
         return conversion.report_unsupported(input, "Concord has no such resource", impact);
     };
     let parsed = match read(resource, *kind) {
