@@ -29,6 +29,7 @@ pub mod pki;
 pub mod pods;
 mod program;
 pub mod proxies;
+pub mod relay;
 mod running;
 mod threads;
 pub mod usage;

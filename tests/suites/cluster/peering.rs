@@ -469,3 +469,40 @@ fn a_peering_outlives_the_servers_in_its_token() {
     register(&one.servers[1], "web", "passing");
     wait_for_rows(&other, "/v1/health/service/web?peer=west", 1);
 }
+
+#[test]
+fn one_changed_instance_costs_few_bytes_in_each_direction_and_after_restores() {
+    let one = Agent::server(&Program::ours(), &["-datacenter=dc1", "-node=a", MESH]);
+    let other = Agent::server(&Program::ours(), &["-datacenter=dc2", "-node=b", MESH]);
+    let set = |name: &str, id: &str, tag: &str| {
+        let service = json!({"ID": id, "Service": name, "Tags": [tag]});
+        json!({"Service": {"Verb": "set", "Node": "outside", "Service": service}})
+    };
+    for (agent, peer) in [(&one, "east"), (&other, "west")] {
+        register(agent, "web", "passing");
+        let of_web = (0..50).map(|id| set("web", &id.to_string(), "old"));
+        let others = (0..50).map(|id| format!("{id:s>100}")).map(|name| set(&name, &name, "old"));
+        agent.put("/v1/txn", &Value::from_iter(of_web).to_string());
+        agent.put("/v1/txn", &Value::from_iter(others).to_string());
+        export(agent, &["*"], peer);
+    }
+    let relay = tests::relay::Relay::to(one.address().port(8503));
+    // This waits for the CA.
+    token(&one, "east");
+    let request = json!({"PeerName": "east", "ServerExternalAddresses": [relay.address]});
+    let mut request = send(&one, "POST", "/v1/peering/token", &request);
+    request["PeerName"] = "west".into();
+    send(&other, "POST", "/v1/peering/establish", &request);
+    for (from, to, peer) in [(&one, &other, "west"), (&other, &one, "east")] {
+        let change = |id: usize| {
+            from.put("/v1/txn", &json!([set("web", &id.to_string(), "new")]).to_string());
+            wait_for_rows(to, &format!("/v1/health/service/web?peer={peer}&tag=new"), id + 1);
+        };
+        let bytes = relay.bytes_per_change(change);
+        assert!(bytes < 4096, "{bytes} bytes from {peer}");
+        let snapshot = to.request_with_retry("GET", "/v1/snapshot", b"").body;
+        change(7);
+        to.request_with_retry("PUT", "/v1/snapshot", &snapshot);
+        change(8);
+    }
+}

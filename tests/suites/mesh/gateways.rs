@@ -360,3 +360,37 @@ fn an_api_gateway_uses_the_router_and_the_resolver_of_a_service() {
     assert!(response.contains("set-cookie: sticky="), "{response}");
     edge.until("http://x:8080/never", &[], "upstream request timeout 504");
 }
+
+#[test]
+fn the_files_of_a_certificate_can_appear_after_envoy_has_rejected_it() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let [chain, key] = ["chain.pem", "key.pem"].map(|name| dir.path().join(name));
+    let tls = json!({"Certificates": [{"Kind": "file-system-certificate", "Name": "late"}]});
+    let listeners = json!([{"Name": "tls", "Port": 8443, "Protocol": "http", "TLS": tls}]);
+    let route = json!({"Parents": [{"Kind": "api-gateway", "Name": EDGE}], "Rules": [{"Services": [{"Name": "api"}]}]});
+    let edge = Edge::start(
+        "api",
+        &[
+            entry(
+                "file-system-certificate",
+                "late",
+                json!({"Certificate": chain, "PrivateKey": key}),
+            ),
+            entry("api-gateway", EDGE, json!({"Listeners": listeners})),
+            entry("http-route", "shop", route),
+        ],
+    );
+    eventually("the rejection", TIMEOUT, || {
+        let log = edge.agent.log();
+        log.contains("chain.pem").then_some(()).ok_or(log)
+    });
+    let made =
+        rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).expect("a certificate");
+    std::fs::write(&key, made.signing_key.serialize_pem()).expect("written");
+    std::fs::write(&chain, made.cert.pem()).expect("written");
+    edge.until(
+        "https://shop.example.com:8443/",
+        &["--cacert", &edge.file(&made.cert.pem())],
+        "api / 200",
+    );
+}

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::world::World;
+use super::world::{SERVER, World};
 
 fn instances(response: &tests::http::Response) -> Vec<(String, String)> {
     let rows = response.json().as_array().cloned().unwrap_or_default();
@@ -134,5 +134,33 @@ pub fn to_kubernetes(world: &World) {
         200
     );
     world.wait_gone(&format!("/api/v1/namespaces/{namespace}/services/db"));
+    world.delete(&sync);
+}
+
+pub fn reads_only_changes(world: &World) {
+    let namespace = world.namespace("large");
+    let labels = json!({"kubernetes.io/service-name": "many"});
+    let metadata = json!({"name": "many", "namespace": namespace, "labels": labels});
+    world.create(&json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"ports": [{"port": 80}]}}));
+    let endpoints = |count: usize| {
+        Value::from_iter((1..=count).map(|at| json!({"addresses": [format!("10.244.9.{at}")]})))
+    };
+    let slice = world.create(&json!({
+        "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": metadata,
+        "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": [],
+    }));
+    let relay = tests::relay::Relay::to(format!("{SERVER}:8500").parse().expect("an address"));
+    let cluster = json!({"address": format!("http://{}", relay.address), "token": {"name": "management", "key": "token"}});
+    let spec = json!({"cluster": cluster, "toConsul": {"enabled": true}});
+    let sync = world.ours(&namespace, "ConsulCatalogSync", "sync", spec);
+    let bytes = relay.bytes_per_change(|number| {
+        let count = 100 + number;
+        world.patch(
+            &format!("{}/many", World::path(&slice)),
+            &json!({"endpoints": endpoints(count)}),
+        );
+        world.wait_for_consul("/v1/health/service/many", |it| instances(it).len() == count);
+    });
+    assert!(bytes < 20_000, "{bytes} bytes");
     world.delete(&sync);
 }

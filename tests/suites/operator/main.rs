@@ -59,6 +59,7 @@ const CASES: &[Case] = &[
     ("a_schedule_waits_for_a_backup_that_hangs", backups::skipped),
     ("services_of_kubernetes_are_in_the_catalog", catalog::to_consul),
     ("services_of_consul_are_in_kubernetes", catalog::to_kubernetes),
+    ("a_catalog_sync_reads_only_changes", catalog::reads_only_changes),
     ("every_spelling_is_applied_once", applying::spellings),
     ("servers_are_upgraded_before_agents_and_proxies", applying::upgrade_order),
     ("invalid_clusters_are_refused_by_field", refusals::invalid_clusters),

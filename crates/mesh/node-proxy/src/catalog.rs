@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::Client;
+use client::{Client, Error};
 use proxy::follow::{Resource, follow_text, pause};
 use tokio::time::{sleep, timeout};
 
@@ -12,6 +12,7 @@ use crate::pods::{FILTER, Pods, Registration};
 /// Passes each new state of the pods to `take`, and never returns. While the agent is unreachable,
 /// the last state remains.
 pub(crate) async fn follow(client: &Client, mut take: impl FnMut(Pods)) {
+    let mut failures = 0;
     loop {
         let (mut known, mut has_worked) = (BTreeMap::new(), false);
         let stream = client.follow_changes(
@@ -25,9 +26,10 @@ pub(crate) async fn follow(client: &Client, mut take: impl FnMut(Pods)) {
         );
         let Err(error) = stream.await;
         drop(known);
-        tracing::info!(target: "agent::proxy", %error, "the stream of pods has ended");
-        if has_worked {
-            sleep(pause(1)).await;
+        tracing::warn!(target: "agent::proxy", %error, "the stream of pods has ended, will retry");
+        failures = if has_worked { 1 } else { failures + 1 };
+        if has_worked || !matches!(error, Error::Broken { .. }) {
+            sleep(pause(failures)).await;
             continue;
         }
         // An agent can lack the memory for a stream, and still answer blocking queries.

@@ -749,3 +749,28 @@ fn a_pod_that_uses_the_port_of_the_proxy_accepts_callers_again_when_it_leaves() 
     );
     wait_until_accepted(&node, "10.88.0.3:8080", true);
 }
+
+#[test]
+fn a_node_proxy_receives_only_the_changed_pod() {
+    let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    let register = |uid: &str| {
+        let service = json!({
+            "Kind": "connect-proxy", "ID": uid, "Service": "web-sidecar-proxy", "Port": 15008,
+            "Meta": {"concord-k8s-node": "other", "concord-pod-uid": uid},
+            "Proxy": {"DestinationServiceName": "web"},
+        });
+        let body = json!({"Node": "kubernetes", "Address": "127.0.0.1", "Service": service});
+        agent.put_with_retry("/v1/catalog/register", &body.to_string());
+    };
+    (0..50).for_each(|number| register(&format!("first-{number}")));
+    let relay = tests::relay::Relay::to(agent.address().port(8500));
+    let socket = format!("-socket={}", agent.data_dir().join("none.sock").display());
+    let mut command = Part::command(&agent, &["-node=node", &socket]);
+    let _proxy = Part::spawn(command.env("CONSUL_HTTP_ADDR", relay.address.to_string()));
+    let bytes = relay.bytes_per_change(|number| {
+        let uid = format!("later-{number}");
+        register(&uid);
+        relay.wait_for(&uid);
+    });
+    assert!(bytes < 2048, "{bytes} bytes");
+}
