@@ -21,6 +21,9 @@ pub use operator_api::cluster_ref::TOKEN_KEY;
 /// Timeout for responses of a server.
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
 
+/// Number of client agents that are considered for a request to servers that run elsewhere.
+const CLIENTS_MAX: u32 = 20;
+
 /// Error when connecting to a cluster.
 #[derive(Debug, Error)]
 pub enum ConnectError {
@@ -78,14 +81,15 @@ pub async fn connect(
     kube: &kube::Client,
     cluster: &ConsulCluster,
 ) -> Result<client::Client, ConnectError> {
-    let token = management_token(kube, &Names::of(cluster)).await?;
+    let token = management_token(kube, cluster).await?;
     Access::of(kube, cluster, &token).await?.ready_server()
 }
 
 /// Token and TLS settings for the servers of a cluster.
 ///
 /// The settings come from each pod and not from the spec, so that old and new servers are reachable
-/// during a change. A server with HTTPS never gets a request without TLS.
+/// during a change. A server with HTTPS never gets a request without TLS. If the servers run
+/// elsewhere, client agents take their place here, so the operator only ever connects to pods.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     cluster: String,
@@ -94,6 +98,8 @@ pub struct Access {
     servers: BTreeMap<String, Option<TlsSettings>>,
     /// Address of a ready server.
     ready: Option<String>,
+    /// Address and Kubernetes node of each pod, the ready ones first.
+    pub(crate) nodes: Vec<(String, String)>,
 }
 
 impl Access {
@@ -108,7 +114,14 @@ impl Access {
     ) -> kube::Result<Self> {
         let names = Names::of(cluster);
         let pods: Api<Pod> = Api::namespaced(kube.clone(), &names.namespace);
-        let pods = pods.list(&ListParams::default().labels(&names.server_query())).await?;
+        let (query, server_name) = if cluster.spec.has_servers() {
+            (ListParams::default().labels(&names.server_query()), cluster.spec.server_name())
+        } else {
+            let query = ListParams::default().labels(&names.client_query());
+            (query.limit(CLIENTS_MAX), names.agent_host())
+        };
+        let mut pods = pods.list(&query).await?;
+        pods.items.sort_by_key(|pod| !is_ready(pod));
         let mut access =
             Self { cluster: names.cluster.clone(), token: token.clone(), ..Self::default() };
         let mut authorities = BTreeMap::new();
@@ -125,13 +138,15 @@ impl Access {
                 }
                 tls = Some(TlsSettings {
                     ca_pem: Some(authorities.get(&secret).cloned().unwrap_or_default()),
-                    server_name: cluster.spec.server_name(),
+                    server_name: server_name.clone(),
                     ..TlsSettings::default()
                 });
             }
             if is_ready(pod) {
                 access.ready.get_or_insert_with(|| address.clone());
             }
+            let node = pod.spec.as_ref().and_then(|it| it.node_name.clone());
+            access.nodes.extend(node.map(|node| (address.clone(), node)));
             access.servers.insert(address, tls);
         }
         Ok(access)
@@ -190,11 +205,15 @@ pub fn client_of(address: &str, access: &Access) -> Result<client::Client, Conne
         .with_token(&access.token)?)
 }
 
-/// Returns the management token; empty if ACLs are disabled.
+/// Returns the management token; empty if ACLs are disabled or the servers run elsewhere.
 ///
 /// # Errors
 /// Fails when the API server refuses access.
-pub async fn management_token(kube: &kube::Client, names: &Names) -> kube::Result<Token> {
+pub async fn management_token(kube: &kube::Client, cluster: &ConsulCluster) -> kube::Result<Token> {
+    if !cluster.spec.has_servers() {
+        return Ok(Token::default());
+    }
+    let names = Names::of(cluster);
     Ok(Token::new(secret_text(kube, &names.namespace, &names.management_token(), TOKEN_KEY).await?))
 }
 

@@ -7,6 +7,8 @@ refused:
   - {domain: example}
   - {acl: {enabled: false}}
   - {federation: {primaryDatacenter: dc2, cluster: {name: consul, namespace: default}}}
+  - {externalServers: {join: [127.0.0.2], network: PodNetwork}}
+  - {server: {network: HostPort}, acl: {defaultPolicy: allow}}
   - {gossip: {encrypted: false}}
   - {networkPolicy: {peers: [{cidr: 192.0.2.0/24}]}}
   - {peering: {clusterName: east, service: {nodePort: 30503}}}
@@ -84,6 +86,7 @@ wrong:
 # These can take a service away. No write may be lost, and the revert must repair everything.
 disruptive:
   - {hibernate: true}
+  - {server: {network: HostPort}, networkPolicy: {agents: [{cidr: 0.0.0.0/0}]}}
   - {client: {enabled: false}}
   - {client: {nodeSelector: {disk: missing}}}
   - {dns: {service: {enabled: false}, coreDNS: {mode: Manual}}}

@@ -25,7 +25,7 @@ pub fn gaps(spec: &ConsulClusterSpec, anonymous: &[String]) -> Vec<(&'static str
     } else if spec.acl.default_policy == AclPolicy::Allow {
         let open = "any pod can read the gossip key and change all data";
         add("DefaultAllow", open, "set spec.acl.defaultPolicy to deny");
-    } else if spec.acl.anonymous != Anonymous::None {
+    } else if spec.has_servers() && spec.acl.anonymous != Anonymous::None {
         let open = if spec.acl.anonymous == Anonymous::Applications {
             "any pod can read and change keys, sessions and registrations"
         } else {

@@ -90,6 +90,7 @@ impl Trust {
             deletion_policy: _,
             disruption: _,
             domain: _,
+            external_servers: _,
             gossip: _,
             hibernate: _,
             image: _,

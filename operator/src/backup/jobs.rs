@@ -21,6 +21,7 @@ use crate::kubernetes::adoption::is_owned;
 use crate::kubernetes::api_error::{error_message, is_final};
 use crate::kubernetes::diagnosis::explain;
 use crate::kubernetes::lookup::Lookup as _;
+use crate::resources::access::AccessError;
 use crate::resources::ResourceContext;
 use crate::resources::context::{NamespacedResource, run_controller};
 use crate::resources::once::{self, Origin};
@@ -235,6 +236,9 @@ async fn start<K: Work>(
 ) -> kube::Result<Option<Step>> {
     let clusters: Api<ConsulCluster> = resources.api_in_namespace_of(object);
     let cluster = clusters.find(task.cluster.name.as_deref().unwrap_or_default()).await?;
+    if let Some(cluster) = cluster.as_ref().filter(|it| !it.spec.has_servers()) {
+        return Ok(Some(Step::Fail(AccessError::ExternalServers(cluster.name_any()).to_string())));
+    }
     let is_seeding = cluster.as_ref().is_some_and(|cluster| cluster.seeding().is_some());
     if !is_seeding
         && object

@@ -9,6 +9,7 @@ use kube::{Client, ResourceExt};
 use model::RaftConfiguration;
 use operator_api::Agentless;
 use operator_api::DatacenterStatus;
+use operator_api::machines::node_endpoint;
 use operator_api::names::Names;
 use operator_api::resources::quantity;
 use parking_lot::Mutex;
@@ -159,6 +160,8 @@ pub struct ServerPod {
     pub id: Option<String>,
     /// Address of the pod, once it is assigned.
     pub address: Option<String>,
+    /// Address of its node, if the server advertises that one.
+    pub node_address: Option<String>,
     /// The pod is ready. Without a leader, this only means that it has data.
     pub ready: bool,
     /// A leader has confirmed that the server has contact and has caught up.
@@ -182,6 +185,11 @@ pub struct ServerPod {
 }
 
 impl ServerPod {
+    /// Returns the address by which other agents know the server.
+    pub fn advertised(&self) -> Option<&str> {
+        self.node_address.as_deref().or(self.address.as_deref())
+    }
+
     /// Returns whether the server confirms that it has no data.
     pub fn is_empty(&self) -> bool {
         self.own_view == Some(OwnView::Empty)
@@ -382,6 +390,7 @@ fn server_pod(pod: &Pod) -> ServerPod {
         name: pod.name_any(),
         id: None,
         address: status.pod_ip.filter(|address| !address.is_empty()),
+        node_address: node_endpoint(pod).map(|(address, _)| address.to_owned()),
         ready: ready_since.is_some(),
         connected: false,
         own_view: None,

@@ -8,6 +8,7 @@ pub mod context;
 pub mod controller;
 mod diagnosis;
 pub mod dns;
+pub mod external;
 pub mod fetch;
 pub mod gossip_rotation;
 pub mod host_path;

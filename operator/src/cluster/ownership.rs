@@ -40,7 +40,12 @@ pub async fn own_data(
         OWNERSHIP_INTERVAL,
     ) {
         let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &names.namespace);
-        for name in secrets::names(&names) {
+        // Without servers, the other names can only be those of an earlier cluster or of the user.
+        let managed = match cluster.spec.has_servers() {
+            true => secrets::names(&names).to_vec(),
+            false => vec![names.issued_secret("client"), names.certificate_secret("client")],
+        };
+        for name in managed {
             own(&secrets, &name, cluster, is_owner).await?;
         }
     }

@@ -1,6 +1,6 @@
 //! Observations for the conditions that the status of no object provides.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -11,6 +11,7 @@ use operator_api::ConsulCluster;
 use operator_api::names::Names;
 
 use super::context::Context;
+use super::external;
 use super::fetch::{Observed, Workload};
 use crate::kubernetes::diagnosis::is_ready;
 
@@ -29,15 +30,17 @@ pub async fn lookup_failure(
     context: &Context,
     cluster: &ConsulCluster,
     observed: &Observed,
+    external: Option<&external::Report>,
 ) -> Option<String> {
     const KEY: &str = "lookup";
-    if observed.pods.iter().all(|pod| !pod.ready) || cluster.seeding().is_some() {
+    if external.is_none() && observed.pods.iter().all(|pod| !pod.ready) || cluster.seeding().is_some() {
         return Some("no server answers DNS queries".to_owned());
     }
     if context.is_due(KEY, cluster, LOOKUP_INTERVAL) {
         let name = format!("consul.service.{}.{}.", cluster.spec.datacenter, cluster.spec.domain);
-        let servers: Vec<IpAddr> =
-            observed.pods.iter().filter_map(|pod| pod.address.as_ref()?.parse().ok()).collect();
+        let own = observed.pods.iter().filter_map(|pod| pod.advertised()?.parse().ok());
+        let others = external.iter().flat_map(|it| &it.voters).map(SocketAddr::ip);
+        let servers: Vec<IpAddr> = own.chain(others).collect();
         let found = tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host((&*name, 0))).await;
         let works = found.into_iter().flatten().flatten().any(|it| servers.contains(&it.ip()));
         let failure = format!(

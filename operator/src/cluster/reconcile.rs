@@ -8,7 +8,7 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Resource, ResourceExt};
 use operator_api::names::{MANAGER, Names};
 use operator_api::status::RequestResult;
-use operator_api::{ClientData, Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode};
+use operator_api::{ClientData, Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, TlsMode};
 use serde_json::json;
 
 use crate::cluster::act::act;
@@ -26,7 +26,7 @@ use crate::cluster::request::Request;
 use crate::cluster::status::{Outcome, failed, is_true, status};
 use crate::cluster::tokens;
 use crate::cluster::validate::validate;
-use crate::cluster::{probes, seeding, volumes};
+use crate::cluster::{external, probes, seeding, volumes};
 use crate::connect::{Access, LazyClient, management_token};
 use crate::kubernetes::events::Reason;
 use crate::resources::context::REQUEUE_FAILED;
@@ -65,17 +65,7 @@ pub async fn reconcile(
             None
         }
     };
-    let stored =
-        match Box::pin(ensure_secrets(context, cluster, &names, request.as_ref(), now)).await {
-            Err(error) if error.needs_user_action() => {
-                outcome.problems.push(error.to_string());
-                // The status must still show the servers.
-                let mut stored = StoredSecrets::default();
-                stored.secret_values.management = management_token(&context.client, &names).await?;
-                stored
-            }
-            other => other?,
-        };
+    let stored = Box::pin(ensure_secrets(context, cluster, request.as_ref(), &mut outcome, now)).await?;
     let access = &Access::of(&context.client, cluster, &stored.secret_values.management).await?;
     let mut observed = Box::pin(fetch(&context.client, &context.ids, &names, access)).await?;
     let plan_state = plan_state.revised(&observed);
@@ -96,7 +86,10 @@ pub async fn reconcile(
         ))
         .await?;
         outcome.core_dns = ensure_core_dns(context, cluster, &observed).await;
-        if !cluster.spec.hibernate {
+        if !cluster.spec.has_servers() {
+            decided.plan_state.bootstrapped |= outcome.external_report().is_some();
+            decided.finished = request.map(|it| external::refuse(&names, &it, now));
+        } else if !cluster.spec.hibernate {
             let rotated = Box::pin(tokens::ensure(
                 context,
                 cluster,
@@ -127,7 +120,8 @@ pub async fn reconcile(
             remove_departed(context, cluster, &consul, &observed).await;
             report_repairs(context, cluster, &observed).await;
         }
-        outcome.gossip_since = stored.secret_values.gossip.as_ref().map(|keys| keys.since.clone());
+        let keys = stored.secret_values.gossip.as_ref().filter(|_| cluster.spec.has_servers());
+        outcome.gossip_since = keys.map(|keys| keys.since.clone());
     }
     report_unused(context, cluster, &stored, &mut outcome);
     outcome.refused.extend(context.stored_messages("action", cluster));
@@ -374,7 +368,7 @@ async fn missing_pods(
     plan_state: &PlanState,
 ) -> kube::Result<Vec<String>> {
     let (spec, clients) = (&cluster.spec, &observed.clients);
-    let size = plan_state.size_or(spec.server.replicas);
+    let size = if spec.has_servers() { plan_state.size_or(spec.server.replicas) } else { 0 };
     let has_servers = i32::try_from(observed.healthy_count()).is_ok_and(|count| count >= size);
     let has_clients =
         !spec.client.enabled || (clients.desired > 0 && clients.ready >= clients.desired);
@@ -393,20 +387,42 @@ pub async fn fail(context: &Context, cluster: &ConsulCluster, message: &str) {
     }
 }
 
+/// Returns the keys and tokens, and records the problems that the user must resolve.
 async fn ensure_secrets(
     context: &Context,
     cluster: &ConsulCluster,
-    names: &Names,
     request: Option<&Request>,
+    outcome: &mut Outcome,
     now: i64,
-) -> Result<StoredSecrets, SecretError> {
+) -> Result<StoredSecrets, ReconcileError> {
+    let names = &Names::of(cluster);
+    if !cluster.spec.has_servers() {
+        let leftovers = external::leftovers(&context.client, names).await?;
+        // Validation reports this mode: the servers would not trust a CA of the operator.
+        if leftovers.is_some() || cluster.spec.tls.mode == TlsMode::OperatorManaged {
+            outcome.problems.extend(leftovers);
+            return Ok(StoredSecrets::default());
+        }
+    }
     let store = Store::new(&context.client, names)
         .with_copies(&context.copies, cluster.uid())
         .with_owner_of(cluster);
-    if cluster.spec.federation.follows() {
-        take_over(&context.client, &store, cluster).await?;
+    let ensured = async {
+        if cluster.spec.federation.follows() {
+            take_over(&context.client, &store, cluster).await?;
+        }
+        store.ensure(cluster, request, now).await
+    };
+    match Box::pin(ensured).await {
+        Err(error) if error.needs_user_action() => {
+            outcome.problems.push(error.to_string());
+            // The status must still show the servers.
+            let mut stored = StoredSecrets::default();
+            stored.secret_values.management = management_token(&context.client, cluster).await?;
+            Ok(stored)
+        }
+        other => Ok(other?),
     }
-    store.ensure(cluster, request, now).await
 }
 
 /// Updates only the status of a cluster that is paused, or whose spec is not permitted.
@@ -418,7 +434,7 @@ async fn update_status(
     now: i64,
 ) -> Result<Duration, ReconcileError> {
     let names = &Names::of(cluster);
-    let token = management_token(&context.client, names).await?;
+    let token = management_token(&context.client, cluster).await?;
     let access = Access::of(&context.client, cluster, &token).await?;
     let observed = Box::pin(fetch(&context.client, &context.ids, names, &access)).await?;
     let missing = missing_pods(context, cluster, &observed, &plan_state).await?;
@@ -442,10 +458,19 @@ async fn measure(
     now: i64,
 ) -> Result<(), SecretError> {
     let (names, dns) = (Names::of(cluster), &cluster.spec.dns);
-    outcome.certificates =
-        Store::new(&context.client, &names).check_certificates(cluster, now).await?;
-    outcome.rejected_token = tokens::rejection(context, cluster, access, observed).await;
-    tokens::observe_anonymous(context, cluster, access, observed, outcome).await;
+    let store = Store::new(&context.client, &names);
+    outcome.certificates = store.check_certificates(cluster, now).await?;
+    if cluster.spec.has_servers() {
+        outcome.rejected_token = tokens::rejection(context, cluster, access, observed).await;
+        tokens::observe_anonymous(context, cluster, access, observed, outcome).await;
+    } else {
+        let report = external::observe(cluster, access, &store.in_use(cluster).await?).await;
+        outcome.acl = cluster.spec.acl.enabled.then(|| match &report {
+            Ok(report) => report.tokens.clone(),
+            Err(message) => Err(("NoLeader", message.clone())),
+        });
+        outcome.external = Some(report);
+    }
     let old = cluster.status.clone().unwrap_or_default();
     let absent = |what, workload, before| probes::absent(context, cluster, what, workload, before);
     outcome.absent_clients = absent("absent clients", &observed.clients, old.absent_clients);
@@ -455,8 +480,8 @@ async fn measure(
         && dns.core_dns.mode == CoreDnsMode::Patch
         && outcome.not_permitted.is_none()
     {
-        outcome.lookup =
-            Some(probes::lookup_failure(context, cluster, observed).await.map_or(Ok(()), Err));
+        let failure = probes::lookup_failure(context, cluster, observed, outcome.external_report()).await;
+        outcome.lookup = Some(failure.map_or(Ok(()), Err));
     }
     Ok(())
 }

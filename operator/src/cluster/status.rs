@@ -7,6 +7,7 @@ use operator_api::{Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, S
 
 use super::build::{Defaults, image, version};
 use super::consul::OwnView;
+use super::external;
 use super::fetch::Observed;
 use super::plan::{Plan, PlanState, has_survivors, is_lost, time_text};
 use crate::access::{exposure, mesh};
@@ -68,9 +69,16 @@ pub struct Outcome {
     pub gossip_since: Option<String>,
     /// Progress of the migration; `None` if it was not asked for.
     pub migration: Option<operator_api::MigrationProgress>,
+    /// State of servers that run elsewhere, or the reason why it is unknown.
+    pub external: Option<Result<external::Report, String>>,
 }
 
 impl Outcome {
+    /// Returns the state of servers that run elsewhere, if they have a leader.
+    pub fn external_report(&self) -> Option<&external::Report> {
+        self.external.as_ref()?.as_ref().ok()
+    }
+
     fn valid_certificates(&self) -> Option<&Certificates> {
         self.certificates.as_ref()?.as_ref().ok()
     }
@@ -96,11 +104,12 @@ pub fn status(
     let (_, port) = spec.tls.http.simplest();
     let address = |service: String| format!("{service}.{}.svc:{port}", names.namespace);
     let old = cluster.status.clone().unwrap_or_default();
+    let (leader, voters) = inputs.leader_and_voters();
     ConsulClusterStatus {
         observed_generation: cluster.metadata.generation.unwrap_or_default(),
         phase: inputs.phase(&conditions).to_owned(),
-        leader: observed.leader().map(str::to_owned),
-        voters: i32::try_from(observed.voters()).unwrap_or(i32::MAX),
+        leader,
+        voters: i32::try_from(voters).unwrap_or(i32::MAX),
         failure_tolerance: observed.failure_tolerance.and_then(|count| i64::try_from(count).ok()),
         replicas: plan_state.size,
         selector: names.server_query(),
@@ -113,7 +122,7 @@ pub fn status(
         absent_proxies: outcome.absent_proxies,
         certificates_expire: outcome.valid_certificates().map(|it| time_text(it.expires())),
         gossip_key_since: outcome.gossip_since.clone(),
-        servers_ready: format!("{}/{}", observed.healthy_count(), spec.server.replicas),
+        servers_ready: if spec.has_servers() { format!("{}/{}", observed.healthy_count(), spec.server.replicas) } else { "external".to_owned() },
         clients_ready: if spec.client.enabled {
             format!("{}/{}", observed.clients.ready, observed.clients.desired)
         } else {
@@ -129,7 +138,7 @@ pub fn status(
             .cloned()
             .collect(),
         endpoints: Endpoints {
-            http: address(names.http_service()),
+            http: address(if spec.has_servers() { names.http_service() } else { names.agent_service() }),
             agent: spec.client.enabled.then(|| address(names.agent_service())),
             dns: observed.dns_address.clone().filter(|_| spec.dns.service.enabled),
         },
@@ -198,6 +207,13 @@ struct StatusInputs<'a> {
 }
 
 impl StatusInputs<'_> {
+    fn leader_and_voters(&self) -> (Option<String>, usize) {
+        match self.outcome.external_report() {
+            Some(report) => (Some(report.leader.to_string()), report.voters.len()),
+            None => (self.observed.leader().map(str::to_owned), self.observed.voters()),
+        }
+    }
+
     fn conditions(&self, now: &str) -> Vec<Condition> {
         let spec = &self.cluster.spec;
         let ready = self.ready();
@@ -213,9 +229,9 @@ impl StatusInputs<'_> {
             ("Reconciling", reconciling),
             ("Stalled", stalled),
             ("Degraded", self.degraded()),
-            ("QuorumLost", self.quorum_lost()),
-            ("Secure", secure),
         ];
+        verdicts.extend(spec.has_servers().then(|| ("QuorumLost", self.quorum_lost())));
+        verdicts.push(("Secure", secure));
         let acl = self.outcome.acl.clone().map(|result| match result {
             Ok(()) => (true, "TokensValid", "the agents have tokens".to_owned()),
             Err((reason, message)) => (false, reason, message),
@@ -236,7 +252,7 @@ impl StatusInputs<'_> {
         if let Some(primary) = &spec.federation.primary_datacenter {
             verdicts.push(("PrimaryReachable", self.reaches(primary)));
         }
-        if !spec.server.storage.ephemeral {
+        if spec.has_servers() && !spec.server.storage.ephemeral {
             verdicts.push(("StorageReady", self.storage()));
         }
         for (type_, is_so, message) in [
@@ -264,6 +280,10 @@ impl StatusInputs<'_> {
     }
 
     fn unobserved(&self) -> Option<(&'static str, String)> {
+        if !self.cluster.spec.has_servers() {
+            let message = "the operator cannot read the settings of external servers";
+            return Some(("NotObserved", message.to_owned()));
+        }
         let message = "the operator cannot read the permissions of the anonymous token";
         self.outcome.is_anonymous_unknown.then(|| ("NotObserved", message.to_owned()))
     }
@@ -365,7 +385,10 @@ impl StatusInputs<'_> {
     }
 
     fn available(&self) -> ConditionUpdate {
-        match self.observed.leader() {
+        if let Some(Err(message)) = &self.outcome.external {
+            return (false, "NoLeader", message.clone());
+        }
+        match self.leader_and_voters().0 {
             Some(_) if self.plan_state.seeding.is_some() => {
                 (false, "AwaitingBackup", "the cluster has no data yet".to_owned())
             }
@@ -385,6 +408,7 @@ impl StatusInputs<'_> {
     fn degraded(&self) -> ConditionUpdate {
         let desired =
             u64::try_from((self.cluster.spec.server.replicas - 1) / 2).unwrap_or_default();
+        let is_external = self.outcome.external_report().is_some();
         match self.observed.failure_tolerance {
             Some(left) if left < desired => {
                 let advice = self.observed.outsiders().map(|pod| {
@@ -396,7 +420,7 @@ impl StatusInputs<'_> {
                 );
                 (true, "LessTolerance", text)
             }
-            Some(_) if self.outcome.absent_clients > 0 => {
+            left if (left.is_some() || is_external) && self.outcome.absent_clients > 0 => {
                 let (count, causes) =
                     (self.outcome.absent_clients, self.outcome.missing.join("; "));
                 (true, "ClientsAbsent", format!("nodes without a client agent: {count}; {causes}"))
@@ -411,6 +435,7 @@ impl StatusInputs<'_> {
                 )
             }
             Some(left) => (false, "AsPlanned", format!("failure tolerance: {left}")),
+            None if is_external => (false, "AsPlanned", "the external servers have a leader".to_owned()),
             None => (!self.cluster.spec.hibernate, "NoLeader", NO_REPORT.to_owned()),
         }
     }
@@ -488,9 +513,6 @@ impl StatusInputs<'_> {
 
     fn ready(&self) -> ConditionUpdate {
         let (spec, observed, outcome) = (&self.cluster.spec, self.observed, self.outcome);
-        let replicas = spec.server.replicas;
-        let (voters, well) = (observed.voters(), observed.healthy_count());
-        let as_many = |count: usize| i32::try_from(count).is_ok_and(|count| count == replicas);
         if let Some(message) = &outcome.not_permitted {
             return (false, "NotPermitted", message.clone());
         }
@@ -516,30 +538,14 @@ impl StatusInputs<'_> {
         if self.plan_state.seeding.is_some() || self.cluster.seeding().is_some() {
             return (false, "AwaitingBackup", format!("the cluster has no data yet{cause}"));
         }
-        let Some(leader) = observed.leader() else {
-            return (
-                false,
-                "NoLeader",
-                format!("no leader; {well}/{replicas} servers ready{cause}"),
-            );
+        let servers = match &outcome.external {
+            Some(Ok(report)) => format!("external leader {}", report.leader),
+            Some(Err(message)) => return (false, "NoLeader", format!("{message}{cause}")),
+            None => match self.servers_ready(&cause) {
+                (true, _, summary) => summary,
+                verdict => return verdict,
+            },
         };
-        if voters < usize::try_from(replicas).unwrap_or_default()
-            || !as_many(well)
-            || self.plan_state.size != replicas
-        {
-            return (
-                false,
-                "ServersNotReady",
-                format!("{well}/{replicas} servers ready, {voters} voters{cause}"),
-            );
-        }
-        if !observed.servers.current || observed.servers.updated != replicas {
-            return (
-                false,
-                "ServersOutdated",
-                format!("{}/{replicas} servers updated{cause}", observed.servers.updated),
-            );
-        }
         let clients = &observed.clients;
         if spec.client.enabled && !clients.is_complete(outcome.absent_clients) {
             return (
@@ -565,10 +571,46 @@ impl StatusInputs<'_> {
         if let Some(Err((_, message))) = &outcome.acl {
             return (false, "ACLNotReady", message.clone());
         }
+        if let Some(Err(message)) = outcome.external_report().map(|it| &it.registration) {
+            return (false, "NotRegistered", message.clone());
+        }
         let is_open = self.mesh_secure(true).is_some_and(|(is_secure, ..)| !is_secure);
         let warning =
             if is_open { "; the mesh is not secure, see the condition MeshSecure" } else { "" };
-        (true, "ClusterHealthy", format!("leader {leader}, {voters}/{replicas} voters{warning}"))
+        (true, "ClusterHealthy", format!("{servers}{warning}"))
+    }
+
+    /// Returns the part of `Ready` that concerns the cluster's own servers.
+    fn servers_ready(&self, cause: &str) -> ConditionUpdate {
+        let (spec, observed) = (&self.cluster.spec, self.observed);
+        let replicas = spec.server.replicas;
+        let (voters, well) = (observed.voters(), observed.healthy_count());
+        let as_many = |count: usize| i32::try_from(count).is_ok_and(|count| count == replicas);
+        let Some(leader) = observed.leader() else {
+            return (
+                false,
+                "NoLeader",
+                format!("no leader; {well}/{replicas} servers ready{cause}"),
+            );
+        };
+        if voters < usize::try_from(replicas).unwrap_or_default()
+            || !as_many(well)
+            || self.plan_state.size != replicas
+        {
+            return (
+                false,
+                "ServersNotReady",
+                format!("{well}/{replicas} servers ready, {voters} voters{cause}"),
+            );
+        }
+        if !observed.servers.current || observed.servers.updated != replicas {
+            return (
+                false,
+                "ServersOutdated",
+                format!("{}/{replicas} servers updated{cause}", observed.servers.updated),
+            );
+        }
+        (true, "ClusterHealthy", format!("leader {leader}, {voters}/{replicas} voters"))
     }
 
     fn phase(&self, conditions: &[Condition]) -> &'static str {

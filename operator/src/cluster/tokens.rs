@@ -257,7 +257,7 @@ impl Upkeep<'_> {
             let token = self.stored.secret_values.dns.as_ref();
             let token =
                 token.filter(|_| !self.stored.lacks_dns_token).ok_or(TokenError::DnsToken)?;
-            acl::suits_dns(client, token).await?.then_some(()).ok_or(TokenError::DnsToken)?;
+            acl::suits_nodes(client, token).await?.then_some(()).ok_or(TokenError::DnsToken)?;
         }
         Ok(())
     }

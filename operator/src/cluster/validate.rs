@@ -3,7 +3,7 @@
 
 use kube::ResourceExt;
 use operator_api::names::Names;
-use operator_api::{ClientNetwork, ConsulCluster, NAME_LENGTH_MAX, SERVERS_MAX};
+use operator_api::{AgentNetwork, ClientNetwork, ConsulCluster, NAME_LENGTH_MAX, SERVERS_MAX};
 use serde_json::Value;
 
 use super::build::config::{client_settings, load, server_settings};
@@ -26,7 +26,7 @@ const MANAGED_PATHS: [&str; 8] = [
 /// Returns the errors of a spec; each names its field. Empty if the spec is valid.
 pub fn validate(cluster: &ConsulCluster) -> Vec<String> {
     let spec = &cluster.spec;
-    let mut problems = Vec::new();
+    let mut problems = super::external::validate(spec);
     if cluster.name_any().len() > NAME_LENGTH_MAX {
         problems.push(format!("metadata.name has more than {NAME_LENGTH_MAX} characters"));
     }
@@ -55,6 +55,8 @@ pub fn validate(cluster: &ConsulCluster) -> Vec<String> {
     }
     if spec.network_policy.enabled && spec.network_policy.agents.is_empty() {
         let others = [
+            ("externalServers", !spec.has_servers()),
+            ("server.network", spec.server.network == AgentNetwork::HostPort),
             ("join", !spec.join.is_empty()),
             ("federation.join", !spec.federation.join.is_empty()),
             ("client.network", spec.client.network == ClientNetwork::HostNetwork),
@@ -62,6 +64,9 @@ pub fn validate(cluster: &ConsulCluster) -> Vec<String> {
         for (field, _) in others.iter().filter(|(_, is_used)| *is_used) {
             problems.push(format!("spec.networkPolicy would block the agents of spec.{field}: list them in spec.networkPolicy.agents"));
         }
+    }
+    if spec.server.network == AgentNetwork::HostPort && spec.client.network == ClientNetwork::HostNetwork {
+        problems.push("spec.server.network: HostPort cannot be combined with spec.client.network: HostNetwork, because a server could receive the gossip of the client agent on its node: use HostPort for both".to_owned());
     }
     let names = Names::of(cluster);
     let (server, client) = (server_settings(&names, spec), client_settings(&names, spec));

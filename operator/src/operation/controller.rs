@@ -67,7 +67,7 @@ async fn reconcile(
     let started =
         new.started_at.parse().map_or(now.as_second(), |time: Timestamp| time.as_second());
     let namespace = operation.namespace().unwrap_or_default();
-    let consul = access::connect(&operation.spec.cluster, &resources, &namespace).await;
+    let consul = access::connect_to_manage(&operation.spec.cluster, &resources, &namespace).await;
     let mut step = decide(&resources, &operation, &consul, &mut new, started).await;
     // Only a restart takes the lock, so that requests without a response do not delay repairs.
     let stops_server = matches!(step, Next::Act(OperationStep::DeletePod(..)));
@@ -152,7 +152,7 @@ async fn decide(
                 view,
             )
         }
-        Err(text) if matches!(consul, Err(access::AccessError::NotPermitted(_))) => {
+        Err(text) if matches!(consul, Err(access::AccessError::NotPermitted(_) | access::AccessError::ExternalServers(_))) => {
             Next::Fail(text.clone())
         }
         Err(text) => Next::Wait(text.clone()),

@@ -32,6 +32,9 @@ pub enum AccessError {
     /// None of its servers is ready.
     #[error("no server of the ConsulCluster {0} is ready")]
     NoServer(String),
+    /// The task needs servers that the operator manages.
+    #[error("the ConsulCluster {0} has spec.externalServers, which the operator does not manage: do this where the servers run")]
+    ExternalServers(String),
     /// The cluster has no data yet.
     #[error("the ConsulCluster {0} waits for a backup")]
     Seeding(String),
@@ -57,14 +60,20 @@ pub async fn connect(
 ) -> Result<Client, AccessError> {
     resources.trust.check_reference(namespace, cluster)?;
     let kube = &resources.client;
+    let mut token_source = cluster.token_source();
     let consul = match &cluster.name {
-        Some(name) => ready_server(kube, namespace, name).await?,
+        Some(name) => {
+            let found = find(kube, namespace, name).await?;
+            // Such a Secret is left over from other servers.
+            token_source.take_if(|(_, is_default)| *is_default && !found.spec.has_servers());
+            ready_server(kube, &found, name).await?
+        }
         None => Client::new(cluster.address.as_deref().unwrap_or_default())?,
     };
     let mut consul = consul
         .with_timeout(CALL_MAX)
         .with_response_limit(crate::connect::response_limit(&resources.trust, namespace));
-    if let Some((source, is_optional)) = cluster.token_source() {
+    if let Some((source, is_optional)) = token_source {
         let secrets: Api<Secret> = Api::namespaced(kube.clone(), namespace);
         let secret = secrets.find(&source.name).await?;
         let found = secret.and_then(|secret| secret.data?.remove(&source.key));
@@ -77,19 +86,38 @@ pub async fn connect(
     Ok(consul)
 }
 
+/// Connects to a cluster in order to manage its servers.
+///
+/// # Errors
+/// Also fails when they run elsewhere; see [`connect`].
+pub async fn connect_to_manage(
+    cluster: &ClusterRef,
+    resources: &ResourceContext,
+    namespace: &str,
+) -> Result<Client, AccessError> {
+    if let Some(name) = &cluster.name
+        && !find(&resources.client, namespace, name).await?.spec.has_servers()
+    {
+        return Err(AccessError::ExternalServers(name.clone()));
+    }
+    connect(cluster, resources, namespace).await
+}
+
+async fn find(kube: &kube::Client, namespace: &str, name: &str) -> Result<ConsulCluster, AccessError> {
+    let clusters: Api<ConsulCluster> = Api::namespaced(kube.clone(), namespace);
+    clusters.find(name).await?.ok_or_else(|| AccessError::NoCluster(name.to_owned()))
+}
+
 /// Returns a client for a ready server, without a token.
 async fn ready_server(
     kube: &kube::Client,
-    namespace: &str,
+    cluster: &ConsulCluster,
     name: &str,
 ) -> Result<Client, AccessError> {
-    let clusters: Api<ConsulCluster> = Api::namespaced(kube.clone(), namespace);
-    let cluster =
-        clusters.find(name).await?.ok_or_else(|| AccessError::NoCluster(name.to_owned()))?;
     if cluster.seeding().is_some() {
         return Err(AccessError::Seeding(name.to_owned()));
     }
-    Access::of(kube, &cluster, &Token::default()).await?.ready_server().map_err(|error| match error
+    Access::of(kube, cluster, &Token::default()).await?.ready_server().map_err(|error| match error
     {
         ConnectError::NoServer(_) | ConnectError::UnknownServer(_) => {
             AccessError::NoServer(name.to_owned())

@@ -21,7 +21,7 @@ const AGENT_POLICY: (&str, &str) = (
 );
 /// Policy for DNS lookups.
 pub const READ_POLICY: (&str, &str) = (
-    "concord-catalog-read",
+    operator_api::names::CATALOG_READ_POLICY,
     "node_prefix \"\" { policy = \"read\" }\nservice_prefix \"\" { policy = \"read\" }\n",
 );
 
@@ -370,11 +370,11 @@ pub async fn is_management(client: &Client) -> Option<bool> {
     }
 }
 
-/// Reports whether a secret belongs to a token that all nodes may have for DNS.
+/// Reports whether a secret belongs to a token that all nodes may have: it has no access to ACLs.
 ///
 /// # Errors
 /// Returns the servers' error.
-pub async fn suits_dns(client: &Client, secret: &Token) -> Result<bool, AclError> {
+pub async fn suits_nodes(client: &Client, secret: &Token) -> Result<bool, AclError> {
     Ok(find(client, secret).await?.is_some() && !reads_acls(client, secret).await?)
 }
 

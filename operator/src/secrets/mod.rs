@@ -7,6 +7,7 @@ pub mod acl;
 pub mod authority;
 pub mod copies;
 mod data;
+mod external;
 pub mod gossip;
 mod provided;
 mod recovery;
@@ -31,7 +32,7 @@ use self::authority::{CertificateAuthority, Leaf, Subject, new_authority};
 use self::copies::SecretCopies;
 use self::data::{Data, is_intact};
 use self::gossip::Keys;
-use self::recovery::InUse;
+pub use self::recovery::InUse;
 use self::rotation::{Rotation, TokenPair};
 use crate::cluster::plan::{time_seconds, time_text};
 use crate::cluster::request::{Act, Request};
@@ -212,13 +213,15 @@ impl<'a> Store<'a> {
             let rejected = self.copy_certificates(cluster, secrets, now).await?;
             stored.rejected.extend(rejected.as_ref().map(SecretError::to_string));
         }
-        let settings = self.fetch(&self.names.settings_secret("server")).await?;
-        let in_use = InUse::of(&settings.unwrap_or_default());
-        if cluster.spec.gossip.encrypted {
+        let (in_use, has_servers) = (self.in_use(cluster).await?, cluster.spec.has_servers());
+        if !has_servers {
+            self.read_external(cluster, &in_use, &mut stored).await?;
+        }
+        if has_servers && cluster.spec.gossip.encrypted {
             self.ensure_gossip_key(cluster, request, in_use.gossip.as_deref(), now, &mut stored)
                 .await?;
         }
-        if cluster.spec.acl.enabled {
+        if has_servers && cluster.spec.acl.enabled {
             self.ensure_tokens(cluster, &in_use, &mut stored).await?;
         }
         if let Some(from) = &cluster.spec.tls.extra_authorities {
@@ -229,6 +232,16 @@ impl<'a> Store<'a> {
             })?;
         }
         Ok(stored)
+    }
+
+    /// Returns the keys and tokens in the settings of the agents.
+    ///
+    /// # Errors
+    /// Fails when their Secret cannot be read.
+    pub async fn in_use(&self, cluster: &ConsulCluster) -> Result<InUse, SecretError> {
+        let component = if cluster.spec.has_servers() { "server" } else { "client" };
+        let settings = self.fetch(&self.names.settings_secret(component)).await?;
+        Ok(InUse::of(&settings.unwrap_or_default()))
     }
 
     async fn ensure_gossip_key(
@@ -357,7 +370,7 @@ impl<'a> Store<'a> {
                 let new = self.value(from).await?.map(Token::new);
                 // A mistake would reach all agents at once.
                 stored.lacks_dns_token = match &new {
-                    Some(token) => new != old && !self.suits_dns(cluster, token).await,
+                    Some(token) => new != old && !self.suits_nodes(cluster, token).await,
                     None => true,
                 };
                 if stored.lacks_dns_token { old } else { new }
@@ -416,9 +429,9 @@ impl<'a> Store<'a> {
         })
     }
 
-    async fn suits_dns(&self, cluster: &ConsulCluster, token: &Token) -> bool {
+    async fn suits_nodes(&self, cluster: &ConsulCluster, token: &Token) -> bool {
         let Ok(client) = connect(&self.client, cluster).await else { return false };
-        acl::suits_dns(&client, token).await.unwrap_or(false)
+        acl::suits_nodes(&client, token).await.unwrap_or(false)
     }
 
     async fn value(&self, from: &SecretKey) -> Result<Option<String>, SecretError> {

@@ -16,20 +16,20 @@ const CHANGED: &str = "changed";
 /// Name and data of a Secret. Those of a missing one are empty.
 type Named = (String, Data);
 
-/// Secrets of the servers and, if the cluster has any, of the client agents.
+/// Secrets of the servers and of the client agents, if the cluster has them.
 struct Pair {
-    server: Named,
+    server: Option<Named>,
     client: Option<Named>,
 }
 
 impl Pair {
     fn iter(&self) -> impl Iterator<Item = &Named> {
-        std::iter::once(&self.server).chain(&self.client)
+        self.server.iter().chain(&self.client)
     }
 
     fn validate(&self, name: &str, now: i64) -> Result<Certificates, Invalid> {
         let parse = |(secret, data): &Named| Identity::parse(secret, data);
-        let server = parse(&self.server)?;
+        let server = self.server.as_ref().map(parse).transpose()?;
         Certificates::new(server, self.client.as_ref().map(parse).transpose()?, name, now)
     }
 
@@ -50,8 +50,8 @@ impl Pair {
     /// Returns the certificates if servers can run with them.
     fn usable(&self, name: &str, now: i64) -> Option<Certificates> {
         // The copy for client agents is missing or outdated when they are enabled.
-        let of_servers = || Self { server: self.server.clone(), client: None };
-        self.validate(name, now).or_else(|_| of_servers().validate(name, now)).ok()
+        let of_servers = || Some(Self { server: Some(self.server.clone()?), client: None });
+        self.validate(name, now).ok().or_else(|| of_servers()?.validate(name, now).ok())
     }
 
     /// Returns the next files on the way from `mounted` to these. If the CA differs, the agents
@@ -124,7 +124,7 @@ impl Store<'_> {
         now: i64,
     ) -> Result<Option<Invalid>, SecretError> {
         let [server, client] = ["server", "client"].map(|it| self.names.issued_secret(it));
-        let issued = self.pair(cluster, TlsSecrets { server, client }).await?;
+        let issued = self.pair(cluster, TlsSecrets { server: Some(server), client }).await?;
         let (mounted, name) = (self.mounted(cluster).await?, cluster.spec.server_name());
         if let Err(invalid) = issued.validate_after(&mounted, &name, now) {
             return Ok(Some(invalid));
@@ -152,10 +152,11 @@ impl Store<'_> {
         let name = cluster.spec.server_name();
         let provided = self.pair(cluster, secrets.clone()).await?;
         let mounted = self.mounted(cluster).await?;
-        // Node proxies and Envoy verify this name.
+        // Node proxies and Envoy verify this name, and so does the operator without servers.
         let for_https = |it: Certificates| match cluster.spec.tls.http {
-            HttpMode::Only => it.check_client_name(&self.names.agent_host()).map(|()| it),
-            HttpMode::Plain | HttpMode::Both => Ok(it),
+            HttpMode::Plain => Ok(it),
+            HttpMode::Both if cluster.spec.has_servers() => Ok(it),
+            HttpMode::Both | HttpMode::Only => it.check_client_name(&self.names.agent_host()).map(|()| it),
         };
         match (
             provided.validate_after(&mounted, &name, now).and_then(for_https),
@@ -191,17 +192,21 @@ impl Store<'_> {
 
     async fn mounted(&self, cluster: &ConsulCluster) -> Result<Pair, SecretError> {
         let [server, client] = ["server", "client"].map(|it| self.names.certificate_secret(it));
-        self.pair(cluster, TlsSecrets { server, client }).await
+        self.pair(cluster, TlsSecrets { server: Some(server), client }).await
     }
 
     async fn pair(&self, cluster: &ConsulCluster, names: TlsSecrets) -> Result<Pair, SecretError> {
-        let server = self.fetch(&names.server).await?.unwrap_or_default();
-        let client = if cluster.spec.client.enabled {
+        let server = match names.server {
+            _ if !cluster.spec.has_servers() => None,
+            Some(name) => Some((name.clone(), self.fetch(&name).await?.unwrap_or_default())),
+            None => Some(("of the servers".to_owned(), Data::new())),
+        };
+        let client = if cluster.spec.client.enabled || server.is_none() {
             Some(self.fetch(&names.client).await?.unwrap_or_default())
         } else {
             None
         };
-        Ok(Pair { server: (names.server, server), client: client.map(|data| (names.client, data)) })
+        Ok(Pair { server, client: client.map(|data| (names.client, data)) })
     }
 }
 

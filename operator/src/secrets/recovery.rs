@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::data::Data;
 
-/// Keys and tokens in the servers' settings.
+/// Keys and tokens in the agents' settings.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InUse {
     /// The gossip key, in base64.
@@ -20,7 +20,7 @@ pub struct InUse {
 }
 
 impl InUse {
-    /// Parses the data of the Secret with the servers' settings.
+    /// Parses the data of the Secret with the agents' settings.
     pub fn of(data: &Data) -> Self {
         let settings: Value = data
             .get(SECRET_FILE)

@@ -123,19 +123,23 @@ impl Identity {
 
     /// Checks that agents with this identity can connect to servers with the other one.
     fn connects_to(&self, server: &Self, name: &str, now: i64) -> Result<(), Invalid> {
-        let now = UnixTime::since_unix_epoch(Duration::from_secs(now.unsigned_abs()));
         let provider = Arc::new(default_provider());
         let expected = ServerName::try_from(name)
             .map_err(|_| server.invalid(Defect::WrongName(name.to_owned())))?;
-        WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider.clone())
+        WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider)
             .build()
             .map_err(|_| self.invalid(Defect::Malformed(AUTHORITIES)))?
-            .verify_server_cert(&server.leaf, &server.intermediates, &expected, &[], now)
+            .verify_server_cert(&server.leaf, &server.intermediates, &expected, &[], unix_time(now))
             .map_err(|error| server.refused_by(self, name, error))?;
-        WebPkiClientVerifier::builder_with_provider(server.roots.clone(), provider)
+        self.check_trusted_by(server, name, now)
+    }
+
+    /// Checks that servers with the CAs of the other identity accept this certificate.
+    fn check_trusted_by(&self, server: &Self, name: &str, now: i64) -> Result<(), Invalid> {
+        WebPkiClientVerifier::builder_with_provider(server.roots.clone(), Arc::new(default_provider()))
             .build()
             .map_err(|_| server.invalid(Defect::Malformed(AUTHORITIES)))?
-            .verify_client_cert(&self.leaf, &self.intermediates, now)
+            .verify_client_cert(&self.leaf, &self.intermediates, unix_time(now))
             .map_err(|error| self.refused_by(server, name, error))?;
         Ok(())
     }
@@ -167,22 +171,27 @@ impl Identity {
     }
 }
 
+fn unix_time(now: i64) -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_secs(now.unsigned_abs()))
+}
+
 /// Identities with which all agents of a cluster can connect to its servers.
 #[derive(Clone, Debug)]
 pub struct Certificates {
-    server: Identity,
+    server: Option<Identity>,
     client: Option<Identity>,
     name: String,
     now: i64,
 }
 
 impl Certificates {
-    /// Validates the identities. `name` is the DNS name that identifies servers.
+    /// Validates the identities. `name` is the DNS name that identifies servers. Servers that run
+    /// elsewhere have no identity here, and are taken to trust the same CAs as the client agents.
     ///
     /// # Errors
     /// Fails when a handshake with a server would fail.
     pub fn new(
-        server: Identity,
+        server: Option<Identity>,
         client: Option<Identity>,
         name: &str,
         now: i64,
@@ -195,7 +204,7 @@ impl Certificates {
     /// Returns the time at which the first certificate expires.
     #[must_use]
     pub fn expires(&self) -> i64 {
-        self.client.iter().fold(self.server.expires, |first, it| first.min(it.expires))
+        self.server.iter().chain(&self.client).fold(i64::MAX, |first, it| first.min(it.expires))
     }
 
     /// Checks that the certificates also work for programs that refuse expired CAs, unlike agents.
@@ -204,7 +213,7 @@ impl Certificates {
     /// Fails when a CA that they need has expired.
     pub fn check_authorities(self) -> Result<Self, Invalid> {
         let mut strict = self.clone();
-        for identity in std::iter::once(&mut strict.server).chain(&mut strict.client) {
+        for identity in strict.server.iter_mut().chain(&mut strict.client) {
             let mut ends = identity.root_ends.iter();
             Arc::make_mut(&mut identity.roots).roots.retain(|_| ends.next() > Some(&self.now));
         }
@@ -241,7 +250,11 @@ impl Certificates {
     }
 
     fn connect_to(&self, other: &Self) -> Result<(), Invalid> {
-        let mut callers = std::iter::once(&self.server).chain(&self.client);
-        callers.try_for_each(|caller| caller.connects_to(&other.server, &self.name, self.now))
+        let mut callers = self.server.iter().chain(&self.client);
+        callers.try_for_each(|caller| match (&other.server, &other.client) {
+            (Some(server), _) => caller.connects_to(server, &self.name, self.now),
+            (None, Some(client)) => caller.check_trusted_by(client, &self.name, self.now),
+            (None, None) => Ok(()),
+        })
     }
 }

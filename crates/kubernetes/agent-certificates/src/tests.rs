@@ -29,7 +29,7 @@ fn secret(by: &Authority, trusted: &[&Authority], change: fn(&mut CertificatePar
 }
 
 fn check(server: &Data, client: &Data) -> Result<Certificates, Invalid> {
-    Certificates::new(Identity::parse("s", server)?, Some(Identity::parse("c", client)?), NAME, NOW)
+    Certificates::new(Some(Identity::parse("s", server)?), Some(Identity::parse("c", client)?), NAME, NOW)
 }
 
 #[test]
@@ -93,4 +93,14 @@ fn no_step_of_a_change_of_the_ca_can_be_skipped() {
             assert_eq!(after.can_replace(before).is_ok(), from.abs_diff(to) <= 1, "{from} to {to}");
         }
     }
+}
+
+#[test]
+fn client_agents_without_servers_are_checked_against_their_own_authorities() {
+    let (ca, other) = (authority(), authority());
+    let alone = |data: Data| Certificates::new(None, Some(Identity::parse("c", &data)?), NAME, NOW);
+    let good = alone(secret(&ca, &[&ca], |it| it.subject_alt_names.clear())).unwrap();
+    let defect = alone(secret(&other, &[&ca], |_| {})).unwrap_err().defect;
+    assert_eq!(defect, Defect::Untrusted("c".into()));
+    assert!(alone(secret(&other, &[&other], |_| {})).unwrap().can_replace(&good).is_err());
 }

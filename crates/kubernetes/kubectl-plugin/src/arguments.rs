@@ -63,6 +63,8 @@ pub(crate) enum Command {
         /// Pod of the server.
         server: Option<String>,
     },
+    /// Write the configuration with which a machine joins as a client agent.
+    JoinConfig(crate::join::Machine),
     /// Write diagnostics without secrets into a new folder.
     Report {
         /// Folder to create.

@@ -94,6 +94,9 @@ impl Cluster {
         path: &str,
         body: Vec<u8>,
     ) -> Result<http::Response<Body>> {
+        if !self.resource.spec.has_servers() {
+            bail!("{} has spec.externalServers: do this where the servers run", self.name);
+        }
         let (scheme, _) = self.resource.spec.tls.http.safest();
         self.send_to_target(
             &format!("services/{scheme}:{}:{scheme}", self.name),

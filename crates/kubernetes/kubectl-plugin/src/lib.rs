@@ -8,6 +8,7 @@ mod calls;
 mod cluster;
 mod convert;
 mod peer;
+mod join;
 mod report;
 mod show;
 
@@ -54,6 +55,7 @@ pub async fn run(arguments: &Arguments) -> Result<String> {
         Command::TransferLeader { server } => {
             find().await?.operate("TransferLeader", server.as_deref()).await
         }
+        Command::JoinConfig(machine) => Box::pin(join::write(&find().await?, machine)).await,
         Command::Report { folder } => report::write(&find().await?, folder).await,
     }
 }

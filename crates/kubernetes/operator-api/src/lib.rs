@@ -24,6 +24,7 @@ pub mod intention;
 pub mod kv;
 pub mod lifecycle;
 pub mod login;
+pub mod machines;
 pub mod mesh;
 pub mod migration;
 pub mod multi_cluster;
@@ -66,6 +67,7 @@ pub use lifecycle::{
     DeletionPolicy, Disruption, Metrics, Monitor, Recovery, Replace, Strategy, Update,
 };
 pub use login::{ConsulACLAuthMethod, ConsulACLBindingRule};
+pub use machines::{AgentNetwork, ExternalServers};
 pub use mesh::{Cni, Delegation, Mesh, MeshService, Plaintext, pod_names};
 pub use migration::{Migration, MigrationProgress};
 pub use network_policy::NetworkPolicy;
@@ -122,6 +124,10 @@ pub const SERVERS_MAX: i32 = 7;
     ("self.tls.mode == 'None' || self.domain == oldSelf.domain || self.hibernate && oldSelf.hibernate", "spec.domain can only be changed while spec.hibernate is set: it is part of the name by which running servers verify each other"),
     ("!has(self.bootstrap) || !has(self.bootstrap.fromBackup) || !(has(self.migration) || has(self.join) && size(self.join) > 0)", "spec.bootstrap.fromBackup cannot be combined with spec.migration or spec.join, which are other sources of data"),
     ("self.tls.mode != 'None' || !has(self.peering) || !(has(self.peering.service) || has(self.peering.addresses) && size(self.peering.addresses) > 0)", "spec.peering.service and spec.peering.addresses need spec.tls.mode: without it, the port for peers also gives out the configuration of proxies"),
+    ("has(self.externalServers) == has(oldSelf.externalServers)", "spec.externalServers cannot be added or removed, because the data would stay on the previous servers: create another ConsulCluster, and move the data with a snapshot"),
+    ("!has(self.externalServers) || !(self.mesh.enabled || has(self.peering) || has(self.migration) || has(self.bootstrap) || has(self.federation.primaryDatacenter))", "spec.mesh, spec.peering, spec.migration, spec.bootstrap and spec.federation need servers that the operator manages: remove them, or spec.externalServers"),
+    ("!has(self.tls.secrets) || has(self.tls.secrets.server) != has(self.externalServers)", "spec.tls.secrets.server is needed, except with spec.externalServers, where it must not be set"),
+    ("self.server.network != 'HostPort' || self.gossip.encrypted && self.tls.mode != 'None' && self.acl.enabled && self.acl.defaultPolicy == 'deny'", "spec.server.network: HostPort opens the servers to the network of the nodes: it needs spec.gossip.encrypted, spec.tls.mode, and spec.acl.enabled with defaultPolicy deny"),
     ("!self.mesh.enabled || self.client.enabled", "spec.mesh needs the client agents: set spec.client.enabled"),
     ("!has(self.federation.primaryDatacenter) || self.federation.primaryDatacenter != self.datacenter", "spec.federation.primaryDatacenter must be another one than spec.datacenter"),
     ("!has(self.federation.primaryDatacenter) || !(has(self.gossip.secretRef) || has(self.gossip.rotationInterval))", "the gossip key is that of spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there"),
@@ -168,6 +174,10 @@ pub struct ConsulClusterSpec {
     pub bootstrap: Option<Bootstrap>,
     /// Servers.
     pub server: Server,
+    /// Servers that run elsewhere; the cluster then only has client agents. It cannot be added or
+    /// removed later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub external_servers: Option<ExternalServers>,
     /// Client agents, one per node.
     pub client: ClientAgent,
     /// Kubernetes Services for the agents.
@@ -329,6 +339,7 @@ impl Default for ConsulClusterSpec {
             federation: Federation::default(),
             peering: None,
             server: Server::default(),
+            external_servers: None,
             client: ClientAgent::default(),
             services: Services::default(),
             agentless: Agentless::default(),

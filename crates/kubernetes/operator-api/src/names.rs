@@ -15,6 +15,8 @@ pub use crate::MANAGER;
 pub const CONFIG_HASH: &str = "concord.dev/config-hash";
 /// Node metadata key of a client agent with the cluster that runs it, see [`Names::mark`].
 pub const CLUSTER_META: &str = "concord-cluster";
+/// Name of the ACL policy that reads all nodes and services.
+pub const CATALOG_READ_POLICY: &str = "concord-catalog-read";
 pub use crate::ports::*;
 
 /// Names derived from a cluster's name.

@@ -16,3 +16,11 @@ pub const PORT_SERF_LAN: u16 = 8301;
 pub const PORT_SERF_WAN: u16 = 8302;
 /// Port where a client agent serves the configuration of Envoy with TLS.
 pub const PORT_GRPC_TLS: u16 = 8503;
+/// Port of a node that leads to [`PORT_SERF_LAN`] of its server.
+///
+/// The two must differ. A node masquerades the datagrams of a pod with their source port, and its
+/// connection tracking then sends all later datagrams of that peer to the same pod, even after the
+/// pod was replaced. Network plugins only clear the entries whose destination is a host port.
+pub const HOST_PORT_SERVER: u16 = 9301;
+/// The same for its client agent.
+pub const HOST_PORT_CLIENT: u16 = 9311;

@@ -172,8 +172,10 @@ pub struct IssuerRef {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TlsSecrets {
     /// Secret of the servers. The certificate must be valid for `server.<datacenter>.<domain>`.
+    /// Required unless the cluster has `spec.externalServers`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
-    pub server: String,
+    pub server: Option<String>,
     /// Secret of the client agents.
     #[schemars(length(min = 1))]
     pub client: String,

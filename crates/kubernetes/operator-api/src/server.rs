@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::validation::rules;
-use super::{ExtraConfig, PodTemplate, Resources};
+use super::{AgentNetwork, ExtraConfig, PodTemplate, Resources};
 
 /// Servers.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -24,6 +24,9 @@ pub struct Server {
     pub resources: Resources,
     /// Distribution of the servers over nodes.
     pub spread: Spread,
+    /// Addresses that all agents advertise. With `HostPort`, machines can join without routes to
+    /// pods, and each server needs a separate node.
+    pub network: AgentNetwork,
     /// Additional settings for the servers, in the format of the agent's configuration.
     pub extra_config: ExtraConfig,
     /// Changes to the pod template of the servers.
@@ -87,6 +90,7 @@ impl Default for Server {
             storage: Storage::default(),
             resources: Self::default_resources(),
             spread: Spread::default(),
+            network: AgentNetwork::default(),
             extra_config: ExtraConfig::default(),
             pod_template: PodTemplate::default(),
         }

@@ -12,7 +12,7 @@ pub struct ConsulClusterStatus {
     /// Summary: Pending, Bootstrapping, Running, Degraded, Updating, Scaling, Recovering,
     /// Restoring, QuorumLost, Hibernated, Paused, Failed or Deleting.
     pub phase: String,
-    /// Pod of the leader. Absent if there is no leader.
+    /// Pod of the leader, or its address if the servers run elsewhere. Absent if there is no leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
     /// Number of voting servers.

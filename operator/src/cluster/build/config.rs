@@ -101,6 +101,10 @@ pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     settings.insert("ui_config".to_owned(), json!({"enabled": true}));
     settings.insert("performance".to_owned(), json!({"raft_multiplier": 1}));
     settings.extend(spec.agentless.sections().map(|it| (it.to_owned(), json!({"enabled": true}))));
+    if spec.advertises_nodes() {
+        // Machines get their certificates with the tokens of their nodes.
+        settings.insert("auto_encrypt".to_owned(), json!({"allow_tls": true}));
+    }
     let primary = spec.federation.cluster.iter().map(|other| Names::from(other).join());
     let others: Vec<String> = primary.chain(spec.federation.join.iter().cloned()).collect();
     if !others.is_empty() {
@@ -208,7 +212,7 @@ fn common(names: &Names, spec: &ConsulClusterSpec) -> Map<String, Value> {
     if spec.tls.http.has_https() {
         ports["https"] = PORT_HTTPS.into();
     }
-    let mut join = vec![names.join()];
+    let mut join = spec.external_servers.as_ref().map_or_else(|| vec![names.join()], |it| it.join.clone());
     join.extend(spec.join.iter().cloned());
     let settings = json!({
         "datacenter": spec.datacenter,

@@ -88,6 +88,10 @@ pub fn build(input: &Input<'_>) -> Objects {
         _ if manual => {}
         _ => objects.unwanted.push(("v1".to_owned(), "ConfigMap".to_owned(), names.snippet())),
     }
+    if !spec.has_servers() {
+        // They do not become unwanted: no spec may delete the objects of servers.
+        objects.desired.retain(|object| !belongs_to_servers(object));
+    }
     let owner = input.cluster.controller_owner_ref(&());
     for object in &mut objects.desired {
         inherit(object, &spec.inherited_metadata);
@@ -95,6 +99,13 @@ pub fn build(input: &Input<'_>) -> Objects {
         object["metadata"]["ownerReferences"] = to_json(&[&owner]);
     }
     objects
+}
+
+/// Returns whether only servers need an object. The `NetworkPolicy` has their label, but protects
+/// all agents.
+fn belongs_to_servers(object: &Value) -> bool {
+    object["metadata"]["labels"]["app.kubernetes.io/component"] == "server"
+        && object["kind"] != "NetworkPolicy"
 }
 
 /// Adds the user's labels and annotations, also to pods. Those of the operator take precedence.

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use operator_api::names::{
-    AGENT_CONTAINER, CONFIG_HASH, Names, PORT_DNS, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN,
+    AGENT_CONTAINER, CONFIG_HASH, HOST_PORT_CLIENT, HOST_PORT_SERVER, PORT_SERF_WAN, Names, PORT_DNS, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN,
 };
 use operator_api::objects::{
     USER, container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount,
@@ -25,6 +25,10 @@ use super::config::{TLS_DIR, restart_hash};
 use super::input::{Defaults, Input};
 use super::trust;
 
+/// Argument with which an agent advertises the address of its pod.
+const ADVERTISE_POD: &str = "-advertise=$(POD_IP)";
+/// Annotation of a pod template with the hash of the gossip key.
+const KEY_HASH: &str = "concord.dev/gossip-key-hash";
 /// Data directory of an agent.
 const DATA_DIR: &str = "/consul/data";
 /// Time in seconds for which a stopping server keeps serving requests before it transfers
@@ -40,6 +44,16 @@ pub fn server(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
     let (names, spec) = (&input.names, input.spec());
     let resources = spec.server.resources.or(&Server::default_resources());
     let mut container = agent(input, resources, "metadata.name", mount("data", DATA_DIR));
+    if spec.advertises_nodes() {
+        // Other datacenters and peers keep using the pod. The servers of this datacenter join the
+        // WAN pool over TCP, at the addresses of the LAN pool.
+        container.args.get_or_insert_default().push("-advertise-wan=$(POD_IP)".to_owned());
+        let wan = container_port("serf-wan-tcp", PORT_SERF_WAN, Some("TCP"));
+        container.ports.get_or_insert_default().push(wan);
+        forward(&mut container, PORT_SERF_WAN, PORT_SERF_WAN);
+        forward(&mut container, PORT_RPC, PORT_RPC);
+        advertise_node(&mut container, HOST_PORT_SERVER);
+    }
     let sleep = Some(SleepAction { seconds: SERVER_DRAIN_SECONDS });
     let pre_stop = Some(LifecycleHandler { sleep, ..Default::default() });
     container.lifecycle = Some(Lifecycle { pre_stop, ..Default::default() });
@@ -68,7 +82,10 @@ pub fn client(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
         ClientData::HostPath => true,
     };
     let (data, data_mount) = if is_on_node {
-        let path = format!("/var/lib/concord/{}-{}", names.namespace, names.cluster);
+        // The data names the members to rejoin, which must not connect a later cluster of the same
+        // name with external servers.
+        let suffix = if spec.has_servers() { "" } else { "_external" };
+        let path = format!("/var/lib/concord/{}-{}{suffix}", names.namespace, names.cluster);
         (host_dir("data", &path), data_on_node())
     } else {
         (empty_dir("data", None), mount("data", DATA_DIR))
@@ -80,12 +97,12 @@ pub fn client(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
     let grace = operator_api::objects::env("CONCORD_RESTART_GRACE", "30s");
     container.env.get_or_insert_default().push(grace);
     if spec.client.network == ClientNetwork::HostPort {
-        for port in container.ports.iter_mut().flatten() {
-            if [spec.tls.http.simplest().1, PORT_DNS].map(i32::from).contains(&port.container_port)
-            {
-                port.host_port = Some(port.container_port);
-            }
+        for port in [spec.tls.http.simplest().1, PORT_DNS] {
+            forward(&mut container, port, port);
         }
+    }
+    if spec.advertises_nodes() && spec.client.network != ClientNetwork::HostNetwork {
+        advertise_node(&mut container, HOST_PORT_CLIENT);
     }
     let mut pod = pod(input, "client", container, Some(data));
     pod.init_containers = is_on_node.then(|| vec![prepare_data_dir(input)]);
@@ -99,7 +116,33 @@ pub fn client(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
         pod.dns_policy = some("ClusterFirstWithHostNet");
     }
     choose_client_nodes(&mut pod, spec);
-    template(names, "client", Some(settings), pod)
+    let mut template = template(names, "client", Some(settings), pod);
+    if let Some(keys) = input.secret_values.gossip.as_ref().filter(|_| !spec.has_servers()) {
+        // The operator does not change the keyring of external servers, so a key needs a restart.
+        let annotations = &mut template.metadata.get_or_insert_default().annotations;
+        let digest = model::hex(model::digest::sha256(&keys.primary));
+        annotations.get_or_insert_default().insert(KEY_HASH.to_owned(), digest);
+    }
+    template
+}
+
+/// Forwards a port of the node to a port of a container, with each of its protocols.
+fn forward(container: &mut Container, host_port: u16, target: u16) {
+    let ports = container.ports.iter_mut().flatten();
+    for port in ports.filter(|it| it.container_port == i32::from(target)) {
+        port.host_port = Some(host_port.into());
+    }
+}
+
+/// Lets an agent advertise a port of its node. This is part of the pod and not of the mounted
+/// settings, which older pods without that port read too.
+fn advertise_node(container: &mut Container, host_port: u16) {
+    forward(container, host_port, PORT_SERF_LAN);
+    container.env.get_or_insert_default().push(env_from_field("HOST_IP", "status.hostIP"));
+    let arguments = container.args.get_or_insert_default();
+    arguments.retain(|it| it != ADVERTISE_POD);
+    arguments.push("-advertise=$(HOST_IP)".to_owned());
+    arguments.push(format!("-serf-lan-advertised-port={host_port}"));
 }
 
 /// Restricts a pod to the nodes of the client agents.
@@ -193,7 +236,7 @@ fn agent(
     data: VolumeMount,
 ) -> Container {
     let arguments =
-        ["agent", "-config-dir=/consul/config", "-node=$(NODE_NAME)", "-advertise=$(POD_IP)"];
+        ["agent", "-config-dir=/consul/config", "-node=$(NODE_NAME)", ADVERTISE_POD];
     let ports = [
         ("dns", PORT_DNS, "UDP"),
         ("dns-tcp", PORT_DNS, "TCP"),

@@ -141,7 +141,7 @@ pub fn recovery(inputs: &PlanInputs<'_>) -> RaftRecovery {
         Some(format!(
             "{}@{}",
             pod.id.as_ref()?,
-            model::host_and_port(pod.address.as_ref()?, PORT_RPC)
+            model::host_and_port(pod.advertised()?, PORT_RPC)
         ))
     };
     let peers = survivors(inputs.observed, &inputs.plan_state.voters)
