@@ -64,7 +64,7 @@ cluster:
   name: consul
   # Spec of the cluster, see `kubectl explain consulcluster.spec`.
   # A new cluster has the defaults acl.enabled: true and tls.http: Both, and without any `acl` also
-  # acl.anonymous: Applications, unless it has `join`, `migration` or `federation`.
+  # acl.anonymous: Applications, unless it has `join`, `externalServers`, `migration` or `federation`.
   spec: {}
 
 # Exposes the web UI at /ui and the HTTP API of the cluster `cluster.name` outside of Kubernetes. Clients can do

@@ -69,7 +69,7 @@ securityContext: {{ mergeOverwrite $security .Values.operator.securityContext | 
 {{- $live = lookup "concord.dev/v1alpha1" "ConsulCluster" .Release.Namespace .Values.cluster.name }}
 {{- end }}
 {{- /* A cluster that joins others must have their settings. */}}
-{{- $isNew := not (or $live $spec.join $spec.migration $spec.federation) }}
+{{- $isNew := not (or $live $spec.join $spec.externalServers $spec.migration $spec.federation) }}
 {{- $acl := $spec.acl | default dict }}
 {{- if and (or $isNew (dig "spec" "acl" "enabled" false $live)) (not (hasKey $acl "enabled")) }}
 {{- if not (omit $acl "onlyIfNew") }}

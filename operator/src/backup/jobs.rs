@@ -21,8 +21,8 @@ use crate::kubernetes::adoption::is_owned;
 use crate::kubernetes::api_error::{error_message, is_final};
 use crate::kubernetes::diagnosis::explain;
 use crate::kubernetes::lookup::Lookup as _;
-use crate::resources::access::AccessError;
 use crate::resources::ResourceContext;
+use crate::resources::access::AccessError;
 use crate::resources::context::{NamespacedResource, run_controller};
 use crate::resources::once::{self, Origin};
 

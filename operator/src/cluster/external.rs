@@ -59,16 +59,27 @@ pub fn validate(spec: &ConsulClusterSpec) -> Vec<String> {
     ];
     let needed = [
         ("client.enabled", !spec.client.enabled),
-        ("gossip.secretRef with their key", spec.gossip.encrypted && spec.gossip.secret_ref.is_none()),
-        ("tls.mode Secret or CertManager with their CA, or None", spec.tls.mode == TlsMode::OperatorManaged),
+        (
+            "gossip.secretRef with their key",
+            spec.gossip.encrypted && spec.gossip.secret_ref.is_none(),
+        ),
+        (
+            "tls.mode Secret or CertManager with their CA, or None",
+            spec.tls.mode == TlsMode::OperatorManaged,
+        ),
         ("acl.agentToken with one of their tokens", acl.enabled && acl.agent_token.is_none()),
-        ("acl.dnsToken.secretRef with one of their tokens", acl.dns_token.as_ref().is_some_and(|it| it.secret_ref.is_none())),
+        (
+            "acl.dnsToken.secretRef with one of their tokens",
+            acl.dns_token.as_ref().is_some_and(|it| it.secret_ref.is_none()),
+        ),
     ];
     let unused = of_servers.iter().filter(|(_, is_set)| *is_set).map(|(field, _)| {
         format!("spec.{field} needs servers that the operator manages: remove it, and configure the external servers instead")
     });
     let missing = needed.iter().filter(|(_, is_missing)| *is_missing);
-    unused.chain(missing.map(|(field, _)| format!("spec.externalServers needs spec.{field}"))).collect()
+    unused
+        .chain(missing.map(|(field, _)| format!("spec.externalServers needs spec.{field}")))
+        .collect()
 }
 
 /// Returns an error if servers or volumes of an earlier cluster with this name remain. Their Secrets
@@ -100,7 +111,11 @@ pub fn refuse(names: &Names, request: &Request, now: i64) -> RequestResult {
 ///
 /// # Errors
 /// Returns the message for the status if none of them reaches a leader.
-pub async fn observe(cluster: &ConsulCluster, access: &Access, in_use: &InUse) -> Result<Report, String> {
+pub async fn observe(
+    cluster: &ConsulCluster,
+    access: &Access,
+    in_use: &InUse,
+) -> Result<Report, String> {
     let mark = Names::of(cluster).mark();
     let mut result = Err("no client agent runs".to_owned());
     for (address, node) in access.nodes.iter().take(ATTEMPTS_MAX) {
@@ -109,7 +124,9 @@ pub async fn observe(cluster: &ConsulCluster, access: &Access, in_use: &InUse) -
             Ok(report) => result = Ok(report),
             Err(error) if result.is_err() => {
                 let error = error.to_string();
-                result = Err(format!("the client agent on {node} reaches no leader ({error:.300}): check the servers, spec.externalServers.join, spec.datacenter, the gossip key and the certificates; its log has details"));
+                result = Err(format!(
+                    "the client agent on {node} reaches no leader ({error:.300}): check the servers, spec.externalServers.join, spec.datacenter, the gossip key and the certificates; its log has details"
+                ));
             }
             Err(_) => {}
         }
@@ -117,20 +134,29 @@ pub async fn observe(cluster: &ConsulCluster, access: &Access, in_use: &InUse) -
     result
 }
 
-async fn ask(access: &Access, address: &str, node: &str, mark: &str, in_use: &InUse) -> anyhow::Result<Report> {
+async fn ask(
+    access: &Access,
+    address: &str,
+    node: &str,
+    mark: &str,
+    in_use: &InUse,
+) -> anyhow::Result<Report> {
     let client = client_of(address, access)?.with_timeout(RESPONSE_MAX);
     let leader = client.leader().await?;
     anyhow::ensure!(!leader.is_empty(), "the servers have none");
     let voters = client.peers().await?.iter().map(|it| it.parse()).collect::<Result<_, _>>()?;
     let tokens = check_tokens(&client, in_use).await;
-    let client = client.with_token(&in_use.agent.as_deref().map_or_else(Token::default, Token::new))?;
+    let client =
+        client.with_token(&in_use.agent.as_deref().map_or_else(Token::default, Token::new))?;
     // The leader adds each member to the catalog, but only the agent itself writes the metadata.
     let is_marked = |found: &model::NodeServices| {
         found.node.meta.as_ref().and_then(|it| it.get(CLUSTER_META)).is_some_and(|it| it == mark)
     };
     let registration = match client.node(node, &QueryOptions::default()).await {
         Ok(found) if found.rows.as_ref().is_some_and(is_marked) => Ok(()),
-        Ok(_) => Err(format!("{node} has not registered itself: if the servers have ACLs, spec.acl.agentToken needs node:write on all nodes of Kubernetes")),
+        Ok(_) => Err(format!(
+            "{node} has not registered itself: if the servers have ACLs, spec.acl.agentToken needs node:write on all nodes of Kubernetes"
+        )),
         Err(error) => Err(format!("cannot read the node {node}: {:.300}", error.to_string())),
     };
     Ok(Report { leader: leader.parse()?, voters, tokens, registration })
@@ -141,7 +167,9 @@ async fn check_tokens(client: &Client, in_use: &InUse) -> Result<(), (&'static s
         let Some(secret) = secret else { continue };
         let suits = acl::suits_nodes(client, &Token::new(secret)).await;
         if !suits.map_err(|error| ("RequestFailed", format!("{:.300}", error.to_string())))? {
-            let message = format!("spec.acl.{field} names no token of the external servers, or one with access to ACLs, which all nodes get: store another one");
+            let message = format!(
+                "spec.acl.{field} names no token of the external servers, or one with access to ACLs, which all nodes get: store another one"
+            );
             return Err(("UnsuitableToken", message));
         }
     }

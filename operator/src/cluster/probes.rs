@@ -33,7 +33,9 @@ pub async fn lookup_failure(
     external: Option<&external::Report>,
 ) -> Option<String> {
     const KEY: &str = "lookup";
-    if external.is_none() && observed.pods.iter().all(|pod| !pod.ready) || cluster.seeding().is_some() {
+    if external.is_none() && observed.pods.iter().all(|pod| !pod.ready)
+        || cluster.seeding().is_some()
+    {
         return Some("no server answers DNS queries".to_owned());
     }
     if context.is_due(KEY, cluster, LOOKUP_INTERVAL) {

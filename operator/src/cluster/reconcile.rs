@@ -8,7 +8,9 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Resource, ResourceExt};
 use operator_api::names::{MANAGER, Names};
 use operator_api::status::RequestResult;
-use operator_api::{ClientData, Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, TlsMode};
+use operator_api::{
+    ClientData, Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, TlsMode,
+};
 use serde_json::json;
 
 use crate::cluster::act::act;
@@ -65,7 +67,8 @@ pub async fn reconcile(
             None
         }
     };
-    let stored = Box::pin(ensure_secrets(context, cluster, request.as_ref(), &mut outcome, now)).await?;
+    let stored =
+        Box::pin(ensure_secrets(context, cluster, request.as_ref(), &mut outcome, now)).await?;
     let access = &Access::of(&context.client, cluster, &stored.secret_values.management).await?;
     let mut observed = Box::pin(fetch(&context.client, &context.ids, &names, access)).await?;
     let plan_state = plan_state.revised(&observed);
@@ -480,7 +483,8 @@ async fn measure(
         && dns.core_dns.mode == CoreDnsMode::Patch
         && outcome.not_permitted.is_none()
     {
-        let failure = probes::lookup_failure(context, cluster, observed, outcome.external_report()).await;
+        let failure =
+            probes::lookup_failure(context, cluster, observed, outcome.external_report()).await;
         outcome.lookup = Some(failure.map_or(Ok(()), Err));
     }
     Ok(())

@@ -122,7 +122,11 @@ pub fn status(
         absent_proxies: outcome.absent_proxies,
         certificates_expire: outcome.valid_certificates().map(|it| time_text(it.expires())),
         gossip_key_since: outcome.gossip_since.clone(),
-        servers_ready: if spec.has_servers() { format!("{}/{}", observed.healthy_count(), spec.server.replicas) } else { "external".to_owned() },
+        servers_ready: if spec.has_servers() {
+            format!("{}/{}", observed.healthy_count(), spec.server.replicas)
+        } else {
+            "external".to_owned()
+        },
         clients_ready: if spec.client.enabled {
             format!("{}/{}", observed.clients.ready, observed.clients.desired)
         } else {
@@ -138,7 +142,11 @@ pub fn status(
             .cloned()
             .collect(),
         endpoints: Endpoints {
-            http: address(if spec.has_servers() { names.http_service() } else { names.agent_service() }),
+            http: address(if spec.has_servers() {
+                names.http_service()
+            } else {
+                names.agent_service()
+            }),
             agent: spec.client.enabled.then(|| address(names.agent_service())),
             dns: observed.dns_address.clone().filter(|_| spec.dns.service.enabled),
         },
@@ -435,7 +443,9 @@ impl StatusInputs<'_> {
                 )
             }
             Some(left) => (false, "AsPlanned", format!("failure tolerance: {left}")),
-            None if is_external => (false, "AsPlanned", "the external servers have a leader".to_owned()),
+            None if is_external => {
+                (false, "AsPlanned", "the external servers have a leader".to_owned())
+            }
             None => (!self.cluster.spec.hibernate, "NoLeader", NO_REPORT.to_owned()),
         }
     }

@@ -65,7 +65,9 @@ pub fn validate(cluster: &ConsulCluster) -> Vec<String> {
             problems.push(format!("spec.networkPolicy would block the agents of spec.{field}: list them in spec.networkPolicy.agents"));
         }
     }
-    if spec.server.network == AgentNetwork::HostPort && spec.client.network == ClientNetwork::HostNetwork {
+    if spec.server.network == AgentNetwork::HostPort
+        && spec.client.network == ClientNetwork::HostNetwork
+    {
         problems.push("spec.server.network: HostPort cannot be combined with spec.client.network: HostNetwork, because a server could receive the gossip of the client agent on its node: use HostPort for both".to_owned());
     }
     let names = Names::of(cluster);

@@ -152,7 +152,12 @@ async fn decide(
                 view,
             )
         }
-        Err(text) if matches!(consul, Err(access::AccessError::NotPermitted(_) | access::AccessError::ExternalServers(_))) => {
+        Err(text)
+            if matches!(
+                consul,
+                Err(access::AccessError::NotPermitted(_) | access::AccessError::ExternalServers(_))
+            ) =>
+        {
             Next::Fail(text.clone())
         }
         Err(text) => Next::Wait(text.clone()),

@@ -33,7 +33,9 @@ pub enum AccessError {
     #[error("no server of the ConsulCluster {0} is ready")]
     NoServer(String),
     /// The task needs servers that the operator manages.
-    #[error("the ConsulCluster {0} has spec.externalServers, which the operator does not manage: do this where the servers run")]
+    #[error(
+        "the ConsulCluster {0} has spec.externalServers, which the operator does not manage: do this where the servers run"
+    )]
     ExternalServers(String),
     /// The cluster has no data yet.
     #[error("the ConsulCluster {0} waits for a backup")]
@@ -103,7 +105,11 @@ pub async fn connect_to_manage(
     connect(cluster, resources, namespace).await
 }
 
-async fn find(kube: &kube::Client, namespace: &str, name: &str) -> Result<ConsulCluster, AccessError> {
+async fn find(
+    kube: &kube::Client,
+    namespace: &str,
+    name: &str,
+) -> Result<ConsulCluster, AccessError> {
     let clusters: Api<ConsulCluster> = Api::namespaced(kube.clone(), namespace);
     clusters.find(name).await?.ok_or_else(|| AccessError::NoCluster(name.to_owned()))
 }
@@ -117,12 +123,13 @@ async fn ready_server(
     if cluster.seeding().is_some() {
         return Err(AccessError::Seeding(name.to_owned()));
     }
-    Access::of(kube, cluster, &Token::default()).await?.ready_server().map_err(|error| match error
-    {
-        ConnectError::NoServer(_) | ConnectError::UnknownServer(_) => {
-            AccessError::NoServer(name.to_owned())
-        }
-        ConnectError::Kube(error) => error.into(),
-        ConnectError::Address(error) => error.into(),
-    })
+    Access::of(kube, cluster, &Token::default()).await?.ready_server().map_err(
+        |error| match error {
+            ConnectError::NoServer(_) | ConnectError::UnknownServer(_) => {
+                AccessError::NoServer(name.to_owned())
+            }
+            ConnectError::Kube(error) => error.into(),
+            ConnectError::Address(error) => error.into(),
+        },
+    )
 }

@@ -18,7 +18,8 @@ impl Store<'_> {
         stored: &mut StoredSecrets,
     ) -> Result<(), SecretError> {
         let StoredSecrets { secret_values: values, rejected, .. } = stored;
-        let mut or_previous = |new: Result<String, SecretError>, old: Option<&str>| match (new, old) {
+        let mut or_previous = |new: Result<String, SecretError>, old: Option<&str>| match (new, old)
+        {
             (Err(error), Some(old)) if error.needs_user_action() => {
                 rejected.push(error.to_string());
                 Ok(old.to_owned())
@@ -37,7 +38,8 @@ impl Store<'_> {
         }
         if let Some(from) = spec.acl.dns_token.as_ref().and_then(|it| it.secret_ref.as_ref()) {
             let old = in_use.dns.as_deref();
-            values.dns = Some(Token::new(or_previous(self.checked(cluster, from, old).await, old)?));
+            values.dns =
+                Some(Token::new(or_previous(self.checked(cluster, from, old).await, old)?));
         }
         Ok(())
     }

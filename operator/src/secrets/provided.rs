@@ -156,7 +156,9 @@ impl Store<'_> {
         let for_https = |it: Certificates| match cluster.spec.tls.http {
             HttpMode::Plain => Ok(it),
             HttpMode::Both if cluster.spec.has_servers() => Ok(it),
-            HttpMode::Both | HttpMode::Only => it.check_client_name(&self.names.agent_host()).map(|()| it),
+            HttpMode::Both | HttpMode::Only => {
+                it.check_client_name(&self.names.agent_host()).map(|()| it)
+            }
         };
         match (
             provided.validate_after(&mounted, &name, now).and_then(for_https),
@@ -235,7 +237,7 @@ mod tests {
                 leaf.pem(),
                 key.serialize_pem(),
             ]);
-            Pair { server: (String::new(), files.collect()), client: None }
+            Pair { server: Some((String::new(), files.collect())), client: None }
         };
         let both = || expired.pem() + &good.pem();
         let steps = [
@@ -252,7 +254,7 @@ mod tests {
 
     #[test]
     fn a_new_authority_is_trusted_before_it_is_used() {
-        let pair = |data: Data| Pair { server: (String::new(), data), client: None };
+        let pair = |data: Data| Pair { server: Some((String::new(), data)), client: None };
         let of = |name: &str| pair(FILES.map(|it| (it.to_owned(), format!("{name}\n"))).into());
         let (issued, mut mounted) = (of("new"), of("old"));
         for (now, trusted, used) in [
@@ -264,7 +266,7 @@ mod tests {
         ] {
             mounted = pair(issued.next_after(&mounted, now).remove(0));
             assert_eq!(
-                FILES.map(|it| mounted.server.1[it].as_str()),
+                FILES.map(|it| mounted.server.as_ref().unwrap().1[it].as_str()),
                 [trusted, used, used],
                 "{now}"
             );

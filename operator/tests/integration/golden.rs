@@ -220,3 +220,52 @@ fn the_paths_of_the_operator_cannot_be_blocked() {
     assert!(problems("client", "/v1/agent").contains("/v1/agent/version"));
     assert_eq!(problems("server", "/v1/event") + &problems("client", "/v1/operator"), "");
 }
+
+#[test]
+fn gossip_is_forwarded_from_another_port_of_the_node() {
+    let objects = built("{server: {network: HostPort}, acl: {enabled: true}}", None).desired;
+    for (kind, gossip, others) in
+        [("StatefulSet", 9301, &[(8300, 8300), (8302, 8302)][..]), ("DaemonSet", 9311, &[])]
+    {
+        let workload = objects.iter().find(|it| it["kind"] == kind).expect("a workload");
+        let agent = &workload["spec"]["template"]["spec"]["containers"][0];
+        let ports = agent["ports"].as_array().expect("ports").iter();
+        let forwarded =
+            ports.filter_map(|it| it["hostPort"].as_u64().zip(it["containerPort"].as_u64()));
+        assert_eq!(Vec::from_iter(forwarded), [&[(gossip, 8301); 2][..], others].concat());
+        let arguments = agent["args"].to_string();
+        assert!(arguments.contains(&format!("-serf-lan-advertised-port={gossip}")), "{arguments}");
+        assert!(
+            arguments.contains("-advertise=$(HOST_IP)")
+                && !arguments.contains("-advertise=$(POD_IP)")
+        );
+    }
+}
+
+#[test]
+fn external_servers_get_no_objects() {
+    let spec = "{externalServers: {join: [a]}, gossip: {secretRef: {name: a, key: b}}, \
+        tls: {mode: CertManager, issuerRef: {name: a}}, acl: {enabled: true, agentToken: {name: a, key: c}}, \
+        networkPolicy: {enabled: true, agents: [{cidr: 10.0.0.0/8}]}}";
+    assert_eq!(validate(&cluster(spec)), [""; 0]);
+    let objects = built(spec, None);
+    let name = |it: &Value| format!("{}/{}", it["kind"], it["metadata"]["name"]).replace('"', "");
+    assert_eq!(
+        Vec::from_iter(objects.desired.iter().map(name)).join(" "),
+        "NetworkPolicy/consul Service/consul-dns Service/consul-agent ServiceAccount/consul-client \
+         ConfigMap/consul-client Secret/consul-client-settings Certificate/consul-client-tls DaemonSet/consul-client"
+    );
+    assert!(objects.unwanted.iter().all(|(_, kind, _)| kind != "StatefulSet"));
+    let wrong = "{externalServers: {join: [a]}, server: {replicas: 5}, acl: {enabled: true, anonymous: None}, networkPolicy: {enabled: true}}";
+    let problems = validate(&cluster(wrong)).join("; ");
+    for field in [
+        "server ",
+        "acl.anonymous",
+        "acl.agentToken",
+        "gossip.secretRef",
+        "tls.mode",
+        "networkPolicy.agents",
+    ] {
+        assert!(problems.contains(&format!("spec.{field}")), "{field}: {problems}");
+    }
+}

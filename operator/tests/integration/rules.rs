@@ -289,3 +289,36 @@ fn security_settings_without_an_effect_are_refused() {
     refused(cluster("{networkPolicy: {clients: [{}]}}").validate_cel(), "either cidr or labels");
     refused(cluster("{tls: {mode: None, http: Only}}").validate_cel(), "needs certificates");
 }
+
+#[test]
+fn host_ports_need_all_protections() {
+    let with = |rest: &str| format!("{{server: {{network: HostPort}}, {rest}}}");
+    change_accepted("{}", &with("acl: {enabled: true}"));
+    for open in [
+        "acl: {}",
+        "acl: {enabled: true, defaultPolicy: allow}",
+        "acl: {enabled: true}, tls: {mode: None}",
+        "acl: {enabled: true}, gossip: {encrypted: false}",
+    ] {
+        refused(cluster(&with(open)).validate_cel(), "opens the servers");
+    }
+}
+
+#[test]
+fn servers_stay_external_or_managed() {
+    let external = "{externalServers: {join: [a]}}";
+    change_refused("{}", external, "cannot be added or removed");
+    change_refused(external, "{}", "cannot be added or removed");
+    change_accepted(
+        external,
+        "{externalServers: {join: [b]}, tls: {mode: Secret, secrets: {client: c}}}",
+    );
+    refused(
+        cluster("{tls: {mode: Secret, secrets: {client: c}}}").validate_cel(),
+        "secrets.server",
+    );
+    refused(
+        cluster("{externalServers: {join: [a]}, mesh: {enabled: true}}").validate_cel(),
+        "spec.mesh",
+    );
+}

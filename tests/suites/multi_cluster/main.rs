@@ -10,6 +10,7 @@ mod drills;
 mod exports;
 #[path = "../kubernetes/kubectl.rs"]
 mod kubectl;
+mod machines;
 mod scale;
 mod side;
 mod traffic;
@@ -31,6 +32,8 @@ const CASES: &[Case] = &[
     ("drill_of_replaced_servers", drills::servers_replaced),
     ("drill_of_rotated_cas", drills::authorities_rotated),
     ("drill_of_a_dead_cluster", drills::cluster_dead),
+    ("a_machine_joins_without_routes_to_pods", machines::join),
+    ("client_agents_use_a_server_on_a_machine", machines::external_server),
     ("scale_of_a_thousand_exports", scale::run),
 ];
 

@@ -12,6 +12,7 @@ mod declared;
 mod kubectl_plugin;
 mod kubelet;
 mod leader_election;
+mod machines;
 mod mesh_access;
 mod mistakes;
 mod operations;
@@ -81,6 +82,9 @@ const CASES: &[Case] = &[
     ("operations_are_done_once_and_recorded", operations::one_shots),
     ("a_lost_server_is_removed_and_leaves", operations::lost_server),
     ("of_two_operators_one_works", leader_election::one_works),
+    ("external_servers_are_observed_but_not_managed", machines::external_servers),
+    ("external_servers_do_not_replace_retained_data", machines::retained_data),
+    ("a_machine_gets_a_token_for_its_node_only", machines::join_config),
     ("the_plug_in_manages_a_cluster", kubectl_plugin::plugin),
     ("a_peering_is_created_and_repaired", peering::lifecycle),
     ("a_peering_leaves_foreign_objects_alone", peering::foreign),

@@ -62,6 +62,7 @@ fn on_kubernetes(options: &Options, log: &Log) -> Result<()> {
     let _only_one = lock(&layouts[0])?;
     super::check_machine()?;
     super::install_packages()?;
+    debian::install(&[("dig", "bind9-dnsutils"), ("jq", "jq")])?;
     let build =
         if options.release { image::build_for_measurements } else { image::build_for_tests };
     let archive = step("programs and their image", || build(log))?;

@@ -136,11 +136,14 @@ impl Identity {
 
     /// Checks that servers with the CAs of the other identity accept this certificate.
     fn check_trusted_by(&self, server: &Self, name: &str, now: i64) -> Result<(), Invalid> {
-        WebPkiClientVerifier::builder_with_provider(server.roots.clone(), Arc::new(default_provider()))
-            .build()
-            .map_err(|_| server.invalid(Defect::Malformed(AUTHORITIES)))?
-            .verify_client_cert(&self.leaf, &self.intermediates, unix_time(now))
-            .map_err(|error| self.refused_by(server, name, error))?;
+        WebPkiClientVerifier::builder_with_provider(
+            server.roots.clone(),
+            Arc::new(default_provider()),
+        )
+        .build()
+        .map_err(|_| server.invalid(Defect::Malformed(AUTHORITIES)))?
+        .verify_client_cert(&self.leaf, &self.intermediates, unix_time(now))
+        .map_err(|error| self.refused_by(server, name, error))?;
         Ok(())
     }
 

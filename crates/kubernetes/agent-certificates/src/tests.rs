@@ -29,7 +29,12 @@ fn secret(by: &Authority, trusted: &[&Authority], change: fn(&mut CertificatePar
 }
 
 fn check(server: &Data, client: &Data) -> Result<Certificates, Invalid> {
-    Certificates::new(Some(Identity::parse("s", server)?), Some(Identity::parse("c", client)?), NAME, NOW)
+    Certificates::new(
+        Some(Identity::parse("s", server)?),
+        Some(Identity::parse("c", client)?),
+        NAME,
+        NOW,
+    )
 }
 
 #[test]

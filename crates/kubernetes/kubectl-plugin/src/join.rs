@@ -82,7 +82,10 @@ pub(crate) async fn write(cluster: &Cluster, machine: &Machine) -> Result<String
     let (spec, names) = (&cluster.resource.spec, Names::of(&cluster.resource));
     let name = &cluster.name;
     ensure!(spec.has_servers(), "{name} has spec.externalServers: do this where the servers run");
-    ensure!(spec.advertises_nodes(), "machines cannot reach the agents of {name}: set spec.server.network to HostPort");
+    ensure!(
+        spec.advertises_nodes(),
+        "machines cannot reach the agents of {name}: set spec.server.network to HostPort"
+    );
     let api: Api<Pod> = Api::namespaced(cluster.kube.clone(), &cluster.namespace);
     let mut pods = api.list(&ListParams::default().labels(&names.server_query())).await?.items;
     pods.extend(api.list(&ListParams::default().labels(&names.client_query())).await?.items);
@@ -100,7 +103,9 @@ pub(crate) async fn write(cluster: &Cluster, machine: &Machine) -> Result<String
     let settings = settings(spec, machine, join, &keys, &token);
     write_private(folder, SETTINGS_FILE, &format!("{settings:#}\n"))?;
     if spec.acl.dns_token.is_some() && !resolves_all(spec) {
-        eprintln!("warning: the machine does not get spec.acl.dnsToken.secretRef; set acl.tokens.dns there");
+        eprintln!(
+            "warning: the machine does not get spec.acl.dnsToken.secretRef; set acl.tokens.dns there"
+        );
     }
     Ok(format!(
         "Wrote {SETTINGS_FILE} and {CA_FILE} to {}. They contain secrets.\nCopy them to {} on the machine, and start its agent.\nTo revoke its token: kubectl delete consulacltoken {resource} -n {}\n",
@@ -130,11 +135,21 @@ fn addresses(pods: &[Pod]) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for pod in pods.iter().filter(is_ready) {
         all.push(node_endpoint(pod).with_context(|| {
-            format!("{} does not use host ports yet: wait until the cluster is ready", pod.name_any())
+            format!(
+                "{} does not use host ports yet: wait until the cluster is ready",
+                pod.name_any()
+            )
         })?);
     }
-    ensure!(all.iter().any(|(_, port)| *port == HOST_PORT_SERVER), "no server is ready: see `kubectl consul status`");
-    Ok(all.into_iter().take(ADDRESSES_MAX).map(|(ip, port)| model::host_and_port(ip, port)).collect())
+    ensure!(
+        all.iter().any(|(_, port)| *port == HOST_PORT_SERVER),
+        "no server is ready: see `kubectl consul status`"
+    );
+    Ok(all
+        .into_iter()
+        .take(ADDRESSES_MAX)
+        .map(|(ip, port)| model::host_and_port(ip, port))
+        .collect())
 }
 
 /// Returns whether the agents of a cluster have a token that finds all nodes and services in DNS.
@@ -145,7 +160,10 @@ fn resolves_all(spec: &ConsulClusterSpec) -> bool {
 /// Creates or updates the resource of a token, and returns its secret once the servers know it.
 async fn ensure_token(cluster: &Cluster, machine: &Machine, name: &str) -> Result<String> {
     let spec = &cluster.resource.spec;
-    let service = |name: &String| ServiceIdentity { service_name: name.clone(), datacenters: vec![spec.datacenter.clone()] };
+    let service = |name: &String| ServiceIdentity {
+        service_name: name.clone(),
+        datacenters: vec![spec.datacenter.clone()],
+    };
     let mut desired = ConsulACLTokenSpec {
         cluster: ClusterRef { name: Some(cluster.name.clone()), ..ClusterRef::default() },
         secret_name: None,
@@ -153,7 +171,10 @@ async fn ensure_token(cluster: &Cluster, machine: &Machine, name: &str) -> Resul
         policies: Vec::from_iter(resolves_all(spec).then(|| CATALOG_READ_POLICY.to_owned())),
         roles: Vec::new(),
         service_identities: machine.services.iter().map(service).collect(),
-        node_identities: vec![NodeIdentity { node_name: machine.node.clone(), datacenter: spec.datacenter.clone() }],
+        node_identities: vec![NodeIdentity {
+            node_name: machine.node.clone(),
+            datacenter: spec.datacenter.clone(),
+        }],
         local: false,
         sync_options: SyncOptions::default(),
     };
@@ -166,8 +187,14 @@ async fn ensure_token(cluster: &Cluster, machine: &Machine, name: &str) -> Resul
                 && old.spec.node_identities == desired.node_identities
                 && old.spec.roles.is_empty()
                 && old.spec.policies.iter().all(|it| it == CATALOG_READ_POLICY);
-            ensure!(is_plain, "the ConsulACLToken {name} has other permissions than those of this machine: delete it, or choose another name");
-            ensure!(old.metadata.deletion_timestamp.is_none(), "the ConsulACLToken {name} is being deleted: try again later");
+            ensure!(
+                is_plain,
+                "the ConsulACLToken {name} has other permissions than those of this machine: delete it, or choose another name"
+            );
+            ensure!(
+                old.metadata.deletion_timestamp.is_none(),
+                "the ConsulACLToken {name} is being deleted: try again later"
+            );
             if machine.services.is_empty() {
                 desired.service_identities.clone_from(&old.spec.service_identities);
             }
@@ -204,7 +231,13 @@ async fn secret(cluster: &Cluster, name: &str, key: &str) -> Result<String> {
     Ok(String::from_utf8(bytes.with_context(|| format!("the Secret {name} has no {key}"))?.0)?)
 }
 
-fn settings(spec: &ConsulClusterSpec, machine: &Machine, join: &[String], keys: &GossipKeys, token: &str) -> Value {
+fn settings(
+    spec: &ConsulClusterSpec,
+    machine: &Machine,
+    join: &[String],
+    keys: &GossipKeys,
+    token: &str,
+) -> Value {
     // Not the default token, which each process on the machine could use.
     let mut tokens = json!({"agent": token, "config_file_service_registration": token});
     if resolves_all(spec) {
@@ -236,7 +269,8 @@ fn write_private(folder: &Path, name: &str, text: &str) -> Result<()> {
     let path = folder.join(name);
     let write = || {
         DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
         // The file may have existed.
         file.set_permissions(Permissions::from_mode(0o600))?;
         file.write_all(text.as_bytes())
@@ -249,10 +283,13 @@ mod tests {
     use super::*;
 
     fn pod(host_port: Option<u16>, ready: &str) -> Pod {
-        let agent = json!({"name": "consul", "ports": [{"containerPort": 8301, "hostPort": host_port}]});
-        let status = json!({"hostIP": "fd00::1", "conditions": [{"type": "Ready", "status": ready}]});
+        let agent =
+            json!({"name": "consul", "ports": [{"containerPort": 8301, "hostPort": host_port}]});
+        let status =
+            json!({"hostIP": "fd00::1", "conditions": [{"type": "Ready", "status": ready}]});
         let spec = json!({"nodeName": "worker", "containers": [agent]});
-        serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": spec, "status": status})).unwrap()
+        serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": spec, "status": status}))
+            .unwrap()
     }
 
     #[test]

@@ -7,8 +7,8 @@ mod arguments;
 mod calls;
 mod cluster;
 mod convert;
-mod peer;
 mod join;
+mod peer;
 mod report;
 mod show;
 

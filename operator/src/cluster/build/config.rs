@@ -212,7 +212,8 @@ fn common(names: &Names, spec: &ConsulClusterSpec) -> Map<String, Value> {
     if spec.tls.http.has_https() {
         ports["https"] = PORT_HTTPS.into();
     }
-    let mut join = spec.external_servers.as_ref().map_or_else(|| vec![names.join()], |it| it.join.clone());
+    let mut join =
+        spec.external_servers.as_ref().map_or_else(|| vec![names.join()], |it| it.join.clone());
     join.extend(spec.join.iter().cloned());
     let settings = json!({
         "datacenter": spec.datacenter,

@@ -8,7 +8,8 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use operator_api::names::{
-    AGENT_CONTAINER, CONFIG_HASH, HOST_PORT_CLIENT, HOST_PORT_SERVER, PORT_SERF_WAN, Names, PORT_DNS, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN,
+    AGENT_CONTAINER, CONFIG_HASH, HOST_PORT_CLIENT, HOST_PORT_SERVER, Names, PORT_DNS, PORT_HTTPS,
+    PORT_RPC, PORT_SERF_LAN, PORT_SERF_WAN,
 };
 use operator_api::objects::{
     USER, container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount,
@@ -235,8 +236,7 @@ fn agent(
     node_name_field: &str,
     data: VolumeMount,
 ) -> Container {
-    let arguments =
-        ["agent", "-config-dir=/consul/config", "-node=$(NODE_NAME)", ADVERTISE_POD];
+    let arguments = ["agent", "-config-dir=/consul/config", "-node=$(NODE_NAME)", ADVERTISE_POD];
     let ports = [
         ("dns", PORT_DNS, "UDP"),
         ("dns-tcp", PORT_DNS, "TCP"),

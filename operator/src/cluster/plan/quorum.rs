@@ -138,11 +138,7 @@ pub fn recovery(inputs: &PlanInputs<'_>) -> RaftRecovery {
     // A server applies each ID once, and users can repeat the ID of a request.
     let id = time_text(inputs.now);
     let peer = |pod: &ServerPod| {
-        Some(format!(
-            "{}@{}",
-            pod.id.as_ref()?,
-            model::host_and_port(pod.advertised()?, PORT_RPC)
-        ))
+        Some(format!("{}@{}", pod.id.as_ref()?, model::host_and_port(pod.advertised()?, PORT_RPC)))
     };
     let peers = survivors(inputs.observed, &inputs.plan_state.voters)
         .into_iter()

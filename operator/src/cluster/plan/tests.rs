@@ -557,3 +557,12 @@ fn a_recovery_that_loses_another_server_starts_again() {
     views[1].0 = OwnView::Empty;
     assert_eq!(next(&views, first).recovery.unwrap().peers, ["id-0@10.0.0.0:8300"]);
 }
+
+#[test]
+fn a_recovery_names_the_addresses_that_the_servers_advertise() {
+    let views = [OwnView::Leaderless, OwnView::Empty, OwnView::Empty];
+    let mut lost = leaderless(&views.map(|view| (view, "new")));
+    lost.pods[0].node_address = Some("192.0.2.1".to_owned());
+    let next = plan(&PlanSpec { has_restore: true, ..desired(3) }, &lost, &plan_state(3), NOW);
+    assert_eq!(next.plan_state.recovery.unwrap().peers, ["id-0@192.0.2.1:8300"]);
+}
