@@ -20,4 +20,5 @@ mod reads;
 mod replication;
 mod sessions;
 mod validity;
+mod views;
 mod writes;
