@@ -295,7 +295,7 @@ pub fn keep_instances(seed: u64, root: &Path) {
 }
 
 /// Restores an earlier state, to which the followers must return.
-fn restore(backup: state::Snapshot, slowness: u32) {
+pub fn restore(backup: state::Snapshot, slowness: u32) {
     let (leader, (done, mut result)) = (faults::leader(), tokio::sync::oneshot::channel());
     world::on_machine(leader, move || {
         if let Some(service) = world::with(|world| world.service(leader)) {

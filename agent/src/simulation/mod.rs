@@ -23,4 +23,5 @@ mod probes;
 mod run;
 mod servers;
 mod truth;
+mod views;
 mod world;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use fault_injection::InjectedBug;
 use rand::Rng as _;
 
-use super::{clients, disk, faults, forgetting, host, liveness, servers, world};
+use super::{clients, disk, faults, forgetting, host, liveness, servers, views, world};
 
 /// Minimum and maximum time with faults, and the time without faults after it.
 const FAULT_TIME: (u64, u64) = (5, 25);
@@ -93,6 +93,8 @@ fn simulate_liveness(seed: u64, bug: Option<InjectedBug>) -> Verdict {
             liveness::restart_during_lease(seed, root);
         } else if seed % 100 == 7 {
             liveness::restart_during_catch_up(seed, root);
+        } else if seed % 20 == 5 {
+            views::follow_changes(seed, root);
         } else if seed % 20 >= 17 {
             liveness::keep_instances(seed, root);
         } else {
@@ -240,6 +242,13 @@ fn a_majority_works_beside_broken_links_and_bad_disks() {
 #[test]
 fn shared_instances_keep_their_true_status_beside_faulty_servers() {
     for seed in [17, 97] {
+        assert_eq!(simulate_liveness(seed, None).broken, [""; 0], "seed {seed}");
+    }
+}
+
+#[test]
+fn views_equal_fresh_queries_through_faults_new_permissions_and_a_restore() {
+    for seed in [5, 25] {
         assert_eq!(simulate_liveness(seed, None).broken, [""; 0], "seed {seed}");
     }
 }

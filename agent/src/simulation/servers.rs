@@ -14,6 +14,7 @@ use raft::node::RaftNode;
 use raft::settings::RaftSettings;
 use rpc::directory::{Directory, KnownServer};
 use rpc::pool::ConnectionPool;
+use server::acl::{AclSettings, Guard};
 use server_runtime::RpcHandler;
 use server_runtime::membership::MembershipManager;
 use server_runtime::server::{Server, ServerConfig};
@@ -21,7 +22,7 @@ use server_runtime::sessions::SessionClocks;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{applications, disk, world};
+use super::{applications, disk, views, world};
 
 /// Interval of gossip updates, and time after which an unreachable server is marked as failed.
 const GOSSIP_INTERVAL: Duration = Duration::from_millis(500);
@@ -54,6 +55,8 @@ pub struct Plan {
     pub replica: Option<usize>,
     /// True if the servers take shared registrations and run their checks.
     pub shares_services: bool,
+    /// True if the servers have ACLs, and record results for comparison with views.
+    pub has_views: bool,
 }
 
 impl Plan {
@@ -66,6 +69,7 @@ impl Plan {
             trailing_logs: 50,
             replica: None,
             shares_services: false,
+            has_views: false,
         }
     }
 }
@@ -148,13 +152,19 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
         Ok(raft) => raft,
         Err(error) => return give_up(server, &format!("cannot start: {error}")),
     };
-    let config = ServerConfig {
+    let mut config = ServerConfig {
         sessions: SessionClocks::new(TTL_MIN).with_early_expiry(true),
         schedule: applications::schedule(&name_of(server), plan.shares_services),
         ..ServerConfig::unprotected("dc1")
     };
+    if plan.has_views {
+        config.guard = Guard::new(AclSettings { enabled: true, ..AclSettings::off() });
+    }
     let local = Server::new(config, raft.clone(), pool, directory);
     let local = Arc::new(local);
+    if plan.has_views {
+        tokio::spawn(views::serve(local.clone()));
+    }
     if plan.shares_services {
         tokio::spawn(applications::run_checks(server, name_of(server), local.clone()));
     }

@@ -12,7 +12,9 @@ use model::{AclLink, AclPolicy, AclToken, Blob, KvChange, KvVerb, Token};
 use serde_json::json;
 use server::acl::Caller;
 use server::endpoint;
-use server::request::{Action, Body, Consistency, Form, Page, Query, ReadOptions, Request, Response, Rows, Write};
+use server::request::{
+    Action, Body, Consistency, Form, Page, Query, ReadOptions, Request, Response, Rows, Write,
+};
 use server_runtime::Server;
 use state::{AclCommand, Command, View, Watches};
 use tokio::time::sleep;
@@ -47,7 +49,10 @@ thread_local! {
 fn queries() -> [(Query, Form); 2] {
     let (tags, near, meta) = Default::default();
     [
-        (Query::ServiceHealth { service: "rows".into(), tags, passing: true, near, meta }, Form::Rows),
+        (
+            Query::ServiceHealth { service: "rows".into(), tags, passing: true, near, meta },
+            Form::Rows,
+        ),
         (Query::KvList { prefix: "rows/".into(), times: false }, Form::Json),
     ]
 }
@@ -87,10 +92,18 @@ pub async fn serve(server: Arc<Server>) {
     let permit = async {
         while !HISTORY.with_borrow(|it| it.is_quiet) {
             let rules = RULES[rand::random_range(0..RULES.len())].to_owned();
-            let policy = AclPolicy { id: READER.into(), name: READER.into(), rules, ..AclPolicy::default() };
+            let policy =
+                AclPolicy { id: READER.into(), name: READER.into(), rules, ..AclPolicy::default() };
             let policies = vec![AclLink { id: READER.into(), name: String::new() }];
-            let token = AclToken { accessor_id: READER.into(), secret_id: Token::new(READER), policies, ..AclToken::default() };
-            for command in [AclCommand::PutPolicy(Box::new(policy)), AclCommand::PutToken(Box::new(token))] {
+            let token = AclToken {
+                accessor_id: READER.into(),
+                secret_id: Token::new(READER),
+                policies,
+                ..AclToken::default()
+            };
+            for command in
+                [AclCommand::PutPolicy(Box::new(policy)), AclCommand::PutToken(Box::new(token))]
+            {
                 // Only the leader succeeds.
                 drop(server.raft().propose(Command::Acl(command).encode().into()).await);
             }
@@ -105,7 +118,11 @@ async fn write(agent: Backend) {
         let row = rand::random_range(0..10);
         let (node, key) = (format!("n{row}"), format!("rows/{row}").as_str().into());
         // The results are too large for a reset without a summary.
-        let change = KvChange { key, value: Blob::new(vec![rand::random::<u8>(); 600]), ..KvChange::default() };
+        let change = KvChange {
+            key,
+            value: Blob::new(vec![rand::random::<u8>(); 600]),
+            ..KvChange::default()
+        };
         let status = if rand::random_ratio(1, 5) { "critical" } else { "passing" };
         let instance = json!({"Node": node, "Address": "10.0.0.1", "Check": {"CheckID": "c", "Status": status},
             "Service": {"Service": "rows", "Port": rand::random_range(1..1000)}});
@@ -123,7 +140,13 @@ async fn write(agent: Backend) {
 
 async fn watch(number: usize, agent: usize, consistency: Consistency) {
     let (backend, (query, form)) = (probes::client_agent(agent), queries()[number].clone());
-    let mut options = ReadOptions { consistency, form, wait_ms: 5000, survives_outage: true, ..ReadOptions::default() };
+    let mut options = ReadOptions {
+        consistency,
+        form,
+        wait_ms: 5000,
+        survives_outage: true,
+        ..ReadOptions::default()
+    };
     loop {
         let action = Action::Read(options.clone(), query.clone());
         let request = Request { datacenter: String::new(), token: Token::new(READER), action };
@@ -131,7 +154,8 @@ async fn watch(number: usize, agent: usize, consistency: Consistency) {
             options.min_index = if rand::random_ratio(1, 4) { 0 } else { meta.index };
             let outcome = (json_of(&body), meta.is_filtered);
             let is_wrong = HISTORY.with_borrow_mut(|it| {
-                let is_equal = it.fresh.get(&(number, meta.index)).map(|all| all.contains(&outcome));
+                let is_equal =
+                    it.fresh.get(&(number, meta.index)).map(|all| all.contains(&outcome));
                 it.compared += usize::from(is_equal.is_some());
                 it.last.insert((number, agent), outcome);
                 is_equal == Some(false)

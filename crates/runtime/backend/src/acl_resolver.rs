@@ -195,6 +195,15 @@ impl AclResolver {
                 tokio::spawn(async move { this.fetch(&token).await });
                 cached.permissions?.into_caller()
             }
+            // Waiting for the retries would have the same result.
+            Some(cached)
+                if matches!(
+                    inner.settings.down_policy,
+                    DownPolicy::ExtendCache | DownPolicy::AsyncCache
+                ) && inner.backend.0.is_offline() =>
+            {
+                cached.permissions?.into_caller()
+            }
             cached => match self.fetch(token).await {
                 Ok(permissions) => permissions.into_caller(),
                 // Any caller can exhaust a limit while the servers work.

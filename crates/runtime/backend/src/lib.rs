@@ -52,6 +52,11 @@ pub trait RequestHandler: Send + Sync {
 
     /// Returns the permissions of a token if this agent can resolve it locally.
     fn caller(&self, token: &Token) -> Option<Caller>;
+
+    /// Returns whether the checks of a client agent have found that no server answers.
+    fn is_offline(&self) -> bool {
+        false
+    }
 }
 
 /// Access to the replicated state. Clones share the same handler.

@@ -64,15 +64,27 @@ impl Cluster {
 
     fn write(&mut self, write: &Write) {
         // Random writes can be invalid.
-        if let Ok(Prepared::Propose(command, _)) = self.servers[0].fixture.prepare(&Caller::everything(), write) {
+        if let Ok(Prepared::Propose(command, _)) =
+            self.servers[0].fixture.prepare(&Caller::everything(), write)
+        {
             self.commit(command);
         }
     }
 
     fn permit(&mut self, rules: &str) {
-        let policy = AclPolicy { id: "p".into(), name: "p".into(), rules: rules.into(), ..AclPolicy::default() };
+        let policy = AclPolicy {
+            id: "p".into(),
+            name: "p".into(),
+            rules: rules.into(),
+            ..AclPolicy::default()
+        };
         let policies = vec![AclLink { id: "p".into(), name: String::new() }];
-        let token = AclToken { accessor_id: "t".into(), secret_id: Token::new(SECRET), policies, ..AclToken::default() };
+        let token = AclToken {
+            accessor_id: "t".into(),
+            secret_id: Token::new(SECRET),
+            policies,
+            ..AclToken::default()
+        };
         self.commit(Command::Acl(AclCommand::PutPolicy(Box::new(policy))).encode());
         self.commit(Command::Acl(AclCommand::PutToken(Box::new(token))).encode());
     }
@@ -109,7 +121,8 @@ impl Subscriber {
     fn ask(&self, server: &Server, with_summary: bool) -> Result<Reading, RequestError> {
         let (version, summary) = (self.view.version(), with_summary.then(|| self.view.summary()));
         let held = HeldView { version, summary, bytes_max: usize::MAX, can_forward: false };
-        server.read(&ReadOptions { view: Some(Box::new(held)), ..self.options.clone() }, &self.query)
+        server
+            .read(&ReadOptions { view: Some(Box::new(held)), ..self.options.clone() }, &self.query)
     }
 
     /// Updates the view, and compares it with the ordinary result. Returns the difference, if any.
@@ -148,7 +161,10 @@ fn subscribers() -> Vec<Subscriber> {
         (Query::MeshHealth { service: db(), passing: false, near: near(), meta: meta() }, ""),
         (Query::IngressHealth { service: db(), passing: true, near: near(), meta: meta() }, ""),
         (Query::MeshNodes { service: db(), near: near(), meta: rack() }, ""),
-        (Query::ServiceNodes { service: db(), tags: tags(), near: near(), meta: meta() }, "ServicePort != 2"),
+        (
+            Query::ServiceNodes { service: db(), tags: tags(), near: near(), meta: meta() },
+            "ServicePort != 2",
+        ),
         (Query::Nodes { near: near(), meta: rack() }, "Node != n2"),
         (Query::NodeChecks { node: "n1".into() }, ""),
         (Query::ServiceChecks { service: db(), near: near(), meta: meta() }, "Status != warning"),
@@ -165,13 +181,16 @@ fn instance(node: usize, id: usize, kind: usize, variant: usize) -> Write {
     let mut service = match kind {
         0 => json!({"Service": "db"}),
         1 => json!({"Service": "web"}),
-        _ => json!({"Service": "proxy", "Kind": "connect-proxy", "Proxy": {"DestinationServiceName": "db"}}),
+        _ => {
+            json!({"Service": "proxy", "Kind": "connect-proxy", "Proxy": {"DestinationServiceName": "db"}})
+        }
     };
     let (id, status) = (format!("s{id}"), ["passing", "warning", "critical"][variant % 3]);
     service["ID"] = json!(id);
     service["Port"] = json!(1 + variant % 5);
     service["Tags"] = json!([format!("t{}", variant % 2)]);
-    let check = json!({"CheckID": id, "ServiceID": if variant == 5 { "" } else { &id }, "Status": status});
+    let check =
+        json!({"CheckID": id, "ServiceID": if variant == 5 { "" } else { &id }, "Status": status});
     Write::Register(from(json!({"Node": format!("n{node}"), "Address": "10.0.0.1",
         "NodeMeta": {"rack": (variant / 4).min(1).to_string()}, "Service": service, "Check": check})))
 }
@@ -238,13 +257,21 @@ fn run(event: Event, cluster: &mut Cluster, subscribers: &mut [Subscriber]) {
     match event {
         Event::Write(write) => cluster.write(&write),
         Event::Permit(rules) => cluster.permit(RULES[rules]),
-        Event::Revoke => cluster.commit(Command::Acl(AclCommand::DeleteTokens(vec!["t".into()])).encode()),
+        Event::Revoke => {
+            cluster.commit(Command::Acl(AclCommand::DeleteTokens(vec!["t".into()])).encode())
+        }
         Event::Restore => cluster.restore(),
         Event::CatchUp => cluster.catch_up(),
-        Event::Sweep(at) => cluster.servers[at].fixture.shared.sweep(&cluster.servers[at].fixture.reader),
+        Event::Sweep(at) => {
+            cluster.servers[at].fixture.shared.sweep(&cluster.servers[at].fixture.reader)
+        }
         Event::Restart(at) => cluster.servers[at].fixture.shared = Arc::new(Shared::new("dc1")),
-        Event::LostReply(at) => subscribers.iter().for_each(|it| drop(it.ask(&cluster.servers[at], false))),
-        Event::Read(at, summary) => subscribers.iter_mut().for_each(|it| drop(it.update(&cluster.servers[at], summary))),
+        Event::LostReply(at) => {
+            subscribers.iter().for_each(|it| drop(it.ask(&cluster.servers[at], false)))
+        }
+        Event::Read(at, summary) => {
+            subscribers.iter_mut().for_each(|it| drop(it.update(&cluster.servers[at], summary)))
+        }
     }
 }
 
@@ -265,7 +292,8 @@ fn only_few_rows_are_sent_also_by_another_server_and_after_a_restore() {
         cluster.write(&instance(7, 0, 0, variant));
         subscriber.ask(&cluster.servers[0], false).expect("a reply");
     }
-    let mut sent = |server: &Server| subscriber.update(server, false).expect("a view").changes.len();
+    let mut sent =
+        |server: &Server| subscriber.update(server, false).expect("a view").changes.len();
     assert_eq!(sent(&cluster.servers[0]), 1);
     cluster.restore();
     assert_eq!(sent(&cluster.servers[0]), 1);

@@ -5,6 +5,8 @@
 //! still goes to a server, which checks its token and its consistency.
 
 mod table;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -194,14 +196,24 @@ impl Views {
         let from_servers = async {
             let mut options = options.clone();
             loop {
-                match self.refresh(view, options.clone(), Contents::body).await {
-                    // A blocking query outlasts the outage.
+                let error = match self.refresh(view, options.clone(), Contents::body).await {
                     Err(error)
-                        if !is_refusal(&error)
-                            && self.router.selection.is_down()
-                            && self.offline_meta(&view.contents.lock(), &options).is_some() => {}
+                        if matches!(
+                            error.kind,
+                            ErrorKind::Failed | ErrorKind::Unknown | ErrorKind::NoLeader
+                        ) =>
+                    {
+                        error
+                    }
                     response => return response,
+                };
+                // The check of the servers can take longer than the retries.
+                let is_usable = self.offline_meta(&view.contents.lock(), &options).is_some();
+                if !is_usable || timeout(VIEW_PATIENCE, self.router.selection.down()).await.is_err()
+                {
+                    return Err(error);
                 }
+                // A blocking query outlasts the outage.
                 sleep(HOLD_RETRY_MAX).await;
                 options.wait_ms =
                     (end.saturating_duration_since(Instant::now()).as_millis() as u64).max(1);
@@ -343,6 +355,15 @@ impl RequestHandler for Views {
 
     fn push(&self, server: ServerId, push: Push) -> Pending<'_, ()> {
         self.router.push(server, push)
+    }
+
+    fn is_offline(&self) -> bool {
+        let is_down = self.router.selection.is_down();
+        if is_down {
+            // The caller sends no request that could notice the end of the outage.
+            self.router.selection.doubt_all();
+        }
+        is_down
     }
 
     fn caller(&self, _: &Token) -> Option<Caller> {
