@@ -56,6 +56,8 @@ coreDNS:
   allowPatch: true
   namespace: kube-system
   configMap: coredns
+  # ServiceAccount of CoreDNS, which may read the ServiceImports of a cluster set. Empty grants nothing.
+  serviceAccount: coredns
 
 cluster:
   # Creates a ConsulCluster together with the operator. The cluster is kept when the release is uninstalled or this is

@@ -12,6 +12,7 @@ pub mod custom_resources;
 pub mod install;
 pub mod kubernetes;
 pub mod mesh;
+pub mod multi_cluster;
 pub mod objects;
 pub mod operation;
 pub mod peering;

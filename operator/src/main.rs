@@ -46,7 +46,11 @@ enum Command {
     #[command(after_help = format!("RUST_LOG sets the log filter (default: {LOGGED})."))]
     Run(RunOptions),
     /// Print the custom resource definitions.
-    Crds,
+    Crds {
+        /// Print those of ServiceExport and ServiceImport instead.
+        #[arg(long)]
+        multi_cluster: bool,
+    },
     /// Print the manifest that installs the operator.
     Manifest(Installation),
     /// Print the operator's RBAC rules, for the Helm chart.
@@ -121,7 +125,10 @@ fn dispatch(command: Command) -> Result<()> {
     match command {
         Command::Run(options) => run(options),
         Command::Release { namespace } => release(namespace.as_deref()),
-        Command::Crds => print_yaml(&crds::all()),
+        Command::Crds { multi_cluster: false } => print_yaml(&crds::all()),
+        Command::Crds { multi_cluster: true } => {
+            print_yaml(&operator_api::multi_cluster::definitions())
+        }
         Command::Manifest(installation) => print_yaml(&manifest::objects(
             &image(installation.image)?,
             installation.namespace.as_deref(),
@@ -131,6 +138,7 @@ fn dispatch(command: Command) -> Result<()> {
             "rules": rules::rules(),
             "cluster": rules::cluster_rules(),
             "lease": rules::lease_rules(),
+            "imports": rules::import_reader_rules(),
             "release": rules::release_rules(),
             "authors": authors::objects(""),
             "webhook": manifest::webhook_for_chart(),

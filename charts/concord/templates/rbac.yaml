@@ -71,3 +71,20 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "concord.name" . }}}
 subjects: [{kind: ServiceAccount, name: {{ include "concord.name" . }}, namespace: {{ .Release.Namespace }}}]
 {{- end }}
+{{- if and .Values.coreDNS.serviceAccount (not .Values.operator.namespace) }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ include "concord.name" . }}-coredns
+  labels: {{- include "concord.labels" . | nindent 4 }}
+rules: {{- $rules.imports | toYaml | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ include "concord.name" . }}-coredns
+  labels: {{- include "concord.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "concord.name" . }}-coredns}
+subjects: [{kind: ServiceAccount, name: {{ .Values.coreDNS.serviceAccount | quote }}, namespace: {{ .Values.coreDNS.namespace }}}]
+{{- end }}

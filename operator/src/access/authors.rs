@@ -7,11 +7,11 @@ use k8s_openapi::api::admissionregistration::v1::{
     ValidatingAdmissionPolicySpec, Validation,
 };
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use operator_api::crds;
 use operator_api::objects::{Labels, labels, metadata, some, strings, to_json};
+use operator_api::{crds, multi_cluster};
 use serde_json::Value;
 
-use crate::access::rules::rule;
+use crate::access::rules::{import_reader_rules, rule};
 
 /// Resources whose spec becomes a pod.
 const WITH_PODS: [&str; 4] =
@@ -53,9 +53,13 @@ pub fn objects(prefix: &str) -> Vec<Value> {
     let write = [&read[..], &["create", "update", "patch", "delete", "deletecollection"]].concat();
     for (level, verbs) in [("view", &read[..]), ("edit", &write[..]), ("admin", &write[..])] {
         let label = format!("rbac.authorization.k8s.io/aggregate-to-{level}");
+        let own = vec![
+            rule("concord.dev", &resources, verbs),
+            rule(multi_cluster::GROUP, &["serviceexports"], verbs),
+        ];
         objects.push(to_json(&ClusterRole {
             metadata: metadata(format!("{prefix}-{level}"), labels(&[(&label, "true")])),
-            rules: Some(vec![rule("concord.dev", &resources, verbs)]),
+            rules: Some([own, import_reader_rules()].concat()),
             aggregation_rule: None,
         }));
     }

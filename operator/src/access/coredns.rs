@@ -8,6 +8,8 @@ use thiserror::Error;
 
 /// Prefix of the line before each block; the name of the cluster follows.
 const BEGIN: &str = "# begin concord ";
+/// Suffix of a cluster's name in the markers of its block for the cluster set.
+pub const CLUSTER_SET_BLOCK: &str = " clusterset";
 
 /// Reason why a Corefile was not changed.
 #[derive(Debug, Error, PartialEq)]
@@ -40,13 +42,22 @@ pub fn with_block(
     domain: &str,
     address: &str,
 ) -> Result<String, CorefileError> {
+    with_server_block(corefile, cluster, domain, server_block(domain, address))
+}
+
+/// Like [`with_block`], with any server block for the domain.
+pub fn with_server_block(
+    corefile: &str,
+    cluster: &str,
+    domain: &str,
+    mut block: String,
+) -> Result<String, CorefileError> {
     let rest = without_block(corefile, cluster)?;
     if answers_for(&rest, domain) {
         return Err(CorefileError::DomainTaken { domain: domain.to_owned() });
     }
     let (begin, end) = markers(cluster);
     let separator = if rest.is_empty() || rest.ends_with('\n') { "" } else { "\n" };
-    let mut block = server_block(domain, address);
     // NodeLocal DNSCache listens on specific addresses, so the block must use the same ones.
     if let Some(line) = bind(&rest) {
         block = block.replacen("{\n", &format!("{{\n    {line}\n"), 1);

@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::ResourceExt;
-use operator_api::crds;
 use operator_api::objects::strings;
+use operator_api::{crds, multi_cluster};
 
 /// Name of the Lease for the leader election.
 pub const LEASE: &str = "concord-operator";
@@ -35,6 +35,9 @@ pub fn rules() -> Vec<PolicyRule> {
         // Only used if these kinds are installed.
         rule("monitoring.coreos.com", &["servicemonitors", "prometheusrules"], &by_name),
         rule("cert-manager.io", &["certificates"], &by_name),
+        rule(multi_cluster::GROUP, &["serviceexports"], &["list", "watch"]),
+        rule(multi_cluster::GROUP, &["serviceimports"], &write),
+        rule(multi_cluster::GROUP, &["serviceexports/status", "serviceimports/status"], &["patch"]),
     ];
     rules.extend(other_resources());
     rules
@@ -48,6 +51,8 @@ pub fn cluster_rules() -> Vec<PolicyRule> {
         // To find out whether a volume is tied to a node that no longer exists.
         rule("", &["nodes"], &["get", "list"]),
         rule("", &["persistentvolumes"], &["get"]),
+        // To find out whether CoreDNS can read ServiceImports.
+        rule("authorization.k8s.io", &["subjectaccessreviews"], &["create"]),
         // To update the operator's own definitions. RBAC cannot restrict `create` to names.
         rule("apiextensions.k8s.io", &["customresourcedefinitions"], &["create"]),
         only_for(
@@ -88,6 +93,11 @@ pub fn release_rules() -> Vec<PolicyRule> {
 /// Returns the operator's permissions on CoreDNS's ConfigMap in `kube-system`.
 pub fn core_dns_rules() -> Vec<PolicyRule> {
     vec![only_for(&["coredns"], rule("", &["configmaps"], &["get", "update"]))]
+}
+
+/// Returns the permissions that CoreDNS and users need to read the imports of a cluster set.
+pub fn import_reader_rules() -> Vec<PolicyRule> {
+    vec![rule(multi_cluster::GROUP, &["serviceimports"], &["get", "list", "watch"])]
 }
 
 /// Returns the permissions that the controllers of the other resources need in addition to those

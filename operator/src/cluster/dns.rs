@@ -150,7 +150,9 @@ async fn remove_stale(
         // Computed after the text was read, because a cluster is known before its block is written.
         let desired = desired(clusters, &scope.trust);
         let names = coredns::blocks(corefile);
-        let stale = names.iter().filter(|name| is_ours(name) && !desired.contains(*name));
+        let stale = names.iter().filter(|name| {
+            is_ours(name) && !desired.contains(name.trim_end_matches(coredns::CLUSTER_SET_BLOCK))
+        });
         stale
             .into_iter()
             .try_fold(corefile.to_owned(), |text, name| coredns::without_block(&text, name))
@@ -166,7 +168,7 @@ async fn remove_stale(
 }
 
 /// Reads, edits and writes the configuration. Returns whether it was changed.
-async fn edit(
+pub(crate) async fn edit(
     client: &Client,
     target: &CoreDns,
     change: impl Fn(&str) -> Result<String, CorefileError>,

@@ -23,7 +23,9 @@ use operator_api::{Resources, crds};
 use serde_json::Value;
 
 use crate::access::authors;
-use crate::access::rules::{cluster_rules, core_dns_rules, lease_rules, rules};
+use crate::access::rules::{
+    cluster_rules, core_dns_rules, import_reader_rules, lease_rules, rules,
+};
 use crate::mesh::webhook;
 
 /// Namespace of the operator in `operator.yaml`.
@@ -103,6 +105,16 @@ fn webhook_objects() -> [Value; 2] {
 
 /// Returns a role and its binding to the operator. Without a namespace, they are cluster-scoped.
 fn grant(namespace: Option<&str>, name: &str, rules: Vec<PolicyRule>) -> [Value; 2] {
+    grant_to((NAMESPACE, MANAGER), namespace, name, rules)
+}
+
+/// Like [`grant`], for the ServiceAccount with this namespace and name.
+fn grant_to(
+    account: (&str, &str),
+    namespace: Option<&str>,
+    name: &str,
+    rules: Vec<PolicyRule>,
+) -> [Value; 2] {
     let metadata = metadata(namespace, name);
     let role = |kind: &str| RoleRef {
         api_group: "rbac.authorization.k8s.io".into(),
@@ -112,8 +124,8 @@ fn grant(namespace: Option<&str>, name: &str, rules: Vec<PolicyRule>) -> [Value;
     let subjects = Some(vec![Subject {
         api_group: None,
         kind: "ServiceAccount".into(),
-        name: MANAGER.into(),
-        namespace: some(NAMESPACE),
+        name: account.1.into(),
+        namespace: some(account.0),
     }]);
     match namespace {
         Some(_) => [
@@ -154,6 +166,8 @@ pub fn objects(
     all.extend(grant(Some("kube-system"), MANAGER, core_dns_rules()));
     if only.is_none() {
         all.extend(webhook_objects());
+        let name = format!("{MANAGER}-coredns");
+        all.extend(grant_to(("kube-system", "coredns"), None, &name, import_reader_rules()));
     }
     all.extend(authors::objects(MANAGER));
     all.push(to_json(&deployment(image, only, trusted)));

@@ -255,6 +255,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "agent-certificates",
             "client",
+            "cluster-set",
             "config",
             "jwt",
             "kube-support",
@@ -267,6 +268,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("sidecar-injector", &["client", "kubernetes-catalog", "model", "operator-api"]),
     ("kube-support", &["operator-api"]),
     ("kubectl-plugin", &["config", "model", "operator-api"]),
+    ("cluster-set", &["model", "operator-api"]),
     ("kubernetes-catalog", &["model", "operator-api"]),
     ("telemetry", &["client", "config", "model", "stored-file"]),
     ("xtask", &[]),

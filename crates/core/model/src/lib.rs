@@ -106,7 +106,7 @@ pub use locality::{Locality, LocalityPolicy, Proximity};
 pub use member::{AgentMember, MemberStatus};
 pub use mesh_ca::{CaConfiguration, CaProvider, CaRoot, CaRoots, MeshCa};
 pub use mesh_traffic::{Calls, MeshTraffic};
-pub use meta::{InvalidMeta, META_VALUE_MAX, validate_meta};
+pub use meta::{InvalidMeta, META_PAIRS_MAX, META_VALUE_MAX, validate_meta};
 pub use migration::{MigrationPhase, MigrationStatus};
 pub use multi_error::multi_error;
 pub use node::Node;

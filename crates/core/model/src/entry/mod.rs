@@ -264,15 +264,6 @@ impl Envelope {
     }
 }
 
-impl ConfigEntry {
-    /// Returns whether the entry lists the exports of a cluster set. Consul has no such entries.
-    #[must_use]
-    pub fn is_of_cluster_set(&self) -> bool {
-        self.kind() == EntryKind::ExportedServices
-            && self.name.starts_with(ExportedServices::CLUSTER_SET_PREFIX)
-    }
-}
-
 impl<'de> Deserialize<'de> for ConfigEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
@@ -361,6 +352,13 @@ impl ConfigEntry {
             // All kinds are structs whose keys are strings.
             Ok(_) | Err(_) => Map::new(),
         }
+    }
+
+    /// Returns whether the entry lists the exports of a cluster set. Consul has no such entries.
+    #[must_use]
+    pub fn is_of_cluster_set(&self) -> bool {
+        self.kind() == EntryKind::ExportedServices
+            && self.name.starts_with(ExportedServices::CLUSTER_SET_PREFIX)
     }
 }
 

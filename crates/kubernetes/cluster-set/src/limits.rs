@@ -1,0 +1,86 @@
+//! Limits of what one cluster can cause in another one.
+
+use std::collections::BTreeMap;
+
+use crate::Key;
+use crate::export::Export;
+
+/// Services from one cluster. Each takes a cluster IP.
+pub const SERVICES_MAX: usize = 2048;
+/// Endpoints of one export.
+pub const ENDPOINTS_MAX: usize = 5000;
+/// Different sets of target ports in one export. Each needs its own EndpointSlices.
+pub const GROUPS_MAX: usize = 64;
+/// Ports of an export or import; the limit of an EndpointSlice.
+pub const PORTS_MAX: usize = 100;
+/// Endpoints in one EndpointSlice; the limit of Kubernetes.
+pub const SLICE_ENDPOINTS_MAX: usize = 1000;
+/// Size of the ports, labels and annotations of an export as JSON, in bytes.
+pub const PROPERTIES_BYTES_MAX: usize = 16 << 10;
+/// Size of the catalog rows that are kept of one peer, in bytes.
+pub const ROWS_BYTES_MAX: usize = 8 << 20;
+/// Memory for a catalog row besides its texts, in bytes.
+pub const ROW_BYTES: usize = 256;
+/// Estimated memory for the objects of all services from one cluster, in bytes.
+pub const OBJECTS_BYTES_MAX: usize = 32 << 20;
+/// Estimated memory for an EndpointSlice without its lists, in bytes.
+const SLICE_BYTES: usize = 4096;
+/// Estimated memory for an endpoint, a port, a label or an annotation, in bytes.
+const ITEM_BYTES: usize = 512;
+
+/// Error for a service above the limits of its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
+#[error(
+    "a cluster can share at most {SERVICES_MAX} services with about 40,000 endpoints: export less"
+)]
+pub struct OverLimit;
+
+/// Estimated memory for the services from one cluster. It counts the objects in Kubernetes, which
+/// outlive records that vanish.
+#[derive(Debug, Default)]
+pub struct Usage {
+    services: BTreeMap<Key, usize>,
+    bytes: usize,
+}
+
+impl Usage {
+    /// Counts a new or changed export. One that does not grow always fits.
+    ///
+    /// # Errors
+    /// Fails without a change if it does not fit.
+    pub fn admit(&mut self, key: &Key, export: &Export) -> Result<(), OverLimit> {
+        let (new, old) = (cost(export), self.services.get(key).copied());
+        let has_room = old.is_some() || self.services.len() < SERVICES_MAX;
+        let bytes = self.bytes - old.unwrap_or(0) + new;
+        if !has_room || bytes > OBJECTS_BYTES_MAX.max(self.bytes) {
+            return Err(OverLimit);
+        }
+        self.count(key, export);
+        Ok(())
+    }
+
+    /// Counts an export whose objects already exist.
+    pub fn count(&mut self, key: &Key, export: &Export) {
+        self.release(key);
+        self.bytes += *self.services.entry(key.clone()).or_insert(cost(export));
+    }
+
+    /// Stops counting a service.
+    pub fn release(&mut self, key: &Key) {
+        self.bytes -= self.services.remove(key).unwrap_or(0);
+    }
+
+    /// Returns the counted services.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.services.keys()
+    }
+}
+
+fn cost(Export { properties, groups }: &Export) -> usize {
+    let own = properties.spec.ports.len() + properties.labels.len() + properties.annotations.len();
+    let listed: usize = groups.iter().map(|it| it.endpoints.len() + it.targets.len()).sum();
+    // The export, the import and one EndpointSlice each have the properties.
+    3 * crate::to_text(properties).len()
+        + (own + listed) * ITEM_BYTES
+        + groups.len().max(1) * SLICE_BYTES
+}
