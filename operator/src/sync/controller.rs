@@ -159,7 +159,8 @@ async fn synchronize(
     skipped.extend(taken.map(|id| (id.clone(), "registered by another client".to_owned())));
     status.instances = u32::try_from(instances.len()).unwrap_or(u32::MAX);
     status.skipped.extend(skipped.into_iter().map(|(id, reason)| format!("{id}: {reason}")));
-    let names = chosen(catalog.keys(), &sync.spec.to_kubernetes);
+    let listed = catalog.keys().filter(|name| !name.ends_with(cluster_set::record::SUFFIX));
+    let names = chosen(listed, &sync.spec.to_kubernetes);
     let created = read_services(&consul, &cache, &names, sync, status).await?;
     status.services = u32::try_from(created.len()).unwrap_or(u32::MAX);
     ensure_services(&context.resources, sync, &created, status).await?;

@@ -8,6 +8,7 @@
 mod applying;
 mod backups;
 mod catalog;
+mod cluster_set;
 mod declared;
 mod kubectl_plugin;
 mod kubelet;
@@ -60,6 +61,7 @@ const CASES: &[Case] = &[
     ("a_schedule_waits_for_a_backup_that_hangs", backups::skipped),
     ("services_of_kubernetes_are_in_the_catalog", catalog::to_consul),
     ("services_of_consul_are_in_kubernetes", catalog::to_kubernetes),
+    ("a_cluster_set_confines_its_peer", cluster_set::hostile_peer),
     ("a_catalog_sync_reads_only_changes", catalog::reads_only_changes),
     ("every_spelling_is_applied_once", applying::spellings),
     ("servers_are_upgraded_before_agents_and_proxies", applying::upgrade_order),

@@ -33,7 +33,7 @@ fn data(world: &World, secret: &str) -> Value {
 }
 
 pub fn lifecycle(world: &World) {
-    let (_west, address) = world.start_peer();
+    let (_west, address) = world.start_peer("west");
     for namespace in ["peer-east", "peer-west"] {
         cluster(world, &world.namespace(namespace));
     }

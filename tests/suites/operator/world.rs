@@ -192,10 +192,10 @@ impl World {
     }
 
     /// Starts another cluster on the default ports. Returns its IP address too.
-    pub fn start_peer(&self) -> (Running, &'static str) {
+    pub fn start_peer(&self, folder: &str) -> (Running, &'static str) {
         let settings = json!({"bootstrap_expect": 1, "client_addr": OTHER_SERVER});
         let mut command =
-            server(&self.dir.path().join("peer"), "consul-server-0", OTHER_SERVER, settings);
+            server(&self.dir.path().join(folder), "consul-server-0", OTHER_SERVER, settings);
         (Running::start(&mut command, &self.dir.path().join("peer.log")), OTHER_SERVER)
     }
 
