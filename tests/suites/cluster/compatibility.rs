@@ -1,6 +1,8 @@
 //! Tests of input that Consul accepts, and of commands and fields of its newer versions.
 
 use std::ffi::OsStr;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -441,7 +443,7 @@ fn wildcard_addresses_serve_both_families() {
                 "{client}"
             );
             for port in [8502, 8503, 8600] {
-                assert!(std::net::TcpStream::connect(at(port)).is_ok(), "{client}: {}", at(port));
+                assert!(TcpStream::connect(at(port)).is_ok(), "{client}: {}", at(port));
             }
         }
     }
@@ -473,4 +475,27 @@ fn the_metrics_of_public_alert_rules_exist() {
             .find(|(name, range)| !value(name).is_some_and(|it| range.contains(&it)));
         wrong.map_or(Ok(()), |(name, _)| Err(format!("{name} is {:?}", value(name))))
     });
+}
+
+#[test]
+fn a_client_that_closes_its_sending_side_gets_the_response() {
+    let agent = Agent::server(&Program::ours(), &[]);
+    let large = "x".repeat(400_000);
+    agent.put_with_retry("/v1/kv/large", &large);
+    let cases = [
+        ("PUT /v1/kv/a HTTP/1.0\r\nContent-Length: 1\r\n\r\nx", "true"),
+        ("PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\ny", "true"),
+        ("PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", "true"),
+        ("DELETE /v1/kv/a HTTP/1.1\r\nHost: x\r\n\r\n", "true"),
+        ("GET /v1/kv/large?raw&consistent HTTP/1.1\r\nHost: x\r\n\r\n", large.as_str()),
+    ];
+    for (request, expected) in cases.repeat(4) {
+        let mut stream = TcpStream::connect(agent.address().port(8500)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.write_all(request.as_bytes()).unwrap();
+        stream.shutdown(Shutdown::Write).unwrap();
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).unwrap();
+        assert_eq!(http::parse(&response).expect(request).text().trim(), expected);
+    }
 }

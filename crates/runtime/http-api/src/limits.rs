@@ -82,6 +82,9 @@ pub const HEAD_WAIT: Duration = Duration::from_secs(120);
 pub const BODY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Time for requests in progress to finish when the server stops.
 pub const STOP_WAIT: Duration = Duration::from_secs(2);
+/// Time for a request to finish after its client has closed the sending side, which looks the same
+/// as a disconnect. It exceeds the default wait for a leader. Blocking queries end at once.
+pub const HALF_CLOSED_WAIT: Duration = Duration::from_secs(10);
 /// Time to keep reading from a connection after the last response, so that the client receives it.
 pub const LINGER_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of bytes discarded during that time.

@@ -52,16 +52,19 @@ impl Server {
         newcomer: Option<&Newcomer>,
     ) -> hyper::Result<()> {
         let memory = Transit::get().heads.open(peer.map(|it| it.ip()));
-        let (stream, progress) = Escaping::new(stream, received, memory);
+        let (stream, progress) = Escaping::new(stream, received, memory, self.waits.half_closed);
         let progress = &progress;
         // Each poll locks the token, so each connection has its own.
         let stop = &self.stop.child_token();
         let service = service_fn(move |request: Request<Incoming>| {
             self.recognize(&request, newcomer);
             progress.report_body(request.body().size_hint().exact());
-            progress.set_waiting(is_blocking(&request) && request.body().is_end_stream());
+            let blocks = is_blocking(&request);
+progress.set_working(!blocks);
+progress.set_waiting(blocks && request.body().is_end_stream());
             self.handle(request.map(Body::new), peer).map(|mut answer| {
-                progress.set_waiting(false);
+                progress.set_working(false);
+progress.set_waiting(false);
                 // Only the end of the connection frees its large buffer.
                 let is_last = progress.has_large_head() || stop.is_cancelled();
                 if let Some(response) = answer.as_mut().ok().filter(|_| is_last) {

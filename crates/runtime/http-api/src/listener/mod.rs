@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::extract::{Client, has_own_token, token_of};
 use super::limits::{
-    ARRIVALS_MAX, CONNECTION_BYTES, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT,
+    ARRIVALS_MAX, CONNECTION_BYTES, CONNECTIONS_MAX, HALF_CLOSED_WAIT, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT,
     LINGER_BYTES_MAX, LINGER_WAIT, REFUSAL_WAIT, REFUSALS_MAX, REPLACEMENTS_MAX, STOP_WAIT,
     TLS_CONNECTION_BYTES,
 };
@@ -69,7 +69,7 @@ pub fn serve(
             Box::pin(async move { budgets::trust(&resolver, &token).await })
         });
         let waits =
-            Timeouts { head: configured.head_timeout.unwrap_or(HEAD_WAIT), stop: STOP_WAIT };
+            Timeouts { head: configured.head_timeout.unwrap_or(HEAD_WAIT), stop: STOP_WAIT, half_closed: HALF_CLOSED_WAIT };
         let server = Server {
             configured,
             account,
@@ -90,6 +90,8 @@ struct Timeouts {
     head: Duration,
     /// Timeout for requests in progress after the server was stopped.
     stop: Duration,
+    /// Timeout for a request whose client has closed its sending side.
+    half_closed: Duration,
 }
 
 /// Function that responds to a request.
@@ -369,7 +371,7 @@ fn without_body(mut response: Response) -> Response {
 
 /// Returns whether the request is a blocking query, which can take minutes.
 fn is_blocking<T>(request: &Request<T>) -> bool {
-    request.uri().query().is_some_and(|query| query.contains("index="))
+    request.uri().query().is_some_and(|query| query.contains("index=") || query.contains("hash="))
 }
 
 /// Copies the target and the headers out of the read buffer of the HTTP library, which can then reuse

@@ -15,10 +15,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use budget::Charge;
 use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
 
 use crate::limits::{READ_AHEAD_BYTES, READ_BYTES_MAX};
 
@@ -36,6 +38,7 @@ pub(super) struct Progress {
     /// Length of the body that follows the last request head.
     body_length: AtomicU64,
     is_waiting: AtomicBool,
+    is_working: AtomicBool,
     has_large_head: AtomicBool,
 }
 
@@ -56,6 +59,12 @@ impl Progress {
             CHUNKED => Part::ChunkSize(0),
             length => Part::Body(length),
         }
+    }
+
+    /// Reports whether a request that is no blocking query is being handled. The end of the input
+    /// is delayed meanwhile, because the library would cancel the request.
+    pub(super) fn set_working(&self, is_working: bool) {
+        self.is_working.store(is_working, Ordering::Relaxed);
     }
 
     /// Reports whether a blocking query without a body waits for its response. Later requests are
@@ -160,20 +169,35 @@ pub(super) struct Escaping<S> {
     memory: Charge,
     /// True from a write that had to wait until the next complete flush.
     is_congested: bool,
+    /// Longest delay of the end of the input.
+    end_delay: Duration,
+    /// Timer of that delay, once the input has ended.
+    end_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Escaping<S> {
     /// Wraps a connection from which `received` was already read. The server must report each
     /// request to the [`Progress`].
-    pub(super) fn new(stream: S, received: Bytes, memory: Charge) -> (Self, Arc<Progress>) {
+    pub(super) fn new(stream: S, received: Bytes, memory: Charge, end_delay: Duration) -> (Self, Arc<Progress>) {
         let shared = Arc::new(Progress {
             body_length: UNKNOWN.into(),
             is_waiting: false.into(),
+is_working: false.into(),
             has_large_head: false.into(),
         });
         let (progress, escape, part) = (Arc::clone(&shared), Bytes::new(), Part::Method);
         let (held, head_bytes, is_congested) = (received, 0, false);
-        (Self { stream, part, progress, escape, held, head_bytes, memory, is_congested }, shared)
+        let connection = Self { stream, part, progress, escape, held, head_bytes, memory, is_congested, end_delay, end_timer: None };
+(connection, shared)
+    }
+
+    /// Completes when the library may learn that the input has ended.
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let is_complete = matches!(self.part, Part::Body(0) | Part::Method);
+        if !is_complete || !self.progress.is_working.load(Ordering::Relaxed) {
+            return Poll::Ready(());
+        }
+        self.end_timer.get_or_insert_with(|| Box::pin(sleep(self.end_delay))).as_mut().poll(cx)
     }
 
     /// Charges the bytes of a read that has ended in a head.
@@ -272,6 +296,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
         let mut limited = [MaybeUninit::uninit(); READ_BYTES_MAX];
         let mut limited = ReadBuf::uninit(&mut limited[..buffer.remaining().min(READ_BYTES_MAX)]);
         ready!(this.poll_escaped(cx, &mut limited))?;
+        if limited.filled().is_empty() {
+ready!(this.poll_end(cx));
+}
         this.charge(limited.filled().len())?;
         buffer.put_slice(limited.filled());
         Poll::Ready(Ok(()))

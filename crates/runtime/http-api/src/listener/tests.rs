@@ -13,7 +13,7 @@ use super::super::sockets::bind;
 use super::*;
 
 pub(super) const WAITS: Timeouts =
-    Timeouts { head: Duration::from_secs(30), stop: Duration::from_millis(400) };
+    Timeouts { head: Duration::from_secs(30), stop: Duration::from_millis(400), half_closed: Duration::from_millis(100) };
 
 pub(super) struct Running {
     pub(super) address: SocketAddr,
@@ -231,10 +231,24 @@ async fn a_request_is_aborted_when_its_client_disconnects() {
 }
 
 #[tokio::test]
+async fn an_abandoned_blocking_query_gets_no_time_to_finish() {
+    let (sender, mut events) = mpsc::unbounded_channel();
+    let waits = Timeouts { half_closed: Duration::from_secs(3600), ..WAITS };
+    let running = start(hanging(sender), 0, waits);
+    for query in ["index=1", "hash=a"] {
+        let request = format!("GET /hang?{query} HTTP/1.1\r\n\r\n");
+        let stream = connect(running.address, request.as_bytes()).await;
+        assert_eq!(events.recv().await, Some("reached"));
+        drop(stream);
+        assert_eq!(timeout(WAITS.head, events.recv()).await, Ok(Some("dropped")));
+    }
+}
+
+#[tokio::test]
 async fn stopping_closes_idle_connections_without_waiting_for_requests() {
     let (sender, mut events) = mpsc::unbounded_channel();
     let long = Duration::from_secs(3600);
-    let running = start(hanging(sender), 0, Timeouts { head: long, stop: long });
+    let running = start(hanging(sender), 0, Timeouts { head: long, stop: long, ..WAITS });
     let mut idle = connect(running.address, OK).await;
     read_ok(&mut idle).await;
     let _hanging = connect(running.address, HANG).await;
@@ -397,7 +411,7 @@ async fn a_blocking_query_that_ends_during_a_stop_is_answered_and_its_connection
         "ok"
     };
     let long = Duration::from_secs(3600);
-    let running = start(Router::new().fallback(watch), 0, Timeouts { head: long, stop: long });
+    let running = start(Router::new().fallback(watch), 0, Timeouts { head: long, stop: long, ..WAITS });
     let stream = connect(running.address, WATCH.as_bytes()).await;
     events.recv().await;
     running.stop.cancel();
