@@ -499,3 +499,39 @@ fn a_client_that_closes_its_sending_side_gets_the_response() {
         assert_eq!(http::parse(&response).expect(request).text().trim(), expected);
     }
 }
+
+#[test]
+fn a_query_for_something_missing_waits_until_it_exists() {
+    let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    agent.wait_until_registered("n1");
+    let create = |name: &str| {
+        agent.put(&format!("/v1/kv/{name}"), "");
+        let service = json!({"Service": name, "Port": 1, "Connect": {"Native": true}});
+        let registration = json!({"Node": name, "Address": "10.0.0.1", "Service": service});
+        agent.put("/v1/catalog/register", &registration.to_string());
+    };
+    let write_unrelated = |name: &str| {
+        create(name);
+        agent.put("/v1/catalog/deregister", &json!({"Node": name}).to_string());
+    };
+    write_unrelated("other");
+    let paths = ["kv/web?", "kv/web?recurse&", "health/service/web?", "health/connect/web?"];
+    let queries = paths.map(|path| {
+        let index = agent.request("GET", &format!("/v1/{path}"), b"").unwrap().index();
+        let (address, path) = (agent.address().port(8500), format!("/v1/{path}index={index}"));
+        std::thread::spawn(move || http::request_within(TIMEOUT, address, "GET", &path, b""))
+    });
+    eventually("waiting queries", TIMEOUT, || {
+        let gauges = agent.get_json("/v1/agent/metrics")["Gauges"].take();
+        let has_all = |it: &Value| {
+            it["Name"].as_str().unwrap().ends_with("queries_blocking")
+                && it["Value"].as_f64() >= Some(4.0)
+        };
+        gauges.as_array().unwrap().iter().any(has_all).then_some(()).ok_or_else(|| gauges.to_string())
+    });
+    ["w", "wet", "west"].into_iter().for_each(write_unrelated);
+    create("web");
+    for (query, path) in queries.into_iter().zip(paths) {
+        assert!(query.join().unwrap().unwrap().text().contains("\"web\""), "{path}");
+    }
+}

@@ -126,12 +126,16 @@ where
     let mut sleep = Some(sleep);
     let mut deadline = pin!(None);
     let mut last_index = 0;
+    let mut was_absent = false;
     loop {
         let watches = {
             let view = reader.load();
             let index = view.index_of(source.as_source());
+            let is_absent = !shows_deletions(&read.query) && view.is_absent_after(source.as_source(), min_index);
+            // The first view proves nothing: the caller may not know of a deletion yet.
+            let stays_absent = std::mem::replace(&mut was_absent, is_absent) && is_absent;
             // The index decreases if a node or the last gateway of a kind is deleted.
-            if index > min_index
+            if (index > min_index && !stays_absent)
                 || index < std::mem::replace(&mut last_index, index)
                 || view.permission_version(&accessor) != permissions
             {
@@ -151,6 +155,11 @@ where
             return read.answer(&reader.load());
         }
     }
+}
+
+/// Returns whether a key that is created and deleted again can change the result.
+fn shows_deletions(query: &Query) -> bool {
+    matches!(query, Query::KvHistory { .. } | Query::KvAt { .. } | Query::KvSince { .. })
 }
 
 /// Executes a query on the published view without waiting for an index. The caller must ensure that

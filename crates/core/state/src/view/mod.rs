@@ -174,6 +174,23 @@ impl View {
         }
     }
 
+    /// Returns whether this key, prefix or service has no rows, and no restore followed `index`.
+    /// Its index then also grows with unrelated writes. Returns false for other sources.
+    #[must_use]
+    pub fn is_absent_after(&self, source: Source<'_>, index: u64) -> bool {
+        let is_absent = match source {
+            Source::Key(key) => self.tables.kv.get(key).is_none(),
+            Source::Prefix(prefix) => self.tables.kv.max_stamp(prefix) == 0,
+            Source::Service(name) => self.instances_of(name).next().is_none(),
+            Source::Mesh(name) => {
+                self.mesh_instances_of(name).next().is_none()
+                    && self.gateways_to(EntryKind::TerminatingGateway, name).is_empty()
+            }
+            _ => false,
+        };
+        is_absent && self.tables.restored.index <= index
+    }
+
     /// Returns the index of a name or, if it does not exist, the extinction index.
     fn named_index(&self, name: &[u8], extinction: &str) -> u64 {
         let indexes = &self.tables.indexes;
