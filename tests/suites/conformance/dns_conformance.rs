@@ -239,10 +239,14 @@ const TUNED: &[&str] = &[
     "0a000001.addr.consul A",
     "1.0.0.10.in-addr.arpa PTR",
     "web.service.test.zone A",
-    "six.service.test.zone SRV",
-    "test.zone SOA",
-    "nope.test.zone A",
-    "test.zone NS",
+];
+
+/// Queries with different responses from that agent, and the reasons.
+const TUNED_DIFFERENT: &[(&str, &str)] = &[
+("six.service.test.zone SRV", "names in the response have the requested domain, as in newer Consul"),
+("test.zone SOA", "as above"),
+("nope.test.zone A", "as above"),
+("test.zone NS", "as above"),
 ];
 
 const TUNED_HCL: &str = r#"alt_domain = "test.zone"
@@ -369,6 +373,7 @@ fn answers(program: &Program) -> (String, String) {
     let mut different = reasoned_transcript(&agent, "", DIFFERENT);
     let tuned = start(program, &["-hcl", TUNED_HCL]);
     same.push_str(&transcript(&tuned, "tuned: ", TUNED));
+    different.push_str(&reasoned_transcript(&tuned, "tuned: ", TUNED_DIFFERENT));
     let upstream = Upstream::start(respond_upstream);
     let recursing = start(program, &[&format!("-recursor={}", upstream.address())]);
     same.push_str(&transcript(&recursing, "with a recursor: ", RECURSED));

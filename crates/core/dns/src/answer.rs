@@ -93,7 +93,7 @@ pub fn servers(context: Context<'_>, rows: &[CheckServiceNode], rng: &mut impl R
             let name = zone.node_name(&row.node)?;
             let data = Address::read(zone.preference.of_node(&row.node))
                 .and_then(|a| address_data(&a, RecordType::Any));
-            let owner = Owner::Name(context.settings.domain.clone());
+            let owner = Owner::Name(context.domain().clone());
             let glue = data.map(|data| Record { owner: Owner::Name(name.clone()), ttl, data });
             Some(Group {
                 answer: Record { owner, ttl, data: Data::Ns(name) },
@@ -147,7 +147,7 @@ impl<'a> Zone<'a> {
         let is_remote = !datacenter.is_empty();
         Self {
             query_name: &context.question.name,
-            domain: &settings.domain,
+            domain: context.domain(),
             datacenter: if is_remote { datacenter } else { &settings.datacenter },
             preference: preference(record_type, is_remote && settings.translate_wan_addresses),
             has_meta: settings.additional_node_meta,

@@ -199,13 +199,13 @@ impl Draft {
 
 /// Returns the SOA record of the zone.
 pub(crate) fn soa(context: Context<'_>) -> Record {
-    let settings = context.settings;
+    let (settings, domain) = (context.settings, context.domain());
     let within = |label: &'static str| {
-        let labels = std::iter::once(label.as_bytes()).chain(settings.domain.labels());
-        Name::from_labels(labels).unwrap_or_else(|_| settings.domain.clone())
+        let labels = std::iter::once(label.as_bytes()).chain(domain.labels());
+        Name::from_labels(labels).unwrap_or_else(|_| domain.clone())
     };
     Record {
-        owner: Owner::Name(settings.domain.clone()),
+        owner: Owner::Name(domain.clone()),
         ttl: settings.soa.min_ttl,
         data: Data::Soa {
             server: within("ns"),

@@ -95,10 +95,7 @@ pub enum Target {
 #[must_use]
 pub fn plan(context: Context<'_>) -> Plan {
     let name = &context.question.name;
-    let domains = std::iter::once(&context.settings.domain).chain(&context.settings.alt_domain);
-    // If one domain contains the other, the longer one applies.
-    let inside = domains.filter_map(|domain| name.labels_before(domain)).min_by_key(Vec::len);
-    if let Some(labels) = inside {
+    if let Some(labels) = name.labels_before(context.domain()) {
         return plan_inside(context, &labels);
     }
     let is_reverse = name.labels().last().is_some_and(|label| label.eq_ignore_ascii_case(b"arpa"));

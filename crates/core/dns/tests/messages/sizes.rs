@@ -134,14 +134,14 @@ fn ttls_are_settings() {
 }
 
 #[test]
-fn the_other_domain_works_and_targets_use_the_first() {
+fn the_other_domain_is_also_that_of_the_targets() {
     let alt_domain = dns::Name::parse("Test.Zone").ok();
     let settings = DnsSettings { alt_domain, ..DnsSettings::default() };
     let packet = request("many.service.test.zone", RecordType::SRV, None);
     let answer = Message::from_vec(&respond(&sample(), &settings, &packet, Transport::Udp, 1))
         .expect("a message");
     assert_eq!(answer.answers[0].name.to_string(), "many.service.test.zone.");
-    assert!(answer.answers[0].data.to_string().ends_with(".node.dc1.consul."));
+    assert!(answer.answers[0].data.to_string().to_lowercase().ends_with(".node.dc1.test.zone."));
 }
 
 #[test]
