@@ -1,6 +1,6 @@
 //! Discovery of pods to join through the Kubernetes API (`retry_join = ["provider=k8s ..."]`). It
 //! lists the pods over HTTPS with the service account of this agent's pod or with a kubeconfig in
-//! JSON format. It neither changes nor watches resources.
+//! YAML or JSON. It neither changes nor watches resources.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -64,7 +64,7 @@ impl From<Provider> for KubernetesPods {
 pub(super) enum KubernetesError {
     #[error("cannot read {}: {}", .0.display(), .1)]
     Read(PathBuf, std::io::Error),
-    #[error("{0} is not set: this agent does not run in a pod; set kubeconfig=FILE (JSON) as well")]
+    #[error("{0} is not set: this agent does not run in a pod; set kubeconfig=FILE as well")]
     NotInPod(&'static str),
     #[error("kubeconfig {}: {}", .0.display(), .1)]
     Kubeconfig(PathBuf, KubeconfigError),
@@ -75,7 +75,7 @@ pub(super) enum KubernetesError {
 /// Reason why a kubeconfig cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum KubeconfigError {
-    #[error("it must be JSON: write it with `kubectl config view --raw -o json`")]
+    #[error("it is invalid: check it with `kubectl config view`")]
     Format,
     #[error("there is no {0} {1:?}")]
     NoEntry(&'static str, String),
@@ -319,7 +319,9 @@ fn entry<T>(list: Vec<Entry<T>>, kind: &'static str, name: String) -> Result<T, 
 /// Parses the current context of a kubeconfig.
 fn of_file(path: &Path) -> Result<Api, KubernetesError> {
     let wrong = |cause| KubernetesError::Kubeconfig(path.to_owned(), cause);
-    let file: Kubeconfig = decode(&read(path)?).map_err(|_| wrong(KubeconfigError::Format))?;
+    // YAML includes JSON. The errors of the parsers can quote credentials.
+    let document: model::Json = serde_yaml::from_slice(&read(path)?).map_err(|_| wrong(KubeconfigError::Format))?;
+    let file: Kubeconfig = decode(document.to_string().as_bytes()).map_err(|_| wrong(KubeconfigError::Format))?;
     let context = entry(file.contexts, "context", file.current_context).map_err(wrong)?;
     let cluster = entry(file.clusters, "cluster", context.cluster).map_err(wrong)?;
     let user = entry(file.users, "user", context.user).map_err(wrong)?;

@@ -121,17 +121,17 @@ async fn an_error_names_the_missing_permission() {
     );
 }
 
-#[tokio::test]
-async fn a_kubeconfig_must_be_json() {
+#[test]
+fn a_kubeconfig_can_be_yaml() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), "apiVersion: v1").unwrap();
-    let pods =
-        KubernetesPods { kubeconfig: file.path().display().to_string(), ..Default::default() };
-    assert!(
-        addresses(&pods)
-            .await
-            .unwrap_err()
-            .to_string()
-            .contains("kubectl config view --raw -o json")
-    );
+    let text = "current-context: c\npreferences: {}\n\
+                contexts:\n- name: c\n  context:\n    cluster: k\n    user: u\n\
+                clusters:\n- name: k\n  cluster:\n    server: https://k:6443\n\
+                users:\n- name: u\n  user:\n    token: secret\n";
+    std::fs::write(file.path(), text).unwrap();
+    let api = of_file(file.path()).unwrap();
+    assert_eq!((&*api.server, &*api.token), ("https://k:6443", "secret"));
+    std::fs::write(file.path(), "users: secret").unwrap();
+    let error = of_file(file.path()).err().unwrap().to_string();
+    assert!(error.contains("it is invalid") && !error.contains("secret"), "{error}");
 }
