@@ -272,11 +272,7 @@ async fn use_new_settings(
     parts.tokens.configure(config.acl.tokens.clone());
     metrics::refilter(&config);
     if let Some(server) = &parts.server {
-        server.raft().set_compaction(raft::compaction::Compaction {
-            threshold: config.raft_snapshot_threshold,
-            interval: config.raft_snapshot_interval,
-            trailing_logs: config.raft_trailing_logs,
-        });
+        server.reconfigure(&config);
     }
     parts.local.reconfigure(&config.node_meta, config.discard_check_output);
     let (services, checks) =

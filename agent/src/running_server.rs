@@ -10,7 +10,7 @@ use backend::rate_limit::Rates;
 use backend::tokens::Tokens;
 use budget::threads::Protocol;
 use config::Config;
-use model::{KvHistoryLimits, NodeId, NodeName};
+use model::{ConfigEntry, KvHistoryLimits, NodeId, NodeName};
 use raft::node::RaftNode;
 use raft::settings::RaftSettings;
 use rpc::directory::Directory;
@@ -28,7 +28,7 @@ use server_runtime::replication::Replicator;
 use server_runtime::server::{Server, ServerConfig};
 use server_runtime::sessions::SessionClocks;
 use telemetry::Gauge;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use uuid::Uuid;
 
 use crate::tasks::Tasks;
@@ -63,6 +63,7 @@ pub struct RunningServer {
     listener: Listener,
     peer_listener: PeerListener,
     is_repairing: bool,
+    entries: watch::Sender<Vec<ConfigEntry>>,
 }
 
 impl RunningServer {
@@ -144,7 +145,18 @@ impl RunningServer {
         };
         let listener = Listener::start(bind, id, admission, RpcHandler(local.clone())).await?;
         let peer_listener = PeerListener::start(peer_sockets, &local, tls, proxies)?;
-        Ok(Self { raft, local, listener, peer_listener, is_repairing })
+        let entries = watch::Sender::new(config.connect.bootstrap_entries.clone());
+Ok(Self { raft, local, listener, peer_listener, is_repairing, entries })
+    }
+
+    /// Applies a reloaded configuration.
+    pub(crate) fn reconfigure(&self, config: &Config) {
+        self.raft.set_compaction(raft::compaction::Compaction {
+            threshold: config.raft_snapshot_threshold,
+            interval: config.raft_snapshot_interval,
+            trailing_logs: config.raft_trailing_logs,
+        });
+        self.entries.send_replace(config.connect.bootstrap_entries.clone());
     }
 
     /// Returns whether the server has started without its Raft data, because it was damaged.
@@ -204,6 +216,7 @@ impl RunningServer {
             },
             failure_limit_percent: config.mass_failure_limit_percent,
             mesh: config.connect.clone(),
+entries: self.entries.subscribe(),
             tokens: tokens.clone(),
         };
         tasks.spawn(leader::run(Arc::new(context)));

@@ -535,3 +535,33 @@ fn a_query_for_something_missing_waits_until_it_exists() {
         assert!(query.join().unwrap().unwrap().text().contains("\"web\""), "{path}");
     }
 }
+
+#[test]
+fn a_reload_writes_new_bootstrap_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str| {
+        let entry = json!({"kind": "service-defaults", "name": name});
+        let file = json!({"config_entries": {"bootstrap": [entry]}});
+        std::fs::write(dir.path().join("entries.json"), file.to_string()).unwrap();
+    };
+    write("first");
+    let agent = Agent::server(&Program::ours(), &[&format!("-config-dir={}", dir.path().display())]);
+    let wait_for = |name: &str| {
+        eventually(name, TIMEOUT, || {
+            let entries = agent.request("GET", "/v1/config/service-defaults", b"")?.text();
+            entries.contains(name).then_some(()).ok_or(entries)
+        });
+    };
+    wait_for("first");
+    write("second");
+    agent.put("/v1/agent/reload", "");
+    wait_for("second");
+}
+
+#[test]
+fn negative_connection_limits_disable_them() {
+    let limits = "-hcl=limits { http_max_conns_per_client = -1 rpc_max_conns_per_client = -1 }";
+    let agent = Agent::server(&Program::ours(), &[limits]);
+    let _open = [(); 210].map(|()| TcpStream::connect(agent.address().port(8500)).unwrap());
+    assert!(agent.get_json("/v1/status/leader").is_string());
+}

@@ -109,6 +109,11 @@ impl<'a> Reader<'a> {
         u32::try_from(self.count(key, 0)).unwrap_or_default()
     }
 
+    /// Reads a limit that zero and negative values disable. They result in 0.
+    pub(crate) fn optional_limit(&mut self, key: &'static str) -> u32 {
+        if self.int(key) < 0 { 0 } else { self.at_least_zero(key) }
+    }
+
     pub(crate) fn size(&mut self, key: &'static str, least: u32) -> usize {
         usize::try_from(self.count(key, least)).unwrap_or_default()
     }

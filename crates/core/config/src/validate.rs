@@ -588,8 +588,8 @@ fn limits(reader: &mut Reader<'_>) -> Limits {
         );
     }
     Limits {
-        http_max_conns_per_client: reader.at_least_zero("limits.http_max_conns_per_client"),
-        rpc_max_conns_per_client: reader.at_least_zero("limits.rpc_max_conns_per_client"),
+        http_max_conns_per_client: reader.optional_limit("limits.http_max_conns_per_client"),
+        rpc_max_conns_per_client: reader.optional_limit("limits.rpc_max_conns_per_client"),
         http: http_limits(reader),
         rpc_rate: (rate >= 0.0).then_some(rate),
         rpc_max_burst: reader.at_least_zero("limits.rpc_max_burst"),

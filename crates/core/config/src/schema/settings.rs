@@ -250,7 +250,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "\"\"",
         "Policy for connections without a matching intention: allow or deny; defaults to acl.default_policy.",
     ),
-    row("config_entries.bootstrap", Any, "[]", "Config entries that the leader creates once, unless they exist."),
+    row("config_entries.bootstrap", Any, "[]", "Config entries that the leader creates once, unless they exist.").reloadable(),
     row("kv_replication.source_datacenter", Text, "\"\"", "Datacenter from which keys are replicated."),
     row("kv_replication.prefixes", TextList, "[]", "Prefixes of the keys to replicate."),
     row("migration.addresses", TextList, "[]", "HTTP addresses of the Consul servers whose state a new cluster copies."),

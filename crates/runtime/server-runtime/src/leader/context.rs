@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::tokens::Tokens;
-use model::{AutopilotConfig, KvHistoryLimits, NodeName, Token};
+use model::{AutopilotConfig, ConfigEntry, KvHistoryLimits, NodeName, Token};
 use raft::node::RaftNode;
 use serf::Pool;
 use server::request::{Action, Request, RequestError, Write};
+use tokio::sync::watch;
 
 use crate::server::Server;
 
@@ -39,6 +40,8 @@ pub struct LeaderContext {
     pub failure_limit_percent: u8,
     /// Service mesh settings.
     pub mesh: config::Connect,
+    /// Value of `config_entries.bootstrap` since the last reload.
+    pub entries: watch::Receiver<Vec<ConfigEntry>>,
     /// Tokens of this agent, including the replication token.
     pub tokens: Arc<Tokens>,
 }

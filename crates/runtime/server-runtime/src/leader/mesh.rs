@@ -161,13 +161,14 @@ async fn adopt_roots(
 /// Writes the config entries from the agent's configuration, unless entries with these names exist
 /// or were deleted.
 pub(super) async fn write_entries(context: &LeaderContext) {
+    let entries = context.entries.borrow().clone();
     // Only the primary datacenter writes them. Others replicate them.
     let has_none =
-        context.mesh.bootstrap_entries.is_empty() || context.local.replicator().is_from_primary();
+        entries.is_empty() || context.local.replicator().is_from_primary();
     if has_none || context.raft.ready_to_read(Consistency::Consistent).await.is_err() {
         return;
     }
-    for entry in &context.mesh.bootstrap_entries {
+    for entry in &entries {
         let view = context.raft.reader().view();
         if view.config_entry(entry.kind(), &entry.name).is_some()
             || view.was_entry_configured(entry.kind(), &entry.name)
@@ -187,7 +188,8 @@ pub(super) async fn write_entries(context: &LeaderContext) {
 
 /// Records the configured entries that exist, so that no later leader undoes their deletion.
 pub(super) async fn note_entries(context: &LeaderContext) {
-    for entry in &context.mesh.bootstrap_entries {
+    let entries = context.entries.borrow().clone();
+for entry in &entries {
         let (view, kind, name) = (context.raft.reader().view(), entry.kind(), &entry.name);
         if view.level() < Level::CONFIGURED_ENTRIES
             || view.config_entry(kind, name).is_none()

@@ -101,6 +101,7 @@ async fn run_tasks(context: &Arc<LeaderContext>) {
 
 async fn lead(context: &LeaderContext) {
     let mut changes = context.lan.changes();
+    let mut entries = context.entries.clone();
     context.raft.abandon_restores().await;
     // A new leader cannot confirm its leadership immediately. Wait, so that the one-time writes
     // below do not fail.
@@ -147,6 +148,10 @@ async fn lead(context: &LeaderContext) {
             () = context.raft.restored() => {
                 report_invalid_rows(context);
                 next_pass = Instant::now();
+            }
+            Ok(()) = entries.changed() => {
+                mesh::write_entries(context).await;
+                mesh::note_entries(context).await;
             }
             _ = acl_due.tick() => ensure_acl(context).await,
             _ = mesh_due.tick() => {
