@@ -320,6 +320,10 @@ fn the_other_files_of_an_agent_are_repaired() {
     let intact: Vec<Vec<u8>> = files.iter().map(|path| fs::read(path).unwrap()).collect();
     assert_eq!(intact.len(), 5);
     for kind in ["flip", "zero", "truncate", "remove"] {
+        if kind == "remove" {
+            // Removing the file of a service or check deregisters it.
+            files.truncate(3);
+        }
         for (path, mut bytes) in files.iter().zip(intact.clone()) {
             // After this flip, most files are still valid.
             let at = bytes.iter().position(|byte| matches!(byte, b'0'..=b'9' | b'r')).unwrap_or(6);
@@ -328,7 +332,12 @@ fn the_other_files_of_an_agent_are_repaired() {
                 "zero" => bytes.fill(0),
                 _ => bytes.truncate(at),
             }
+            let modified = fs::metadata(path).unwrap().modified().unwrap();
             fs::write(path, bytes).unwrap();
+            if !files[..3].contains(path) {
+                // Unlike an edit, a faulty disk keeps the time.
+                fs::File::open(path).unwrap().set_modified(modified).unwrap();
+            }
             if kind == "remove" {
                 fs::remove_file(path).unwrap();
             }
@@ -345,4 +354,35 @@ fn the_other_files_of_an_agent_are_repaired() {
         }
         agent.kill();
     }
+}
+
+#[test]
+fn edited_and_removed_registrations_are_respected() {
+    let mut agent = Agent::server(&Program::ours(), &[]);
+    agent.put("/v1/agent/service/register", r#"{"Name": "edited", "Port": 8080}"#);
+    agent.put("/v1/agent/service/register", r#"{"Name": "removed"}"#);
+    agent.put("/v1/agent/check/register", r#"{"Name": "removed", "TTL": "1h"}"#);
+    agent.kill();
+    let folders = ["services", "checks"].map(|it| fs::read_dir(agent.data_dir().join(it)).unwrap());
+    let paths = folders.into_iter().flatten().map(|entry| entry.unwrap().path());
+    let files: Vec<_> = paths.filter(|path| path.is_file()).collect();
+    for path in &files {
+        let text = fs::read_to_string(path).unwrap();
+        if text.contains("removed") {
+            fs::remove_file(path).unwrap();
+        } else {
+            // One bit differs. The clock of the file system may not have advanced yet.
+            fs::write(path, text.replace("8080", "8081")).unwrap();
+            fs::File::open(path).unwrap().set_modified(std::time::SystemTime::now()).unwrap();
+        }
+    }
+    agent.restart();
+    agent.wait_for_leader();
+    let services = agent.get_json("/v1/agent/services");
+    assert!(services["edited"]["Port"] == 8081 && services["removed"].is_null(), "{services}");
+    assert_eq!(agent.get_json("/v1/agent/checks").to_string(), "{}");
+    eventually("the warnings", TIMEOUT, || {
+        let log = agent.log();
+        files.iter().all(|path| log.contains(path.to_str().unwrap())).then_some(()).ok_or(log)
+    });
 }

@@ -215,7 +215,7 @@ pub fn write(file: &Path, stored: &impl Serialize) -> std::io::Result<()> {
 /// Reads a file of [`write`], and repairs it first. Returns `None` if it does not exist.
 pub fn read<T: DeserializeOwned>(file: &Path) -> std::io::Result<Option<T>> {
     let is_valid = |content: &[u8]| serde_json::from_slice::<T>(content).is_ok();
-    if let Some(finding) = stored_file::verify(file, stored_file::IfMissing::Restore, is_valid)? {
+    if let Some(finding) = stored_file::verify(file, stored_file::Policy::Protected, is_valid)? {
         tracing::warn!(target: "agent::acl", "{finding}");
     }
     match std::fs::read(file) {

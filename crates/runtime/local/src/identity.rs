@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use model::NodeId;
 use model::digest::{sha256, sha512};
-use stored_file::{Finding, IfMissing};
+use stored_file::{Finding, Policy};
 use uuid::Uuid;
 
 use super::store::StoreError;
@@ -48,9 +48,9 @@ pub enum IdentityError {
 /// # Errors
 /// If the file is damaged and cannot be written.
 pub fn verify_node_id(data_dir: &Path, is_bound: bool) -> Result<Option<Finding>, StoreError> {
-    let if_missing = if is_bound { IfMissing::Restore } else { IfMissing::Accept };
+    let policy = if is_bound { Policy::Protected } else { Policy::Removable };
     let is_valid = |content: &[u8]| Uuid::try_parse_ascii(content.trim_ascii()).is_ok();
-    stored_file::verify(&data_dir.join("node-id"), if_missing, is_valid)
+    stored_file::verify(&data_dir.join("node-id"), policy, is_valid)
 }
 
 /// Returns the configured node ID, the stored one or a new one. It is stored if there is a data

@@ -21,7 +21,7 @@ use model::{CheckId, HealthCheck, Json, NodeService, ServiceId, Token, hex};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 pub use stored_file::FileError as StoreError;
-use stored_file::{CORRUPT, IfMissing, TEMPORARY, with_suffix};
+use stored_file::{CORRUPT, Policy, TEMPORARY, with_suffix};
 
 use super::limits::STORED_FILE_BYTES_MAX;
 use super::spec::{CheckSpec, Source};
@@ -218,7 +218,7 @@ fn load_repaired<T: DeserializeOwned>(
     let verify = |path: &Path| {
         let is_named = |stored: T| path.ends_with(file_name(id(&stored)));
         let is_valid = |content: &[u8]| serde_json::from_slice(content).is_ok_and(is_named);
-        match stored_file::verify(path, IfMissing::Restore, is_valid) {
+        match stored_file::verify(path, Policy::Editable, is_valid) {
             Ok(None) => {}
             Ok(Some(finding)) => tracing::warn!(target: "agent::local", "{finding}"),
             // The copy stays for the next start.

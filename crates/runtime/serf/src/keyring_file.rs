@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use stored_file::IfMissing;
+use stored_file::Policy;
 
 /// Maximum number of bytes read from a file.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
@@ -35,9 +35,9 @@ pub enum KeyringFileError {
 /// Repairs the file from its copy. If a key is configured, a missing file is a request to use that
 /// key. Otherwise, it is restored, because the pool would continue without encryption.
 pub fn verify(path: &Path, has_configured_key: bool) -> Result<(), KeyringFileError> {
-    let if_missing = if has_configured_key { IfMissing::Accept } else { IfMissing::Restore };
+    let policy = if has_configured_key { Policy::Removable } else { Policy::Protected };
     let finding =
-        stored_file::verify(path, if_missing, |bytes| parse(bytes).is_ok()).map_err(|error| {
+        stored_file::verify(path, policy, |bytes| parse(bytes).is_ok()).map_err(|error| {
             KeyringFileError::Io { verb: "repair", path: path.to_owned(), cause: error.into() }
         })?;
     if let Some(finding) = finding {

@@ -52,13 +52,17 @@ impl From<FileError> for io::Error {
     }
 }
 
-/// Reaction to a missing file whose copy exists.
+/// Changes by other programs that count as intended. Valid content that differs in more than a few
+/// bits always does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IfMissing {
-    /// Restore the file.
-    Restore,
-    /// Remove the copy too, because removing the file is a usual way to reset it.
-    Accept,
+pub enum Policy {
+    /// No further change. A missing file is restored.
+    Protected,
+    /// A removal, which is a usual way to reset the file.
+    Removable,
+    /// A removal, and any valid content that was written after the copy. A faulty disk does not
+    /// change the modification time.
+    Editable,
 }
 
 /// Difference between a file and its copy. Its text is a message for the log.
@@ -93,7 +97,7 @@ impl fmt::Display for Finding {
                 )
             }
             Self::Removed(path) => {
-                write!(f, "{path:?} was removed while the agent was stopped, and is created again")
+                write!(f, "{path:?} was removed while the agent was stopped, and is not restored")
             }
             Self::Replaced(path) => {
                 write!(
@@ -161,7 +165,7 @@ pub fn remove(path: &Path) -> Result<(), FileError> {
 /// then.
 pub fn verify(
     path: &Path,
-    if_missing: IfMissing,
+    policy: Policy,
     is_valid: impl Fn(&[u8]) -> bool,
 ) -> Result<Option<Finding>, FileError> {
     let found = read(path);
@@ -172,15 +176,16 @@ pub fn verify(
             .for_each(|content| write_copy(path, content));
         return Ok(None);
     };
+    let is_edited = || policy == Policy::Editable && is_newer_than_copy(path);
     let finding = match found {
         Ok(content) if content == original => return Ok(None),
-        Ok(content) if is_valid(&content) && !has_flipped_bits(&original, &content) => {
+        Ok(content) if is_valid(&content) && (is_edited() || !has_flipped_bits(&original, &content)) => {
             remove_durably(&copy_of(path))?;
             write_copy(path, &content);
             return Ok(Some(Finding::Replaced(path.to_owned())));
         }
         Err(error)
-            if error.kind() == io::ErrorKind::NotFound && if_missing == IfMissing::Accept =>
+            if error.kind() == io::ErrorKind::NotFound && policy != Policy::Protected =>
         {
             remove_durably(&copy_of(path))?;
             return Ok(Some(Finding::Removed(path.to_owned())));
@@ -195,6 +200,8 @@ pub fn verify(
     // The copy stays, because it is the only intact content until the file is durable.
     replace(path, &original, Durability::Synced)
         .map_err(|error| FileError::new("repair the damaged file", path)(error.cause))?;
+    // The repair must not look like an edit.
+    write_copy(path, &original);
     Ok(Some(finding))
 }
 
@@ -229,6 +236,11 @@ fn has_flipped_bits(original: &[u8], found: &[u8]) -> bool {
     let flipped =
         || original.iter().zip(found).map(|(one, other)| (one ^ other).count_ones()).sum::<u32>();
     original.len() == found.len() && flipped() <= FLIPPED_BITS_MAX
+}
+
+fn is_newer_than_copy(path: &Path) -> bool {
+    let modified = |path: &Path| fs::metadata(path)?.modified();
+    matches!((modified(path), modified(&copy_of(path))), (Ok(file), Ok(copy)) if file > copy)
 }
 
 fn copy_of(path: &Path) -> PathBuf {
@@ -291,7 +303,7 @@ mod tests {
     }
 
     fn check(path: &Path) -> Option<Finding> {
-        verify(path, IfMissing::Restore, |content| {
+        verify(path, Policy::Protected, |content| {
             content.starts_with(b"[") && content.ends_with(b"]")
         })
         .unwrap()
@@ -342,7 +354,7 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"[80]");
         fs::remove_file(&path).unwrap();
         assert_eq!(
-            verify(&path, IfMissing::Accept, |_| true).unwrap(),
+            verify(&path, Policy::Removable, |_| true).unwrap(),
             Some(Finding::Removed(path.clone()))
         );
         write(&path, CONTENT).unwrap();
