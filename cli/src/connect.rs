@@ -36,7 +36,8 @@ pub fn agent(parsed: &Parsed) -> Result<Client> {
     connect(parsed, |name| std::env::var(name).ok()).context("Error connecting to Consul agent")
 }
 
-fn wait_for(calls: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
+/// Runs the calls of a command on a new runtime.
+pub fn wait_for(calls: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -12,9 +12,9 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::health::{Health, LastSave};
-use super::settings::{FLAGS, Plan, plan};
+use super::settings::{FLAGS, Plan, plan, with_files};
 use crate::command::{Command, Outcome, Report, Run, Shared, error_text};
-use crate::connect::{query_options, with_agent};
+use crate::connect::{agent, query_options, wait_for};
 use crate::flags::Parsed;
 
 /// Pause before the lock is tried again after it could not be had at all.
@@ -41,44 +41,76 @@ pub const COMMAND: Command = Command {
 type Stop = watch::Receiver<bool>;
 
 fn run(parsed: &Parsed) -> Outcome {
-    let plan = plan(parsed, |name| std::env::var(name).ok())?;
-    let options = query_options(parsed);
-    with_agent(parsed, async |client| {
+    wait_for(Box::pin(async {
         let listen = |kind| signal(kind).context("Error listening for signals");
-        let (mut terminate, mut interrupt) =
-            (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
-        let last = watch::Sender::new(LastSave::None);
-        let worker = Worker { plan: &plan, client: &client, options: &options, last };
-        if plan.interval.is_zero() {
-            return worker.save().await.map(Report::line);
+        let mut terminate = listen(SignalKind::terminate())?;
+        let mut interrupt = listen(SignalKind::interrupt())?;
+        let mut hangup = listen(SignalKind::hangup())?;
+        let mut worker = Worker::new(parsed)?;
+        while !worker.plan.interval.is_zero() {
+            let successor = async {
+                loop {
+                    tokio::select! {
+                        _ = terminate.recv() => return None,
+                        _ = interrupt.recv() => return None,
+                        _ = hangup.recv() => {}
+                    }
+                    match Worker::new(parsed) {
+                        Ok(next) => return Some(next),
+                        Err(error) => log_line(&format!("Cannot reload: {}", error_text(&error))),
+                    }
+                }
+            };
+            let Some(next) = worker.work_until(successor).await else {
+                return Ok(Report::line("Stopped"));
+            };
+            worker = next;
+            log_line("Configuration reloaded");
         }
-        let (tell, stop) = watch::channel(false);
-        let signals = async {
-            tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            }
-            tell.send_replace(true);
-        };
-        let health = Health::new(&client, &plan.store);
-        tokio::select! {
-            _ = async { tokio::join!(signals, worker.work(stop)) } => {}
-            () = health.report(&worker.last, log_line) => {}
-        }
-        // If this fails, the check expires.
-        let _ = timeout(RELEASE_TIMEOUT, health.deregister()).await;
-        Ok(Report::line("Stopped"))
-    })
+        worker.save().await.map(Report::line)
+    }))
 }
 
-struct Worker<'a> {
-    plan: &'a Plan,
-    client: &'a Client,
-    options: &'a QueryOptions,
+struct Worker {
+    plan: Plan,
+    client: Client,
+    options: QueryOptions,
     last: watch::Sender<LastSave>,
 }
 
-impl Worker<'_> {
+impl Worker {
+    /// Reads the settings, tokens and certificates.
+    fn new(parsed: &Parsed) -> Result<Self> {
+        let (parsed, warnings) = with_files(parsed)?;
+        for warning in warnings {
+            log_line(&warning);
+        }
+        Ok(Self {
+            plan: plan(&parsed, |name| std::env::var(name).ok())?,
+            client: agent(&parsed)?,
+            options: query_options(&parsed),
+            last: watch::Sender::new(LastSave::None),
+        })
+    }
+
+    /// Works and reports its health until `successor` completes, and returns its result.
+    async fn work_until(&self, successor: impl Future<Output = Option<Self>>) -> Option<Self> {
+        let (tell, stop) = watch::channel(false);
+        let ended = async {
+            let next = successor.await;
+            tell.send_replace(true);
+            next
+        };
+        let health = Health::new(&self.client, &self.plan.store);
+        let next = tokio::select! {
+            (next, ()) = async { tokio::join!(ended, self.work(stop)) } => next,
+            () = health.report(&self.last, log_line) => None,
+        };
+        // If this fails, the check expires.
+        let _ = timeout(RELEASE_TIMEOUT, health.deregister()).await;
+        next
+    }
+
     /// Works whenever it holds the lock, until it is stopped.
     async fn work(&self, mut stop: Stop) {
         while !*stop.borrow() {
@@ -167,7 +199,7 @@ impl Worker<'_> {
 
     /// Saves a snapshot and, if configured, its receipt. Returns the log message.
     async fn save(&self) -> Result<String> {
-        let receipt = self.plan.store.save(self.client, self.options, self.plan.retain).await?;
+        let receipt = self.plan.store.save(&self.client, &self.options, self.plan.retain).await?;
         if let Some(path) = &self.plan.receipt {
             let text = serde_json::to_string(&receipt).unwrap_or_default() + "\n";
             std::fs::write(path, text)

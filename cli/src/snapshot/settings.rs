@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use client::aws_role::Credentials;
-use model::{Json, parse_duration};
-use serde::Deserialize;
+use lenient::{Decoder, Node, same_name};
+use model::parse_duration;
 
 use super::credentials::Source;
 use super::s3::{Bucket, BucketSettings};
 use super::store::Store;
+use crate::command::{CA_FILE, CA_PATH, CLIENT_CERT, CLIENT_KEY, DATACENTER, HTTP_ADDR, STALE, TLS_SERVER_NAME, TOKEN, TOKEN_FILE};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(3600);
@@ -57,6 +58,7 @@ const SCRATCH: Flag =
 const BUCKET: Flag = Flag::new("aws-s3-bucket", ValueKind::Text("string"), "Name of the bucket.");
 const ENCRYPTION: Flag =
     Flag::new("aws-s3-server-side-encryption", ValueKind::Bool, "Enable server-side encryption.");
+const CONFIG_DIR: Flag = Flag::new("config-dir", ValueKind::Text("path"), "Directory with .hcl and .json files of settings.");
 const CONFIG_FILE: Flag =
     Flag::new("config-file", ValueKind::Text("path"), "File with these settings, in JSON or HCL.");
 const INTERVAL: Flag = Flag::new(
@@ -92,6 +94,7 @@ pub const FLAGS: &[Flag] = &[
     ENCRYPTION,
     STYLE,
     SECRET_KEY,
+    CONFIG_DIR,
     CONFIG_FILE,
     INTERVAL,
     LOCAL_PATH,
@@ -125,83 +128,117 @@ pub struct Plan {
     pub receipt: Option<PathBuf>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct File {
-    snapshot_agent: FileAgent,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct FileAgent {
-    snapshot: FileSnapshot,
-    local_storage: FileDir,
-    aws_storage: FileBucket,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct FileSnapshot {
-    interval: Option<String>,
-    retain: Option<u64>,
-    lock_key: Option<String>,
-    local_scratch_path: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct FileDir {
-    path: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct FileBucket {
-    access_key_id: Option<String>,
-    secret_access_key: Option<String>,
-    s3_bucket: Option<String>,
-    s3_endpoint: Option<String>,
-    s3_key_prefix: Option<String>,
-    s3_region: Option<String>,
-    s3_server_side_encryption: bool,
-    s3_style: Option<String>,
-}
-
-fn read_file(path: &str) -> Result<FileAgent> {
-    let root = config::parse_document(&std::fs::read_to_string(path)?)?;
-    let root = unblocked(root);
-    let file: File = lenient::decode(&lenient::Node::from(&root), &lenient::refuse)?;
-    Ok(file.snapshot_agent)
-}
-
-/// Blocks of HCL are lists of one object each; the settings here have none of several.
-fn unblocked(value: Json) -> Json {
-    match value {
-        Json::Array(mut items) if items.len() == 1 && items[0].is_object() => {
-            unblocked(items.remove(0))
+/// Returns the flags with the settings of the configuration files before them, and the warnings.
+pub fn with_files(parsed: &Parsed) -> Result<(Parsed, Vec<String>)> {
+    let mut files = FileSettings::default();
+    for (name, path) in &parsed.flags {
+        if *name == CONFIG_DIR.name {
+            for source in crate::sources::read(path, None)?.sources {
+                files.add(&source.text).with_context(|| format!("Cannot use {}", source.name))?;
+            }
+        } else if *name == CONFIG_FILE.name && !path.is_empty() {
+            let failed = || format!("Cannot use {path}");
+            files.add(&std::fs::read_to_string(path).with_context(failed)?).with_context(failed)?;
         }
-        Json::Object(fields) => {
-            fields.into_iter().map(|(name, value)| (name, unblocked(value))).collect()
+    }
+    let FileSettings { mut flags, warnings } = files;
+    // A token file would take precedence over the flag.
+    flags.retain(|(name, _)| *name != TOKEN_FILE.name || parsed.text(TOKEN).is_none());
+    flags.extend(parsed.flags.iter().cloned());
+    Ok((Parsed { flags, args: parsed.args.clone() }, warnings))
+}
+
+/// Keys below `snapshot_agent`, with the flags that they stand for.
+const FILE_KEYS: &[(&str, Flag)] = &[
+("http_addr", HTTP_ADDR),
+("token", TOKEN),
+("token_file", TOKEN_FILE),
+("datacenter", DATACENTER),
+("ca_file", CA_FILE),
+("ca_path", CA_PATH),
+("cert_file", CLIENT_CERT),
+("key_file", CLIENT_KEY),
+("tls_server_name", TLS_SERVER_NAME),
+("snapshot.interval", INTERVAL),
+("snapshot.retain", RETAIN),
+("snapshot.stale", STALE),
+("snapshot.lock_key", LOCK_KEY),
+("snapshot.local_scratch_path", SCRATCH),
+("local_storage.path", LOCAL_PATH),
+("aws_storage.access_key_id", KEY_ID),
+("aws_storage.secret_access_key", SECRET_KEY),
+("aws_storage.s3_bucket", BUCKET),
+("aws_storage.s3_endpoint", ENDPOINT),
+("aws_storage.s3_key_prefix", KEY_PREFIX),
+("aws_storage.s3_region", REGION),
+("aws_storage.s3_server_side_encryption", ENCRYPTION),
+("aws_storage.s3_style", STYLE),
+];
+
+/// Keys that cause a warning. Other unknown keys with a value are errors, because they may name a
+/// destination or its encryption.
+const KEYS_WITHOUT_EFFECT: &[&str] = &[
+    "license_path", "log", "snapshot.deregister_after", "snapshot.max_failures", "snapshot.service",
+];
+
+/// Contents of the configuration files.
+#[derive(Default)]
+struct FileSettings {
+    flags: Vec<(&'static str, String)>,
+    warnings: Vec<String>,
+}
+
+impl FileSettings {
+    fn add(&mut self, text: &str) -> Result<()> {
+        let document = config::parse_document(text)?;
+        let node = Node::from(&document);
+        let root = Decoder::new(&node, &lenient::refuse);
+        for block in root.entries()? {
+            if !same_name(block.name(), "snapshot_agent") {
+                bail!("unknown key {}: the settings must be in snapshot_agent", block.path());
+            }
+            self.add_block("", &block)?;
         }
-        other => other,
+        Ok(())
+    }
+
+    fn add_block(&mut self, prefix: &str, block: &Decoder<'_>) -> Result<()> {
+        for field in block.entries()?.filter(|field| *field.node() != Node::Null) {
+            let key = format!("{prefix}{}", field.name());
+            let is_key = |name: &&str| same_name(name, &key);
+            if let Some((_, flag)) = FILE_KEYS.iter().find(|(name, _)| is_key(name)) {
+                let value = match flag.takes {
+                    ValueKind::Bool => field.decode::<bool>()?.to_string(),
+                    ValueKind::Uint => field.decode::<u64>()?.to_string(),
+                    _ => field.decode::<String>()?,
+                };
+                self.flags.push((flag.name, value));
+            } else if ["snapshot", "local_storage", "aws_storage"].iter().any(is_key) {
+                self.add_block(&format!("{key}."), &field)?;
+            } else if is_key(&"backup_destinations") {
+                self.add_block("", &field)?;
+            } else if KEYS_WITHOUT_EFFECT.iter().any(is_key) {
+                self.warnings.push(format!("Warning: {} has no effect", field.path()));
+            } else if field.node().is_set() {
+                bail!("{} is not supported: remove it", field.path());
+            }
+        }
+        Ok(())
     }
 }
 
-/// Reads all settings. `variable` looks up environment variables.
+/// Reads all settings from the result of [`with_files`]. `variable` looks up environment variables.
 pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Plan> {
-    let read = |path| read_file(path).with_context(|| format!("Cannot use {path}"));
-    let file = parsed.text(CONFIG_FILE).map(read).transpose()?.unwrap_or_default();
-    let FileAgent { snapshot, local_storage, aws_storage } = file;
-    let text = |flag: Flag, file: Option<String>| parsed.text(flag).map(str::to_owned).or(file);
-    let interval = match text(INTERVAL, snapshot.interval).as_deref() {
+    let text = |flag: Flag| parsed.text(flag).map(str::to_owned);
+    let interval = match text(INTERVAL).as_deref() {
         None => INTERVAL_DEFAULT,
         Some("0") => Duration::ZERO,
         Some(text) => parse_duration(text).context("Invalid -interval")?,
     };
-    let scratch = text(SCRATCH, snapshot.local_scratch_path);
+    let scratch = text(SCRATCH);
     let scratch = scratch.map_or_else(std::env::temp_dir, PathBuf::from);
-    let dir = text(LOCAL_PATH, local_storage.path);
-    let bucket = bucket(parsed, aws_storage, variable)?;
+    let dir = text(LOCAL_PATH);
+    let bucket = bucket(parsed, variable)?;
     let store = match (dir, bucket) {
         (Some(dir), None) => Store::Folder(PathBuf::from(dir)),
         (None, Some(settings)) => {
@@ -214,8 +251,8 @@ pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Resul
             bail!("Give -local-path or -aws-s3-bucket, not both; run two agents");
         }
     };
-    let retain = parsed.uint(RETAIN).or(snapshot.retain).unwrap_or(RETAIN_DEFAULT);
-    let lock = text(LOCK_KEY, snapshot.lock_key).unwrap_or_else(|| LOCK_DEFAULT.to_owned());
+    let retain = parsed.uint(RETAIN).unwrap_or(RETAIN_DEFAULT);
+    let lock = text(LOCK_KEY).unwrap_or_else(|| LOCK_DEFAULT.to_owned());
     let lock = lock.trim_matches('/').to_owned();
     let receipt = parsed.text(RECEIPT).map(PathBuf::from);
     Ok(Plan {
@@ -233,7 +270,7 @@ pub fn source(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<(Bucket, PathBuf)>> {
     let scratch = parsed.text(SCRATCH).map_or_else(std::env::temp_dir, PathBuf::from);
-    let bucket = bucket(parsed, FileBucket::default(), variable)?
+    let bucket = bucket(parsed, variable)?
         .map(Bucket::new)
         .transpose()
         .map_err(anyhow::Error::msg)?;
@@ -242,42 +279,39 @@ pub fn source(
 
 fn bucket(
     parsed: &Parsed,
-    file: FileBucket,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<BucketSettings>> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty());
-    let text = |flag: Flag, file: Option<String>| parsed.text(flag).map(str::to_owned).or(file);
-    let Some(bucket) = text(BUCKET, file.s3_bucket) else { return Ok(None) };
-    let needed = |what: &str, flag: Flag, name: &str, file: Option<String>| {
-        let found = text(flag, file).or_else(|| set(name));
+    let text = |flag: Flag| parsed.text(flag).map(str::to_owned);
+    let Some(bucket) = text(BUCKET) else { return Ok(None) };
+    let needed = |what: &str, flag: Flag, name: &str| {
+        let found = text(flag).or_else(|| set(name));
         found.with_context(|| format!("There is no {what} for the bucket: give -{flag}, set {name}, or use a service account with an IAM role"))
     };
-    let endpoint = text(ENDPOINT, file.s3_endpoint).unwrap_or_default();
-    let host_style = match text(STYLE, file.s3_style).as_deref() {
+    let endpoint = text(ENDPOINT).unwrap_or_default();
+    let host_style = match text(STYLE).as_deref() {
         Some("path") => false,
         Some("host") => true,
         None => endpoint.is_empty(),
         Some(other) => bail!("Invalid -aws-s3-style {other:?}: use path or host"),
     };
-    let region = text(REGION, file.s3_region);
+    let region = text(REGION);
     let region = region.or_else(|| set("AWS_REGION")).or_else(|| set("AWS_DEFAULT_REGION"));
     let region = region.unwrap_or_else(|| REGION_DEFAULT.to_owned());
     let has_key =
-        text(KEY_ID, file.access_key_id.clone()).or_else(|| set("AWS_ACCESS_KEY_ID")).is_some();
+        text(KEY_ID).or_else(|| set("AWS_ACCESS_KEY_ID")).is_some();
     let credentials = match Source::role(set, &region).filter(|_| !has_key) {
         Some(role) => role,
         None => Source::Keys(Credentials {
-            access_key: needed("access key", KEY_ID, "AWS_ACCESS_KEY_ID", file.access_key_id)?,
+            access_key: needed("access key", KEY_ID, "AWS_ACCESS_KEY_ID")?,
             secret_key: needed(
                 "secret",
                 SECRET_KEY,
-                "AWS_SECRET_ACCESS_KEY",
-                file.secret_access_key,
-            )?,
+                "AWS_SECRET_ACCESS_KEY")?,
             session_token: set("AWS_SESSION_TOKEN").unwrap_or_default(),
         }),
     };
-    let prefix = text(KEY_PREFIX, file.s3_key_prefix).unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
+    let prefix = text(KEY_PREFIX).unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
     let prefix = prefix.trim_matches('/');
     Ok(Some(BucketSettings {
         endpoint,
@@ -285,7 +319,7 @@ fn bucket(
         bucket,
         prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
         host_style,
-        encrypt: parsed.is_set(ENCRYPTION) || file.s3_server_side_encryption,
+        encrypt: parsed.is_set(ENCRYPTION),
         credentials,
     }))
 }
@@ -299,7 +333,7 @@ mod tests {
         let found = |name: &str| {
             variables.iter().find(|(it, _)| *it == name).map(|(_, value)| (*value).to_owned())
         };
-        plan(&Parsed { flags, args: Vec::new() }, found)
+        plan(&with_files(&Parsed { flags, args: Vec::new() })?.0, found)
     }
 
     fn refusal(flags: &[(&'static str, &str)]) -> String {
@@ -342,7 +376,7 @@ mod tests {
         );
         let Store::Bucket(bucket, _) = plan.store else { panic!("it is a bucket") };
         assert_eq!(bucket.location(), "s3://b/consul-snapshot/");
-        std::fs::write(dir.path().join("bad.json"), r#"{"snapshot_agent": {"azure_storage": {}}}"#)
+        std::fs::write(dir.path().join("bad.json"), r#"{"snapshot_agent": {"azure_storage": {"account_name": "a"}}}"#)
             .expect("written");
         let bad = dir.path().join("bad.json").display().to_string();
         assert!(refusal(&[("config-file", &bad)]).contains("azure_storage"));

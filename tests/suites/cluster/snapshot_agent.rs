@@ -110,3 +110,46 @@ fn one_that_cannot_use_the_lock_fails_its_check() {
         checks.contains("Cannot use the lock").then_some(()).ok_or(checks)
     });
 }
+
+#[test]
+fn it_reads_a_directory_of_consuls_files_again_on_sighup() {
+    use nix::sys::signal::{Signal, kill};
+
+    let (program, dir) = (Program::ours(), tempfile::tempdir().expect("a folder"));
+    let acl = r#"-hcl=acl { enabled = true tokens { master = "root" } }"#;
+    let server = Agent::server(&program, &["-node=n1", acl]);
+    server.wait_until_registered("n1");
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("a file");
+    let common = serde_json::json!({"snapshot_agent": {
+        "http_addr": server.address().port(8500).to_string(), "token": "root", "ca_file": "",
+        "log": {"level": "INFO"}, "snapshot": {"retain": 3, "stale": false, "max_failures": 3},
+    }});
+    write("a.json", &common.to_string());
+    let store_in = |name: &str| {
+        let path = dir.path().join(name);
+        std::fs::create_dir(&path).expect("a folder");
+        let storage = format!("local_storage {{ path = \"{}\" }}", path.display());
+        write("b.hcl", &format!("snapshot_agent {{ backup_destinations {{ {storage} }} }}"));
+        path
+    };
+    let until_saved = |path: &Path| {
+        eventually("a snapshot", TIMEOUT, || snapshots(path).pop().ok_or_else(String::new));
+    };
+    let (first, log) = (store_in("first"), dir.path().join("log"));
+    let mut command = Command::new(program.path());
+    command.args(["snapshot", "agent", "-config-dir"]).arg(dir.path());
+    command.stdout(std::fs::File::create(&log).expect("a file"));
+    let running = Running(command.spawn().expect("it runs"));
+    let pid = nix::unistd::Pid::from_raw(running.0.id().try_into().expect("a process ID"));
+    until_saved(&first);
+
+    write("b.hcl", "snapshot_agent { aws_storage { s3_enable_kms = true } }");
+    kill(pid, Signal::SIGHUP).expect("it runs");
+    eventually("a refusal", TIMEOUT, || {
+        let text = std::fs::read_to_string(&log).expect("a log");
+        text.contains("s3_enable_kms is not supported").then_some(()).ok_or(text)
+    });
+    let second = store_in("second");
+    kill(pid, Signal::SIGHUP).expect("it runs");
+    until_saved(&second);
+}
