@@ -255,7 +255,7 @@ struct Listed {
     name: String,
 }
 
-/// Expands an ID prefix to the full ID.
+/// Expands an ID prefix, or the name of a built-in object, to the full ID.
 async fn full_id(
     client: &Client,
     parsed: &Parsed,
@@ -263,6 +263,12 @@ async fn full_id(
     prefix: &str,
 ) -> Result<String> {
     let ObjectKind { list, noun } = kind;
+    let prefix = match (list, prefix) {
+        ("tokens", "anonymous") => model::ANONYMOUS_ACCESSOR,
+        ("policies", model::MANAGEMENT_POLICY_NAME) => model::MANAGEMENT_POLICY_ID,
+        ("policies", model::READ_ONLY_POLICY_NAME) => model::READ_ONLY_POLICY_ID,
+        _ => prefix,
+    };
     if prefix.len() == 36 {
         return Ok(prefix.to_owned());
     }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::Method;
-use model::Json;
+use model::{ConfigEntry, Json};
 
 use super::{datacenter, group};
 use crate::command::{Command, Outcome, Report, Run, Shared};
@@ -98,7 +98,7 @@ fn write(parsed: &Parsed) -> Outcome {
         parsed_entry.warning().map(|warning| format!("Warning: {warning}\n")).unwrap_or_default();
     let entry = parsed_entry.entry;
     let rendered = format!("{}/{}", entry.kind(), entry.name);
-    let body = serde_json::to_value(&entry).context("Failed to encode the config entry")?;
+    let body = without_defaults(&entry).context("Failed to encode the config entry")?;
     let index = parsed.uint(MODIFY_INDEX).unwrap_or_default().to_string();
     let mut pairs = datacenter(parsed);
     if parsed.is_set(CAS) {
@@ -114,6 +114,17 @@ fn write(parsed: &Parsed) -> Outcome {
             _ => Err(anyhow!("Config entry not updated: {rendered}")),
         }
     })
+}
+
+/// Encodes an entry without the fields that have their default. Older versions of Consul refuse
+/// fields that they do not know, even empty ones.
+fn without_defaults(entry: &ConfigEntry) -> Result<Json> {
+    let defaults = ConfigEntry::from_fields(entry.kind(), "", &serde_json::json!({}))?;
+    let (defaults, mut body) = (serde_json::to_value(defaults)?, serde_json::to_value(entry)?);
+    if let Some(fields) = body.as_object_mut() {
+        fields.retain(|name, value| name == "Kind" || defaults.get(name) != Some(&*value));
+    }
+    Ok(body)
 }
 
 /// Returns the value of the required flag `-kind` or `-name`.

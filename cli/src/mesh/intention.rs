@@ -390,16 +390,19 @@ fn delete(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let mut pairs = datacenter(parsed);
         let last = match parsed.args.as_slice() {
-            [id] => id,
+            [id] => id.clone(),
             [source, destination] => {
-                between(&client, parsed, source, destination).await?;
+                // Before version 1.9, Consul only deletes by ID.
+                let found = between(&client, parsed, source, destination).await?;
+                if found.id.is_empty() {
                 pairs.extend([("source", source.as_str()), ("destination", destination.as_str())]);
-                EXACT[2]
+                EXACT[2].to_owned()
+                } else { found.id.clone() }
             }
             _ => bail!(WRONG_ARGUMENTS),
         };
         let gone = client
-            .write_document(Method::Delete, &[ALL[0], ALL[1], last], &pairs, &Json::Null)
+            .write_document(Method::Delete, &[ALL[0], ALL[1], &last], &pairs, &Json::Null)
             .await;
         gone.context("Error reading the intention")?;
         Ok(Report::line("Intention deleted."))

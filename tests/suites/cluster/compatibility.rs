@@ -565,3 +565,12 @@ fn negative_connection_limits_disable_them() {
     let _open = [(); 210].map(|()| TcpStream::connect(agent.address().port(8500)).unwrap());
     assert!(agent.get_json("/v1/status/leader").is_string());
 }
+
+#[test]
+fn the_names_of_built_in_acl_objects_work_as_ids() {
+    let agent = server_with_acls();
+    let update = ["acl", "token", "update", "-id", "anonymous", "-service-identity=web"];
+    assert!(agent.output_of(&update).contains(model::ANONYMOUS_ACCESSOR));
+    let read = ["acl", "policy", "read", "-id", "global-management"];
+    assert!(agent.output_of(&read).contains(model::MANAGEMENT_POLICY_ID));
+}
