@@ -196,6 +196,8 @@ Ok(Self { raft, local, listener, peer_listener, is_repairing, entries })
         tokens: &Arc<Tokens>,
     ) {
         self.local.join_pool(lan.clone());
+        let (local, pool) = (self.local.clone(), lan.clone());
+        tasks.spawn(async move { local.admit_former_servers(&pool).await });
         let local = self.local.clone();
         tasks.spawn(
             async move { local.sessions().observe_lock_delays(local.raft().reader()).await },

@@ -747,3 +747,144 @@ fn a_copy_needs_few_times_its_size_and_stops_at_the_quota() {
     server.restart();
     is_copied(&server, 60);
 }
+
+/// Commands that must work while Consul 1.8.7 owns the data. `$ID` is the last ID that was printed.
+const COMMANDS: &str = "\
+    acl policy create -name=p -rules=operator=\"read\"
+    acl policy update -id=$ID -description=d
+    acl policy read -name=p
+    acl policy list
+    acl role create -name=r -policy-name=p -service-identity=web -node-identity=n:dc1
+    acl role update -id=$ID -description=d
+    acl role list
+    acl token create -policy-name=p -role-name=r -service-identity=web:dc1 -expires-ttl=1h
+    acl token update -id=$ID -append-node-identity=n:dc1
+    acl token clone -id=$ID
+    acl token delete -id=$ID
+    acl token update -id=anonymous -policy-name=p
+    acl token list
+    acl auth-method create -name=m -type=jwt -max-token-ttl=1h -config=@$DIR/method
+    acl auth-method update -name=m -description=d
+    acl binding-rule create -method=m -bind-type=service -bind-name=web
+    acl binding-rule update -id=$ID -description=d
+    acl binding-rule delete -id=$ID
+    acl auth-method delete -name=m
+    acl role delete -name=r
+    acl policy delete -name=p
+    config write $DIR/proxy-defaults
+    config write $DIR/service-defaults
+    config write $DIR/service-resolver
+    config write $DIR/service-splitter
+    config write $DIR/service-router
+    config write $DIR/ingress-gateway
+    config write $DIR/terminating-gateway
+    config list -kind=service-router
+    config read -kind=service-router -name=global
+    config delete -kind=service-router -name=global
+    intention create web db
+    intention create -replace -meta=a=b web db
+    intention check web db
+    intention get web db
+    intention match db
+    intention list
+    intention delete web db
+    connect expose -ingress-gateway=global -service=web -port=81 -protocol=http
+    connect ca get-config
+    kv put a b
+    kv export
+    kv delete a
+    lock job true
+    catalog nodes
+    operator autopilot set-config -max-trailing-logs=300
+    operator raft list-peers
+    snapshot save $DIR/snapshot";
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn commands_work_while_following() {
+    let datacenter = Datacenter::start(Program::required_oracle(), 1);
+    let arguments = ["-node=new", &datacenter.join(), &datacenter.source(MANAGEMENT), &settings(&datacenter.ca)];
+    let server = Agent::server(&Program::ours(), &arguments);
+    complete(&server, &["follow"]);
+    let dir = tempfile::tempdir().unwrap();
+    let method = json!({"JWTValidationPubKeys": [tests::jwt::Signer::new().public_key]});
+    std::fs::write(dir.path().join("method"), method.to_string()).unwrap();
+    for (kind, fields) in [
+        ("proxy-defaults", r#"config { protocol = "http" }"#),
+        ("service-defaults", r#"protocol = "http" expose { paths = [{ path = "/" }] }"#),
+        ("service-resolver", r#"connect_timeout = "1s" failover "*" { service = "b" }"#),
+        ("service-splitter", "splits = [{ weight = 100 }]"),
+        ("service-router", r#"routes = [{ destination { service = "b" num_retries = 1 } }]"#),
+        ("ingress-gateway", r#"listeners { port = 80 protocol = "http" services { name = "b" } }"#),
+        ("terminating-gateway", r#"services = [{ name = "c" }]"#),
+    ] {
+        std::fs::write(dir.path().join(kind), format!("kind = {kind:?} name = \"global\" {fields}")).unwrap();
+    }
+    let (mut id, mut failures) = (String::new(), Vec::new());
+    for line in COMMANDS.lines() {
+        let line = line.replace("$ID", &id).replace("$DIR", dir.path().to_str().unwrap());
+        let output = server.command(&line.split_whitespace().collect::<Vec<_>>());
+        if !output.status.success() {
+            failures.push(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)));
+        }
+        if let Some((_, rest)) = String::from_utf8_lossy(&output.stdout).split_once("ID:") {
+            rest.split_whitespace().next().unwrap().clone_into(&mut id);
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.concat());
+}
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn the_plan_names_the_services_of_old_servers() {
+    let old = Agent::server(&Program::required_oracle(), &["-node=old"]);
+    old.put("/v1/agent/service/register", r#"{"Name":"vault"}"#);
+    wait_for(&old, "/v1/catalog/service/vault", |found| found[0].is_object());
+    assert_refused(&old, &["plan"], "disappear with the server old: vault;");
+}
+
+/// Returns a server of Consul and the one that has replaced it, whose `migration` block is in `dir`.
+fn switched(dir: &std::path::Path) -> (Agent, Agent) {
+    let old = Agent::server(&Program::required_oracle(), &["-node=old"]);
+    let block = json!({"migration": {"addresses": [format!("http://{}:8500", old.address())]}});
+    std::fs::write(dir.join("migration.json"), block.to_string()).unwrap();
+    let new = Agent::server(&Program::ours(), &["-node=new", &format!("-config-dir={}", dir.display())]);
+    new.put(&format!("/v1/agent/join/{}", old.address()), "");
+    complete(&new, &["switch"]);
+    (old, new)
+}
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn an_old_server_can_be_pruned_right_after_its_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut old, new) = switched(dir.path());
+    old.kill();
+    new.put("/v1/agent/force-leave/old?prune", "");
+    for path in ["/v1/agent/members", "/v1/catalog/nodes"] {
+        wait_for(&new, path, |all| all.is_array() && !all.to_string().contains("\"old\""));
+    }
+}
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn an_old_server_that_starts_again_draws_no_client_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut old, mut new) = switched(dir.path());
+    let joins = [&old, &new].map(|server| format!("-retry-join={}", server.address()));
+    let mut client = Agent::start(&Program::ours(), &["-node=c1", &joins[0], &joins[1]]);
+    wait_for(&client, "/v1/health/node/c1", |checks| checks[0]["Status"] == "passing");
+    let session = create_session(&client, "");
+    client.put(&format!("/v1/kv/held?acquire={session}"), "");
+    old.restart();
+    old.wait_for_leader();
+    std::fs::remove_file(dir.path().join("migration.json")).unwrap();
+    new.kill();
+    client.restart();
+    wait_for(&client, "/v1/agent/members", |all| all[1].is_object());
+    new.restart();
+    wait_for(&new, "/v1/agent/members", |all| all[0]["Name"] == "c1" && all[0]["Status"] == 1);
+    wait_for(&client, "/v1/kv/held", |found| found[0]["Session"] == *session);
+    client.put(&format!("/v1/agent/join/{}", new.address()), "");
+    assert_eq!(new.get_json("/v1/status/peers").as_array().unwrap().len(), 1);
+}

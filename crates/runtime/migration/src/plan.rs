@@ -1,8 +1,8 @@
 //! Checks before a migration. They only read.
 
-use client::Client;
+use client::{Client, QueryOptions};
 use config::Config;
-use model::{AgentMember, MemberStatus};
+use model::{AgentMember, MemberStatus, NodeServices};
 
 use crate::facts::{Protection, left_out};
 use crate::source::{SourceError, describe, download};
@@ -28,7 +28,13 @@ pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, Sourc
     let mut plan = Plan::default();
     let (version, datacenter) = (&source.config.version, &source.config.datacenter);
     plan.summary.push(format!("Consul {version}, datacenter {datacenter}"));
-    plan.check_members(&agent.members(false).await?);
+    let members = agent.members(false).await?;
+    plan.check_members(&members);
+    for server in members.iter().filter(|member| is_server(member)) {
+        if let Some(node) = agent.node(&server.name, &QueryOptions::default()).await?.rows {
+            plan.check_server(&node);
+        }
+    }
     let others: Vec<String> =
         agent.datacenters().await?.into_iter().filter(|name| name != datacenter).collect();
     if !others.is_empty() {
@@ -65,14 +71,28 @@ pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, Sourc
     Ok(plan)
 }
 
+fn is_server(member: &AgentMember) -> bool {
+    member.tags.get("role").is_some_and(|role| role == "consul")
+}
+
 impl Plan {
+    /// Checks that no service depends on the agent of a server, which is not moved.
+    fn check_server(&mut self, server: &NodeServices) {
+        let ids = server.services.keys().map(String::as_str);
+        let ids: Vec<&str> = ids.filter(|id| *id != state::CONSUL_SERVICE).collect();
+        if !ids.is_empty() {
+            self.blockers.push(format!(
+                "these services disappear with the server {}: {}; register them with a client agent instead",
+                server.node.node, ids.join(", ")
+            ));
+        }
+    }
+
     fn check_members(&mut self, members: &[AgentMember]) {
         let with = |status: MemberStatus| {
             members.iter().filter(move |member| member.status == status.number())
         };
-        let is_server =
-            |member: &&AgentMember| member.tags.get("role").is_some_and(|role| role == "consul");
-        let (servers, clients): (Vec<_>, Vec<_>) = with(MemberStatus::Alive).partition(is_server);
+        let (servers, clients): (Vec<_>, Vec<_>) = with(MemberStatus::Alive).partition(|member| is_server(member));
         self.summary.push(format!(
             "{} servers and {} client agents are running",
             servers.len(),

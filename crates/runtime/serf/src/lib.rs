@@ -279,6 +279,11 @@ impl Pool {
         Ok(())
     }
 
+    /// Makes a server accept the servers of Consul as members.
+    pub fn admit_consul_servers(&self) {
+        self.0.shared.write(|inner, _| inner.core.admit_consul_servers());
+    }
+
     /// Changes the tags of this node. Fails if they are longer than 512 bytes when encoded.
     #[expect(clippy::unused_async, reason = "the handle's commands look alike")]
     pub async fn set_tags(&self, tags: &BTreeMap<String, String>) -> Result<(), PoolError> {

@@ -24,8 +24,7 @@ pub enum Admission {
     /// Like `ReturningClient`, for a server. It also rejects the servers of HashiCorp's Consul,
     /// which would add it to their Raft configuration and to DNS.
     Server(String),
-    /// Like `Server`, in the pool of the Consul that it follows. Consul's servers take it for a
-    /// client agent.
+    /// Like `Server`, in the pool of the Consul that it follows or has replaced.
     MigratingServer(String),
     /// Accept servers of any datacenter.
     Servers,
@@ -44,6 +43,13 @@ impl GossipCore {
     /// Accepts only nodes with addresses in these networks; an empty list accepts all.
     pub fn allow_only(&mut self, networks: Vec<RangeInclusive<IpAddr>>) {
         self.networks = networks;
+    }
+
+    /// Makes a server accept the servers of Consul as members.
+    pub fn admit_consul_servers(&mut self) {
+        if let Admission::Server(datacenter) = &self.admission {
+            self.admission = Admission::MigratingServer(datacenter.clone());
+        }
     }
 
     /// Returns whether nodes with this address are accepted.

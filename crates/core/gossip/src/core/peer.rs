@@ -40,6 +40,8 @@ pub(super) struct Peer {
     pub(super) since: Time,
     pub(super) suspicion: Option<Box<Suspicion>>,
     pub(super) status_ltime: LTime,
+    /// Time of the last intent to prune the member. Any later intent cancels it.
+    pub(super) prune_ltime: Option<LTime>,
     /// Time at which the member failed or left.
     pub(super) gone_since: Time,
     pub(super) conflict_logged: Option<Time>,
@@ -75,6 +77,7 @@ impl Peer {
             since: now,
             suspicion: None,
             status_ltime: 0,
+prune_ltime: None,
             gone_since: now,
             conflict_logged: None,
             latency: None,

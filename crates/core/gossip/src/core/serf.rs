@@ -48,7 +48,11 @@ impl GossipCore {
         let left = by_itself || peer.status == Status::Leaving;
         peer.status = if left { Status::Left } else { Status::Failed };
         let member = peer.member();
+        let is_pruned = peer.prune_ltime == Some(peer.status_ltime);
         self.emit(if left { PoolEvent::Leave(member) } else { PoolEvent::Failed(member) });
+        if is_pruned {
+            self.prune(name);
+        }
     }
 
     fn on_join_intent(&mut self, intent: &Intent) {
@@ -96,6 +100,8 @@ impl GossipCore {
         }
         peer.status_ltime = intent.ltime;
         self.changed = true;
+        // A member that has just stopped is pruned when its failure is detected.
+        peer.prune_ltime = intent.prune.then_some(intent.ltime);
         let before = peer.status;
         match before {
             Status::Alive => peer.status = Status::Leaving,

@@ -47,6 +47,19 @@ impl Server {
             .or_else(|| is_expected().then_some(MigrationPhase::Waiting))
     }
 
+    /// Accepts the servers of Consul in the pool once the state shows that they were replaced. If
+    /// one starts again, rejecting it would also reject each client agent that knows it.
+    pub async fn admit_former_servers(&self, lan: &serf::Pool) {
+        loop {
+            // The switch and an installed snapshot fire all watches.
+            let watches = self.raft.reader().load().watches(state::Source::Tables(&[Table::Nodes]));
+            if self.migration_phase() == Some(MigrationPhase::Switched) {
+                return lan.admit_consul_servers();
+            }
+            watches.fired().await;
+        }
+    }
+
     /// Returns whether this cluster may change its data.
     pub(crate) fn owns_data(&self) -> bool {
         matches!(self.migration_phase(), None | Some(MigrationPhase::Switched))
