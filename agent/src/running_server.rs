@@ -146,7 +146,7 @@ impl RunningServer {
         let listener = Listener::start(bind, id, admission, RpcHandler(local.clone())).await?;
         let peer_listener = PeerListener::start(peer_sockets, &local, tls, proxies)?;
         let entries = watch::Sender::new(config.connect.bootstrap_entries.clone());
-Ok(Self { raft, local, listener, peer_listener, is_repairing, entries })
+        Ok(Self { raft, local, listener, peer_listener, is_repairing, entries })
     }
 
     /// Applies a reloaded configuration.
@@ -218,7 +218,7 @@ Ok(Self { raft, local, listener, peer_listener, is_repairing, entries })
             },
             failure_limit_percent: config.mass_failure_limit_percent,
             mesh: config.connect.clone(),
-entries: self.entries.subscribe(),
+            entries: self.entries.subscribe(),
             tokens: tokens.clone(),
         };
         tasks.spawn(leader::run(Arc::new(context)));

@@ -395,9 +395,14 @@ fn delete(parsed: &Parsed) -> Outcome {
                 // Before version 1.9, Consul only deletes by ID.
                 let found = between(&client, parsed, source, destination).await?;
                 if found.id.is_empty() {
-                pairs.extend([("source", source.as_str()), ("destination", destination.as_str())]);
-                EXACT[2].to_owned()
-                } else { found.id.clone() }
+                    pairs.extend([
+                        ("source", source.as_str()),
+                        ("destination", destination.as_str()),
+                    ]);
+                    EXACT[2].to_owned()
+                } else {
+                    found.id.clone()
+                }
             }
             _ => bail!(WRONG_ARGUMENTS),
         };

@@ -13,7 +13,10 @@ use model::parse_duration;
 use super::credentials::Source;
 use super::s3::{Bucket, BucketSettings};
 use super::store::Store;
-use crate::command::{CA_FILE, CA_PATH, CLIENT_CERT, CLIENT_KEY, DATACENTER, HTTP_ADDR, STALE, TLS_SERVER_NAME, TOKEN, TOKEN_FILE};
+use crate::command::{
+    CA_FILE, CA_PATH, CLIENT_CERT, CLIENT_KEY, DATACENTER, HTTP_ADDR, STALE, TLS_SERVER_NAME,
+    TOKEN, TOKEN_FILE,
+};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(3600);
@@ -58,7 +61,11 @@ const SCRATCH: Flag =
 const BUCKET: Flag = Flag::new("aws-s3-bucket", ValueKind::Text("string"), "Name of the bucket.");
 const ENCRYPTION: Flag =
     Flag::new("aws-s3-server-side-encryption", ValueKind::Bool, "Enable server-side encryption.");
-const CONFIG_DIR: Flag = Flag::new("config-dir", ValueKind::Text("path"), "Directory with .hcl and .json files of settings.");
+const CONFIG_DIR: Flag = Flag::new(
+    "config-dir",
+    ValueKind::Text("path"),
+    "Directory with .hcl and .json files of settings.",
+);
 const CONFIG_FILE: Flag =
     Flag::new("config-file", ValueKind::Text("path"), "File with these settings, in JSON or HCL.");
 const INTERVAL: Flag = Flag::new(
@@ -150,35 +157,39 @@ pub fn with_files(parsed: &Parsed) -> Result<(Parsed, Vec<String>)> {
 
 /// Keys below `snapshot_agent`, with the flags that they stand for.
 const FILE_KEYS: &[(&str, Flag)] = &[
-("http_addr", HTTP_ADDR),
-("token", TOKEN),
-("token_file", TOKEN_FILE),
-("datacenter", DATACENTER),
-("ca_file", CA_FILE),
-("ca_path", CA_PATH),
-("cert_file", CLIENT_CERT),
-("key_file", CLIENT_KEY),
-("tls_server_name", TLS_SERVER_NAME),
-("snapshot.interval", INTERVAL),
-("snapshot.retain", RETAIN),
-("snapshot.stale", STALE),
-("snapshot.lock_key", LOCK_KEY),
-("snapshot.local_scratch_path", SCRATCH),
-("local_storage.path", LOCAL_PATH),
-("aws_storage.access_key_id", KEY_ID),
-("aws_storage.secret_access_key", SECRET_KEY),
-("aws_storage.s3_bucket", BUCKET),
-("aws_storage.s3_endpoint", ENDPOINT),
-("aws_storage.s3_key_prefix", KEY_PREFIX),
-("aws_storage.s3_region", REGION),
-("aws_storage.s3_server_side_encryption", ENCRYPTION),
-("aws_storage.s3_style", STYLE),
+    ("http_addr", HTTP_ADDR),
+    ("token", TOKEN),
+    ("token_file", TOKEN_FILE),
+    ("datacenter", DATACENTER),
+    ("ca_file", CA_FILE),
+    ("ca_path", CA_PATH),
+    ("cert_file", CLIENT_CERT),
+    ("key_file", CLIENT_KEY),
+    ("tls_server_name", TLS_SERVER_NAME),
+    ("snapshot.interval", INTERVAL),
+    ("snapshot.retain", RETAIN),
+    ("snapshot.stale", STALE),
+    ("snapshot.lock_key", LOCK_KEY),
+    ("snapshot.local_scratch_path", SCRATCH),
+    ("local_storage.path", LOCAL_PATH),
+    ("aws_storage.access_key_id", KEY_ID),
+    ("aws_storage.secret_access_key", SECRET_KEY),
+    ("aws_storage.s3_bucket", BUCKET),
+    ("aws_storage.s3_endpoint", ENDPOINT),
+    ("aws_storage.s3_key_prefix", KEY_PREFIX),
+    ("aws_storage.s3_region", REGION),
+    ("aws_storage.s3_server_side_encryption", ENCRYPTION),
+    ("aws_storage.s3_style", STYLE),
 ];
 
 /// Keys that cause a warning. Other unknown keys with a value are errors, because they may name a
 /// destination or its encryption.
 const KEYS_WITHOUT_EFFECT: &[&str] = &[
-    "license_path", "log", "snapshot.deregister_after", "snapshot.max_failures", "snapshot.service",
+    "license_path",
+    "log",
+    "snapshot.deregister_after",
+    "snapshot.max_failures",
+    "snapshot.service",
 ];
 
 /// Contents of the configuration files.
@@ -270,10 +281,8 @@ pub fn source(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<(Bucket, PathBuf)>> {
     let scratch = parsed.text(SCRATCH).map_or_else(std::env::temp_dir, PathBuf::from);
-    let bucket = bucket(parsed, variable)?
-        .map(Bucket::new)
-        .transpose()
-        .map_err(anyhow::Error::msg)?;
+    let bucket =
+        bucket(parsed, variable)?.map(Bucket::new).transpose().map_err(anyhow::Error::msg)?;
     Ok(bucket.map(|bucket| (bucket, scratch)))
 }
 
@@ -298,16 +307,12 @@ fn bucket(
     let region = text(REGION);
     let region = region.or_else(|| set("AWS_REGION")).or_else(|| set("AWS_DEFAULT_REGION"));
     let region = region.unwrap_or_else(|| REGION_DEFAULT.to_owned());
-    let has_key =
-        text(KEY_ID).or_else(|| set("AWS_ACCESS_KEY_ID")).is_some();
+    let has_key = text(KEY_ID).or_else(|| set("AWS_ACCESS_KEY_ID")).is_some();
     let credentials = match Source::role(set, &region).filter(|_| !has_key) {
         Some(role) => role,
         None => Source::Keys(Credentials {
             access_key: needed("access key", KEY_ID, "AWS_ACCESS_KEY_ID")?,
-            secret_key: needed(
-                "secret",
-                SECRET_KEY,
-                "AWS_SECRET_ACCESS_KEY")?,
+            secret_key: needed("secret", SECRET_KEY, "AWS_SECRET_ACCESS_KEY")?,
             session_token: set("AWS_SESSION_TOKEN").unwrap_or_default(),
         }),
     };
@@ -376,8 +381,11 @@ mod tests {
         );
         let Store::Bucket(bucket, _) = plan.store else { panic!("it is a bucket") };
         assert_eq!(bucket.location(), "s3://b/consul-snapshot/");
-        std::fs::write(dir.path().join("bad.json"), r#"{"snapshot_agent": {"azure_storage": {"account_name": "a"}}}"#)
-            .expect("written");
+        std::fs::write(
+            dir.path().join("bad.json"),
+            r#"{"snapshot_agent": {"azure_storage": {"account_name": "a"}}}"#,
+        )
+        .expect("written");
         let bad = dir.path().join("bad.json").display().to_string();
         assert!(refusal(&[("config-file", &bad)]).contains("azure_storage"));
     }

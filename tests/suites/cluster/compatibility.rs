@@ -527,7 +527,13 @@ fn a_query_for_something_missing_waits_until_it_exists() {
             it["Name"].as_str().unwrap().ends_with("queries_blocking")
                 && it["Value"].as_f64() >= Some(4.0)
         };
-        gauges.as_array().unwrap().iter().any(has_all).then_some(()).ok_or_else(|| gauges.to_string())
+        gauges
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(has_all)
+            .then_some(())
+            .ok_or_else(|| gauges.to_string())
     });
     ["w", "wet", "west"].into_iter().for_each(write_unrelated);
     create("web");
@@ -545,7 +551,8 @@ fn a_reload_writes_new_bootstrap_entries() {
         std::fs::write(dir.path().join("entries.json"), file.to_string()).unwrap();
     };
     write("first");
-    let agent = Agent::server(&Program::ours(), &[&format!("-config-dir={}", dir.path().display())]);
+    let agent =
+        Agent::server(&Program::ours(), &[&format!("-config-dir={}", dir.path().display())]);
     let wait_for = |name: &str| {
         eventually(name, TIMEOUT, || {
             let entries = agent.request("GET", "/v1/config/service-defaults", b"")?.text();
@@ -573,4 +580,20 @@ fn the_names_of_built_in_acl_objects_work_as_ids() {
     assert!(agent.output_of(&update).contains(model::ANONYMOUS_ACCESSOR));
     let read = ["acl", "policy", "read", "-id", "global-management"];
     assert!(agent.output_of(&read).contains(model::MANAGEMENT_POLICY_ID));
+}
+
+#[test]
+fn lists_of_one_in_the_proxy_config_of_a_file_become_their_item() {
+    let service = r#"-hcl=service { name = "p" kind = "connect-proxy" port = 1 proxy {
+        destination_service_name = "web"
+        config { protocol = ["http"] envoy_stats_tags = ["own=tag"] a = [{ b = 1 }] c = [1, 2] }
+    } }"#;
+    let agent = Agent::server(&Program::ours(), &[service, "-grpc-port=8502"]);
+    assert_eq!(
+        agent.get_json("/v1/agent/services")["p"]["Proxy"]["Config"],
+        json!({"protocol": "http", "envoy_stats_tags": "own=tag", "a": {"b": 1}, "c": [1, 2]})
+    );
+    assert!(
+        agent.output_of(&["connect", "envoy", "-proxy-id=p", "-bootstrap"]).contains("\"own\"")
+    );
 }

@@ -119,7 +119,8 @@ fn it_reads_a_directory_of_consuls_files_again_on_sighup() {
     let acl = r#"-hcl=acl { enabled = true tokens { master = "root" } }"#;
     let server = Agent::server(&program, &["-node=n1", acl]);
     server.wait_until_registered("n1");
-    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("a file");
+    let write =
+        |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("a file");
     let common = serde_json::json!({"snapshot_agent": {
         "http_addr": server.address().port(8500).to_string(), "token": "root", "ca_file": "",
         "log": {"level": "INFO"}, "snapshot": {"retain": 3, "stale": false, "max_failures": 3},

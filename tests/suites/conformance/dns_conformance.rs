@@ -243,10 +243,13 @@ const TUNED: &[&str] = &[
 
 /// Queries with different responses from that agent, and the reasons.
 const TUNED_DIFFERENT: &[(&str, &str)] = &[
-("six.service.test.zone SRV", "names in the response have the requested domain, as in newer Consul"),
-("test.zone SOA", "as above"),
-("nope.test.zone A", "as above"),
-("test.zone NS", "as above"),
+    (
+        "six.service.test.zone SRV",
+        "names in the response have the requested domain, as in newer Consul",
+    ),
+    ("test.zone SOA", "as above"),
+    ("nope.test.zone A", "as above"),
+    ("test.zone NS", "as above"),
 ];
 
 const TUNED_HCL: &str = r#"alt_domain = "test.zone"

@@ -803,7 +803,12 @@ const COMMANDS: &str = "\
 #[ignore = "needs Consul in CONCORD_ORACLE"]
 fn commands_work_while_following() {
     let datacenter = Datacenter::start(Program::required_oracle(), 1);
-    let arguments = ["-node=new", &datacenter.join(), &datacenter.source(MANAGEMENT), &settings(&datacenter.ca)];
+    let arguments = [
+        "-node=new",
+        &datacenter.join(),
+        &datacenter.source(MANAGEMENT),
+        &settings(&datacenter.ca),
+    ];
     let server = Agent::server(&Program::ours(), &arguments);
     complete(&server, &["follow"]);
     let dir = tempfile::tempdir().unwrap();
@@ -818,7 +823,11 @@ fn commands_work_while_following() {
         ("ingress-gateway", r#"listeners { port = 80 protocol = "http" services { name = "b" } }"#),
         ("terminating-gateway", r#"services = [{ name = "c" }]"#),
     ] {
-        std::fs::write(dir.path().join(kind), format!("kind = {kind:?} name = \"global\" {fields}")).unwrap();
+        std::fs::write(
+            dir.path().join(kind),
+            format!("kind = {kind:?} name = \"global\" {fields}"),
+        )
+        .unwrap();
     }
     let (mut id, mut failures) = (String::new(), Vec::new());
     for line in COMMANDS.lines() {
@@ -848,7 +857,8 @@ fn switched(dir: &std::path::Path) -> (Agent, Agent) {
     let old = Agent::server(&Program::required_oracle(), &["-node=old"]);
     let block = json!({"migration": {"addresses": [format!("http://{}:8500", old.address())]}});
     std::fs::write(dir.join("migration.json"), block.to_string()).unwrap();
-    let new = Agent::server(&Program::ours(), &["-node=new", &format!("-config-dir={}", dir.display())]);
+    let new =
+        Agent::server(&Program::ours(), &["-node=new", &format!("-config-dir={}", dir.display())]);
     new.put(&format!("/v1/agent/join/{}", old.address()), "");
     complete(&new, &["switch"]);
     (old, new)

@@ -108,6 +108,16 @@ fn definition(
     Ok(Value::Object(done))
 }
 
+fn without_lists_of_one(value: Value) -> Value {
+    match value {
+        Value::Array(mut items) if items.len() == 1 => without_lists_of_one(items.remove(0)),
+        Value::Object(fields) => {
+            fields.into_iter().map(|(name, value)| (name, without_lists_of_one(value))).collect()
+        }
+        other => other,
+    }
+}
+
 /// Decodes a field of the definition `parent`; null if the registration has no such field.
 fn field_value(
     kind: FieldKind,
@@ -123,6 +133,7 @@ fn field_value(
         FieldKind::TextMap => setting_value(Kind::TextMap, given, notes),
         FieldKind::TextListMap => json!(given.decode::<BTreeMap<String, Vec<String>>>()?),
         FieldKind::Free => given.decode()?,
+        FieldKind::Opaque => without_lists_of_one(given.decode()?),
         FieldKind::Duration => {
             let text: String = given.decode()?;
             parse_nanos(&text)

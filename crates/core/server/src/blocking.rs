@@ -131,7 +131,8 @@ where
         let watches = {
             let view = reader.load();
             let index = view.index_of(source.as_source());
-            let is_absent = !shows_deletions(&read.query) && view.is_absent_after(source.as_source(), min_index);
+            let is_absent = !shows_deletions(&read.query)
+                && view.is_absent_after(source.as_source(), min_index);
             // The first view proves nothing: the caller may not know of a deletion yet.
             let stays_absent = std::mem::replace(&mut was_absent, is_absent) && is_absent;
             // The index decreases if a node or the last gateway of a kind is deleted.

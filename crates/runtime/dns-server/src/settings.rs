@@ -69,7 +69,10 @@ pub fn settings(config: &Config) -> DnsSettings {
         // The configuration was validated, so the fallback is never used.
         domain: Name::parse(&config.domain)
             .map_or_else(|_| DnsSettings::default().domain, |name| name.to_lowercase()),
-        alt_domain: config.alt_domain.as_deref().and_then(|text| Name::parse(&text.to_lowercase()).ok()),
+        alt_domain: config
+            .alt_domain
+            .as_deref()
+            .and_then(|text| Name::parse(&text.to_lowercase()).ok()),
         datacenter: config.datacenter.clone(),
         node_ttl: seconds(dns.node_ttl),
         service_ttls: ttls.collect::<ServiceTtls>(),

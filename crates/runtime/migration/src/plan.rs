@@ -92,7 +92,8 @@ impl Plan {
         let with = |status: MemberStatus| {
             members.iter().filter(move |member| member.status == status.number())
         };
-        let (servers, clients): (Vec<_>, Vec<_>) = with(MemberStatus::Alive).partition(|member| is_server(member));
+        let (servers, clients): (Vec<_>, Vec<_>) =
+            with(MemberStatus::Alive).partition(|member| is_server(member));
         self.summary.push(format!(
             "{} servers and {} client agents are running",
             servers.len(),

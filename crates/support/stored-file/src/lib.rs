@@ -179,14 +179,14 @@ pub fn verify(
     let is_edited = || policy == Policy::Editable && is_newer_than_copy(path);
     let finding = match found {
         Ok(content) if content == original => return Ok(None),
-        Ok(content) if is_valid(&content) && (is_edited() || !has_flipped_bits(&original, &content)) => {
+        Ok(content)
+            if is_valid(&content) && (is_edited() || !has_flipped_bits(&original, &content)) =>
+        {
             remove_durably(&copy_of(path))?;
             write_copy(path, &content);
             return Ok(Some(Finding::Replaced(path.to_owned())));
         }
-        Err(error)
-            if error.kind() == io::ErrorKind::NotFound && policy != Policy::Protected =>
-        {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && policy != Policy::Protected => {
             remove_durably(&copy_of(path))?;
             return Ok(Some(Finding::Removed(path.to_owned())));
         }

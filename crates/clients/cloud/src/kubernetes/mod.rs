@@ -320,8 +320,10 @@ fn entry<T>(list: Vec<Entry<T>>, kind: &'static str, name: String) -> Result<T, 
 fn of_file(path: &Path) -> Result<Api, KubernetesError> {
     let wrong = |cause| KubernetesError::Kubeconfig(path.to_owned(), cause);
     // YAML includes JSON. The errors of the parsers can quote credentials.
-    let document: model::Json = serde_yaml::from_slice(&read(path)?).map_err(|_| wrong(KubeconfigError::Format))?;
-    let file: Kubeconfig = decode(document.to_string().as_bytes()).map_err(|_| wrong(KubeconfigError::Format))?;
+    let document: model::Json =
+        serde_yaml::from_slice(&read(path)?).map_err(|_| wrong(KubeconfigError::Format))?;
+    let file: Kubeconfig =
+        decode(document.to_string().as_bytes()).map_err(|_| wrong(KubeconfigError::Format))?;
     let context = entry(file.contexts, "context", file.current_context).map_err(wrong)?;
     let cluster = entry(file.clusters, "cluster", context.cluster).map_err(wrong)?;
     let user = entry(file.users, "user", context.user).map_err(wrong)?;

@@ -41,6 +41,8 @@ pub enum FieldKind {
     ByName(&'static [Field]),
     /// Kept as it is.
     Free,
+    /// Any keys and values. As in Consul, each list of one becomes its item.
+    Opaque,
     /// A command line for a shell, which becomes a list of words.
     Shell,
     /// Name of a namespace or partition. Only the default one is accepted, because the service
@@ -51,7 +53,7 @@ pub enum FieldKind {
 }
 
 use FieldKind::{
-    Bool, ByName, Duration, Free, Int, Many, NoEffect, One, Shell, Tenancy, Text, TextList,
+    Bool, ByName, Duration, Free, Int, Many, NoEffect, One, Opaque, Shell, Tenancy, Text, TextList,
     TextListMap, TextMap, Weight,
 };
 
@@ -150,7 +152,7 @@ static PROXY: [Field; 14] = [
     field("local_service_address", "LocalServiceAddress", Text),
     field("local_service_port", "LocalServicePort", Int),
     field("mode", "Mode", Text),
-    field("config", "Config", Free),
+    field("config", "Config", Opaque),
     field("upstreams", "Upstreams", Many(&UPSTREAM)),
     field("mesh_gateway", "MeshGateway", One(&MESH_GATEWAY)),
     field("expose", "Expose", One(&EXPOSE)),
@@ -178,7 +180,7 @@ static UPSTREAM: [Field; 13] = [
     field("local_bind_socket_mode", "LocalBindSocketMode", Text),
     field("local_bind_address", "LocalBindAddress", Text),
     field("local_bind_port", "LocalBindPort", Int),
-    field("config", "Config", Free),
+    field("config", "Config", Opaque),
     field("mesh_gateway", "MeshGateway", One(&MESH_GATEWAY)),
 ];
 

@@ -173,7 +173,7 @@ fn rows(page: &mut String, path: &str, fields: &[Field], depth: usize) {
             FieldKind::One(fields) => ("block", Some((fields, "."))),
             FieldKind::Many(fields) => ("blocks", Some((fields, "[]."))),
             FieldKind::ByName(fields) => ("map of blocks", Some((fields, ".NAME."))),
-            FieldKind::Free => ("any", None),
+            FieldKind::Free | FieldKind::Opaque => ("any", None),
             FieldKind::Shell => ("command line", None),
             FieldKind::NoEffect(reason) => {
                 let _ = writeln!(page, "| `{name}` | no effect: {} |", cell(reason));

@@ -77,7 +77,7 @@ impl Peer {
             since: now,
             suspicion: None,
             status_ltime: 0,
-prune_ltime: None,
+            prune_ltime: None,
             gone_since: now,
             conflict_logged: None,
             latency: None,

@@ -60,11 +60,11 @@ impl Server {
             self.recognize(&request, newcomer);
             progress.report_body(request.body().size_hint().exact());
             let blocks = is_blocking(&request);
-progress.set_working(!blocks);
-progress.set_waiting(blocks && request.body().is_end_stream());
+            progress.set_working(!blocks);
+            progress.set_waiting(blocks && request.body().is_end_stream());
             self.handle(request.map(Body::new), peer).map(|mut answer| {
                 progress.set_working(false);
-progress.set_waiting(false);
+                progress.set_waiting(false);
                 // Only the end of the connection frees its large buffer.
                 let is_last = progress.has_large_head() || stop.is_cancelled();
                 if let Some(response) = answer.as_mut().ok().filter(|_| is_last) {

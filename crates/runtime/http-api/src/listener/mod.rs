@@ -31,9 +31,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::extract::{Client, has_own_token, token_of};
 use super::limits::{
-    ARRIVALS_MAX, CONNECTION_BYTES, CONNECTIONS_MAX, HALF_CLOSED_WAIT, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT,
-    LINGER_BYTES_MAX, LINGER_WAIT, REFUSAL_WAIT, REFUSALS_MAX, REPLACEMENTS_MAX, STOP_WAIT,
-    TLS_CONNECTION_BYTES,
+    ARRIVALS_MAX, CONNECTION_BYTES, CONNECTIONS_MAX, HALF_CLOSED_WAIT, HEAD_BYTES_BOUNDS,
+    HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT, REFUSAL_WAIT, REFUSALS_MAX,
+    REPLACEMENTS_MAX, STOP_WAIT, TLS_CONNECTION_BYTES,
 };
 use super::query::Query;
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
@@ -68,8 +68,11 @@ pub fn serve(
             let (resolver, token) = (state.acl_resolver.clone(), token_of(&state, &query, headers));
             Box::pin(async move { budgets::trust(&resolver, &token).await })
         });
-        let waits =
-            Timeouts { head: configured.head_timeout.unwrap_or(HEAD_WAIT), stop: STOP_WAIT, half_closed: HALF_CLOSED_WAIT };
+        let waits = Timeouts {
+            head: configured.head_timeout.unwrap_or(HEAD_WAIT),
+            stop: STOP_WAIT,
+            half_closed: HALF_CLOSED_WAIT,
+        };
         let server = Server {
             configured,
             account,

@@ -178,17 +178,33 @@ pub(super) struct Escaping<S> {
 impl<S> Escaping<S> {
     /// Wraps a connection from which `received` was already read. The server must report each
     /// request to the [`Progress`].
-    pub(super) fn new(stream: S, received: Bytes, memory: Charge, end_delay: Duration) -> (Self, Arc<Progress>) {
+    pub(super) fn new(
+        stream: S,
+        received: Bytes,
+        memory: Charge,
+        end_delay: Duration,
+    ) -> (Self, Arc<Progress>) {
         let shared = Arc::new(Progress {
             body_length: UNKNOWN.into(),
             is_waiting: false.into(),
-is_working: false.into(),
+            is_working: false.into(),
             has_large_head: false.into(),
         });
         let (progress, escape, part) = (Arc::clone(&shared), Bytes::new(), Part::Method);
         let (held, head_bytes, is_congested) = (received, 0, false);
-        let connection = Self { stream, part, progress, escape, held, head_bytes, memory, is_congested, end_delay, end_timer: None };
-(connection, shared)
+        let connection = Self {
+            stream,
+            part,
+            progress,
+            escape,
+            held,
+            head_bytes,
+            memory,
+            is_congested,
+            end_delay,
+            end_timer: None,
+        };
+        (connection, shared)
     }
 
     /// Completes when the library may learn that the input has ended.
@@ -297,8 +313,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
         let mut limited = ReadBuf::uninit(&mut limited[..buffer.remaining().min(READ_BYTES_MAX)]);
         ready!(this.poll_escaped(cx, &mut limited))?;
         if limited.filled().is_empty() {
-ready!(this.poll_end(cx));
-}
+            ready!(this.poll_end(cx));
+        }
         this.charge(limited.filled().len())?;
         buffer.put_slice(limited.filled());
         Poll::Ready(Ok(()))

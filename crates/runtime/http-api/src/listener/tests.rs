@@ -12,8 +12,11 @@ use tower::ServiceExt as _;
 use super::super::sockets::bind;
 use super::*;
 
-pub(super) const WAITS: Timeouts =
-    Timeouts { head: Duration::from_secs(30), stop: Duration::from_millis(400), half_closed: Duration::from_millis(100) };
+pub(super) const WAITS: Timeouts = Timeouts {
+    head: Duration::from_secs(30),
+    stop: Duration::from_millis(400),
+    half_closed: Duration::from_millis(100),
+};
 
 pub(super) struct Running {
     pub(super) address: SocketAddr,
@@ -411,7 +414,8 @@ async fn a_blocking_query_that_ends_during_a_stop_is_answered_and_its_connection
         "ok"
     };
     let long = Duration::from_secs(3600);
-    let running = start(Router::new().fallback(watch), 0, Timeouts { head: long, stop: long, ..WAITS });
+    let running =
+        start(Router::new().fallback(watch), 0, Timeouts { head: long, stop: long, ..WAITS });
     let stream = connect(running.address, WATCH.as_bytes()).await;
     events.recv().await;
     running.stop.cancel();

@@ -163,8 +163,7 @@ async fn adopt_roots(
 pub(super) async fn write_entries(context: &LeaderContext) {
     let entries = context.entries.borrow().clone();
     // Only the primary datacenter writes them. Others replicate them.
-    let has_none =
-        entries.is_empty() || context.local.replicator().is_from_primary();
+    let has_none = entries.is_empty() || context.local.replicator().is_from_primary();
     if has_none || context.raft.ready_to_read(Consistency::Consistent).await.is_err() {
         return;
     }
@@ -189,7 +188,7 @@ pub(super) async fn write_entries(context: &LeaderContext) {
 /// Records the configured entries that exist, so that no later leader undoes their deletion.
 pub(super) async fn note_entries(context: &LeaderContext) {
     let entries = context.entries.borrow().clone();
-for entry in &entries {
+    for entry in &entries {
         let (view, kind, name) = (context.raft.reader().view(), entry.kind(), &entry.name);
         if view.level() < Level::CONFIGURED_ENTRIES
             || view.config_entry(kind, name).is_none()
