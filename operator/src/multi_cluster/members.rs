@@ -32,7 +32,7 @@ impl Home {
 
     /// Returns a client for a ready server.
     pub async fn connect(&self, resources: &ResourceContext) -> Result<Client, AccessError> {
-        Box::pin(access::connect(&self.reference, resources, &self.namespace)).await
+        Box::pin(access::connect_to_manage(&self.reference, resources, &self.namespace)).await
     }
 }
 

@@ -21,7 +21,7 @@ use super::error::PeeringError;
 use super::secret::TokenSecret;
 use super::status::{self, Observation};
 use crate::connect::secret_text;
-use crate::resources::access::{AccessError, connect};
+use crate::resources::access::{AccessError, connect_to_manage};
 use crate::resources::conditions::{ConditionUpdate, condition};
 use crate::resources::context::{REQUEUE_FAILED, ResourceContext, run_controller};
 
@@ -103,7 +103,8 @@ impl Pass<'_> {
     /// Handles the token and measures the link. Fails if nothing could be measured.
     async fn synchronize(&self, old: &PeeringStatus) -> Result<Report, PeeringError> {
         self.resources.trust.check_peering(self.resource).map_err(AccessError::from)?;
-        let consul = connect(&self.resource.spec.cluster, self.resources, &self.namespace).await?;
+        let consul =
+            connect_to_manage(&self.resource.spec.cluster, self.resources, &self.namespace).await?;
         let live = self.read(&consul).await?;
         let mut issued_addresses = Vec::new();
         let handled = match (
@@ -229,7 +230,8 @@ impl Pass<'_> {
     }
 
     async fn remove(&self) -> Result<(), PeeringError> {
-        let consul = connect(&self.resource.spec.cluster, self.resources, &self.namespace).await?;
+        let consul =
+            connect_to_manage(&self.resource.spec.cluster, self.resources, &self.namespace).await?;
         if self.read(&consul).await?.is_some_and(|live| decision::is_own(self.resource, &live)) {
             let name = self.resource.name_any();
             consul.write_document(Method::Delete, &["peering", &name], &[], &Value::Null).await?;

@@ -45,7 +45,9 @@ impl PeeringError {
             Self::Deleting => "Deleting",
             Self::NoAddress(_) => "NoAddress",
             Self::NoToken(..) => "NoToken",
-            Self::Access(AccessError::NotPermitted(_)) => "NotPermitted",
+            Self::Access(AccessError::NotPermitted(_) | AccessError::ExternalServers(_)) => {
+                "NotPermitted"
+            }
             Self::Consul(error) if error.status().is_some() => "Refused",
             Self::Access(_) | Self::Consul(_) | Self::EmptyResponse => "Unreachable",
             Self::Kube(_) => "KubernetesAPI",
