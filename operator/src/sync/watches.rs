@@ -42,12 +42,15 @@ struct Lists {
     _task: Task,
 }
 
+/// Watch of a catalog: its client, its cache, and the task that fills it.
+type CatalogWatch = (Client, Arc<CatalogCache>, Task);
+
 /// Watches of Kubernetes and Consul. They start when a sync needs them.
 pub(crate) struct Watches {
     resources: Arc<ResourceContext>,
     wake: mpsc::Sender<()>,
     lists: Mutex<Option<Arc<Lists>>>,
-    catalogs: Mutex<HashMap<String, (Client, Arc<CatalogCache>, Task)>>,
+    catalogs: Mutex<HashMap<String, CatalogWatch>>,
 }
 
 impl Watches {
