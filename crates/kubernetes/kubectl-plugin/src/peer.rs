@@ -175,7 +175,7 @@ impl<'a> Side<'a> {
                 "{context}: consulpeering/{peer} has the other role; swap the contexts, or delete it"
             ),
             None => {
-                spec["token"] = json!({"name": format!("{peer}-peering-token"), "key": TOKEN_KEY})
+                spec["token"] = json!({"name": format!("{peer}-peering-token"), "key": TOKEN_KEY});
             }
         }
         if let Some(cluster_set) = cluster_set {
