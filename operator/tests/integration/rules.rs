@@ -322,3 +322,21 @@ fn servers_stay_external_or_managed() {
         "spec.mesh",
     );
 }
+
+#[test]
+fn the_port_for_peers_is_protected() {
+    accepted("{peering: {clusterName: a}, tls: {mode: None}}");
+    accepted("{peering: {clusterName: a, service: {type: NodePort, nodePort: 30503}}}");
+    accepted("{networkPolicy: {clients: [], peers: [{cidr: 10.0.0.0/8}]}}");
+    for (spec, message) in [
+        ("{peering: {clusterName: a, service: {}}, tls: {mode: None}}", "need spec.tls.mode"),
+        (
+            "{peering: {clusterName: a, addresses: ['a:1']}, tls: {mode: None}}",
+            "need spec.tls.mode",
+        ),
+        ("{peering: {clusterName: a, service: {nodePort: 30503}}}", "needs the type NodePort"),
+        ("{networkPolicy: {peers: [{cidr: 10.0.0.0/8}]}}", "needs spec.networkPolicy.clients"),
+    ] {
+        refused(cluster(spec).validate_cel(), message);
+    }
+}
