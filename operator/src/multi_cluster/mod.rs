@@ -70,7 +70,7 @@ async fn old_imports(resources: &ResourceContext) {
             Err(_) => tokio::time::sleep(REQUEUE_FAILED).await,
         }
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 /// Creates the definitions that are missing. Installed ones are never changed.

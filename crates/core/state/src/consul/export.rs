@@ -124,7 +124,7 @@ fn newer_field(parent: &str, value: &Json, version: ConsulVersion) -> Option<Str
             ("Failover" | "Subsets", _) => newer_field("*", field, version),
             (_, "Config" | "Meta") => None,
             _ => match version_with_field(parent, name) {
-                first if first > version || entry.is_of_cluster_set() => Some(name.clone()),
+                first if first > version => Some(name.clone()),
                 (1, 8) => newer_field(name, field, version),
                 _ => None,
             },
@@ -144,7 +144,7 @@ fn is_unset(value: &Json) -> bool {
 fn lost_entry(entry: &ConfigEntry, version: ConsulVersion) -> Option<String> {
     let description = format!("the config entry {} {:?}", entry.kind(), entry.name);
     match first_version(entry.kind()) {
-        first if first > version => Some(description),
+        first if first > version || entry.is_of_cluster_set() => Some(description),
         (1, 8) if entry.kind() != EntryKind::ServiceIntentions => {
             let field = newer_field("", &serde_json::to_value(entry).ok()?, version)?;
             Some(format!("{description} because of its field {field}"))
