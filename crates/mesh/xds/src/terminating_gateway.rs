@@ -234,9 +234,13 @@ impl<'s> Outside<'s> {
             .find_map(|it| self.snapshot.enforcer(it).blocks_callers(self.config.is_http()))
             .or_else(|| self.snapshot.inputs.invalid_entry())
             .or_else(|| {
-                let key = entry_key(EntryKind::ServiceDefaults, self.service());
-                let is_lost = self.snapshot.inputs.is_too_large(&key);
-                is_lost.then(|| "service-defaults that need too much memory".to_owned())
+                let is_lost =
+                    |kind| self.snapshot.inputs.is_too_large(&entry_key(kind, self.service()));
+                let lost = [
+                    (EntryKind::ServiceDefaults, "service-defaults that need too much memory"),
+                    (EntryKind::ServiceResolver, "a service-resolver that needs too much memory"),
+                ];
+                lost.into_iter().find(|(kind, _)| is_lost(*kind)).map(|(_, cause)| cause.to_owned())
             })
     }
 

@@ -276,3 +276,18 @@ fn a_mesh_gateway_has_no_route_to_a_service_whose_resolver_it_cannot_read() {
     mesh.set(resolvers(), &json!([]));
     assert_eq!(routes(&mesh), [true; 2]);
 }
+
+#[test]
+fn a_terminating_gateway_denies_callers_without_the_defaults_or_the_resolver() {
+    let filters = |lost: Option<EntryKind>| {
+        let mut mesh = Mesh::new(ServiceKind::TerminatingGateway, json!({}));
+        mesh.links(&["db".to_owned()]);
+        if let Some(kind) = lost {
+            mesh.inputs.set(InputKey::ConfigEntry { kind, name: "db".to_owned() }, Value::TooLarge);
+        }
+        mesh.resources(Kind::Filter).0
+    };
+    let closed = filters(Some(EntryKind::ServiceDefaults));
+    assert_ne!(filters(None), closed);
+    assert_eq!(filters(Some(EntryKind::ServiceResolver)), closed);
+}
