@@ -41,9 +41,10 @@ pub async fn own_data(
     ) {
         let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &names.namespace);
         // Without servers, the other names can only be those of an earlier cluster or of the user.
-        let managed = match cluster.spec.has_servers() {
-            true => secrets::names(&names).to_vec(),
-            false => vec![names.issued_secret("client"), names.certificate_secret("client")],
+        let managed = if cluster.spec.has_servers() {
+            secrets::names(&names).to_vec()
+        } else {
+            vec![names.issued_secret("client"), names.certificate_secret("client")]
         };
         for name in managed {
             own(&secrets, &name, cluster, is_owner).await?;
