@@ -15,7 +15,7 @@ use server::endpoint;
 use server::request::{
     Action, Body, Consistency, Form, Page, Query, ReadOptions, Request, Response, Rows, Write,
 };
-use server_runtime::Server;
+use server_runtime::server::Server;
 use state::{AclCommand, Command, View, Watches};
 use tokio::time::sleep;
 

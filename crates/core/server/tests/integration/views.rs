@@ -258,19 +258,19 @@ fn run(event: Event, cluster: &mut Cluster, subscribers: &mut [Subscriber]) {
         Event::Write(write) => cluster.write(&write),
         Event::Permit(rules) => cluster.permit(RULES[rules]),
         Event::Revoke => {
-            cluster.commit(Command::Acl(AclCommand::DeleteTokens(vec!["t".into()])).encode())
+            cluster.commit(Command::Acl(AclCommand::DeleteTokens(vec!["t".into()])).encode());
         }
         Event::Restore => cluster.restore(),
         Event::CatchUp => cluster.catch_up(),
         Event::Sweep(at) => {
-            cluster.servers[at].fixture.shared.sweep(&cluster.servers[at].fixture.reader)
+            cluster.servers[at].fixture.shared.sweep(&cluster.servers[at].fixture.reader);
         }
         Event::Restart(at) => cluster.servers[at].fixture.shared = Arc::new(Shared::new("dc1")),
         Event::LostReply(at) => {
-            subscribers.iter().for_each(|it| drop(it.ask(&cluster.servers[at], false)))
+            subscribers.iter().for_each(|it| drop(it.ask(&cluster.servers[at], false)));
         }
         Event::Read(at, summary) => {
-            subscribers.iter_mut().for_each(|it| drop(it.update(&cluster.servers[at], summary)))
+            subscribers.iter_mut().for_each(|it| drop(it.update(&cluster.servers[at], summary)));
         }
     }
 }

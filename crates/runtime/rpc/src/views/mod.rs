@@ -189,7 +189,7 @@ impl Views {
     /// Executes a stale read, from the view alone if no server answers.
     async fn read_stale(
         &self,
-        view: &View,
+        view: &Arc<View>,
         options: ReadOptions,
     ) -> Result<(ReadMeta, Body), RequestError> {
         let end = Instant::now() + wait_time(options.wait_ms, 0);
@@ -230,7 +230,7 @@ impl Views {
     /// the view must not be used.
     async fn read_offline(
         &self,
-        view: &View,
+        view: &Arc<View>,
         options: &ReadOptions,
         end: Instant,
     ) -> (ReadMeta, Body) {
@@ -257,12 +257,28 @@ impl Views {
             if let Some(found) = found {
                 OFFLINE_READS.count();
                 self.router.selection.doubt_all();
+                if !is_down {
+                    self.catch_up(view, options.clone());
+                }
                 return found;
             }
             if is_down {
                 sleep(VIEW_PATIENCE).await;
             }
         }
+    }
+
+    /// Repeats an abandoned read in the background. Otherwise, slow servers would never update the view.
+    fn catch_up(&self, view: &Arc<View>, options: ReadOptions) {
+        if std::mem::replace(&mut view.usage.lock().is_catching_up, true) {
+            return;
+        }
+        let (this, view) = (self.clone(), Arc::clone(view));
+        tokio::spawn(async move {
+            // After a failure, the view ages and the next read tries again.
+            drop(view.removed.run_until_cancelled(this.refresh(&view, options, |_| ())).await);
+            view.usage.lock().is_catching_up = false;
+        });
     }
 
     /// Returns the metadata for an answer without a server, if the age of the view, the down policy

@@ -53,6 +53,7 @@ pub(super) struct Usage {
     last: Instant,
     callers: usize,
     pub is_followed: bool,
+    pub is_catching_up: bool,
 }
 
 /// Read of a caller in progress.
@@ -242,7 +243,12 @@ impl ViewTable {
         let view = Arc::new(View {
             key: Arc::new(key),
             contents: Mutex::new(contents),
-            usage: Mutex::new(Usage { last: Instant::now(), callers: 0, is_followed: false }),
+            usage: Mutex::new(Usage {
+                last: Instant::now(),
+                callers: 0,
+                is_followed: false,
+                is_catching_up: false,
+            }),
             watched: Notify::new(),
             removed: CancellationToken::new(),
         });
