@@ -403,7 +403,7 @@ mod tests {
         assert_eq!(find("10.96.0.7:82"), None);
         assert_eq!(port_of(&name(5000)), Some(5000));
         assert_eq!(port_of("web.default.dc1.internal.x"), None);
-        let pod = &pods.all["a"];
+        let pod = &*pods.all["a"];
         assert_eq!((pod.node.as_str(), pod.service.as_str(), pod.port), ("n1", "web", Some(8080)));
         assert!(pod.continues_as(&Pod { is_ready: false, ..pod.clone() }));
         assert!(

@@ -233,11 +233,8 @@ impl Server {
                 }
                 let knows_differences = self.raft.level() >= Level::DIFFERENCES;
                 let server_addresses = self.peer_addresses();
-                return PeerReply::Exports(Exports {
-                    server_addresses,
-                    knows_differences,
-                    ..exports
-                });
+                let exports = Exports { server_addresses, knows_differences, ..exports };
+                return PeerReply::Exports(Box::new(exports));
             }
         }
     }

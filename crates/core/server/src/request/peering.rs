@@ -91,7 +91,7 @@ pub enum PeerReply {
     /// Response to [`PeerMessage::Versions`].
     Versions(ImportedVersions),
     /// Response to [`PeerMessage::Pull`].
-    Exports(Exports),
+    Exports(Box<Exports>),
     /// Response to the other messages.
     Done,
     /// The receiving cluster has deleted the peering.

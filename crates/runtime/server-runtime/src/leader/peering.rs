@@ -185,7 +185,7 @@ async fn pull(
             PeerMessage::PullNext(VersionsDigest::of(&known))
         };
         let (exports, _memory) = match connection.exchange(message).await {
-            Ok((PeerReply::Exports(exports), memory)) => (exports, memory),
+            Ok((PeerReply::Exports(exports), memory)) => (*exports, memory),
             Ok((PeerReply::OtherVersions, _)) if !needs_versions => {
                 needs_versions = true;
                 continue;
