@@ -77,6 +77,7 @@ spec:
                   limits:
                     memory: 512Mi
                 spread: Preferred
+                network: PodNetwork
                 extraConfig: {}
                 podTemplate: {}
               client:
@@ -766,6 +767,29 @@ spec:
                 description: DNS domain.
                 pattern: ^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$
                 type: string
+              externalServers:
+                description: |-
+                  Servers that run elsewhere; the cluster then only has client agents. It cannot be added or
+                  removed later.
+                nullable: true
+                properties:
+                  join:
+                    description: Their gossip addresses, as in the setting `retry_join`.
+                    items:
+                      type: string
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                  network:
+                    default: HostPort
+                    description: Addresses at which they reach the client agents. `HostPort` is port 9311 of each node.
+                    enum:
+                    - PodNetwork
+                    - HostPort
+                    type: string
+                required:
+                - join
+                type: object
               federation:
                 default: {}
                 description: Connection with other datacenters.
@@ -1163,11 +1187,96 @@ spec:
                     default: false
                     description: Creates a `NetworkPolicy` that opens RPC and gossip only to agents. DNS stays open.
                     type: boolean
+                  peers:
+                    description: |-
+                      Clusters that dial this one, if `spec.peering` has a Service or addresses. If unset, all can
+                      connect. Behind a load balancer or a node port, the source can be the address of a node.
+                    items:
+                      description: Source of connections.
+                      properties:
+                        cidr:
+                          description: Range of addresses, such as `10.1.0.0/16`.
+                          nullable: true
+                          type: string
+                        namespaceLabels:
+                          additionalProperties:
+                            type: string
+                          description: Labels of namespaces; `{}` for all. Defaults to the namespace of the cluster.
+                          nullable: true
+                          type: object
+                        podLabels:
+                          additionalProperties:
+                            type: string
+                          description: Labels of pods in these namespaces. Defaults to all pods.
+                          nullable: true
+                          type: object
+                      type: object
+                      x-kubernetes-validations:
+                      - message: a source in spec.networkPolicy needs either cidr or labels
+                        rule: has(self.cidr) != (has(self.namespaceLabels) || has(self.podLabels))
+                    maxItems: 64
+                    minItems: 1
+                    nullable: true
+                    type: array
                 type: object
+                x-kubernetes-validations:
+                - message: 'spec.networkPolicy.peers needs spec.networkPolicy.clients: callers of the API reach the same port'
+                  rule: '!has(self.peers) || has(self.clients)'
               paused:
                 default: false
                 description: Pauses the management of the cluster. The status is still updated.
                 type: boolean
+              peering:
+                description: Settings for links to other clusters. Each link is a `ConsulPeering`.
+                nullable: true
+                properties:
+                  addresses:
+                    description: Addresses that peers dial, as `HOST:PORT`. Defaults to those of the Service.
+                    items:
+                      maxLength: 260
+                      pattern: ^[^/\s]+:[0-9]{1,5}$
+                      type: string
+                    maxItems: 16
+                    type: array
+                  clusterName:
+                    description: |-
+                      Name of this cluster in a cluster set. `kubectl consul peer` also gives it to the
+                      `ConsulPeering` in the other cluster.
+                    pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                    type: string
+                  service:
+                    description: Service `NAME-peering` for port 8503 of the servers. A cluster that only dials needs none.
+                    nullable: true
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations of the Service, for example for a cloud load balancer.
+                        type: object
+                      nodePort:
+                        description: Port on the nodes. By default, Kubernetes chooses one.
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      type:
+                        default: ClusterIP
+                        description: |-
+                          Type of the Service. Peers dial its cluster IP, the nodes of the servers, or its load
+                          balancer.
+                        enum:
+                        - ClusterIP
+                        - NodePort
+                        - LoadBalancer
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: spec.peering.service.nodePort needs the type NodePort or LoadBalancer
+                      rule: '!has(self.nodePort) || self.type != ''ClusterIP'''
+                required:
+                - clusterName
+                type: object
               recovery:
                 default:
                   replaceLostServer: Auto
@@ -1205,6 +1314,7 @@ spec:
                     limits:
                       memory: 512Mi
                   spread: Preferred
+                  network: PodNetwork
                   extraConfig: {}
                   podTemplate: {}
                 description: Servers.
@@ -1392,6 +1502,15 @@ spec:
                       rule: '!has(self.verify_outgoing)'
                     - message: 'extraConfig.verify_server_hostname must not be set: the operator sets it itself'
                       rule: '!has(self.verify_server_hostname)'
+                  network:
+                    default: PodNetwork
+                    description: |-
+                      Addresses that all agents advertise. With `HostPort`, machines can join without routes to
+                      pods, and each server needs a separate node.
+                    enum:
+                    - PodNetwork
+                    - HostPort
+                    type: string
                   podTemplate:
                     default: {}
                     description: Changes to the pod template of the servers.
@@ -1609,12 +1728,14 @@ spec:
                         minLength: 1
                         type: string
                       server:
-                        description: Secret of the servers. The certificate must be valid for `server.<datacenter>.<domain>`.
+                        description: |-
+                          Secret of the servers. The certificate must be valid for `server.<datacenter>.<domain>`.
+                          Required unless the cluster has `spec.externalServers`.
                         minLength: 1
+                        nullable: true
                         type: string
                     required:
                     - client
-                    - server
                     type: object
                 type: object
                 x-kubernetes-validations:
@@ -1692,6 +1813,16 @@ spec:
               rule: self.tls.mode == 'None' || self.domain == oldSelf.domain || self.hibernate && oldSelf.hibernate
             - message: spec.bootstrap.fromBackup cannot be combined with spec.migration or spec.join, which are other sources of data
               rule: '!has(self.bootstrap) || !has(self.bootstrap.fromBackup) || !(has(self.migration) || has(self.join) && size(self.join) > 0)'
+            - message: 'spec.peering.service and spec.peering.addresses need spec.tls.mode: without it, the port for peers also gives out the configuration of proxies'
+              rule: self.tls.mode != 'None' || !has(self.peering) || !(has(self.peering.service) || has(self.peering.addresses) && size(self.peering.addresses) > 0)
+            - message: 'spec.externalServers cannot be added or removed, because the data would stay on the previous servers: create another ConsulCluster, and move the data with a snapshot'
+              rule: has(self.externalServers) == has(oldSelf.externalServers)
+            - message: 'spec.mesh, spec.peering, spec.migration, spec.bootstrap and spec.federation need servers that the operator manages: remove them, or spec.externalServers'
+              rule: '!has(self.externalServers) || !(self.mesh.enabled || has(self.peering) || has(self.migration) || has(self.bootstrap) || has(self.federation.primaryDatacenter))'
+            - message: spec.tls.secrets.server is needed, except with spec.externalServers, where it must not be set
+              rule: '!has(self.tls.secrets) || has(self.tls.secrets.server) != has(self.externalServers)'
+            - message: 'spec.server.network: HostPort opens the servers to the network of the nodes: it needs spec.gossip.encrypted, spec.tls.mode, and spec.acl.enabled with defaultPolicy deny'
+              rule: self.server.network != 'HostPort' || self.gossip.encrypted && self.tls.mode != 'None' && self.acl.enabled && self.acl.defaultPolicy == 'deny'
             - message: 'spec.mesh needs the client agents: set spec.client.enabled'
               rule: '!self.mesh.enabled || self.client.enabled'
             - message: spec.federation.primaryDatacenter must be another one than spec.datacenter
@@ -1845,7 +1976,7 @@ spec:
                     type: boolean
                 type: object
               leader:
-                description: Pod of the leader. Absent if there is no leader.
+                description: Pod of the leader, or its address if the servers run elsewhere. Absent if there is no leader.
                 nullable: true
                 type: string
               mesh:
@@ -4974,6 +5105,306 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: consulpeerings.concord.dev
+spec:
+  group: concord.dev
+  names:
+    categories:
+    - consul
+    kind: ConsulPeering
+    plural: consulpeerings
+    singular: consulpeering
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=='Ready')].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Ready')].reason
+      name: Reason
+      type: string
+    - jsonPath: .spec.role
+      name: Role
+      type: string
+    - jsonPath: .status.importedServices
+      name: Imported
+      type: integer
+    - jsonPath: .status.exportedServices
+      name: Exported
+      type: integer
+    - jsonPath: .status.lastContact
+      name: Contact
+      type: date
+    - jsonPath: .status.observedAt
+      name: Observed
+      priority: 1
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: A link to another cluster. The name of the resource is the name of the peer.
+        properties:
+          spec:
+            description: Link to another cluster. The name of the resource is the name of the peer.
+            properties:
+              cluster:
+                description: Local cluster.
+                properties:
+                  address:
+                    description: URL of an agent of another cluster, such as `http://consul.example:8500`.
+                    nullable: true
+                    pattern: ^https?://[^/\s]+$
+                    type: string
+                  name:
+                    description: Name of a `ConsulCluster` in the same namespace.
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  token:
+                    description: ACL token. Defaults to the management token of the `ConsulCluster`.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key of the entry.
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the object.
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                  rule: has(self.name) != has(self.address)
+                - message: spec.cluster.name cannot be changed
+                  rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+              clusterSet:
+                description: |-
+                  Shares Services with the peer through `ServiceExport` and `ServiceImport`. Needs a trusted
+                  namespace.
+                nullable: true
+                properties:
+                  endpointRanges:
+                    description: Ranges in which the endpoints of the peer must be, such as `10.245.0.0/16`.
+                    items:
+                      pattern: ^[0-9a-fA-F:.]{2,45}/[0-9]{1,3}$
+                      type: string
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                  namespaces:
+                    description: |-
+                      Namespaces whose Services are exported to the peer and imported from it. `*` selects all,
+                      and `team-*` those with this prefix.
+                    items:
+                      pattern: ^[a-z0-9-]{0,62}[a-z0-9*]$
+                      type: string
+                    maxItems: 256
+                    type: array
+                  services:
+                    description: |-
+                      Services in the catalog of the peer, such as those of machines, that become imports. The
+                      peer lists them in its `exported-services` entry.
+                    items:
+                      description: Service in the catalog of a peer that becomes a `ServiceImport`.
+                      properties:
+                        name:
+                          description: Name of the import.
+                          pattern: ^[a-z]([a-z0-9-]{0,61}[a-z0-9])?$
+                          type: string
+                        namespace:
+                          description: Namespace of the import. It need not be in `namespaces`.
+                          pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                          type: string
+                        port:
+                          description: Port of the import. It leads to the port of each instance.
+                          format: int32
+                          maximum: 65535.0
+                          minimum: 1.0
+                          type: integer
+                        protocol:
+                          default: TCP
+                          description: Protocol of the port.
+                          enum:
+                          - TCP
+                          - UDP
+                          - SCTP
+                          type: string
+                        service:
+                          description: Name of the service in the catalog. Defaults to `name`.
+                          maxLength: 256
+                          minLength: 1
+                          nullable: true
+                          type: string
+                      required:
+                      - name
+                      - namespace
+                      - port
+                      type: object
+                    maxItems: 1024
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - namespace
+                    - name
+                    x-kubernetes-list-type: map
+                required:
+                - endpointRanges
+                type: object
+              deletion:
+                default: Delete
+                description: Handling of the peering in Consul when this resource is deleted.
+                enum:
+                - Delete
+                - Retain
+                type: string
+              meta:
+                additionalProperties:
+                  type: string
+                description: Metadata of the peering, such as `allowed-host-names`. Immutable.
+                maxProperties: 32
+                type: object
+              role:
+                description: Side of the link. Services can be shared in both directions. Immutable.
+                enum:
+                - Accept
+                - Dial
+                type: string
+              token:
+                description: |-
+                  Secret with the peering token. With `Accept`, the operator creates it; delete it to get a
+                  new token.
+                properties:
+                  key:
+                    description: Key of the entry.
+                    minLength: 1
+                    type: string
+                  name:
+                    description: Name of the object.
+                    minLength: 1
+                    type: string
+                required:
+                - key
+                - name
+                type: object
+            required:
+            - cluster
+            - role
+            - token
+            type: object
+            x-kubernetes-validations:
+            - message: spec.role cannot be changed
+              rule: self.role == oldSelf.role
+            - message: spec.meta cannot be changed
+              rule: has(self.meta) == has(oldSelf.meta) && (!has(self.meta) || self.meta == oldSelf.meta)
+            - message: spec.clusterSet needs spec.cluster.name
+              rule: '!has(self.clusterSet) || has(self.cluster.name)'
+          status:
+            description: Status of a link. If the local servers do not respond, the last observation stays.
+            nullable: true
+            properties:
+              addresses:
+                description: Addresses of the accepting cluster.
+                items:
+                  type: string
+                type: array
+              conditions:
+                default: []
+                description: Conditions. Ready is true while both clusters exchange their services.
+                items:
+                  description: Condition in the standard Kubernetes format.
+                  properties:
+                    lastTransitionTime:
+                      default: ''
+                      description: Time of the last status change, in RFC 3339 format.
+                      type: string
+                    message:
+                      description: Message that explains the reason.
+                      type: string
+                    observedGeneration:
+                      default: 0
+                      description: Generation of the spec that this condition describes.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: Reason, as a single word.
+                      type: string
+                    status:
+                      description: '`True`, `False` or `Unknown`.'
+                      type: string
+                    type:
+                      description: Type of the condition.
+                      type: string
+                  required:
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              exportedServices:
+                description: Number of services that the peer can see.
+                format: uint32
+                minimum: 0.0
+                nullable: true
+                type: integer
+              id:
+                description: ID of the peering in Consul. Unset if Consul has none that belongs to this resource.
+                nullable: true
+                type: string
+              importedServices:
+                description: Number of services from the peer.
+                format: uint32
+                minimum: 0.0
+                nullable: true
+                type: integer
+              lastContact:
+                description: Time of the last message from the peer.
+                nullable: true
+                type: string
+              observedAt:
+                description: Time at which the local servers reported the other fields.
+                nullable: true
+                type: string
+              peerID:
+                description: On the dialing side, the ID of the peering in the other cluster.
+                nullable: true
+                type: string
+              state:
+                description: State in Consul, such as `ACTIVE` or `FAILING`.
+                nullable: true
+                type: string
+              tokenDigest:
+                description: |-
+                  SHA-256 digest of the token in the Secret, once it was issued or used. If the two sides
+                  differ, the dialing one lacks the newest token.
+                nullable: true
+                type: string
+            type: object
+        required:
+        - spec
+        title: ConsulPeering
+        type: object
+        x-kubernetes-validations:
+        - message: metadata.name must have at most 63 characters and no dot
+          rule: size(self.metadata.name) <= 63 && !self.metadata.name.contains('.')
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: consulrestores.concord.dev
 spec:
   group: concord.dev
@@ -5390,6 +5821,31 @@ rules:
   - patch
   - delete
 - apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceexports
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceimports
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - patch
+  - delete
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceexports/status
+  - serviceimports/status
+  verbs:
+  - patch
+- apiGroups:
   - concord.dev
   resources:
   - consulaclauthmethods
@@ -5405,6 +5861,7 @@ rules:
   - consulintentions
   - consulkvs
   - consuloperations
+  - consulpeerings
   - consulrestores
   verbs:
   - get
@@ -5427,6 +5884,7 @@ rules:
   - consulintentions/status
   - consulkvs/status
   - consuloperations/status
+  - consulpeerings/status
   - consulrestores/status
   verbs:
   - patch
@@ -5446,6 +5904,7 @@ rules:
   - consulintentions/finalizers
   - consulkvs/finalizers
   - consuloperations/finalizers
+  - consulpeerings/finalizers
   - consulrestores/finalizers
   verbs:
   - update
@@ -5508,6 +5967,12 @@ rules:
   verbs:
   - get
 - apiGroups:
+  - authorization.k8s.io
+  resources:
+  - subjectaccessreviews
+  verbs:
+  - create
+- apiGroups:
   - apiextensions.k8s.io
   resources:
   - customresourcedefinitions
@@ -5530,6 +5995,7 @@ rules:
   - consulintentions.concord.dev
   - consulkvs.concord.dev
   - consuloperations.concord.dev
+  - consulpeerings.concord.dev
   - consulrestores.concord.dev
   resources:
   - customresourcedefinitions
@@ -5685,6 +6151,37 @@ spec:
   selector:
     app.kubernetes.io/name: concord-operator
 ---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  labels:
+    app.kubernetes.io/name: concord-operator
+  name: concord-operator-coredns
+rules:
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceimports
+  verbs:
+  - get
+  - list
+  - watch
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  labels:
+    app.kubernetes.io/name: concord-operator
+  name: concord-operator-coredns
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: concord-operator-coredns
+subjects:
+- kind: ServiceAccount
+  name: coredns
+  namespace: kube-system
+---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -5718,6 +6215,7 @@ spec:
       - consulintentions
       - consulkvs
       - consuloperations
+      - consulpeerings
       - consulrestores
   validations:
   - expression: '!(request.resource.resource in ["consulclusters", "consulbackups", "consulbackupschedules", "consulrestores"]) || authorizer.group('''').resource(''pods'').namespace(request.namespace).check(''create'').allowed()'
@@ -5725,6 +6223,9 @@ spec:
     reason: Forbidden
   - expression: '!has(object.spec.cluster) || !has(object.spec.cluster.token) || authorizer.group('''').resource(''secrets'').namespace(request.namespace).name(object.spec.cluster.token.name).check(''get'').allowed()'
     message: 'spec.cluster.token names an object that you may not read: its author needs the permission to get it'
+    reason: Forbidden
+  - expression: '!has(object.spec.token) || !has(object.spec.token) || authorizer.group('''').resource(''secrets'').namespace(request.namespace).name(object.spec.token.name).check(''get'').allowed()'
+    message: 'spec.token names an object that you may not read: its author needs the permission to get it'
     reason: Forbidden
   - expression: '!has(object.spec.valueFrom) || !has(object.spec.valueFrom.secret) || authorizer.group('''').resource(''secrets'').namespace(request.namespace).name(object.spec.valueFrom.secret.name).check(''get'').allowed()'
     message: 'spec.valueFrom.secret names an object that you may not read: its author needs the permission to get it'
@@ -5766,8 +6267,25 @@ rules:
   - consulintentions
   - consulkvs
   - consuloperations
+  - consulpeerings
   - consulrestores
   - consulclusters/scale
+  verbs:
+  - get
+  - list
+  - watch
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceexports
+  verbs:
+  - get
+  - list
+  - watch
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceimports
   verbs:
   - get
   - list
@@ -5797,6 +6315,7 @@ rules:
   - consulintentions
   - consulkvs
   - consuloperations
+  - consulpeerings
   - consulrestores
   - consulclusters/scale
   verbs:
@@ -5808,6 +6327,27 @@ rules:
   - patch
   - delete
   - deletecollection
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceexports
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - update
+  - patch
+  - delete
+  - deletecollection
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceimports
+  verbs:
+  - get
+  - list
+  - watch
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -5833,6 +6373,7 @@ rules:
   - consulintentions
   - consulkvs
   - consuloperations
+  - consulpeerings
   - consulrestores
   - consulclusters/scale
   verbs:
@@ -5844,6 +6385,27 @@ rules:
   - patch
   - delete
   - deletecollection
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceexports
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - update
+  - patch
+  - delete
+  - deletecollection
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceimports
+  verbs:
+  - get
+  - list
+  - watch
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -77,6 +77,7 @@ spec:
                   limits:
                     memory: 512Mi
                 spread: Preferred
+                network: PodNetwork
                 extraConfig: {}
                 podTemplate: {}
               client:
@@ -766,6 +767,29 @@ spec:
                 description: DNS domain.
                 pattern: ^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$
                 type: string
+              externalServers:
+                description: |-
+                  Servers that run elsewhere; the cluster then only has client agents. It cannot be added or
+                  removed later.
+                nullable: true
+                properties:
+                  join:
+                    description: Their gossip addresses, as in the setting `retry_join`.
+                    items:
+                      type: string
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                  network:
+                    default: HostPort
+                    description: Addresses at which they reach the client agents. `HostPort` is port 9311 of each node.
+                    enum:
+                    - PodNetwork
+                    - HostPort
+                    type: string
+                required:
+                - join
+                type: object
               federation:
                 default: {}
                 description: Connection with other datacenters.
@@ -1163,11 +1187,96 @@ spec:
                     default: false
                     description: Creates a `NetworkPolicy` that opens RPC and gossip only to agents. DNS stays open.
                     type: boolean
+                  peers:
+                    description: |-
+                      Clusters that dial this one, if `spec.peering` has a Service or addresses. If unset, all can
+                      connect. Behind a load balancer or a node port, the source can be the address of a node.
+                    items:
+                      description: Source of connections.
+                      properties:
+                        cidr:
+                          description: Range of addresses, such as `10.1.0.0/16`.
+                          nullable: true
+                          type: string
+                        namespaceLabels:
+                          additionalProperties:
+                            type: string
+                          description: Labels of namespaces; `{}` for all. Defaults to the namespace of the cluster.
+                          nullable: true
+                          type: object
+                        podLabels:
+                          additionalProperties:
+                            type: string
+                          description: Labels of pods in these namespaces. Defaults to all pods.
+                          nullable: true
+                          type: object
+                      type: object
+                      x-kubernetes-validations:
+                      - message: a source in spec.networkPolicy needs either cidr or labels
+                        rule: has(self.cidr) != (has(self.namespaceLabels) || has(self.podLabels))
+                    maxItems: 64
+                    minItems: 1
+                    nullable: true
+                    type: array
                 type: object
+                x-kubernetes-validations:
+                - message: 'spec.networkPolicy.peers needs spec.networkPolicy.clients: callers of the API reach the same port'
+                  rule: '!has(self.peers) || has(self.clients)'
               paused:
                 default: false
                 description: Pauses the management of the cluster. The status is still updated.
                 type: boolean
+              peering:
+                description: Settings for links to other clusters. Each link is a `ConsulPeering`.
+                nullable: true
+                properties:
+                  addresses:
+                    description: Addresses that peers dial, as `HOST:PORT`. Defaults to those of the Service.
+                    items:
+                      maxLength: 260
+                      pattern: ^[^/\s]+:[0-9]{1,5}$
+                      type: string
+                    maxItems: 16
+                    type: array
+                  clusterName:
+                    description: |-
+                      Name of this cluster in a cluster set. `kubectl consul peer` also gives it to the
+                      `ConsulPeering` in the other cluster.
+                    pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                    type: string
+                  service:
+                    description: Service `NAME-peering` for port 8503 of the servers. A cluster that only dials needs none.
+                    nullable: true
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations of the Service, for example for a cloud load balancer.
+                        type: object
+                      nodePort:
+                        description: Port on the nodes. By default, Kubernetes chooses one.
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      type:
+                        default: ClusterIP
+                        description: |-
+                          Type of the Service. Peers dial its cluster IP, the nodes of the servers, or its load
+                          balancer.
+                        enum:
+                        - ClusterIP
+                        - NodePort
+                        - LoadBalancer
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: spec.peering.service.nodePort needs the type NodePort or LoadBalancer
+                      rule: '!has(self.nodePort) || self.type != ''ClusterIP'''
+                required:
+                - clusterName
+                type: object
               recovery:
                 default:
                   replaceLostServer: Auto
@@ -1205,6 +1314,7 @@ spec:
                     limits:
                       memory: 512Mi
                   spread: Preferred
+                  network: PodNetwork
                   extraConfig: {}
                   podTemplate: {}
                 description: Servers.
@@ -1392,6 +1502,15 @@ spec:
                       rule: '!has(self.verify_outgoing)'
                     - message: 'extraConfig.verify_server_hostname must not be set: the operator sets it itself'
                       rule: '!has(self.verify_server_hostname)'
+                  network:
+                    default: PodNetwork
+                    description: |-
+                      Addresses that all agents advertise. With `HostPort`, machines can join without routes to
+                      pods, and each server needs a separate node.
+                    enum:
+                    - PodNetwork
+                    - HostPort
+                    type: string
                   podTemplate:
                     default: {}
                     description: Changes to the pod template of the servers.
@@ -1609,12 +1728,14 @@ spec:
                         minLength: 1
                         type: string
                       server:
-                        description: Secret of the servers. The certificate must be valid for `server.<datacenter>.<domain>`.
+                        description: |-
+                          Secret of the servers. The certificate must be valid for `server.<datacenter>.<domain>`.
+                          Required unless the cluster has `spec.externalServers`.
                         minLength: 1
+                        nullable: true
                         type: string
                     required:
                     - client
-                    - server
                     type: object
                 type: object
                 x-kubernetes-validations:
@@ -1692,6 +1813,16 @@ spec:
               rule: self.tls.mode == 'None' || self.domain == oldSelf.domain || self.hibernate && oldSelf.hibernate
             - message: spec.bootstrap.fromBackup cannot be combined with spec.migration or spec.join, which are other sources of data
               rule: '!has(self.bootstrap) || !has(self.bootstrap.fromBackup) || !(has(self.migration) || has(self.join) && size(self.join) > 0)'
+            - message: 'spec.peering.service and spec.peering.addresses need spec.tls.mode: without it, the port for peers also gives out the configuration of proxies'
+              rule: self.tls.mode != 'None' || !has(self.peering) || !(has(self.peering.service) || has(self.peering.addresses) && size(self.peering.addresses) > 0)
+            - message: 'spec.externalServers cannot be added or removed, because the data would stay on the previous servers: create another ConsulCluster, and move the data with a snapshot'
+              rule: has(self.externalServers) == has(oldSelf.externalServers)
+            - message: 'spec.mesh, spec.peering, spec.migration, spec.bootstrap and spec.federation need servers that the operator manages: remove them, or spec.externalServers'
+              rule: '!has(self.externalServers) || !(self.mesh.enabled || has(self.peering) || has(self.migration) || has(self.bootstrap) || has(self.federation.primaryDatacenter))'
+            - message: spec.tls.secrets.server is needed, except with spec.externalServers, where it must not be set
+              rule: '!has(self.tls.secrets) || has(self.tls.secrets.server) != has(self.externalServers)'
+            - message: 'spec.server.network: HostPort opens the servers to the network of the nodes: it needs spec.gossip.encrypted, spec.tls.mode, and spec.acl.enabled with defaultPolicy deny'
+              rule: self.server.network != 'HostPort' || self.gossip.encrypted && self.tls.mode != 'None' && self.acl.enabled && self.acl.defaultPolicy == 'deny'
             - message: 'spec.mesh needs the client agents: set spec.client.enabled'
               rule: '!self.mesh.enabled || self.client.enabled'
             - message: spec.federation.primaryDatacenter must be another one than spec.datacenter
@@ -1845,7 +1976,7 @@ spec:
                     type: boolean
                 type: object
               leader:
-                description: Pod of the leader. Absent if there is no leader.
+                description: Pod of the leader, or its address if the servers run elsewhere. Absent if there is no leader.
                 nullable: true
                 type: string
               mesh:

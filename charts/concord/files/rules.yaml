@@ -127,6 +127,31 @@ rules:
   - patch
   - delete
 - apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceexports
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceimports
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - patch
+  - delete
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceexports/status
+  - serviceimports/status
+  verbs:
+  - patch
+- apiGroups:
   - concord.dev
   resources:
   - consulaclauthmethods
@@ -142,6 +167,7 @@ rules:
   - consulintentions
   - consulkvs
   - consuloperations
+  - consulpeerings
   - consulrestores
   verbs:
   - get
@@ -164,6 +190,7 @@ rules:
   - consulintentions/status
   - consulkvs/status
   - consuloperations/status
+  - consulpeerings/status
   - consulrestores/status
   verbs:
   - patch
@@ -183,6 +210,7 @@ rules:
   - consulintentions/finalizers
   - consulkvs/finalizers
   - consuloperations/finalizers
+  - consulpeerings/finalizers
   - consulrestores/finalizers
   verbs:
   - update
@@ -246,6 +274,12 @@ cluster:
   verbs:
   - get
 - apiGroups:
+  - authorization.k8s.io
+  resources:
+  - subjectaccessreviews
+  verbs:
+  - create
+- apiGroups:
   - apiextensions.k8s.io
   resources:
   - customresourcedefinitions
@@ -268,6 +302,7 @@ cluster:
   - consulintentions.concord.dev
   - consulkvs.concord.dev
   - consuloperations.concord.dev
+  - consulpeerings.concord.dev
   - consulrestores.concord.dev
   resources:
   - customresourcedefinitions
@@ -301,6 +336,15 @@ lease:
   verbs:
   - get
   - update
+imports:
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceimports
+  verbs:
+  - get
+  - list
+  - watch
 release:
 - apiGroups:
   - concord.dev
@@ -319,6 +363,7 @@ release:
   - consulintentions
   - consulkvs
   - consuloperations
+  - consulpeerings
   - consulrestores
   verbs:
   - list
@@ -357,6 +402,7 @@ authors:
         - consulintentions
         - consulkvs
         - consuloperations
+        - consulpeerings
         - consulrestores
     validations:
     - expression: '!(request.resource.resource in ["consulclusters", "consulbackups", "consulbackupschedules", "consulrestores"]) || authorizer.group('''').resource(''pods'').namespace(request.namespace).check(''create'').allowed()'
@@ -364,6 +410,9 @@ authors:
       reason: Forbidden
     - expression: '!has(object.spec.cluster) || !has(object.spec.cluster.token) || authorizer.group('''').resource(''secrets'').namespace(request.namespace).name(object.spec.cluster.token.name).check(''get'').allowed()'
       message: 'spec.cluster.token names an object that you may not read: its author needs the permission to get it'
+      reason: Forbidden
+    - expression: '!has(object.spec.token) || !has(object.spec.token) || authorizer.group('''').resource(''secrets'').namespace(request.namespace).name(object.spec.token.name).check(''get'').allowed()'
+      message: 'spec.token names an object that you may not read: its author needs the permission to get it'
       reason: Forbidden
     - expression: '!has(object.spec.valueFrom) || !has(object.spec.valueFrom.secret) || authorizer.group('''').resource(''secrets'').namespace(request.namespace).name(object.spec.valueFrom.secret.name).check(''get'').allowed()'
       message: 'spec.valueFrom.secret names an object that you may not read: its author needs the permission to get it'
@@ -403,8 +452,25 @@ authors:
     - consulintentions
     - consulkvs
     - consuloperations
+    - consulpeerings
     - consulrestores
     - consulclusters/scale
+    verbs:
+    - get
+    - list
+    - watch
+  - apiGroups:
+    - multicluster.x-k8s.io
+    resources:
+    - serviceexports
+    verbs:
+    - get
+    - list
+    - watch
+  - apiGroups:
+    - multicluster.x-k8s.io
+    resources:
+    - serviceimports
     verbs:
     - get
     - list
@@ -433,6 +499,7 @@ authors:
     - consulintentions
     - consulkvs
     - consuloperations
+    - consulpeerings
     - consulrestores
     - consulclusters/scale
     verbs:
@@ -444,6 +511,27 @@ authors:
     - patch
     - delete
     - deletecollection
+  - apiGroups:
+    - multicluster.x-k8s.io
+    resources:
+    - serviceexports
+    verbs:
+    - get
+    - list
+    - watch
+    - create
+    - update
+    - patch
+    - delete
+    - deletecollection
+  - apiGroups:
+    - multicluster.x-k8s.io
+    resources:
+    - serviceimports
+    verbs:
+    - get
+    - list
+    - watch
 - apiVersion: rbac.authorization.k8s.io/v1
   kind: ClusterRole
   metadata:
@@ -468,6 +556,7 @@ authors:
     - consulintentions
     - consulkvs
     - consuloperations
+    - consulpeerings
     - consulrestores
     - consulclusters/scale
     verbs:
@@ -479,6 +568,27 @@ authors:
     - patch
     - delete
     - deletecollection
+  - apiGroups:
+    - multicluster.x-k8s.io
+    resources:
+    - serviceexports
+    verbs:
+    - get
+    - list
+    - watch
+    - create
+    - update
+    - patch
+    - delete
+    - deletecollection
+  - apiGroups:
+    - multicluster.x-k8s.io
+    resources:
+    - serviceimports
+    verbs:
+    - get
+    - list
+    - watch
 webhook:
   admissionReviewVersions:
   - v1
