@@ -776,8 +776,9 @@ const COMMANDS: &str = "\
     config write $DIR/service-resolver
     config write $DIR/service-splitter
     config write $DIR/service-router
-    config write $DIR/ingress-gateway
     config write $DIR/terminating-gateway
+    config delete -kind=terminating-gateway -name=global
+    config write $DIR/ingress-gateway
     config list -kind=service-router
     config read -kind=service-router -name=global
     config delete -kind=service-router -name=global
@@ -795,7 +796,7 @@ const COMMANDS: &str = "\
     kv delete a
     lock job true
     catalog nodes
-    operator autopilot set-config -max-trailing-logs=300
+    operator autopilot get-config
     operator raft list-peers
     snapshot save $DIR/snapshot";
 
