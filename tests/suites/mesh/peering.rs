@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Instant;
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tests::proxies::{RunningEnvoy, connect, echo_at, http_at, register};
 use tests::{Agent, Program, eventually};
@@ -307,8 +308,11 @@ fn assert_failover(near: &Agent, mut far: Agent, target: &Value, loss: Loss) {
     };
     until_reached("v1");
 
-    far.kill();
-    if loss == Loss::ServerFirst {
+    if loss == Loss::Simultaneous {
+        // The link stays open, so only failed connections reveal the loss at first.
+        far.signal(Signal::SIGSTOP);
+    } else {
+        far.kill();
         eventually("the old endpoint is probed", 2 * TIMEOUT, || {
             assert_eq!(instance_id(near), Ok("v1".to_owned()));
             match web.metric("cluster.failover-target~1~.*health_check.success")? {
@@ -321,6 +325,9 @@ fn assert_failover(near: &Agent, mut far: Agent, target: &Value, loss: Loss) {
     let lost = Instant::now();
     until_reached("v2");
     println!("measured: Envoy fails over from {target} after {:.1?} ({loss:?})", lost.elapsed());
+    if loss == Loss::Simultaneous {
+        far.kill();
+    }
 }
 
 #[test]
