@@ -63,6 +63,9 @@ pub fn lifecycle(world: &World) {
 
     // Neither the operator nor the command replaces a token that works.
     let token = data(world, ISSUED);
+    let instance =
+        json!({"Node": "shared", "Address": "10.1.0.7", "Service": {"Service": "shared"}});
+    assert_eq!(world.consul("PUT", "/v1/catalog/register", &instance.to_string()).status, 200);
     let exports = json!({
         "Kind": "exported-services", "Name": "default",
         "Services": [{"Name": "shared", "Consumers": [{"Peer": "west"}]}],
