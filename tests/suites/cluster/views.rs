@@ -237,7 +237,11 @@ fn followed_results_obey_a_narrowed_policy_a_restore_and_a_revocation() {
         datacenter.write(&[3], 0);
         assert_eq!(waiting.join().expect("no panic").expect("a response").status, 403);
     });
-    expect(&[]);
+    for path in [HEALTH, KEYS] {
+        assert_eq!(get(&client, path, READER).expect("a response").status, 403, "{path}");
+    }
+    let records = resolve(&client).expect("a response");
+    assert!(!records.contains("A 10."), "{records}");
     datacenter.manage("PUT", "snapshot", &snapshot);
     expect(&[1, 2]);
 }
