@@ -1,3 +1,5 @@
+//! Tests from the records of a peer to the objects of an import.
+
 use std::sync::Arc;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
