@@ -120,6 +120,7 @@ const STAGES: &[Stage] = &[
 const SUITES: Needs = Needs {
     tools: &[
         ("ip", "iproute2"),
+        ("ss", "iproute2"),
         ("iptables", "iptables"),
         ("nft", "nftables"),
         // The commands in docs/ use these.

@@ -53,6 +53,7 @@ fn check_text(file: &Path, text: &str) -> Vec<Violation> {
         "root",
         "openssl",
         "serf",
+        "ss",
         "curl, dig, jq and user namespaces",
     ]
     .iter()

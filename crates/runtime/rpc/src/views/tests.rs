@@ -1,3 +1,5 @@
+//! Tests of the views of a client agent.
+
 use bytes::Bytes;
 use model::Timestamp;
 use server::request::Form;
