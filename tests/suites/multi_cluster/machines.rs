@@ -60,7 +60,10 @@ pub fn join(clusters: &Clusters) -> Result<()> {
         machine.wait(&format!("conntrack -L -p udp -d {ADDRESS} -s $(kubectl get pod consul-server-0 -o jsonpath={{.status.podIP}})"), "dport=8301")?;
         machine.shell("machine nft delete table ip mute; kubectl delete pods -l app.kubernetes.io/instance=consul")?;
         // Unlike probes, the responses to this query have no fallback to TCP.
-        machine.wait("consul keyring -list", "[3/3]")?;
+        machine.wait(
+            "kubectl exec consul-server-0 -- consul keyring -list -token=$CONSUL_HTTP_TOKEN",
+            "[3/3]",
+        )?;
         machine.check_discovery()
     })
 }
