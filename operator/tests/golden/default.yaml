@@ -791,6 +791,8 @@ metadata:
     uid: 2f7c0a52-0000-4000-8000-000000000001
 # must not exist: v1 Secret consul-metrics-acl-token
 # must not exist: networking.k8s.io/v1 NetworkPolicy consul
+# must not exist: v1 Service consul-peering
+# must not exist: networking.k8s.io/v1 NetworkPolicy consul-peering
 # must not exist: v1 Service consul-restore
 # must not exist: cert-manager.io/v1 Certificate consul-server-tls
 # must not exist: cert-manager.io/v1 Certificate consul-client-tls

@@ -64,6 +64,9 @@ data:
         "internal_rpc": {
           "verify_incoming": true,
           "verify_server_hostname": true
+        },
+        "grpc": {
+          "verify_incoming": true
         }
       },
       "acl": {
@@ -322,6 +325,73 @@ spec:
     app.kubernetes.io/instance: consul
     app.kubernetes.io/name: concord
   type: LoadBalancer
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: peering
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+    team: a
+  name: consul-peering
+  annotations:
+    example.test/owner: b
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
+spec:
+  ports:
+  - name: peering
+    nodePort: 30503
+    port: 8503
+    protocol: TCP
+    targetPort: 8503
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
+  type: NodePort
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  labels:
+    app.kubernetes.io/component: peering
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+    team: a
+  name: consul-peering
+  annotations:
+    example.test/owner: b
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
+spec:
+  ingress:
+  - from:
+    - ipBlock:
+        cidr: 192.0.2.0/24
+    ports:
+    - port: 8503
+      protocol: TCP
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/component: server
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
+  policyTypes:
+  - Ingress
 ---
 apiVersion: v1
 kind: Service

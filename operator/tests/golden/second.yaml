@@ -572,6 +572,8 @@ spec:
         summary: The data uses more than 80% of its quota. At the quota, writes that add data fail.
         runbook: docs/alerts.md#consulstatequota
 # must not exist: networking.k8s.io/v1 NetworkPolicy consul
+# must not exist: v1 Service consul-peering
+# must not exist: networking.k8s.io/v1 NetworkPolicy consul-peering
 # must not exist: v1 Service consul-restore
 # must not exist: v1 Service consul-agent
 # must not exist: v1 ServiceAccount consul-client

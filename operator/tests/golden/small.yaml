@@ -315,6 +315,8 @@ spec:
     type: OnDelete
 # must not exist: v1 Secret consul-metrics-acl-token
 # must not exist: networking.k8s.io/v1 NetworkPolicy consul
+# must not exist: v1 Service consul-peering
+# must not exist: networking.k8s.io/v1 NetworkPolicy consul-peering
 # must not exist: v1 Service consul-restore
 # must not exist: v1 Service consul-dns
 # must not exist: v1 Service consul-agent
