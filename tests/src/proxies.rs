@@ -149,7 +149,7 @@ fn answer_http(mut stream: &TcpStream, body: &dyn Fn(&str) -> String) {
 
 /// A running Envoy, started by `consul connect envoy`; stopped when dropped.
 pub struct RunningEnvoy {
-    _process: Running,
+    process: Running,
     admin: SocketAddr,
     log: PathBuf,
 }
@@ -187,7 +187,16 @@ impl RunningEnvoy {
         ]);
         command.args(["--file-flush-interval-msec", "100"]);
         command.env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string());
-        Self { _process: Running::start(&mut command, &log), admin, log }
+        Self { process: Running::start(&mut command, &log), admin, log }
+    }
+
+    /// Suspends Envoy, so that its callers get neither a response nor an error.
+    ///
+    /// # Panics
+    /// Panics when the process has ended.
+    pub fn freeze(&self) {
+        let pid = Pid::from_raw(i32::try_from(self.process.0.id()).expect("process ids fit"));
+        kill(pid, Signal::SIGSTOP).unwrap_or_else(|error| panic!("SIGSTOP to {pid}: {error}"));
     }
 
     /// Returns a metric of Envoy.

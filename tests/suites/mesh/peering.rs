@@ -280,11 +280,13 @@ fn a_root_of_a_peer_that_envoy_rejects_does_not_stop_local_callers() {
     eventually("web reaches db", TIMEOUT, || connect(west.address().port(9001)));
 }
 
-/// Order in which a cluster loses its server and its proxy.
+/// Way in which a cluster loses its server and its proxy.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Loss {
+    /// The server is killed, and later the proxy.
     ServerFirst,
-    Simultaneous,
+    /// Both stop responding at once.
+    Silent,
 }
 
 /// Checks that callers in `near` use `api` in `far` without its server, and `spare` without its proxy.
@@ -308,9 +310,10 @@ fn assert_failover(near: &Agent, mut far: Agent, target: &Value, loss: Loss) {
     };
     until_reached("v1");
 
-    if loss == Loss::Simultaneous {
+    if loss == Loss::Silent {
         // The link stays open, so only failed connections reveal the loss at first.
         far.signal(Signal::SIGSTOP);
+        api.freeze();
     } else {
         far.kill();
         eventually("the old endpoint is probed", 2 * TIMEOUT, || {
@@ -320,12 +323,15 @@ fn assert_failover(near: &Agent, mut far: Agent, target: &Value, loss: Loss) {
                 _ => Ok(()),
             }
         });
+        drop(api);
     }
-    drop(api);
     let lost = Instant::now();
+    // Other callers do not wait until the first one has given up.
+    let _callers =
+        [(); 5].map(|()| TcpStream::connect(near.address().port(9001)).expect("a connection"));
     until_reached("v2");
     println!("measured: Envoy fails over from {target} after {:.1?} ({loss:?})", lost.elapsed());
-    if loss == Loss::Simultaneous {
+    if loss == Loss::Silent {
         far.kill();
     }
 }
@@ -341,7 +347,7 @@ fn failover_passes_a_peer_only_when_its_instances_are_dead() {
 fn failover_passes_a_peer_that_dies_at_once() {
     let [east, west] = peered();
     export(&east, &["api"], "west");
-    assert_failover(&west, east, &json!({"Service": "api", "Peer": "east"}), Loss::Simultaneous);
+    assert_failover(&west, east, &json!({"Service": "api", "Peer": "east"}), Loss::Silent);
 }
 
 #[test]
