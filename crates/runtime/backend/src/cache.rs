@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::Token;
+use model::{CheckServiceNode, Token};
 use parking_lot::Mutex;
 use server::request::{
     Action, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request, RequestError, Response,
@@ -41,6 +41,12 @@ const STALE_MAX: Duration = Duration::from_secs(5);
 const NOTICE_MAX: Duration = Duration::from_secs(30);
 /// Duration of each background query, in milliseconds.
 const WAIT_MS: u64 = 600_000;
+/// Size from which the background queries of a result are paced, in bytes.
+const PACED_BYTES_MIN: usize = 64 << 10;
+/// Interval of these queries while the result keeps changing. Each gets the merged changes.
+const PACE: Duration = Duration::from_millis(250);
+/// Time by which they can get ahead of that pace, so that occasional changes never wait.
+const PACE_BURST: Duration = Duration::from_secs(2);
 
 /// Returns the maximum total size of the cached results, in bytes.
 fn bytes_max() -> usize {
@@ -104,9 +110,43 @@ pub enum CachedBody {
     Rows(Arc<Rows>),
 }
 
+/// Returns the size of instances from that of an earlier version. Shared rows are not weighed again.
+fn bytes_after(
+    mut old: &[CheckServiceNode],
+    mut bytes: usize,
+    mut new: &[CheckServiceNode],
+) -> usize {
+    let weigh = |rows: &[CheckServiceNode]| server::cost::weight(rows) as usize;
+    let name =
+        |row: &CheckServiceNode| (row.node.node.to_lowercase(), row.service.id.to_lowercase());
+    while let (Some(a), Some(b)) = (old.first(), new.first()) {
+        if Arc::ptr_eq(&a.node, &b.node)
+            && Arc::ptr_eq(&a.service, &b.service)
+            && a.checks.iter().map(Arc::as_ptr).eq(b.checks.iter().map(Arc::as_ptr))
+        {
+            (old, new) = (&old[1..], &new[1..]);
+        } else if name(a) <= name(b) {
+            (bytes, old) = (bytes - weigh(&old[..1]), &old[1..]);
+        } else {
+            (bytes, new) = (bytes + weigh(&new[..1]), &new[1..]);
+        }
+    }
+    bytes + weigh(new) - weigh(old)
+}
+
 impl CachedBody {
+    fn instances(&self) -> Option<&[CheckServiceNode]> {
+        let Self::Rows(rows) = self else { return None };
+        if let Rows::Health(rows) = &**rows { Some(rows.as_slice()) } else { None }
+    }
+
     /// Returns the approximate size for the cache limit, in bytes.
-    fn bytes(&self) -> usize {
+    fn bytes(&self, previous: Option<&CachedResult>) -> usize {
+        if let Some(rows) = self.instances() {
+            let known = previous.and_then(|it| Some((it.body.instances()?, it.spent.bytes)));
+            let (before, bytes) = known.unwrap_or((&[], ROWS_BYTES_MIN));
+            return bytes_after(before, bytes, rows);
+        }
         match self {
             Self::Json(json) => json.len(),
             Self::Rows(rows) => usize::try_from(server::cost::weight(&**rows))
@@ -289,6 +329,7 @@ impl Follower {
         // Index of the cached result, and the time at which it arrived.
         let mut held: Option<(u64, Instant)> = None;
         let (mut is_current, mut failures) = (false, 0);
+        let mut paced_until = Instant::now();
         loop {
             let response = tokio::select! {
                 response = self.refresh(held.map(|(index, _)| index), is_current) => response,
@@ -302,6 +343,13 @@ impl Follower {
                     (held, failures) = (Some((meta.index, Instant::now())), 0);
                     if !self.publish(meta, body, (!is_current).then_some(age)) {
                         return;
+                    }
+                    if self.is_large() {
+                        let now = Instant::now();
+                        paced_until = paced_until.max(now) + PACE;
+                        if let Some(pause) = (paced_until - now).checked_sub(PACE_BURST) {
+                            sleep(pause).await;
+                        }
                     }
                 }
                 (Err(error), Some((_, arrived))) if !is_refusal(&error) => {
@@ -361,7 +409,7 @@ impl Follower {
     /// Publishes a result, with its age if it is not current. Returns whether it fits into the cache.
     fn publish(&self, meta: ReadMeta, body: CachedBody, age: Option<Duration>) -> bool {
         let lost = age.map(|age| (age, Instant::now()));
-        let bytes = body.bytes();
+        let bytes = body.bytes(self.sender.borrow().as_ref().and_then(|it| it.as_ref().ok()));
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let spent = Arc::new(SizeGuard { bytes, total: Arc::clone(&self.bytes) });
         let result = CachedResult { meta, body, lost, spent };
@@ -371,6 +419,10 @@ impl Follower {
         let fits = (before + bytes).saturating_sub(replaced.unwrap_or(0)) <= bytes_max();
         self.sender.send_replace(fits.then_some(Ok(result)));
         fits
+    }
+
+    fn is_large(&self) -> bool {
+        matches!(&*self.sender.borrow(), Some(Ok(held)) if held.spent.bytes >= PACED_BYTES_MIN)
     }
 
     fn lose(&self, age: Duration) {
@@ -463,6 +515,23 @@ mod tests {
             query,
             filter: String::new(),
             form: Form::Rows,
+        }
+    }
+
+    #[test]
+    fn the_size_after_a_change_equals_that_of_all_rows() {
+        let all = ["a", "bb", "bb", "cccc", "B"].map(|name| CheckServiceNode {
+            node: Arc::new(model::Node { node: name.into(), ..model::Node::default() }),
+            service: Arc::default(),
+            checks: Vec::new().into(),
+        });
+        let some = |bits: usize| {
+            Vec::from_iter((0..5).filter(|at| (bits >> at) & 1 == 1).map(|at| all[at].clone()))
+        };
+        for bits in 0..1024 {
+            let (old, new) = (some(bits), some(bits >> 5));
+            let [before, after] = [&old, &new].map(|rows| server::cost::weight(rows) as usize);
+            assert_eq!(bytes_after(&old, before, &new), after);
         }
     }
 
