@@ -18,12 +18,12 @@ use backend::{Pending, RequestHandler};
 use config::DownPolicy;
 use model::{ServerId, Token};
 use parking_lot::Mutex;
-use server::acl::{Caller, not_found};
+use server::acl::{AclQuery, Caller, not_found};
 use server::blocking::wait_time;
 use server::request::views::Base;
 use server::request::{
     Action, Body, Consistency, ErrorKind, Page, Query, ReadMeta, ReadOptions, Request,
-    RequestError, Response, Rows,
+    RequestError, Response, Rows, Write,
 };
 use server::views::has_differences;
 use telemetry::Counter;
@@ -69,12 +69,28 @@ fn is_narrow(query: &Query) -> bool {
     }
 }
 
+/// Returns whether `ACL not found` can only mean the caller's token. The ACL API also returns it to
+/// valid callers, for example for an unknown accessor.
+fn can_prove_revocation(action: &Action) -> bool {
+    match action {
+        Action::Read(_, Query::Acl(query)) => matches!(query, AclQuery::CallerPermissions),
+        Action::Write(Write::Acl(_)) | Action::Cluster(_) => false,
+        Action::Read(..) | Action::Write(_) => true,
+    }
+}
+
 impl Views {
     /// Creates the handler. `acl` is `None` if ACLs are disabled.
     #[must_use]
     pub fn new(router: Router, acl: Option<ResolverSettings>) -> Self {
         let followers = Arc::new(Semaphore::new(VIEWS_FOLLOWED_MAX));
         Self { router: Arc::new(router), acl, table: Arc::default(), followers }
+    }
+
+    /// Returns the datacenter of a request; empty for the agent's own.
+    fn datacenter_of(&self, request: &Request) -> String {
+        let is_local = request.datacenter == self.router.datacenter();
+        if is_local { String::new() } else { request.datacenter.clone() }
     }
 
     /// Returns the view for a request, if it has one.
@@ -88,9 +104,8 @@ impl Views {
             _ if is_narrow(query) => true,
             _ => return None,
         };
-        let is_local = request.datacenter == self.router.datacenter();
         let key = ViewKey {
-            datacenter: if is_local { String::new() } else { request.datacenter.clone() },
+            datacenter: self.datacenter_of(request),
             token: request.token.clone(),
             query: query.clone(),
             filter: options.filter.clone(),
@@ -103,10 +118,18 @@ impl Views {
 
     /// Sends a request. If its token no longer exists, all views of that token are dropped.
     async fn send(&self, request: Request) -> Result<Response, RequestError> {
-        let token = request.token.clone();
+        let (token, datacenter) = (request.token.clone(), self.datacenter_of(&request));
+        let is_proof = can_prove_revocation(&request.action);
         self.router.call(request).await.inspect_err(|error| {
-            if error.kind == ErrorKind::Denied && error.message.ends_with(&not_found().message) {
-                self.table.lock().remove_if(|view| view.key.token == token);
+            if is_proof
+                && error.kind == ErrorKind::Denied
+                && error.message.ends_with(&not_found().message)
+            {
+                // A token that another datacenter does not know can be valid here.
+                self.table.lock().remove_if(|view| {
+                    view.key.token == token
+                        && (datacenter.is_empty() || view.key.datacenter == datacenter)
+                });
             }
         })
     }
@@ -298,6 +321,12 @@ impl Views {
     /// Keeps a view current between the reads of its callers, so that it is recent in an outage.
     fn start_following(&self, view: &Arc<View>) {
         if !is_narrow(&view.key.query) || self.index_to_follow(view).is_none() {
+            return;
+        }
+        // Queries for arbitrary tags must leave room for results with rows.
+        if self.followers.available_permits() <= VIEWS_FOLLOWED_MAX / 2
+            && view.contents.lock().is_empty()
+        {
             return;
         }
         let Ok(permit) = Arc::clone(&self.followers).try_acquire_owned() else { return };

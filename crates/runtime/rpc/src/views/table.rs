@@ -192,12 +192,20 @@ impl Contents {
         }
     }
 
+    /// Returns whether there is no result, or one without rows.
+    pub fn is_empty(&self) -> bool {
+        match &self.whole {
+            None => self.rows.version().rows == 0,
+            Some((Body::Json { json, .. }, _)) => matches!(&**json, b"[]" | b"null"),
+            Some((Body::Rows(_), bytes)) => *bytes == 0,
+        }
+    }
+
     /// Returns whether the result is not that of an unknown name, and its updates are small.
     pub fn is_worth_following(&self) -> bool {
         match &self.whole {
             None => self.meta.is_some(),
-            Some((Body::Json { json, .. }, _)) if **json == *b"[]" => false,
-            Some((_, bytes)) => (1..=VIEW_FOLLOWED_WHOLE_BYTES_MAX).contains(bytes),
+            Some((_, bytes)) => !self.is_empty() && *bytes <= VIEW_FOLLOWED_WHOLE_BYTES_MAX,
         }
     }
 }
@@ -256,13 +264,26 @@ impl ViewTable {
         Some(view)
     }
 
-    fn is_crowded(&self) -> bool {
-        self.views.len() > VIEWS_MAX / 4 * 3
-            || self.bytes.load(Ordering::Relaxed) > bytes_max() / 4 * 3
+    fn lacks_memory(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) > bytes_max() / 4 * 3
     }
 
-    /// Removes unused views while the table is crowded: the oldest first, and followed ones last.
-    fn make_room(&mut self) {
+    fn is_crowded(&self) -> bool {
+        self.views.len() > VIEWS_MAX / 4 * 3 || self.lacks_memory()
+    }
+
+    /// Removes views without callers while the table is crowded. Empty ones go first, however new they
+    /// are, because anybody can ask for unknown names. Followed ones go last, and only for memory.
+    pub fn make_room(&mut self) {
+        if self.is_crowded() {
+            self.remove_if(|view| {
+                let is_unused = {
+                    let usage = view.usage.lock();
+                    usage.callers == 0 && !usage.is_followed
+                };
+                is_unused && view.contents.lock().is_empty()
+            });
+        }
         if !self.is_crowded() {
             return;
         }
@@ -273,7 +294,8 @@ impl ViewTable {
             (usage.is_followed, usage.last)
         });
         for view in unused {
-            if self.is_crowded() {
+            let is_followed = view.usage.lock().is_followed;
+            if self.lacks_memory() || (self.is_crowded() && !is_followed) {
                 self.remove(&view.key);
             }
         }

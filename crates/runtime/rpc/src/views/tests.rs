@@ -82,3 +82,39 @@ async fn a_result_without_room_is_returned_but_not_kept() {
     REPLY.set(None);
     assert!(read(&agent, "a", 0).await.is_ok() && read(&agent, "b", 0).await.is_err());
 }
+
+#[tokio::test]
+async fn errors_that_a_valid_token_can_get_do_not_drop_its_views() {
+    let agent = agent();
+    reply_with(1, NEVER);
+    read(&agent, "a", 0).await.expect("a result");
+    REPLY.set(Some(message::encode_response(true, &Err(not_found()))));
+    for (datacenter, query) in
+        [("", Query::Acl(AclQuery::TokenSelf)), ("dc2", Query::NodeServices { node: "a".into() })]
+    {
+        let action = Action::Read(ReadOptions::default(), query);
+        let request = Request { datacenter: datacenter.to_owned(), token: Token::new("t"), action };
+        agent.call(request).await.expect_err("not found");
+    }
+    REPLY.set(None);
+    read(&agent, "a", 0).await.expect("the view");
+}
+
+#[tokio::test]
+async fn queries_for_unknown_names_give_way_to_results_with_rows() {
+    let agent = agent();
+    reply_with(1, NEVER);
+    read(&agent, "before", 0).await.expect("a result");
+    let body = Body::Json { found: true, json: Bytes::from_static(b"null") };
+    REPLY.set(Some(message::encode_response(true, &Ok(Response::Read(ReadMeta::default(), body)))));
+    for number in 0..crate::limits::VIEWS_MAX {
+        read(&agent, &number.to_string(), 0).await.expect("an empty result");
+    }
+    agent.table.lock().make_room();
+    reply_with(1, NEVER);
+    read(&agent, "after", 0).await.expect("a result");
+    REPLY.set(None);
+    for node in ["before", "after"] {
+        read(&agent, node, 0).await.expect("the view");
+    }
+}
