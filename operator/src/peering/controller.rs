@@ -27,8 +27,6 @@ use crate::resources::context::{REQUEUE_FAILED, ResourceContext, run_controller}
 
 /// Finalizer that keeps a resource until its peering is deleted in Consul.
 const FINALIZER: &str = "concord.dev/in-consul";
-/// Interval at which a working link and its Secret are read. The operator may not watch Secrets.
-const OBSERVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout for using a token. The servers wait up to 20 s for the peer to confirm it.
 const ESTABLISH_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -75,14 +73,15 @@ async fn reconcile(
     new.conditions = [(READY, &ready), (TOKEN_READY, &token)]
         .map(|(type_, verdict)| condition(type_, verdict, &old.conditions, generation, &now))
         .to_vec();
-    if status::is_due(&old, &new) {
+    let interval = status::interval(&new, Timestamp::now());
+    if status::is_due(&old, &new, interval) {
         resources.write_status(&resource, &new).await?;
     }
     if old.condition(READY).is_none_or(|it| it.reason != ready.reason) {
         let type_ = if ready.state { EventType::Normal } else { EventType::Warning };
         resources.event(&resource, type_, ready.reason, &ready.message).await;
     }
-    Ok(Requeue::requeue(if ready.state { OBSERVE_INTERVAL } else { REQUEUE_FAILED }))
+    Ok(Requeue::requeue(if ready.state { interval } else { interval.min(REQUEUE_FAILED) }))
 }
 
 /// Result of a reconciliation.
@@ -142,12 +141,14 @@ impl Pass<'_> {
         let own = self.read(consul).await?.filter(|live| decision::is_own(self.resource, live));
         let Some(live) = own else { return Ok(None) };
         let (path, options) = (["internal", "peering-link", &live.name], QueryOptions::default());
-        let link = consul.document::<Option<PeeringLink>>(&path, &[], &options).await;
-        let link = link.unwrap_or_else(|error| {
-            // Older servers only report the state.
-            tracing::debug!(name = live.name, "cannot read the link of a peering: {error}");
-            None
-        });
+        let link = match consul.document::<Option<PeeringLink>>(&path, &[], &options).await {
+            // Older servers refuse the request, and only report the state.
+            Err(error) if error.status().is_some() => {
+                tracing::debug!(name = live.name, "cannot read the link of a peering: {error}");
+                None
+            }
+            other => other?,
+        };
         Ok(Some(Observation { live, link: link.unwrap_or_default() }))
     }
 

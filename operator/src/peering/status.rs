@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use k8s_openapi::jiff::Timestamp;
 use model::{PeeringDocument, PeeringLink, PeeringState};
 use operator_api::peering::PeeringStatus;
 
 use super::decision::is_in;
 use crate::resources::conditions::ConditionUpdate;
 
-/// Age from which a status is written although only its times have changed. Each write causes
-/// another reconciliation.
-const REFRESH_AFTER: SignedDuration = SignedDuration::from_secs(8);
+/// Interval at which a link and its Secret are read right after a condition has changed.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// Interval at which a stable link and its Secret are read. The operator may not watch Secrets.
+const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Advice for a link that cannot recover by itself.
 const NEW_TOKEN: &str = "run `kubectl consul peer`, or copy a new token from the accepting cluster";
 
@@ -75,8 +76,18 @@ fn of_link(Observation { live, link }: &Observation) -> ConditionUpdate {
     }
 }
 
-/// Reports whether a status is worth a write.
-pub(super) fn is_due(old: &PeeringStatus, new: &PeeringStatus) -> bool {
+/// Returns the time until the next measurement. It grows with the age of the conditions, because a
+/// change is usually one of several steps for which somebody waits.
+pub(super) fn interval(status: &PeeringStatus, now: Timestamp) -> Duration {
+    let changes =
+        status.conditions.iter().filter_map(|it| it.last_transition_time.parse::<Timestamp>().ok());
+    let age = changes.map(|time| now.duration_since(time).unsigned_abs()).min();
+    age.map_or(INTERVAL_MAX, |age| (age / 8).clamp(INTERVAL_MIN, INTERVAL_MAX))
+}
+
+/// Reports whether a status is worth a write. Each write causes another reconciliation, so new
+/// times alone only count after most of the `interval`.
+pub(super) fn is_due(old: &PeeringStatus, new: &PeeringStatus, interval: Duration) -> bool {
     let timeless = |status: &PeeringStatus| PeeringStatus {
         observed_at: None,
         last_contact: None,
@@ -85,13 +96,14 @@ pub(super) fn is_due(old: &PeeringStatus, new: &PeeringStatus) -> bool {
     let time = |status: &PeeringStatus| status.observed_at.as_ref()?.parse::<Timestamp>().ok();
     timeless(old) != timeless(new)
         || time(new).is_some_and(|new| {
-            time(old).is_none_or(|old| new.duration_since(old).abs() >= REFRESH_AFTER)
+            time(old).is_none_or(|old| new.duration_since(old).unsigned_abs() >= interval * 3 / 4)
         })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::resources::conditions::condition;
 
     fn observed(state: &str, failure: &str, is_rejected: bool) -> Observation {
         Observation {
@@ -119,14 +131,28 @@ mod tests {
     }
 
     #[test]
+    fn measurements_slow_down_after_the_last_change() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let verdict = ConditionUpdate::yes("Active", "");
+        let since = |second| condition("Ready", &verdict, &[], 1, &at(second).to_string());
+        let status =
+            PeeringStatus { conditions: vec![since(0), since(1000)], ..PeeringStatus::default() };
+        // The last time is that of a clock that was set back.
+        let seconds = [1000, 1040, 9000, 500].map(|now| interval(&status, at(now)).as_secs());
+        assert_eq!(seconds, [1, 5, 10, 10]);
+    }
+
+    #[test]
     fn times_survive_a_new_leader_and_cause_few_writes() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let mut found = observed("ACTIVE", "", false);
         let old = measured(&PeeringStatus::default(), Some(&found), at(10));
         assert_eq!(old.last_contact.as_deref(), Some("1970-01-01T00:00:08Z"));
-        assert!(!is_due(&old, &measured(&old, Some(&found), at(12))));
-        assert!(is_due(&old, &measured(&old, Some(&found), at(20))));
-        assert!(is_due(&old, &measured(&old, None, at(10))));
+        assert!(!is_due(&old, &measured(&old, Some(&found), at(12)), INTERVAL_MAX));
+        assert!(is_due(&old, &measured(&old, Some(&found), at(12)), INTERVAL_MIN));
+        assert!(!is_due(&old, &old, INTERVAL_MIN));
+        assert!(is_due(&old, &measured(&old, Some(&found), at(20)), INTERVAL_MAX));
+        assert!(is_due(&old, &measured(&old, None, at(10)), INTERVAL_MAX));
         found.link.silence_millis = None;
         assert_eq!(measured(&old, Some(&found), at(30)).last_contact, old.last_contact);
         found.live.id = "other".to_owned();
