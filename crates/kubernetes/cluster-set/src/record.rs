@@ -13,7 +13,7 @@ use crate::{Key, digest, is_label, to_text};
 
 /// Node of all records.
 pub const NODE: &str = "kubernetes-cluster-set";
-/// End of the service names of records.
+/// End of the service names of records. Servers require `mesh:write` to change such services.
 pub const SUFFIX: &str = ".clusterset";
 /// Kind of the instances. Neither wildcards nor the ACL rule `registration` cover instances with a
 /// kind.

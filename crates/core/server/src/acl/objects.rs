@@ -10,6 +10,22 @@ use super::guard::Caller;
 use super::{mesh, registration};
 use crate::request::RequestError;
 
+/// End of the names under which the operator registers the exports of a cluster set.
+const CLUSTER_SET_SUFFIX: &str = ".clusterset";
+
+/// Authorizes a change of a service. A rule for the prefix `web` also matches the export of `web`
+/// in every Kubernetes namespace, so it is not enough for those.
+fn write_service(caller: &Caller, name: &str) -> Result<(), RequestError> {
+    caller.require(Service, name, Write)?;
+    if !name.to_lowercase().ends_with(CLUSTER_SET_SUFFIX) {
+        return Ok(());
+    }
+    caller.require(Mesh, "", Write).map_err(|mut error| {
+        error.message.push_str(" (needed for the exports of a Kubernetes cluster set)");
+        error
+    })
+}
+
 /// Authorizes all objects of a write.
 ///
 /// # Errors
@@ -26,7 +42,7 @@ pub fn authorize(caller: &Caller, objects: &WriteSet) -> Result<(), RequestError
         {
             Ok(())
         }
-        Object::Service(service) | Object::Deregistered(_, service) => caller.require(Service, &**service, Write),
+        Object::Service(service) | Object::Deregistered(_, service) => write_service(caller, service),
         Object::UnknownInstance(_, id) => Err(RequestError::not_registered("service", id)),
         Object::UnknownCheck(_, id) => Err(RequestError::not_registered("check", id)),
         Object::OrphanedCheck(check, id) => Err(RequestError::failed(format!("Unknown service '{id}' for check '{check}'"))),

@@ -231,3 +231,21 @@ fn an_authorized_command_keeps_all_its_fields() {
     assert_eq!(fixture.apply(&authorized), Outcome::Bool(true));
     assert_eq!(fixture.reader.load().sessions().count(), 0);
 }
+
+#[test]
+fn the_exports_of_a_cluster_set_need_the_permission_for_the_mesh() {
+    let mut fixture = fixture();
+    let record = json!({"ID": "part", "Service": "web.shop.clusterset", "Kind": "cluster-set"});
+    let stored = json!({"Node": "n1", "SkipNodeUpdate": true, "Service": record});
+    fixture.register(stored.clone()).expect("registered");
+    let removal = from::<model::Deregistration>(json!({"Node": "n1", "ServiceID": "part"}));
+    let grants = "service:write:web.shop.clusterset mesh:write";
+    writes_need(
+        &fixture,
+        [
+            (grants, on_node(stored).into()),
+            (grants, Write::Txn(vec![set_service(record)])),
+            (grants, Write::Deregister(removal)),
+        ],
+    );
+}
