@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster_set::export::{Export, Invalid};
-use cluster_set::limits::{OverLimit, SERVICES_MAX, Usage};
+use cluster_set::limits::{OverLimit, Usage, has_place};
 use cluster_set::merge::{Merged, Source, merge};
 use cluster_set::{Key, objects};
 use k8s_openapi::api::core::v1::{Namespace, Service};
@@ -287,10 +287,7 @@ impl Controller {
             return wanted.set(key, None);
         };
         let is_shared = self.members.share(&key.namespace);
-        let state = if is_shared
-            && wanted.records.len() >= SERVICES_MAX
-            && !wanted.records.contains_key(key)
-        {
+        let state = if is_shared && !has_place(&wanted.records, key) {
             Err(OverLimit.into())
         } else {
             Export::of(&export, self.services.get(key).as_deref(), &self.slices_of(key, false))

@@ -28,10 +28,28 @@ const SLICE_BYTES: usize = 4096;
 /// Estimated memory for an endpoint, a port, a label or an annotation, in bytes.
 const ITEM_BYTES: usize = 512;
 
-/// Error for a service above the limits of its cluster.
+/// Returns the part of a cluster's limit that one namespace can use. The rest stays free for others.
+pub const fn namespace_share(limit: usize) -> usize {
+    limit / 4 * 3
+}
+
+/// Returns whether a service is in the list of one cluster, or can be added to it.
+pub fn has_place<T>(services: &BTreeMap<Key, T>, key: &Key) -> bool {
+    services.contains_key(key)
+        || (services.len() < SERVICES_MAX
+            && in_namespace(services, key).count() < namespace_share(SERVICES_MAX))
+}
+
+/// Returns the values of all services in the namespace of `key`.
+fn in_namespace<'a, T>(services: &'a BTreeMap<Key, T>, key: &Key) -> impl Iterator<Item = &'a T> {
+    let rest = services.range(Key::new(&key.namespace, "")..);
+    rest.take_while(move |(it, _)| it.namespace == key.namespace).map(|(_, value)| value)
+}
+
+/// Error for a service above the limits of its cluster or namespace.
 #[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
 #[error(
-    "a cluster can share at most {SERVICES_MAX} services with about 40,000 endpoints: export less"
+    "a cluster can share at most {SERVICES_MAX} services with about 40,000 endpoints, and one namespace three quarters of that: export less"
 )]
 pub struct OverLimit;
 
@@ -49,10 +67,14 @@ impl Usage {
     /// # Errors
     /// Fails without a change if it does not fit.
     pub fn admit(&mut self, key: &Key, export: &Export) -> Result<(), OverLimit> {
-        let (new, old) = (cost(export), self.services.get(key).copied());
-        let has_room = old.is_some() || self.services.len() < SERVICES_MAX;
-        let bytes = self.bytes - old.unwrap_or(0) + new;
-        if !has_room || bytes > OBJECTS_BYTES_MAX.max(self.bytes) {
+        let (new, old) = (cost(export), self.services.get(key).copied().unwrap_or(0));
+        let has_room = |growth: usize| {
+            let used: usize = in_namespace(&self.services, key).sum();
+            has_place(&self.services, key)
+                && self.bytes + growth <= OBJECTS_BYTES_MAX
+                && used + growth <= namespace_share(OBJECTS_BYTES_MAX)
+        };
+        if new > old && !has_room(new - old) {
             return Err(OverLimit);
         }
         self.count(key, export);

@@ -15,7 +15,7 @@ use operator_api::multi_cluster::{Family, ImportSpec, Port};
 use operator_api::peering::CatalogImport;
 
 use crate::export::{Endpoint, Export, Group, Properties, Target};
-use crate::limits::{ROW_BYTES, ROWS_BYTES_MAX};
+use crate::limits::{ROW_BYTES, ROWS_BYTES_MAX, namespace_share};
 use crate::merge::Source;
 use crate::record::{self, Index, Part};
 use crate::{Key, is_label};
@@ -110,6 +110,16 @@ enum Subject {
     Catalog(String),
 }
 
+impl Subject {
+    /// Returns the same value for all subjects that share one part of the memory.
+    fn owner(&self) -> Self {
+        match self {
+            Self::Export(key) => Self::Export(Key::new(&key.namespace, "")),
+            Self::Index | Self::Catalog(_) => self.clone(),
+        }
+    }
+}
+
 /// Instance of a peer, reduced to what imports need.
 #[derive(Debug)]
 enum Row {
@@ -157,6 +167,7 @@ pub struct Remote {
     /// Instances by their node and ID.
     rows: BTreeMap<Subject, BTreeMap<(String, String), Row>>,
     bytes: usize,
+    bytes_by_owner: BTreeMap<Subject, usize>,
     is_overfull: bool,
     /// Subjects whose rows have changed since the last complete result.
     touched: BTreeSet<Subject>,
@@ -179,6 +190,7 @@ impl Remote {
             peer,
             rows: BTreeMap::new(),
             bytes: 0,
+            bytes_by_owner: BTreeMap::new(),
             is_overfull: false,
             touched: BTreeSet::new(),
             is_listed: false,
@@ -195,6 +207,7 @@ impl Remote {
     pub fn reset(&mut self) {
         self.touched.extend(std::mem::take(&mut self.rows).into_keys());
         (self.bytes, self.is_overfull) = (0, false);
+        self.bytes_by_owner.clear();
     }
 
     /// Adds or replaces an instance.
@@ -207,11 +220,14 @@ impl Remote {
             (_, Some(part)) if name.0 == record::NODE => Row::Part(part),
             _ => return,
         };
-        if self.bytes + row.bytes(&name) > ROWS_BYTES_MAX {
+        let (owner, bytes) = (subject.owner(), row.bytes(&name));
+        let used = self.bytes_by_owner.get(&owner).copied().unwrap_or(0) + bytes;
+        if self.bytes + bytes > ROWS_BYTES_MAX || used > namespace_share(ROWS_BYTES_MAX) {
             self.is_overfull = true;
             return;
         }
-        self.bytes += row.bytes(&name);
+        self.bytes += bytes;
+        self.bytes_by_owner.insert(owner, used);
         self.rows.entry(subject.clone()).or_default().insert(name, row);
         self.touched.insert(subject);
     }
@@ -225,7 +241,11 @@ impl Remote {
 
     fn remove(&mut self, subject: &Subject, name: &(String, String)) {
         let Some(rows) = self.rows.get_mut(subject) else { return };
-        self.bytes -= rows.remove(name).map_or(0, |row| row.bytes(name));
+        let (owner, bytes) = (subject.owner(), rows.remove(name).map_or(0, |row| row.bytes(name)));
+        self.bytes -= bytes;
+        if let Some(used) = self.bytes_by_owner.remove(&owner).filter(|used| *used > bytes) {
+            self.bytes_by_owner.insert(owner, used - bytes);
+        }
         if rows.is_empty() {
             self.rows.remove(subject);
         }
@@ -415,7 +435,7 @@ impl Remote {
             .iter()
             .map(|it| format!("{it} in endpointRanges is not a range"));
         let size =
-            self.is_overfull.then(|| format!("the peer exports more than {ROWS_BYTES_MAX} bytes"));
+            self.is_overfull.then(|| format!("the peer exports more than {ROWS_BYTES_MAX} bytes, or three quarters of that in one namespace"));
         let absent = self
             .absent
             .iter()

@@ -239,7 +239,7 @@ fn a_change_concerns_one_import() {
 #[test]
 fn the_objects_of_a_cluster_are_bounded() {
     for (export, expected) in [(plain(), SERVICES_MAX), (large(), 13)] {
-        let (mut usage, key) = (Usage::default(), |it: usize| Key::new("shop", &it.to_string()));
+        let (mut usage, key) = (Usage::default(), |it: usize| Key::new(&it.to_string(), "web"));
         assert_eq!(
             (0..10_000).take_while(|it| usage.admit(&key(*it), &export).is_ok()).count(),
             expected
@@ -267,4 +267,22 @@ fn a_service_of_machines_keeps_its_import_without_instances() {
     assert_eq!(now(&remote), ["tcp-5432 10.2.0.7:6000"], "the token cannot read the instances");
     remote.set_services(&[]);
     assert!(now(&remote).is_empty());
+}
+
+#[test]
+fn one_namespace_cannot_displace_the_others() {
+    let key = |it: usize| Key::new("team-a", &format!("s{it}"));
+    for export in [plain(), large()] {
+        let mut usage = Usage::default();
+        assert!((0..10_000).any(|it| usage.admit(&key(it), &export).is_err()));
+        assert_eq!(usage.admit(&web(), &export), Ok(()));
+    }
+    let (mut remote, mut padded) = (remote(&["10.2.0.0/16"]), plain());
+    padded.properties.annotations = typed(json!({"note": "x".repeat(15_000)}));
+    for number in 0..600 {
+        send(&mut remote, &record::export_name(&key(number)), &padded);
+    }
+    assert!(remote.is_overfull());
+    send(&mut remote, "web.shop.clusterset", &padded);
+    assert_eq!(remote.source(&web(), None), Some(source("west", padded)));
 }
