@@ -7,9 +7,11 @@ use std::sync::Arc;
 use cluster_set::Key;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::runtime::watcher::Event;
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Resource};
+use operator_api::MANAGER;
 use serde::de::DeserializeOwned;
 
 /// Objects of one kind. Unlike a reflector, it has an index, and reports the deletions that only a
@@ -54,7 +56,7 @@ where
                 let name = Key::of(&object);
                 changed.extend(self.remove(&name));
                 if let Some(service) = (self.concerns)(&object) {
-                    object.meta_mut().managed_fields = None;
+                    keep_other_status_managers(object.meta_mut());
                     self.index.insert((service.clone(), name.clone()));
                     self.objects.insert(name, Arc::new(object));
                     changed.push(service);
@@ -98,5 +100,40 @@ where
     /// Returns the service of each object.
     pub fn services(&self) -> impl Iterator<Item = &Key> {
         self.index.iter().map(|(service, _)| service)
+    }
+}
+
+/// Reduces the managed fields, which are large, to the other programs that have written the status.
+fn keep_other_status_managers(metadata: &mut ObjectMeta) {
+    let Some(entries) = &mut metadata.managed_fields else { return };
+    entries.retain_mut(|it| {
+        it.fields_v1 = None;
+        it.subresource.as_deref() == Some("status") && it.manager.as_deref() != Some(MANAGER)
+    });
+    entries.shrink_to_fit();
+}
+
+/// Returns whether another program has written the status of a cached object.
+pub(super) fn has_foreign_status(metadata: &ObjectMeta) -> bool {
+    metadata.managed_fields.as_ref().is_some_and(|entries| !entries.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_status_from_another_program_is_foreign() {
+        for (manager, subresource, expected) in
+            [("other", "status", true), ("other", "", false), (MANAGER, "status", false)]
+        {
+            let entry = json!({"manager": manager, "subresource": subresource});
+            let mut metadata: ObjectMeta =
+                serde_json::from_value(json!({"managedFields": [entry]})).unwrap();
+            keep_other_status_managers(&mut metadata);
+            assert_eq!(has_foreign_status(&metadata), expected, "{entry}");
+        }
     }
 }

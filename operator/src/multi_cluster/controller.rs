@@ -10,14 +10,15 @@ use cluster_set::merge::{Merged, Source, merge};
 use cluster_set::{Key, objects};
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::core::DeserializeGuard;
 use kube::{Api, ResourceExt};
-use operator_api::multi_cluster::{ServiceExport, ServiceImport};
+use operator_api::multi_cluster::{ImportSpec, ServiceExport, ServiceImport};
 use operator_api::{ConsulCluster, ConsulPeering};
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, timeout};
 
-use super::cache::Cache;
+use super::cache::{Cache, has_foreign_status};
 use super::dns;
 use super::follow::Follower;
 use super::members::{Members, takes_part};
@@ -86,7 +87,8 @@ struct Controller {
     clusters: Cache<ConsulCluster>,
     namespaces: Cache<Namespace>,
     exports: Cache<ServiceExport>,
-    imports: Cache<ServiceImport>,
+    /// The definition allows imports that the type cannot hold. They must not stop the watch.
+    imports: Cache<DeserializeGuard<ServiceImport>>,
     services: Cache<Service>,
     slices: Cache<EndpointSlice>,
     members: Members,
@@ -164,7 +166,7 @@ impl Controller {
                 objects::import_of(it).or_else(|| own_name(it))
             }),
             slices: Cache::new(Some(resources.watched()), |it| {
-                objects::import_of(it).or_else(|| objects::service_of(it))
+                objects::import_of_slice(it).or_else(|| objects::service_of(it))
             }),
             resources,
             members: Members::default(),
@@ -271,6 +273,16 @@ impl Controller {
         true
     }
 
+    /// Returns an import. An unreadable one only has its metadata, which names its owner.
+    fn import(&self, key: &Key) -> Option<Arc<ServiceImport>> {
+        let import = self.imports.get(key)?.0.clone().unwrap_or_else(|unreadable| ServiceImport {
+            metadata: unreadable.metadata,
+            spec: ImportSpec::default(),
+            status: None,
+        });
+        Some(Arc::new(import))
+    }
+
     /// Returns the slices of the import or of the local Service with a name.
     fn slices_of(&self, key: &Key, is_import: bool) -> Vec<Arc<EndpointSlice>> {
         let mut slices = self.slices.of(key);
@@ -343,6 +355,10 @@ impl Controller {
         merged: Option<&Merged>,
     ) -> Option<(Arc<ServiceExport>, Vec<Verdict>)> {
         let export = self.exports.get(key)?;
+        // Two implementations of the API would overwrite each other's conditions forever.
+        if !self.members.share(&key.namespace) && has_foreign_status(&export.metadata) {
+            return None;
+        }
         // A restart or an election does not change the status of every export.
         let is_exported = self.published.exports.contains(key)
             || export.status.conditions.iter().any(|it| it.reason == status::EXPORTED);
@@ -379,7 +395,7 @@ impl Controller {
             key: key.clone(),
             export: self.export_verdicts(&key, merged.as_ref()),
             merged,
-            import: self.imports.get(&key),
+            import: self.import(&key),
             service: self.services.get(&Key::new(&key.namespace, &objects::service_name(&key))),
             slices,
         };

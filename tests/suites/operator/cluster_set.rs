@@ -194,6 +194,12 @@ pub fn hostile_peer(world: &World) {
     assert!(get(&import(HOME, "web")).is_err());
     wait_for_endpoints(world, "taken", &[]);
 
+    // An import without a spec must not keep the next operator from listing the others.
+    world.create(&json!({
+        "apiVersion": "multicluster.x-k8s.io/v1alpha1", "kind": "ServiceImport",
+        "metadata": {"name": "empty", "namespace": HOME},
+    }));
+
     // Records that vanish delete nothing, even across a restart.
     let before = world.wait_for(&late, "Ready", "Ready")["metadata"]["uid"].clone();
     peer.export(&[]);

@@ -31,6 +31,10 @@ const SOURCE: &str = "multicluster.kubernetes.io/source-cluster";
 const SERVICE: &str = "kubernetes.io/service-name";
 /// Label with the program that writes an object.
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+/// Label with the controller that writes a slice.
+const SLICE_MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+/// Value of that label in the slices of imports.
+const SLICE_MANAGER: &str = "cluster-set.concord.dev";
 /// Annotation of a slice with its [`Origin`].
 const ORIGIN: &str = "concord.dev/export";
 /// Characters of the import's name in that of its Service.
@@ -58,6 +62,13 @@ pub fn import_of<K: ResourceExt>(object: &K) -> Option<Key> {
     let name =
         labels.get(IMPORT).filter(|_| labels.get(MANAGED_BY).is_some_and(|it| it == MANAGER));
     Some(Key::new(&object.namespace()?, name?))
+}
+
+/// Like [`import_of`], for a slice. Kubernetes copies the labels of a Service to the slices that it
+/// manages, and would create those again after each deletion.
+pub fn import_of_slice(slice: &EndpointSlice) -> Option<Key> {
+    let manager = slice.labels().get(SLICE_MANAGED_BY)?;
+    import_of(slice).filter(|_| manager == SLICE_MANAGER)
 }
 
 /// Returns the Service of a slice with local endpoints; `None` for the imports of any program.
@@ -170,7 +181,7 @@ pub fn slices(key: &Key, merged: &Merged, service: &Service) -> Vec<EndpointSlic
         let mut marks = labels(&[
             (SERVICE, &owner),
             (SOURCE, &source.cluster),
-            ("endpointslice.kubernetes.io/managed-by", "cluster-set.concord.dev"),
+            (SLICE_MANAGED_BY, SLICE_MANAGER),
         ]);
         if spec.type_ == ImportType::Headless {
             marks.insert("service.kubernetes.io/headless".to_owned(), String::new());

@@ -286,3 +286,14 @@ fn one_namespace_cannot_displace_the_others() {
     send(&mut remote, "web.shop.clusterset", &padded);
     assert_eq!(remote.source(&web(), None), Some(source("west", padded)));
 }
+
+#[test]
+fn slices_of_kubernetes_with_copied_labels_belong_to_no_import() {
+    let mut slice = Arc::unwrap_or_clone(slices(vec![source("west", plain())]).remove(0));
+    assert_eq!(objects::import_of_slice(&slice), Some(web()));
+    slice.metadata.labels.as_mut().unwrap().insert(
+        "endpointslice.kubernetes.io/managed-by".to_owned(),
+        "endpointslice-controller.k8s.io".to_owned(),
+    );
+    assert_eq!((objects::import_of_slice(&slice), objects::service_of(&slice)), (None, None));
+}
