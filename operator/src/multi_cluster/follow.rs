@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use client::{Client, InstanceEvent, QueryOptions};
 use cluster_set::peer::{Link, Remote};
-use model::{PeeringDocument, PeeringState};
+use model::{PeeringDocument, PeeringLink, PeeringState};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -17,7 +17,7 @@ use crate::resources::ResourceContext;
 
 /// Interval for reading the state of the peering, and for retries.
 const POLL: Duration = Duration::from_secs(2);
-/// Time without an active peering after which its endpoints count as out of date.
+/// Time without contact to a peer after which its endpoints count as out of date.
 const GRACE: Duration = Duration::from_secs(15);
 /// Interval for listing the instances again while some do not fit.
 const OVERFULL_RETRY: Duration = Duration::from_secs(60);
@@ -99,12 +99,29 @@ impl Follower {
             } else if peering.state == PeeringState::Terminated.as_str() {
                 self.set(Link::Ended);
             } else {
+                self.backdate_contact(consul).await?;
                 self.fail(format!("the peering is {}", peering.state));
             }
             let is_overfull = self.remote.lock().is_overfull();
             ensure!(!is_overfull || start.elapsed() < OVERFULL_RETRY, "the peer exports too much");
             sleep(POLL).await;
         }
+    }
+
+    /// Starts the grace period at the last message of the peer, because a silent peering remains
+    /// active for some time.
+    async fn backdate_contact(&self, consul: &Client) -> Result<()> {
+        let path = ["internal", "peering-link", self.member.peer.name.as_str()];
+        let link: Option<PeeringLink> = consul
+            .document(&path, &[], &QueryOptions::default())
+            .await
+            .context("cannot read the last contact of the peering")?;
+        let silence = link.and_then(|it| it.silence_millis).map(Duration::from_millis);
+        if let Some(last) = silence.and_then(|it| Instant::now().checked_sub(it)) {
+            let mut contact = self.contact.lock();
+            *contact = last.min(*contact);
+        }
+        Ok(())
     }
 
     fn fail(&self, cause: String) {
