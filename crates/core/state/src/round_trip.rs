@@ -345,7 +345,7 @@ fn peering(a: u8, b: u8, store: &Store) -> Command {
             let row =
                 CheckServiceNode { node: Arc::new(node), service: Arc::new(service(a, b)), checks };
             let (version, service) =
-                (ExportVersion(b.into(), 0), format!("s{}", b % 3).as_str().into());
+                (ExportVersion(u64::from(b % 2), 0), format!("s{}", b % 3).as_str().into());
             let imported = ImportedService {
                 service,
                 version,
@@ -355,7 +355,10 @@ fn peering(a: u8, b: u8, store: &Store) -> Command {
             let removed = vec![format!("s{}", a % 3).as_str().into()];
             let difference = crate::ServiceDifference {
                 base: version,
-                added: imported.clone(),
+                added: ImportedService {
+                    service: format!("s{}", a / 3 % 3).as_str().into(),
+                    ..imported.clone()
+                },
                 instances: crate::Positions {
                     old_length: 1,
                     removed: vec![0; usize::from(b % 2)],

@@ -76,6 +76,15 @@ impl Draft {
         {
             return false;
         }
+        // Like their cost, all differences refer to the state before the command.
+        let changed = Vec::from_iter(differences.into_iter().filter_map(|difference| {
+            let key = key([name, &difference.added.service]);
+            let changed = self.tables.imported_services.get(&key)?.after(difference, index)?;
+            Some((key, changed))
+        }));
+        for (key, service) in changed {
+            self.tables.imported_services.insert(&key, Arc::new(service), &mut self.changes);
+        }
         for service in &removed {
             self.tables.imported_services.remove(&key([name, service]), &mut self.changes);
         }
@@ -85,13 +94,6 @@ impl Draft {
             service.modify_index = index;
             name.clone_into(&mut service.peer);
             self.insert_imported(service);
-        }
-        for difference in differences {
-            let key = key([name, &difference.added.service]);
-            let stored = self.tables.imported_services.get(&key);
-            if let Some(changed) = stored.and_then(|it| it.after(difference, index)) {
-                self.tables.imported_services.insert(&key, Arc::new(changed), &mut self.changes);
-            }
         }
         self.bump(Table::ImportedServices, index);
         true

@@ -524,7 +524,7 @@ fn unknown_commands_are_skipped_or_rejected_and_change_nothing() {
         if let Outcome::Error(text) = outcome { text } else { panic!("not refused: {outcome:?}") }
     };
     assert_eq!(text(apply(&[1, 50])), "unknown command type 50: upgrade this server");
-    assert_eq!(text(apply(&[9, 1])), "unknown command version 9: upgrade this server");
+    assert_eq!(text(apply(&[99, 1])), "unknown command version 99: upgrade this server");
     assert_eq!(text(apply(&[1])), "the command is cut off");
     assert_eq!(text(apply(&[])), "the command is cut off");
     assert!(text(apply(&[1, 1, 0xc1])).starts_with("the command of type 1 cannot be decoded"));
