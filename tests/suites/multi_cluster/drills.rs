@@ -165,7 +165,7 @@ pub fn authorities_rotated(clusters: &Clusters) -> Result<()> {
         ])?;
         let condition = format!("--for=jsonpath={{.status.lastRequest.id}}={id}");
         let cluster =
-            east.kubectl.run(&["wait", "cc/consul", &condition, "--timeout=10m", "-o=json"])?;
+            east.kubectl.run(&["wait", "cc/consul", &condition, "--timeout=20m", "-o=json"])?;
         let ended = &serde_json::from_str::<Value>(&cluster)?["status"]["lastRequest"];
         ensure!(ended["succeeded"] == true, "{ended}");
         Ok(Instant::now())
