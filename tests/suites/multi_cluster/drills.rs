@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::clusters::{Clusters, Network};
 use crate::exports::{PORT, exported, imported_from, propagate, without_pods};
-use crate::kubectl::wait_for;
-use crate::side::{CHANGE_MAX, SERVERS, Side, variable};
+use crate::kubectl::{text, wait_for};
+use crate::side::{CHANGE_MAX, SERVERS, Side, output, variable};
 use crate::traffic::{self, Outcome, Traffic};
 
 const BOTH: &str = "both";
@@ -186,7 +186,22 @@ pub fn cluster_dead(clusters: &Clusters) -> Result<()> {
         clusters.set_network(Network::Down)?;
         avoid_each_other(clusters)?;
         // kube-proxy needs some time to apply the change.
-        let avoided = Instant::now() + traffic::TIMEOUT;
+        std::thread::sleep(traffic::TIMEOUT);
+        // For two minutes, Linux sends a connection to the dead pod if it happens to get the source
+        // port of a failed one.
+        for (side, other) in clusters.pairs() {
+            let pod = text(&other.kubectl.get(&["pod", other.name])?, "/status/podIP");
+            output(side.on_node("conntrack").args([
+                "--delete",
+                "--reply-src",
+                &pod,
+                "-p",
+                "tcp",
+                "--state",
+                "SYN_SENT",
+            ]))?;
+        }
+        let avoided = Instant::now();
         std::thread::sleep(OBSERVATION);
         clusters.set_network(Network::Working)?;
         let start = Instant::now();
