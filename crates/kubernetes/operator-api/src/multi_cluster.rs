@@ -6,7 +6,8 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{CustomResource, CustomResourceExt as _, Resource};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 use crate::Condition;
 use crate::objects::Labels;
@@ -42,7 +43,16 @@ pub struct ServiceExport {
     /// Metadata for the imports.
     pub spec: ExportSpec,
     /// Result of the export.
+    #[serde(deserialize_with = "readable_status")]
     pub status: ExportStatus,
+}
+
+/// Skips the conditions that only other definitions allow, such as those without a reason. One of
+/// them would make the list of all exports unreadable.
+fn readable_status<'de, D: Deserializer<'de>>(input: D) -> Result<ExportStatus, D::Error> {
+    let status = Value::deserialize(input)?;
+    let all = status["conditions"].as_array().into_iter().flatten();
+    Ok(ExportStatus { conditions: all.filter_map(|it| Condition::deserialize(it).ok()).collect() })
 }
 
 /// Metadata for the imports of a Service.
@@ -257,4 +267,23 @@ pub struct ImportStatus {
 pub struct SourceCluster {
     /// Name of the cluster.
     pub cluster: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_unreadable_condition_does_not_hide_the_export() {
+        let conditions = json!([
+            {"type": "Synced", "status": "True"},
+            {"type": "Ready", "status": "True", "reason": "Exported", "message": ""},
+        ]);
+        for (export, count) in [(json!({"status": {"conditions": conditions}}), 1), (json!({}), 0)] {
+            let export: ServiceExport = serde_json::from_value(export).unwrap();
+            assert_eq!(export.status.conditions.len(), count);
+        }
+    }
 }
