@@ -29,7 +29,7 @@ pub struct Conflict {
 /// Service of the cluster set.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Merged {
-    /// Properties of the oldest export, with the ports of all.
+    /// Properties of the oldest export, with the ports and IP families of all.
     pub properties: Properties,
     /// Exports, oldest first; never empty.
     pub sources: Vec<Source>,
@@ -50,6 +50,12 @@ pub fn merge(mut sources: Vec<Source>) -> Option<Merged> {
         for port in &export.properties.spec.ports {
             if ports.len() < PORTS_MAX && ports.iter().all(|known| can_coexist(known, port)) {
                 ports.push(port.clone());
+            }
+        }
+        // The importing cluster may not support the family of the oldest export.
+        for family in &export.properties.spec.ip_families {
+            if !properties.spec.ip_families.contains(family) {
+                properties.spec.ip_families.push(*family);
             }
         }
         if export.properties.created.is_some() {

@@ -297,3 +297,16 @@ fn slices_of_kubernetes_with_copied_labels_belong_to_no_import() {
     );
     assert_eq!((objects::import_of_slice(&slice), objects::service_of(&slice)), (None, None));
 }
+
+#[test]
+fn an_older_export_of_another_family_keeps_the_address() {
+    let mut older = export(1, &[("http", 80)], &["fd00::1"]);
+    older.properties.spec.ip_families = typed(json!(["IPv6"]));
+    let merged = merge(vec![source("east", plain()), source("west", older)]).unwrap();
+    assert_eq!(merged.conflicts[0].reason, "IPFamilyConflict");
+    let live = objects::service(&web(), &plain().properties.spec);
+    assert!(objects::can_update(&live, &merged.properties.spec));
+    let wanted = objects::service(&web(), &merged.properties.spec).spec.unwrap();
+    assert_eq!(wanted.ip_family_policy.as_deref(), Some("PreferDualStack"));
+    assert_eq!(wanted.ip_families, None);
+}
