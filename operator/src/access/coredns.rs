@@ -114,25 +114,38 @@ fn markers(cluster: &str) -> (String, String) {
     (format!("{BEGIN}{cluster}"), format!("# end concord {cluster}"))
 }
 
-/// Returns whether the first line of a server block contains the domain among its zones.
+/// Returns the words of a line, without its comment.
+fn words(line: &str) -> impl Iterator<Item = &str> {
+    let code = line.split_once('#').map_or(line, |(code, _)| code);
+    code.split([' ', ',', '\t']).filter(|word| !word.is_empty())
+}
+
+/// Returns whether a word, such as `dns://consul.:53`, names the domain.
+fn is_zone(word: &str, domain: &str) -> bool {
+    let address = word.trim_matches(['"', '{']).trim_start_matches("dns://");
+    let zone = address.split_once(':').map_or(address, |(zone, _)| zone);
+    zone.trim_end_matches('.').eq_ignore_ascii_case(domain.trim_end_matches('.'))
+}
+
+/// Returns whether a server block has the domain among its zones. CoreDNS does not start with two.
+pub fn has_server_block(corefile: &str, domain: &str) -> bool {
+    let mut depth = 0;
+    corefile.lines().flat_map(words).any(|word| {
+        depth += i32::from(word == "{") - i32::from(word == "}");
+        depth == 0 && is_zone(word, domain)
+    })
+}
+
+/// Returns whether a server block, or a plugin with a block of options, names the domain.
 fn answers_for(corefile: &str, domain: &str) -> bool {
-    let desired = domain.trim_end_matches('.');
-    // A list of zones can continue after a comma at the end of a line.
-    let corefile = corefile.replace(",\n", ", ");
-    corefile
-        .lines()
-        .map(str::trim)
-        .filter(|line| line.ends_with('{') && !line.starts_with('#'))
-        .any(|line| {
-            line.trim_end_matches('{').split([' ', ',', '\t']).any(|zone| {
-                let zone = zone.strip_prefix("dns://").unwrap_or(zone);
-                zone.split(':')
-                    .next()
-                    .unwrap_or("")
-                    .trim_end_matches('.')
-                    .eq_ignore_ascii_case(desired)
-            })
-        })
+    let openings = corefile.lines().filter(|it| words(it).any(|word| word.ends_with('{')));
+    has_server_block(corefile, domain) || openings.flat_map(words).any(|it| is_zone(it, domain))
+}
+
+/// Returns whether the option `multicluster` names the domain.
+pub fn serves_imports(corefile: &str, domain: &str) -> bool {
+    let lines = corefile.lines().filter(|it| words(it).next() == Some("multicluster"));
+    lines.flat_map(words).any(|it| is_zone(it, domain))
 }
 
 #[cfg(test)]
@@ -170,6 +183,10 @@ mod tests {
             "dns://consul {\n}\n",
             "Consul:53 {\n}\n",
             "a,\nconsul {\n}\n",
+            "consul, \na {\n}\n",
+            "consul:53 { # by hand\n}\n",
+            "consul:53\n{\n}\n",
+            "\"consul:53\" {\n}\n",
         ] {
             let result =
                 with_block(&format!("{PLAIN}{block}"), "default/consul", "consul", "10.96.0.53");

@@ -171,7 +171,7 @@ async fn remove_stale(
 pub(crate) async fn edit(
     client: &Client,
     target: &CoreDns,
-    change: impl Fn(&str) -> Result<String, CorefileError>,
+    mut change: impl FnMut(&str) -> Result<String, CorefileError>,
 ) -> Result<bool, DnsError> {
     let api: Api<ConfigMap> = Api::namespaced(client.clone(), &target.namespace);
     let is_addition = target.config_map.contains("custom");

@@ -43,9 +43,6 @@ pub(super) async fn ensure(
     let name = format!("{}{CLUSTER_SET_BLOCK}", display_name(cluster));
     match patch(kube, &dns.core_dns, &name, is_wanted).await {
         Ok(verdict) => verdict,
-        Err(DnsError::Corefile(CorefileError::DomainTaken { .. })) => {
-            ConditionUpdate::yes("Configured", format!("CoreDNS already has the zone {ZONE}"))
-        }
         Err(error) => ConditionUpdate::no("Failed", error.to_string()),
     }
 }
@@ -113,14 +110,31 @@ async fn patch(
             return Ok(ConditionUpdate::no("NoPermission", message));
         }
     }
+    let mut verdict = ConditionUpdate::no("Pending", "the Corefile has not been read");
     edit(kube, target, |corefile| {
-        coredns::with_server_block(corefile, name, ZONE, BLOCK.to_owned())
+        let (text, result) = with_zone(corefile, name)?;
+        verdict = result;
+        Ok(text)
     })
     .await?;
-    Ok(ConditionUpdate::yes(
-        "Patched",
-        format!("CoreDNS serves {ZONE} once it has reloaded its configuration"),
-    ))
+    Ok(verdict)
+}
+
+/// Returns the Corefile with the block, or without it if another one has the zone, and the condition.
+fn with_zone(corefile: &str, name: &str) -> Result<(String, ConditionUpdate), CorefileError> {
+    let rest = coredns::without_block(corefile, name)?;
+    if coredns::serves_imports(&rest, ZONE) {
+        let message = format!("CoreDNS already serves the imports in {ZONE}");
+        return Ok((rest, ConditionUpdate::yes("Configured", message)));
+    }
+    if coredns::has_server_block(&rest, ZONE) {
+        let message =
+            format!("another server block has {ZONE} without the option multicluster: remove it");
+        return Ok((rest, ConditionUpdate::no("ZoneTaken", message)));
+    }
+    let text = coredns::with_server_block(corefile, name, ZONE, BLOCK.to_owned())?;
+    let message = format!("CoreDNS serves {ZONE} once it has reloaded its configuration");
+    Ok((text, ConditionUpdate::yes("Patched", message)))
 }
 
 /// Returns the images of the containers that mount a ConfigMap.
@@ -182,6 +196,23 @@ async fn can_watch_imports(kube: &Client, namespace: &str, account: &str) -> kub
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_block_gives_way_to_another_one_for_the_zone() {
+        let (ours, _) = with_zone("", "a/b").unwrap();
+        for (other, reason) in [
+            (BLOCK, "Configured"),
+            ("clusterset.local:53 { # other\n    forward . 10.0.0.1\n}\n", "ZoneTaken"),
+            ("# clusterset.local {\n# multicluster clusterset.local\n", "Patched"),
+        ] {
+            let both = format!("{other}{ours}");
+            let expected = if reason == "Patched" { both.as_str() } else { other };
+            for corefile in [other, both.as_str()] {
+                let (text, verdict) = with_zone(corefile, "a/b").unwrap();
+                assert_eq!((text.as_str(), verdict.reason), (expected, reason));
+            }
+        }
+    }
 
     #[test]
     fn only_tags_of_coredns_are_versions() {

@@ -281,7 +281,8 @@ mod tests {
             {"type": "Synced", "status": "True"},
             {"type": "Ready", "status": "True", "reason": "Exported", "message": ""},
         ]);
-        for (export, count) in [(json!({"status": {"conditions": conditions}}), 1), (json!({}), 0)] {
+        for (export, count) in [(json!({"status": {"conditions": conditions}}), 1), (json!({}), 0)]
+        {
             let export: ServiceExport = serde_json::from_value(export).unwrap();
             assert_eq!(export.status.conditions.len(), count);
         }
