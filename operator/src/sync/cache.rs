@@ -64,20 +64,26 @@ impl CatalogCache {
         let Scope { node, has_services, .. } = &self.scope;
         let filter = if *has_services { String::new() } else { format!("Node.Node == {node:?}") };
         loop {
+            let mut has_result = false;
             let stream = consul.follow_changes(
                 &filter,
                 |row| self.reduce(row),
                 |changes| {
+                    has_result = true;
                     if self.apply(changes) {
                         // A notification is already pending if this fails.
                         let _ = wake.try_send(());
                     }
                 },
             );
-            if let Ok(Err(error)) = timeout(STREAM_TIME, stream).await {
-                tracing::debug!("the stream of the catalog has ended: {error}");
-                return self.contents.lock().instances.take().is_some();
+            let ended = timeout(STREAM_TIME, stream).await;
+            match ended {
+                Err(_) if has_result => continue,
+                // An agent that lacks memory keeps a stream open without sending a result.
+                Err(_) => tracing::debug!("the stream of the catalog has sent no result"),
+                Ok(Err(error)) => tracing::debug!("the stream of the catalog has ended: {error}"),
             }
+            return self.contents.lock().instances.take().is_some();
         }
     }
 
@@ -86,7 +92,7 @@ impl CatalogCache {
         let checks = row.checks.iter().map(|check| &**check);
         let own = owned(&row.service, checks, &self.scope.owner).filter(|_| is_on_node);
         let row = (self.scope.has_services && !is_from_kubernetes(&row)).then_some(row);
-        (is_on_node || row.is_some()).then_some(Cached { own, row })
+        (is_on_node || self.scope.has_services).then_some(Cached { own, row })
     }
 
     /// Stores changes. Returns false if they only confirm the writes of the last reconciliation.
@@ -123,12 +129,37 @@ impl CatalogCache {
     }
 
     /// Returns the instances that can be copied to Kubernetes, by the lowercase names of their
-    /// services; `None` if the cache is empty.
-    pub(super) fn services(&self) -> Option<BTreeMap<String, Vec<CheckServiceNode>>> {
+    /// services. A service that only has other instances has an empty list. A missing service is
+    /// unknown, because the cache can lag behind a restore or new permissions.
+    pub(super) fn services(&self) -> BTreeMap<String, Vec<CheckServiceNode>> {
         let (contents, mut services) = (self.contents.lock(), BTreeMap::<_, Vec<_>>::new());
-        for row in contents.instances.as_ref()?.values().filter_map(|it| it.row.as_ref()) {
-            services.entry(row.service.service.to_lowercase()).or_default().push(row.clone());
+        for (name, cached) in contents.instances.iter().flatten() {
+            services.entry(name.service.to_lowercase()).or_default().extend(cached.row.clone());
         }
-        Some(services)
+        services
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_with_nothing_to_copy_differs_from_an_unknown_one() {
+        let scope = Scope { node: "own".to_owned(), owner: "sync".to_owned(), has_services: true };
+        let cache = CatalogCache::new(scope);
+        let instances = [("Web", "machine"), ("pods", "kubernetes")].map(|(name, source)| {
+            let meta = [("external-source".to_owned(), source.to_owned())].into_iter().collect();
+            let service = Arc::new(model::NodeService { meta: Some(meta), ..Default::default() });
+            let row = CheckServiceNode { node: Arc::default(), service, checks: Vec::new().into() };
+            (
+                InstanceName { service: name.to_owned(), ..InstanceName::default() },
+                cache.reduce(row),
+            )
+        });
+        cache.apply(InstanceChanges { is_reset: true, instances: instances.into() });
+        let services = cache.services();
+        let counts = ["web", "pods", "restored"].map(|name| services.get(name).map(Vec::len));
+        assert_eq!(counts, [Some(1), Some(0), None]);
     }
 }

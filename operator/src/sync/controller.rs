@@ -102,6 +102,9 @@ async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube:
         Ok(()) => synchronize(&context, &sync, &mut new).await,
         Err(error) => Err(AccessError::from(error).into()),
     };
+    if matches!(outcome, Err(SyncError::Access(AccessError::NotPermitted(_)))) {
+        context.watches.forget(&sync.uid().unwrap_or_default());
+    }
     let verdict = match &outcome {
         Ok(()) => ConditionUpdate::yes("Synced", "both sides are synchronized"),
         Err(SyncError::Access(AccessError::NotPermitted(error))) => {
@@ -246,8 +249,8 @@ async fn read_services(
 ) -> Result<Vec<ServiceObjects>, client::Error> {
     let cached = &cache.services();
     let send_request = |name: String| async move {
-        let rows = match cached {
-            Some(cached) => cached.get(&name.to_lowercase()).cloned().unwrap_or_default(),
+        let rows = match cached.get(&name.to_lowercase()) {
+            Some(rows) => rows.clone(),
             None => consul.health_service(&name, None, false, &QueryOptions::default()).await?.rows,
         };
         Ok::<(String, Vec<CheckServiceNode>), client::Error>((name, rows))
