@@ -16,7 +16,7 @@ use futures::future::{Either, select};
 use model::{Timestamp, Token};
 use state::{Reader, Source, Table, View, Watches};
 
-use crate::acl::{Caller, Guard};
+use crate::acl::{AclQuery, Caller, Guard};
 use crate::endpoint;
 use crate::endpoint::listing::Listing;
 use crate::limits::{
@@ -61,6 +61,8 @@ pub struct Reading {
     pub is_filtered: bool,
     /// For a read with a view: time at which its token expires, or the latest possible time.
     pub valid_until: Option<Timestamp>,
+    /// For a read with a view or of the caller's permissions: hash of the caller's policies.
+    pub permissions: Option<u64>,
 }
 
 /// Returns the duration of a blocking query: the requested time within the limits, plus up to a
@@ -116,6 +118,9 @@ where
     let (accessor, permissions, _slot) = {
         let view = reader.load();
         let caller = requester.caller(&view, &read.query)?;
+        if read.held.and_then(|it| it.permissions).is_some_and(|it| it != caller.policies_hash()) {
+            return read.answer(&view);
+        }
         let waits = view.index_of(source.as_source()) <= min_index;
         let listing = waits.then(|| read.listing(&caller)).flatten();
         let feed = listing.and_then(|(key, listing)| shared.feeds.hold(&view, &key, &listing));
@@ -265,7 +270,9 @@ impl<'a> Read<'a> {
         };
         let expiration = || caller.token().and_then(|token| token.expiration_time);
         let valid_until = self.held.map(|_| expiration().unwrap_or(Timestamp(u64::MAX)));
-        Ok(Reading { index, body, fencing_token, is_filtered, valid_until })
+        let is_resolution = matches!(self.query, Query::Acl(AclQuery::CallerPermissions));
+        let permissions = (self.held.is_some() || is_resolution).then(|| caller.policies_hash());
+        Ok(Reading { index, body, fencing_token, is_filtered, valid_until, permissions })
     }
 
     /// Returns whether equal reads share a response.

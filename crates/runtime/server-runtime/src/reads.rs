@@ -230,6 +230,7 @@ impl Server {
             fencing_token: reading.fencing_token,
             is_filtered: reading.is_filtered,
             valid_until: reading.valid_until,
+            permissions: reading.permissions,
             session_ttl_ms: session
                 .filter(|_| !reading.is_filtered)
                 .and_then(|id| self.sessions.remaining_ms(self.leading_term()?, id)),

@@ -263,6 +263,11 @@ impl Caller {
         self.0.as_ref().map_or(&[], |known| &known.scope.digest)
     }
 
+    /// Returns the start of that digest; 0 for full access.
+    pub(crate) fn policies_hash(&self) -> u64 {
+        self.policies_digest().first_chunk().map_or(0, |start| u64::from_le_bytes(*start))
+    }
+
     /// Returns the caller's token.
     #[must_use]
     pub fn token(&self) -> Option<&Arc<AclToken>> {

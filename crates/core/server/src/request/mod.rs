@@ -552,6 +552,9 @@ pub struct ReadMeta {
     /// For a read with a view: time at which its token expires, or the latest possible time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<model::Timestamp>,
+    /// For a read with a view or of the caller's permissions: hash of the caller's policies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub permissions: Option<u64>,
 }
 
 /// Body of a read.

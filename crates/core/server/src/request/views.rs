@@ -37,6 +37,9 @@ pub struct HeldView {
     /// True if the server that forwards the read to the leader can decode a [`Difference`]. Older
     /// ones pass the request on unchanged.
     pub can_forward: bool,
+    /// Hash of the policies with which the rows were read. If they have changed, a read does not wait.
+    #[serde(default)]
+    pub permissions: Option<u64>,
 }
 
 /// Row of a view.

@@ -17,6 +17,7 @@ use state::{AclCommand, Command, RestoreChange, RestoreStep};
 use crate::common::{Fixture, health, keys, kv, list};
 use crate::permitted_requests::{entry, from};
 
+const PEER: &str = "east";
 const SECRET: &str = "reader";
 /// Rules of the token. Everything else is allowed.
 const RULES: [&str; 4] = [
@@ -54,6 +55,14 @@ impl Cluster {
     fn new() -> Self {
         let mut cluster = Self { servers: [Server::new(), Server::new()], log: Vec::new() };
         cluster.permit(RULES[0]);
+        let peering = model::Peering {
+            id: PEER.into(),
+            name: PEER.into(),
+            state: model::PeeringState::Active,
+            ..model::Peering::default()
+        };
+        cluster
+            .commit(Command::PutPeering(state::PutPeering { peering, expected_index: 0 }).encode());
         cluster
     }
 
@@ -89,6 +98,29 @@ impl Cluster {
         self.commit(Command::Acl(AclCommand::PutToken(Box::new(token))).encode());
     }
 
+    /// Imports instances of `db` from the peer, by node and port, in any order.
+    fn import(&mut self, rows: &[(u8, u8)]) {
+        let instances = Vec::from_iter(rows.iter().map(|(node, port)| model::CheckServiceNode {
+            node: Arc::new(from(json!({"Node": format!("n{node}")}))),
+            service: Arc::new(from(json!({"ID": "db", "Service": "db", "Port": port}))),
+            checks: Vec::new().into(),
+        }));
+        let mesh_instances = instances.iter().skip(1).cloned().collect();
+        let service = model::ImportedService {
+            service: "db".into(),
+            instances,
+            mesh_instances,
+            ..Default::default()
+        };
+        let import = state::ImportServices {
+            name: PEER.into(),
+            id: PEER.into(),
+            services: vec![service],
+            ..Default::default()
+        };
+        self.commit(Command::ImportServices(import).encode());
+    }
+
     fn catch_up(&mut self) {
         for command in self.log.drain(..) {
             self.servers[1].fixture.apply(&command);
@@ -120,7 +152,13 @@ impl Subscriber {
 
     fn ask(&self, server: &Server, with_summary: bool) -> Result<Reading, RequestError> {
         let (version, summary) = (self.view.version(), with_summary.then(|| self.view.summary()));
-        let held = HeldView { version, summary, bytes_max: usize::MAX, can_forward: false };
+        let held = HeldView {
+            version,
+            summary,
+            bytes_max: usize::MAX,
+            can_forward: false,
+            permissions: None,
+        };
         server
             .read(&ReadOptions { view: Some(Box::new(held)), ..self.options.clone() }, &self.query)
     }
@@ -151,6 +189,10 @@ fn difference_of(reading: &Reading) -> Option<Difference> {
     Some((**difference).clone())
 }
 
+fn imported(query: Query) -> Query {
+    Query::Imported { peer: PEER.into(), query: Box::new(query) }
+}
+
 fn subscribers() -> Vec<Subscriber> {
     let (db, near, meta) = (|| "db".into(), model::NodeName::default, TextMap::new);
     let (tags, rack) = (|| vec!["T1".to_owned()], || TextMap::from([("rack".into(), "1".into())]));
@@ -170,6 +212,25 @@ fn subscribers() -> Vec<Subscriber> {
         (Query::ServiceChecks { service: db(), near: near(), meta: meta() }, "Status != warning"),
         (Query::ChecksInState { state: "critical".into(), near: near(), meta: meta() }, ""),
         (Query::KvList { prefix: "ab".into(), times: true }, ""),
+        (imported(health("DB", true)), "Service.Port != 2"),
+        (
+            imported(Query::MeshHealth {
+                service: db(),
+                passing: false,
+                near: near(),
+                meta: meta(),
+            }),
+            "",
+        ),
+        (
+            imported(Query::ServiceNodes {
+                service: db(),
+                tags: Vec::new(),
+                near: near(),
+                meta: meta(),
+            }),
+            "",
+        ),
         (list(""), ""),
         (keys("a", ""), ""),
     ];
@@ -215,6 +276,7 @@ fn writes() -> impl Strategy<Value = Write> {
 #[derive(Clone, Debug)]
 enum Event {
     Write(Write),
+    Import(Vec<(u8, u8)>),
     Permit(usize),
     Revoke,
     Restore,
@@ -230,6 +292,7 @@ fn events() -> impl Strategy<Value = Event> {
     prop_oneof![
         60 => writes().prop_map(Event::Write),
         5 => (0..RULES.len()).prop_map(Event::Permit),
+        8 => proptest::collection::vec((0..6_u8, 1..4_u8), 0..6).prop_map(Event::Import),
         1 => Just(Event::Revoke),
         2 => Just(Event::Restore),
         6 => Just(Event::CatchUp),
@@ -260,6 +323,7 @@ fn run(event: Event, cluster: &mut Cluster, subscribers: &mut [Subscriber]) {
         Event::Revoke => {
             cluster.commit(Command::Acl(AclCommand::DeleteTokens(vec!["t".into()])).encode());
         }
+        Event::Import(rows) => cluster.import(&rows),
         Event::Restore => cluster.restore(),
         Event::CatchUp => cluster.catch_up(),
         Event::Sweep(at) => {
@@ -343,4 +407,46 @@ fn feeds_stay_within_their_memory_release_old_rows_and_expire() {
     assert_eq!(node.strong_count(), 0);
     (0..server::limits::FEED_IDLE_SWEEPS).for_each(|_| shared.sweep(&reader));
     assert_eq!(shared.feed_bytes(), 0);
+}
+
+#[test]
+fn a_change_of_an_imported_instance_sends_one_row() {
+    let mut cluster = Cluster::new();
+    let mut subscriber = Subscriber::new(imported(health("db", false)), Form::Json, "");
+    for (port, rows) in [(1, 3), (2, 1)] {
+        cluster.import(&[(0, 1), (1, port), (2, 1)]);
+        assert_eq!(
+            subscriber.update(&cluster.servers[0], false).expect("a view").changes.len(),
+            rows
+        );
+    }
+}
+
+#[test]
+fn a_read_does_not_wait_if_the_permissions_have_changed_since_its_view() {
+    let mut cluster = Cluster::new();
+    cluster.catch_up();
+    let subscriber = Subscriber::new(health("db", false), Form::Json, "");
+    let first = subscriber.ask(&cluster.servers[0], false).expect("a reply");
+    cluster.permit(RULES[1]);
+    let (version, permissions) = (subscriber.view.version(), first.permissions);
+    let held = HeldView { version, summary: None, bytes_max: 0, can_forward: false, permissions };
+    let options =
+        ReadOptions { min_index: u64::MAX, view: Some(Box::new(held)), ..ReadOptions::default() };
+    // The follower still has the old permissions.
+    for (Server { fixture, guard }, waits) in cluster.servers.iter().zip([false, true]) {
+        let requester = Requester { guard, token: &Token::new(SECRET), now: Timestamp::default };
+        let (query, sleep) = (health("db", false), |_| std::future::pending::<()>());
+        let read = server::blocking::read(
+            &fixture.reader,
+            &fixture.shared,
+            requester,
+            &options,
+            query,
+            0,
+            sleep,
+        );
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        assert_eq!(std::pin::pin!(read).poll(&mut context).is_pending(), waits);
+    }
 }

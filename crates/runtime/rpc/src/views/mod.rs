@@ -120,7 +120,7 @@ impl Views {
     async fn send(&self, request: Request) -> Result<Response, RequestError> {
         let (token, datacenter) = (request.token.clone(), self.datacenter_of(&request));
         let is_proof = can_prove_revocation(&request.action);
-        self.router.call(request).await.inspect_err(|error| {
+        let response = self.router.call(request).await.inspect_err(|error| {
             if is_proof
                 && error.kind == ErrorKind::Denied
                 && error.message.ends_with(&not_found().message)
@@ -131,7 +131,11 @@ impl Views {
                         && (datacenter.is_empty() || view.key.datacenter == datacenter)
                 });
             }
-        })
+        })?;
+        if let Response::Read(ReadMeta { permissions: Some(hash), .. }, _) = &response {
+            self.table.lock().note_permissions(datacenter, token, *hash);
+        }
+        Ok(response)
     }
 
     /// Executes the read of a caller.
@@ -170,6 +174,7 @@ impl Views {
             );
             let request =
                 Request { datacenter: key.datacenter.clone(), token: key.token.clone(), action };
+            let sent = Instant::now();
             let response = tokio::select! {
                 biased;
                 response = Box::pin(self.send(request)) => response,
@@ -181,8 +186,17 @@ impl Views {
             let Response::Read(meta, body) = response? else { break };
             needs_summary =
                 matches!(&body, Body::Rows(Rows::Difference(it)) if it.base != Base::Held);
+            let is_whole =
+                !matches!(&body, Body::Rows(Rows::Difference(it)) if it.base != Base::Empty);
             let mut contents = view.contents.lock();
-            if contents.update(key, meta, body)? {
+            // A late reply only goes to its caller. That of a blocking query is new even if its index
+            // has decreased.
+            if is_whole && options.min_index == 0 && contents.has_overtaken(sent, meta.index) {
+                let mut late = Contents::new(key);
+                if late.update(key, meta, body)? {
+                    return Ok((meta, take(&mut late)));
+                }
+            } else if contents.update(key, meta, body)? {
                 let taken = take(&mut contents);
                 contents.settle(view);
                 return Ok((meta, taken));
@@ -264,17 +278,11 @@ impl Views {
         loop {
             let is_down = timeout(VIEW_PATIENCE, self.router.selection.down()).await.is_ok();
             // Any caller can make servers slow, so that must not extend the life of a token.
-            let is_recent = |meta: &ReadMeta| {
-                options.min_index == 0
-                    && view.key.datacenter.is_empty()
-                    && self
-                        .acl
-                        .is_none_or(|acl| Duration::from_millis(meta.last_contact_ms) < acl.ttl)
-            };
+            let may_answer = is_down
+                || (self.acl.is_none() && options.min_index == 0 && view.key.datacenter.is_empty());
             let found = {
                 let mut contents = view.contents.lock();
-                let meta =
-                    self.offline_meta(&contents, options).filter(|it| is_down || is_recent(it));
+                let meta = self.offline_meta(&contents, options).filter(|_| may_answer);
                 meta.map(|meta| (meta, contents.body()))
             };
             if let Some(found) = found {
@@ -305,17 +313,23 @@ impl Views {
     }
 
     /// Returns the metadata for an answer without a server, if the age of the view, the down policy
-    /// and the lifetime of the token permit one.
+    /// and the token permit one.
     fn offline_meta(&self, contents: &Contents, options: &ReadOptions) -> Option<ReadMeta> {
         let meta = contents.meta()?;
-        let is_permitted = self.acl.is_none_or(|acl| acl.down_policy != DownPolicy::Deny)
-            && meta.valid_until.is_some_and(|end| backend::tokens::now() < end)
+        let is_permitted = self.outlasts_servers(&meta)
+            && !contents.has_outdated_permissions()
             && options.max_stale_ms.is_none_or(|max| meta.last_contact_ms <= max);
         is_permitted.then_some(ReadMeta {
             known_leader: false,
             consistency: Consistency::Stale,
             ..meta
         })
+    }
+
+    /// Returns whether the down policy and the lifetime of the token permit answers without a server.
+    fn outlasts_servers(&self, meta: &ReadMeta) -> bool {
+        self.acl.is_none_or(|acl| acl.down_policy != DownPolicy::Deny)
+            && meta.valid_until.is_some_and(|end| backend::tokens::now() < end)
     }
 
     /// Keeps a view current between the reads of its callers, so that it is recent in an outage.
@@ -343,7 +357,7 @@ impl Views {
 
     fn index_to_follow(&self, view: &View) -> Option<u64> {
         let contents = view.contents.lock();
-        let meta = self.offline_meta(&contents, &ReadOptions::default())?;
+        let meta = contents.meta().filter(|meta| self.outlasts_servers(meta))?;
         contents.is_worth_following().then_some(meta.index)
     }
 

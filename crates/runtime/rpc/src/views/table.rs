@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bounded_cache::{KEY_BYTES_MAX, key_bytes};
@@ -86,6 +86,8 @@ pub(super) struct Contents {
     whole: Option<(Body, usize)>,
     /// Metadata of the result, and the time at which its `last_contact_ms` was true.
     meta: Option<(ReadMeta, Instant)>,
+    /// Hash of the token's policies in the latest reply. All views of the token share it.
+    permissions: Arc<AtomicU64>,
     /// Memory of the view without its result.
     own_bytes: usize,
     /// Part of `total` that belongs to this view.
@@ -104,6 +106,24 @@ fn bytes_max() -> usize {
 }
 
 impl Contents {
+    /// Creates empty contents that belong to no table.
+    pub fn new(key: &ViewKey) -> Self {
+        let rows = LocalView::new(&key.query, key.form);
+        let (permissions, total) = Default::default();
+        Self { rows, whole: None, meta: None, permissions, own_bytes: 0, counted: 0, total }
+    }
+
+    /// Returns whether a server has reported other permissions than those of the result.
+    pub fn has_outdated_permissions(&self) -> bool {
+        let latest = self.permissions.load(Ordering::Relaxed);
+        self.meta.and_then(|(meta, _)| meta.permissions).is_some_and(|it| it != latest)
+    }
+
+    /// Returns whether a result with a higher index has arrived since a request was sent.
+    pub fn has_overtaken(&self, sent: Instant, index: u64) -> bool {
+        self.meta.is_some_and(|(meta, at)| at > sent && meta.index > index)
+    }
+
     /// Describes the view for a server.
     pub fn held(&self, with_summary: bool) -> HeldView {
         let others = self.total.load(Ordering::Relaxed) - self.counted;
@@ -112,6 +132,7 @@ impl Contents {
             summary: with_summary.then(|| self.rows.summary()),
             bytes_max: bytes_max().saturating_sub(others + self.own_bytes),
             can_forward: false,
+            permissions: self.meta.and_then(|(meta, _)| meta.permissions),
         }
     }
 
@@ -215,6 +236,8 @@ impl Contents {
 pub(super) struct ViewTable {
     views: HashMap<Arc<ViewKey>, Arc<View>>,
     bytes: Arc<AtomicUsize>,
+    /// Latest hashes of policies, by datacenter and token.
+    permissions: HashMap<(String, Token), Arc<AtomicU64>>,
     evicted_at: Option<Instant>,
 }
 
@@ -245,8 +268,13 @@ impl ViewTable {
         {
             return None;
         }
-        let (rows, total) = (LocalView::new(&key.query, key.form), Arc::clone(&self.bytes));
-        let mut contents = Contents { rows, whole: None, meta: None, own_bytes, counted: 0, total };
+        if self.permissions.len() > 2 * self.views.len() {
+            self.permissions.retain(|_, shared| Arc::strong_count(shared) > 1);
+        }
+        let caller = (key.datacenter.clone(), key.token.clone());
+        let mut contents = Contents::new(&key);
+        contents.permissions = Arc::clone(self.permissions.entry(caller).or_default());
+        (contents.own_bytes, contents.total) = (own_bytes, Arc::clone(&self.bytes));
         contents.count();
         let view = Arc::new(View {
             key: Arc::new(key),
@@ -262,6 +290,13 @@ impl ViewTable {
         });
         self.views.insert(Arc::clone(&view.key), Arc::clone(&view));
         Some(view)
+    }
+
+    /// Records the hash of a token's policies from a reply.
+    pub fn note_permissions(&self, datacenter: String, token: Token, hash: u64) {
+        if let Some(shared) = self.permissions.get(&(datacenter, token)) {
+            shared.store(hash, Ordering::Relaxed);
+        }
     }
 
     fn lacks_memory(&self) -> bool {

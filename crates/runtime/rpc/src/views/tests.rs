@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use model::Timestamp;
 use server::request::Form;
+use tokio::sync::oneshot;
 
 use super::*;
 use crate::connection::CallError;
@@ -12,6 +13,8 @@ use crate::message;
 use crate::pool::ConnectionPool;
 
 thread_local! {
+    /// Delays the next reply.
+    static GATE: std::cell::Cell<Option<oneshot::Receiver<()>>> = const { std::cell::Cell::new(None) };
     /// Reply of the only server; `None` while it is down.
     static REPLY: std::cell::RefCell<Option<Bytes>> = const { std::cell::RefCell::new(None) };
 }
@@ -21,7 +24,13 @@ const NEVER: Option<Timestamp> = Some(Timestamp(u64::MAX));
 fn agent() -> Views {
     let pool = ConnectionPool::with_transport(|_, _, _, _| {
         let reply = REPLY.with_borrow(Clone::clone);
-        Box::pin(async { reply.ok_or(CallError::NotSent("connection refused".to_owned())) })
+        let gate = GATE.take();
+        Box::pin(async move {
+            if let Some(gate) = gate {
+                gate.await.expect("the gate opens");
+            }
+            reply.ok_or(CallError::NotSent("connection refused".to_owned()))
+        })
     });
     let directory = Directory::new(pool.clone(), None);
     directory.update_from_gossip(vec![server("a", "10.0.0.1:8300")]);
@@ -117,4 +126,38 @@ async fn queries_for_unknown_names_give_way_to_results_with_rows() {
     for node in ["before", "after"] {
         read(&agent, node, 0).await.expect("the view");
     }
+}
+
+fn reply_at(index: u64, permissions: u64) {
+    let permissions = Some(permissions);
+    let meta = ReadMeta { index, permissions, valid_until: NEVER, ..ReadMeta::default() };
+    let body = Body::Json { found: true, json: Bytes::from_static(b"1") };
+    REPLY.set(Some(message::encode_response(true, &Ok(Response::Read(meta, body)))));
+}
+
+#[tokio::test]
+async fn an_outage_does_not_revive_permissions_that_another_request_found_changed() {
+    let agent = agent();
+    for (node, permissions) in [("a", 1), ("b", 2)] {
+        reply_at(7, permissions);
+        read(&agent, node, 0).await.expect("a result");
+    }
+    REPLY.set(None);
+    read(&agent, "a", 0).await.expect_err("outdated permissions");
+    read(&agent, "b", 0).await.expect("the view");
+}
+
+#[tokio::test]
+async fn a_late_reply_does_not_replace_a_newer_view() {
+    let (agent, (open, gate)) = (agent(), oneshot::channel());
+    reply_at(7, 1);
+    GATE.set(Some(gate));
+    let mut late = Box::pin(read(&agent, "a", 0));
+    assert!(futures::FutureExt::now_or_never(&mut late).is_none());
+    reply_at(8, 1);
+    read(&agent, "a", 0).await.expect("a result");
+    open.send(()).expect("a waiting request");
+    late.await.expect("a result");
+    REPLY.set(None);
+    assert!(matches!(read(&agent, "a", 0).await, Ok(Response::Read(meta, _)) if meta.index == 8));
 }
