@@ -45,6 +45,8 @@ const CLIENT_DATA_INTERVAL: Duration = Duration::from_secs(60);
 const EMPTY_MAX: Duration = Duration::from_secs(60);
 /// Interval for finding client agents of removed nodes.
 const DEPARTED_INTERVAL: Duration = Duration::from_secs(20);
+/// Interval for repeating the warning about a new CA. Kubernetes keeps events for an hour.
+const AUTHORITY_INTERVAL: Duration = Duration::from_secs(1800);
 
 /// Reconciles the cluster once and returns the requeue delay.
 pub async fn reconcile(
@@ -126,6 +128,7 @@ pub async fn reconcile(
         let keys = stored.secret_values.gossip.as_ref().filter(|_| cluster.spec.has_servers());
         outcome.gossip_since = keys.map(|keys| keys.since.clone());
     }
+    outcome.next_authority = Box::pin(announce_authority(context, cluster, &stored)).await;
     report_unused(context, cluster, &stored, &mut outcome);
     outcome.refused.extend(context.stored_messages("action", cluster));
     outcome.missing = missing_pods(context, cluster, &observed, &plan_state).await?;
@@ -143,6 +146,22 @@ pub async fn reconcile(
         false if !outcome.refused.is_empty() => REQUEUE_FAILED,
         false => REQUEUE_WORKING,
     })
+}
+
+/// Publishes and returns a warning if machines may have joined and will need another CA.
+async fn announce_authority(
+    context: &Context,
+    cluster: &ConsulCluster,
+    stored: &StoredSecrets,
+) -> Option<String> {
+    let time = time_text(stored.authority_switch.filter(|_| cluster.spec.advertises_nodes())?);
+    let note = format!(
+        "the servers switch to a new CA at {time}: before then, repeat `kubectl consul join-config` for each machine and copy ca.pem to it"
+    );
+    if context.is_due("next authority", cluster, AUTHORITY_INTERVAL) {
+        context.publish(cluster, Reason::AuthorityRotation, &note).await;
+    }
+    Some(note)
 }
 
 /// Reports the keys and certificates that do not reach the agents.

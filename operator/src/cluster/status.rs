@@ -57,6 +57,8 @@ pub struct Outcome {
     pub storage: Option<String>,
     /// Certificates of the agents, or the reason why they cannot use them; `None` without TLS.
     pub certificates: Option<Result<Certificates, Invalid>>,
+    /// Warning that machines will need another CA.
+    pub next_authority: Option<String>,
     /// Result of a lookup through CoreDNS; `None` if the operator does not manage it.
     pub lookup: Option<Result<(), String>>,
     /// Number of client agents that the cluster does not wait for.
@@ -361,9 +363,12 @@ impl StatusInputs<'_> {
         Some(match (self.outcome.certificates.as_ref()?, presented) {
             (Err(invalid), _) => (false, "InvalidCertificates", invalid.to_string()),
             (Ok(_), Some(message)) => (false, "HandshakeFails", message),
-            (Ok(valid), None) => {
-                (true, "Certificates", format!("good until {}", time_text(valid.expires())))
-            }
+            (Ok(valid), None) => match &self.outcome.next_authority {
+                Some(note) => (true, "AuthorityRotation", note.clone()),
+                None => {
+                    (true, "Certificates", format!("good until {}", time_text(valid.expires())))
+                }
+            },
         })
     }
 

@@ -41,6 +41,8 @@ pub enum Reason {
     QuorumRecovery,
     /// A rotation of the gossip key is in progress.
     GossipKeyRotation,
+    /// Machines need the next CA of the agents.
+    AuthorityRotation,
     /// A one-time operation has ended.
     RequestEnded,
     /// An action failed and will be retried.
@@ -67,6 +69,7 @@ pub const REASONS: &[(Reason, EventType)] = &[
     (Reason::Resized, EventType::Normal),
     (Reason::QuorumRecovery, EventType::Warning),
     (Reason::GossipKeyRotation, EventType::Normal),
+    (Reason::AuthorityRotation, EventType::Warning),
     (Reason::RequestEnded, EventType::Normal),
     (Reason::ActionFailed, EventType::Warning),
     (Reason::AgentRemoved, EventType::Normal),

@@ -3,7 +3,8 @@
 //!
 //! A CA is rotated with an overlap: first, every agent trusts both CAs; then new certificates are
 //! issued by the new one; then the old one is removed. Between two steps, there is time for mounted
-//! files to reach every agent.
+//! files to reach every agent. An automatic rotation waits much longer after the first step, because
+//! users must copy the new CA to agents outside of Kubernetes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -135,6 +136,13 @@ impl CertificateAuthority {
         self.next.is_some() || self.last.is_some()
     }
 
+    /// Returns the time at which an automatic rotation begins to use the next CA: after a third of
+    /// the time that the current one had left when the next one was created.
+    pub fn planned_switch(&self) -> Option<i64> {
+        let waits = self.next.is_some() && !self.is_lost() && self.current.is_due(self.changed);
+        waits.then(|| self.changed + (self.current.expires - self.changed) / 3)
+    }
+
     /// Returns the next state of the CA, if a step is due. `request` requests a rotation. `spread`
     /// is the maximum time in seconds until mounted files reach every agent.
     ///
@@ -148,11 +156,15 @@ impl CertificateAuthority {
         spread: i64,
         now: i64,
     ) -> Result<Option<Self>, rcgen::Error> {
-        let settled = now - self.changed >= spread;
+        let asked = request.filter(|id| *id != self.by);
+        let planned = self.planned_switch();
+        let waits = request.is_none() && planned.is_some_and(|time| now < time);
+        let settled = now - self.changed >= spread && !waits;
+        // A request gets a new key, because the waiting one may have leaked with the current one.
+        let next = self.next.as_ref().filter(|_| asked.is_none() || planned.is_none());
         let mut new = self.clone();
-        match (&self.next, &self.last) {
+        match (next, &self.last) {
             (None, None) => {
-                let asked = request.filter(|id| *id != self.by);
                 if asked.is_none() && !self.current.is_due(now) {
                     return Ok(None);
                 }
@@ -421,6 +433,25 @@ mod tests {
             .expect("fine")
             .expect("the end");
         assert!(!authority.trusted().contains(&first.trusted) && !authority.is_changing());
+    }
+
+    #[test]
+    fn an_automatic_rotation_leaves_time_to_copy_the_ca() {
+        const DAY: i64 = 24 * HOUR;
+        let step = |from: &CertificateAuthority, request: Option<&str>, now| {
+            from.next("one", YEAR, request, SPREAD, now).expect("random numbers")
+        };
+        let old = CertificateAuthority::new("one", YEAR, NOW).expect("an authority");
+        let (due, switch) = (NOW + 245 * DAY, NOW + 285 * DAY);
+        let both = step(&old, None, due).expect("a next CA");
+        assert_eq!(both.planned_switch(), Some(switch));
+        assert_eq!(step(&both, None, switch - 1), None);
+        assert_eq!(step(&both, None, switch).map(|it| it.current), both.next);
+
+        let asked = step(&both, Some("r1"), due).expect("another next CA");
+        assert_eq!(asked.current, old.current);
+        assert_ne!(asked.next, both.next);
+        assert_eq!(step(&asked, Some("r1"), due + SPREAD).map(|it| it.current), asked.next);
     }
 
     #[test]

@@ -148,6 +148,8 @@ pub struct SecretValues {
 pub struct StoredSecrets {
     /// Inputs for building the objects.
     pub secret_values: SecretValues,
+    /// Time at which a new CA automatically begins to sign, in seconds since 1970.
+    pub authority_switch: Option<i64>,
     /// Gossip key to switch to, if any.
     pub new_key: Option<String>,
     /// Tokens in the user's Secrets.
@@ -564,7 +566,10 @@ impl<'a> Store<'a> {
             self.write(&secret, &next.data()).await?;
             authority = next;
         }
-        stored.is_fulfilled |= renew.is_some() && !authority.is_changing();
+        stored.authority_switch =
+            authority.planned_switch().filter(|_| follows || replace.is_none());
+        stored.is_fulfilled |=
+            renew.is_some() && (!authority.is_changing() || stored.authority_switch.is_some());
         for (component, old) in [("server", server), ("client", self.leaf("client").await?)] {
             let subject = subject(self.names, cluster, component);
             let life = tls.certificate_duration.get();

@@ -356,6 +356,7 @@ spec:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: consul
     app.kubernetes.io/name: concord
+    concord.dev/accepts-peers: 'true'
   type: NodePort
 ---
 apiVersion: networking.k8s.io/v1
@@ -390,6 +391,7 @@ spec:
       app.kubernetes.io/component: server
       app.kubernetes.io/instance: consul
       app.kubernetes.io/name: concord
+      concord.dev/accepts-peers: 'true'
   policyTypes:
   - Ingress
 ---
@@ -758,6 +760,7 @@ spec:
         app.kubernetes.io/instance: consul
         app.kubernetes.io/managed-by: concord-operator
         app.kubernetes.io/name: concord
+        concord.dev/accepts-peers: 'true'
         team: a
     spec:
       affinity:
@@ -776,6 +779,7 @@ spec:
         - -config-dir=/consul/config
         - -node=$(NODE_NAME)
         - -advertise=$(POD_IP)
+        - -hcl=tls { grpc { verify_incoming = true } }
         env:
         - name: NODE_NAME
           valueFrom:

@@ -135,6 +135,26 @@ fn objects_belong_to_their_cluster_and_selectors_find_their_pods() {
 }
 
 #[test]
+fn peers_only_reach_servers_that_started_with_verification() {
+    let find = |spec: &str, kind: &str, name: &str| {
+        let mut all = built(spec, None).desired.into_iter();
+        all.find(|it| it["kind"] == kind && it["metadata"]["name"] == name).expect("an object")
+    };
+    let open = "{peering: {clusterName: a, service: {}}, networkPolicy: {enabled: true}}";
+    let plain = "{peering: {clusterName: a, service: {}}, tls: {mode: None}}";
+    let [service, policy] = ["Service", "NetworkPolicy"].map(|it| find(open, it, "consul-peering"));
+    assert_eq!(service["spec"]["selector"], policy["spec"]["podSelector"]["matchLabels"]);
+    let selector = service["spec"]["selector"].as_object().expect("a selector");
+    for spec in [open, plain, "{}", "{peering: {clusterName: a}}"] {
+        let pod = find(spec, "StatefulSet", "consul-server")["spec"]["template"].take();
+        let is_selected = selector.iter().all(|(key, it)| pod["metadata"]["labels"][key] == *it);
+        let arguments = pod["spec"]["containers"][0]["args"].to_string();
+        assert_eq!(is_selected, spec == open, "{spec}");
+        assert_eq!(arguments.contains("verify_incoming = true"), is_selected, "{spec}");
+    }
+}
+
+#[test]
 fn the_longest_name_still_fits() {
     let mut cluster = cluster("{}");
     cluster.metadata.name = Some("a".repeat(operator_api::NAME_LENGTH_MAX));

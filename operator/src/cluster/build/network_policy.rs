@@ -15,6 +15,7 @@ use operator_api::network_policy::Source;
 use operator_api::objects::{Labels, labels, metadata, selector, some, strings};
 
 use super::input::Input;
+use super::pods::peering_selector;
 
 /// Returns the policy.
 pub fn agents(input: &Input<'_>) -> NetworkPolicy {
@@ -60,7 +61,7 @@ pub fn peers(input: &Input<'_>) -> NetworkPolicy {
     NetworkPolicy {
         metadata: metadata(names.peering(), names.labels("peering")),
         spec: Some(NetworkPolicySpec {
-            pod_selector: some(selector(names.component_selector("server"))),
+            pod_selector: some(selector(peering_selector(names))),
             policy_types: Some(strings(&["Ingress"])),
             ingress: Some(vec![rule(sources, &[PORT_GRPC_TLS], &[])]),
             egress: None,

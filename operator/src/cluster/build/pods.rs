@@ -12,7 +12,7 @@ use operator_api::names::{
     PORT_RPC, PORT_SERF_LAN, PORT_SERF_WAN,
 };
 use operator_api::objects::{
-    USER, container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount,
+    Labels, USER, container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount,
     named_port, read_only_mount, root_with, selector, some, strings, unless_empty, unprivileged,
     volume,
 };
@@ -28,6 +28,11 @@ use super::trust;
 
 /// Argument with which an agent advertises the address of its pod.
 const ADVERTISE_POD: &str = "-advertise=$(POD_IP)";
+/// Argument with which a server requires certificates from proxies on the port for peers. Unlike
+/// the ConfigMap, it applies for the whole life of a pod.
+const VERIFY_PROXIES: &str = "-hcl=tls { grpc { verify_incoming = true } }";
+/// Label of the pods with [`VERIFY_PROXIES`].
+const ACCEPTS_PEERS: (&str, &str) = ("concord.dev/accepts-peers", "true");
 /// Annotation of a pod template with the hash of the gossip key.
 const KEY_HASH: &str = "concord.dev/gossip-key-hash";
 /// Data directory of an agent.
@@ -55,6 +60,10 @@ pub fn server(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
         forward(&mut container, PORT_RPC, PORT_RPC);
         advertise_node(&mut container, HOST_PORT_SERVER);
     }
+    let accepts_peers = spec.accepts_peers() && spec.tls.mode != TlsMode::None;
+    if accepts_peers {
+        container.args.get_or_insert_default().push(VERIFY_PROXIES.to_owned());
+    }
     let sleep = Some(SleepAction { seconds: SERVER_DRAIN_SECONDS });
     let pre_stop = Some(LifecycleHandler { sleep, ..Default::default() });
     container.lifecycle = Some(Lifecycle { pre_stop, ..Default::default() });
@@ -70,7 +79,20 @@ pub fn server(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
             ..Default::default()
         }]);
     }
-    template(names, "server", Some(settings), pod)
+    let mut template = template(names, "server", Some(settings), pod);
+    if accepts_peers {
+        let metadata = template.metadata.get_or_insert_default();
+        metadata.labels.get_or_insert_default().extend(labels(&[ACCEPTS_PEERS]));
+    }
+    template
+}
+
+/// Returns the selector of the servers that peers may reach. The others could give private keys to
+/// callers without a certificate.
+pub fn peering_selector(names: &Names) -> Labels {
+    let mut selector = names.component_selector("server");
+    selector.extend(labels(&[ACCEPTS_PEERS]));
+    selector
 }
 
 /// Returns the pod template of the client agents, without the user's changes. Each agent uses the

@@ -7,6 +7,8 @@ use operator_api::names::{Names, PORT_DNS, PORT_GRPC_TLS, PORT_RPC, PORT_SERF_LA
 use operator_api::objects::{metadata, named_port, some, unless_empty};
 use operator_api::{ConsulClusterSpec, HttpMode};
 
+use super::pods::peering_selector;
+
 /// Returns the headless Service. It includes server pods that are not ready, because servers need
 /// each other to become ready.
 pub fn headless(names: &Names, spec: &ConsulClusterSpec) -> Service {
@@ -41,8 +43,12 @@ pub fn peering(names: &Names, spec: &ConsulClusterSpec) -> Service {
     let desired = spec.peering.as_ref().and_then(|it| it.service.clone()).unwrap_or_default();
     let port =
         ServicePort { node_port: desired.node_port, ..port("peering", PORT_GRPC_TLS, "TCP") };
-    let spec =
-        ServiceSpec { type_: some(desired.type_.as_str()), ..routing(names, "server", vec![port]) };
+    let spec = ServiceSpec {
+        type_: some(desired.type_.as_str()),
+        selector: Some(peering_selector(names)),
+        ports: Some(vec![port]),
+        ..Default::default()
+    };
     let mut service = service(names, &names.peering(), "peering", spec);
     service.metadata.annotations = unless_empty(desired.annotations);
     service
