@@ -136,7 +136,9 @@ where
         let watches = {
             let view = reader.load();
             let index = view.index_of(source.as_source());
-            let is_absent = !shows_deletions(&read.query)
+            // A server that lags behind the caller may not have the rows that the caller saw yet.
+            let is_absent = view.index() >= min_index
+                && !shows_deletions(&read.query)
                 && view.is_absent_after(source.as_source(), min_index);
             // The first view proves nothing: the caller may not know of a deletion yet.
             let stays_absent = std::mem::replace(&mut was_absent, is_absent) && is_absent;
@@ -165,7 +167,10 @@ where
 
 /// Returns whether a key that is created and deleted again can change the result.
 fn shows_deletions(query: &Query) -> bool {
-    matches!(query, Query::KvHistory { .. } | Query::KvAt { .. } | Query::KvSince { .. })
+    matches!(
+        query,
+        Query::KvHistory { .. } | Query::KvAt { .. } | Query::KvSince { .. } | Query::Changes(_)
+    )
 }
 
 /// Executes a query on the published view without waiting for an index. The caller must ensure that

@@ -139,6 +139,23 @@ fn adding_or_removing_a_service_wakes_queries_for_its_name() {
 }
 
 #[test]
+fn a_lagging_server_reports_the_deletion_of_a_key_that_the_caller_saw() {
+    let mut fixture = Fixture::new();
+    fixture.put("other", "1");
+    let (reader, shared) = (fixture.reader.clone(), Arc::clone(&fixture.shared));
+    // The caller has read the next write from another server.
+    let options = waiting(fixture.index + 1, Form::Json);
+    let mut waits = pin!(read(&reader, &shared, requester(), &options, get("k"), 0, never));
+    let mut context = Context::from_waker(Waker::noop());
+    assert!(waits.as_mut().poll(&mut context).is_pending());
+    fixture.put("k", "1");
+    let delete = crate::common::kv(model::KvVerb::Delete, "k", model::Blob::default(), 0);
+    fixture.write(&delete).expect("accepted");
+    let Poll::Ready(Ok(reading)) = waits.poll(&mut context) else { panic!("the key is deleted") };
+    assert_eq!(reading.index, fixture.index);
+}
+
+#[test]
 fn equal_queries_share_a_result_until_the_data_changes() {
     let mut fixture = Fixture::new();
     fixture.put("p/a", "1");
