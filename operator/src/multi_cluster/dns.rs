@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
-use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::api::core::v1::{ConfigMap, ConfigMapVolumeSource, Pod, PodSpec};
 use kube::Client;
 use kube::api::{Api, ListParams, PostParams};
 use operator_api::multi_cluster::{GROUP, OLD_VERSION};
@@ -18,6 +18,7 @@ use operator_api::{ConsulCluster, CoreDns, CoreDnsMode};
 use crate::access::coredns::{self, CLUSTER_SET_BLOCK, CorefileError};
 use crate::cluster::build::display_name;
 use crate::cluster::dns::{DnsError, edit};
+use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::conditions::ConditionUpdate;
 
 /// Zone of the imports.
@@ -60,6 +61,7 @@ async fn patch(
     }
     let pods: Api<Pod> = Api::namespaced(kube.clone(), &target.namespace);
     let (mut images, mut accounts) = (BTreeSet::new(), BTreeSet::new());
+    let mut volumes: Vec<ConfigMapVolumeSource> = Vec::new();
     for pod in pods
         .list(
             &ListParams::default()
@@ -73,6 +75,11 @@ async fn patch(
             images.insert(image);
             accounts
                 .insert(spec.service_account_name.clone().unwrap_or_else(|| "default".to_owned()));
+            for volume in spec.volumes.iter().flatten().filter_map(|it| it.config_map.as_ref()) {
+                if !volumes.contains(volume) {
+                    volumes.push(volume.clone());
+                }
+            }
         }
     }
     if let Some(image) = images.iter().find(|it| version(it).is_some_and(|it| it < VERSION_MIN)) {
@@ -110,9 +117,10 @@ async fn patch(
             return Ok(ConditionUpdate::no("NoPermission", message));
         }
     }
+    let files = Box::pin(mounted_files(kube, target, name, &volumes)).await?;
     let mut verdict = ConditionUpdate::no("Pending", "the Corefile has not been read");
     edit(kube, target, |corefile| {
-        let (text, result) = with_zone(corefile, name)?;
+        let (text, result) = with_zone(corefile, &files, name)?;
         verdict = result;
         Ok(text)
     })
@@ -120,14 +128,43 @@ async fn patch(
     Ok(verdict)
 }
 
+/// Returns the files from which CoreDNS can import server blocks, without the block being edited.
+async fn mounted_files(
+    kube: &Client,
+    target: &CoreDns,
+    name: &str,
+    volumes: &[ConfigMapVolumeSource],
+) -> Result<Vec<String>, DnsError> {
+    let api: Api<ConfigMap> = Api::namespaced(kube.clone(), &target.namespace);
+    let mut files = Vec::new();
+    for volume in volumes {
+        let Some(data) = api.find(&volume.name).await?.and_then(|it| it.data) else { continue };
+        for (key, text) in data {
+            let is_mounted =
+                volume.items.as_ref().is_none_or(|all| all.iter().any(|it| it.key == key));
+            // AKS and k3s import `*.override` inside of a server block.
+            if !is_mounted || key.rsplit('.').next() == Some("override") {
+                continue;
+            }
+            let is_edited = volume.name == target.config_map;
+            files.push(if is_edited { coredns::without_block(&text, name)? } else { text });
+        }
+    }
+    Ok(files)
+}
+
 /// Returns the Corefile with the block, or without it if another one has the zone, and the condition.
-fn with_zone(corefile: &str, name: &str) -> Result<(String, ConditionUpdate), CorefileError> {
+fn with_zone(
+    corefile: &str,
+    files: &[String],
+    name: &str,
+) -> Result<(String, ConditionUpdate), CorefileError> {
     let rest = coredns::without_block(corefile, name)?;
-    if coredns::serves_imports(&rest, ZONE) {
+    if files.iter().chain([&rest]).any(|it| coredns::serves_imports(it, ZONE)) {
         let message = format!("CoreDNS already serves the imports in {ZONE}");
         return Ok((rest, ConditionUpdate::yes("Configured", message)));
     }
-    if coredns::has_server_block(&rest, ZONE) {
+    if files.iter().chain([&rest]).any(|it| coredns::has_server_block(it, ZONE)) {
         let message =
             format!("another server block has {ZONE} without the option multicluster: remove it");
         return Ok((rest, ConditionUpdate::no("ZoneTaken", message)));
@@ -199,7 +236,7 @@ mod tests {
 
     #[test]
     fn the_block_gives_way_to_another_one_for_the_zone() {
-        let (ours, _) = with_zone("", "a/b").unwrap();
+        let (ours, _) = with_zone("", &[], "a/b").unwrap();
         for (other, reason) in [
             (BLOCK, "Configured"),
             ("clusterset.local:53 { # other\n    forward . 10.0.0.1\n}\n", "ZoneTaken"),
@@ -208,8 +245,13 @@ mod tests {
             let both = format!("{other}{ours}");
             let expected = if reason == "Patched" { both.as_str() } else { other };
             for corefile in [other, both.as_str()] {
-                let (text, verdict) = with_zone(corefile, "a/b").unwrap();
+                let (text, verdict) = with_zone(corefile, &[], "a/b").unwrap();
                 assert_eq!((text.as_str(), verdict.reason), (expected, reason));
+            }
+            let expected = if reason == "Patched" { ours.as_str() } else { "" };
+            for corefile in ["", ours.as_str()] {
+                let (text, verdict) = with_zone(corefile, &[other.to_owned()], "a/b").unwrap();
+                assert_eq!((text.as_str(), verdict.reason), (expected, reason), "imported");
             }
         }
     }
