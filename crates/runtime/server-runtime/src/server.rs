@@ -70,6 +70,7 @@ pub struct Server {
 }
 
 /// Result of an attempt.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each request an allocation")]
 pub(super) enum Attempt {
     /// This server cannot execute the request now, and nothing was changed.
     Retry,

@@ -9,7 +9,6 @@ mod table;
 mod tests;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use backend::acl_resolver::ResolverSettings;
 use backend::retry::{self, is_refusal};

@@ -1,5 +1,7 @@
 //! Tests of the views of a client agent.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use model::Timestamp;
 use server::request::Form;
