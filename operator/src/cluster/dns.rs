@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{Api, PostParams};
+use k8s_openapi::api::core::v1::{ConfigMap, ConfigMapVolumeSource, Pod, PodSpec};
+use kube::api::{Api, ListParams, PostParams};
 use kube::runtime::reflector::Store;
 use kube::{Client, ResourceExt};
 use operator_api::{ConsulCluster, CoreDns, CoreDnsMode};
@@ -23,6 +23,8 @@ const COREFILE: &str = "Corefile";
 /// Key of the server blocks in a ConfigMap for custom configuration, such as `coredns-custom` in
 /// AKS and k3s.
 const ADDITION: &str = "concord.server";
+/// Labels of the pods of CoreDNS.
+pub const PODS: &str = "k8s-app in (kube-dns, coredns)";
 /// Number of retries after concurrent changes.
 const CONFLICTS_MAX: usize = 5;
 /// Interval for detecting deleted clusters.
@@ -57,6 +59,86 @@ pub enum DnsError {
     Kube(#[from] kube::Error),
 }
 
+/// Properties of the pods of CoreDNS that mount its ConfigMap.
+pub(crate) struct CoreDnsPods {
+    pub images: BTreeSet<String>,
+    /// Names of their ServiceAccounts.
+    pub accounts: BTreeSet<String>,
+    pub volumes: Vec<ConfigMapVolumeSource>,
+}
+
+impl CoreDnsPods {
+    /// Reads the pods that have not ended.
+    pub(crate) async fn find(kube: &Client, target: &CoreDns) -> kube::Result<Self> {
+        let pods: Api<Pod> = Api::namespaced(kube.clone(), &target.namespace);
+        let (mut images, mut accounts) = (BTreeSet::new(), BTreeSet::new());
+        let mut volumes: Vec<ConfigMapVolumeSource> = Vec::new();
+        for pod in pods
+            .list(
+                &ListParams::default()
+                    .labels(PODS)
+                    .fields("status.phase!=Failed,status.phase!=Succeeded"),
+            )
+            .await?
+        {
+            let Some(spec) = pod.spec else { continue };
+            for image in readers(&spec, &target.config_map) {
+                images.insert(image);
+                accounts.insert(
+                    spec.service_account_name.clone().unwrap_or_else(|| "default".to_owned()),
+                );
+                for volume in spec.volumes.iter().flatten().filter_map(|it| it.config_map.as_ref())
+                {
+                    if !volumes.contains(volume) {
+                        volumes.push(volume.clone());
+                    }
+                }
+            }
+        }
+        Ok(Self { images, accounts, volumes })
+    }
+}
+
+/// Returns the images of the containers that mount a ConfigMap.
+fn readers(pod: &PodSpec, config_map: &str) -> Vec<String> {
+    let volumes = pod
+        .volumes
+        .iter()
+        .flatten()
+        .filter(|it| it.config_map.as_ref().is_some_and(|it| it.name == config_map));
+    let volumes = Vec::from_iter(volumes.map(|it| &it.name));
+    let containers = pod
+        .containers
+        .iter()
+        .filter(|it| it.volume_mounts.iter().flatten().any(|it| volumes.contains(&&it.name)));
+    containers.filter_map(|it| it.image.clone()).collect()
+}
+
+/// Returns the files from which CoreDNS can import server blocks, without the block being edited.
+pub(crate) async fn mounted_files(
+    kube: &Client,
+    target: &CoreDns,
+    name: &str,
+    volumes: &[ConfigMapVolumeSource],
+) -> Result<Vec<String>, DnsError> {
+    let api: Api<ConfigMap> = Api::namespaced(kube.clone(), &target.namespace);
+    let mut files = Vec::new();
+    for volume in volumes {
+        let Some(data) = api.find(&volume.name).await?.and_then(|it| it.data) else { continue };
+        for (key, text) in data {
+            let is_mounted =
+                volume.items.as_ref().is_none_or(|all| all.iter().any(|it| it.key == key));
+            // AKS and k3s import `*.override` inside of a server block. A hosts file has no braces.
+            if !is_mounted || key.rsplit('.').next() == Some("override") || !text.contains('{') {
+                continue;
+            }
+            let is_edited = volume.name == target.config_map;
+            files.push(if is_edited { coredns::without_block(&text, name)? } else { text });
+        }
+    }
+    Ok(files)
+}
+
 /// Returns the instructions for forwarding a domain where the operator cannot do so.
 pub fn recipe(domain: &str, address: &str) -> String {
     format!(
@@ -66,15 +148,33 @@ pub fn recipe(domain: &str, address: &str) -> String {
 }
 
 /// Adds or updates the block of a cluster. Returns whether something changed.
+///
+/// # Errors
+/// If another block has the domain, ours is removed, because CoreDNS does not start with both.
 pub async fn insert(
     client: &Client,
     cluster: &ConsulCluster,
     address: &str,
 ) -> Result<bool, DnsError> {
-    let name = display_name(cluster);
-    let block =
-        |corefile: &str| coredns::with_block(corefile, &name, &cluster.spec.domain, address);
-    edit(client, &cluster.spec.dns.core_dns, block).await
+    let (name, domain, target) =
+        (display_name(cluster), &cluster.spec.domain, &cluster.spec.dns.core_dns);
+    let volumes = match Box::pin(CoreDnsPods::find(client, target)).await {
+        // An operator for one namespace may only read the ConfigMap that it edits.
+        Err(kube::Error::Api(status)) if status.code == 403 => Vec::new(),
+        pods => pods?.volumes,
+    };
+    let files = Box::pin(mounted_files(client, target, &name, &volumes)).await?;
+    let mut is_taken = false;
+    let is_changed = edit(client, target, |corefile| {
+        let rest = coredns::without_block(corefile, &name)?;
+        is_taken = files.iter().chain([&rest]).any(|it| coredns::has_server_block(it, domain));
+        if is_taken { Ok(rest) } else { coredns::with_block(corefile, &name, domain, address) }
+    })
+    .await?;
+    if is_taken {
+        return Err(CorefileError::DomainTaken { domain: domain.clone() }.into());
+    }
+    Ok(is_changed)
 }
 
 /// Removes the blocks of clusters that were deleted, disabled them or may not have them. Runs until

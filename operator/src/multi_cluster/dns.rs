@@ -3,22 +3,18 @@
 //! It has its own server block, so that a lost permission or definition cannot affect other zones.
 //! A CoreDNS that is too old for the block would not start, so the versions are checked first.
 
-use std::collections::BTreeSet;
-
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
-use k8s_openapi::api::core::v1::{ConfigMap, ConfigMapVolumeSource, Pod, PodSpec};
 use kube::Client;
-use kube::api::{Api, ListParams, PostParams};
+use kube::api::{Api, PostParams};
 use operator_api::multi_cluster::{GROUP, OLD_VERSION};
 use operator_api::objects::{some, strings};
 use operator_api::{ConsulCluster, CoreDns, CoreDnsMode};
 
 use crate::access::coredns::{self, CLUSTER_SET_BLOCK, CorefileError};
 use crate::cluster::build::display_name;
-use crate::cluster::dns::{DnsError, edit};
-use crate::kubernetes::lookup::Lookup as _;
+use crate::cluster::dns::{CoreDnsPods, DnsError, PODS, edit, mounted_files};
 use crate::resources::conditions::ConditionUpdate;
 
 /// Zone of the imports.
@@ -27,8 +23,6 @@ const ZONE: &str = "clusterset.local";
 const BLOCK: &str = "clusterset.local:53 {\n    errors\n    kubernetes clusterset.local {\n        multicluster clusterset.local\n    }\n}\n";
 /// First version of CoreDNS with the option `multicluster`.
 const VERSION_MIN: [u32; 3] = [1, 12, 2];
-/// Labels of the pods of CoreDNS.
-const PODS: &str = "k8s-app in (kube-dns, coredns)";
 
 /// Adds or removes the block, and returns the condition.
 pub(super) async fn ensure(
@@ -59,29 +53,8 @@ async fn patch(
         edit(kube, target, remove).await?;
         return Ok(ConditionUpdate::no("Disabled", "the cluster set has no peers"));
     }
-    let pods: Api<Pod> = Api::namespaced(kube.clone(), &target.namespace);
-    let (mut images, mut accounts) = (BTreeSet::new(), BTreeSet::new());
-    let mut volumes: Vec<ConfigMapVolumeSource> = Vec::new();
-    for pod in pods
-        .list(
-            &ListParams::default()
-                .labels(PODS)
-                .fields("status.phase!=Failed,status.phase!=Succeeded"),
-        )
-        .await?
-    {
-        let Some(spec) = pod.spec else { continue };
-        for image in readers(&spec, &target.config_map) {
-            images.insert(image);
-            accounts
-                .insert(spec.service_account_name.clone().unwrap_or_else(|| "default".to_owned()));
-            for volume in spec.volumes.iter().flatten().filter_map(|it| it.config_map.as_ref()) {
-                if !volumes.contains(volume) {
-                    volumes.push(volume.clone());
-                }
-            }
-        }
-    }
+    let CoreDnsPods { images, accounts, volumes } =
+        Box::pin(CoreDnsPods::find(kube, target)).await?;
     if let Some(image) = images.iter().find(|it| version(it).is_some_and(|it| it < VERSION_MIN)) {
         // After a downgrade, this lets CoreDNS start again.
         edit(kube, target, remove).await?;
@@ -128,31 +101,6 @@ async fn patch(
     Ok(verdict)
 }
 
-/// Returns the files from which CoreDNS can import server blocks, without the block being edited.
-async fn mounted_files(
-    kube: &Client,
-    target: &CoreDns,
-    name: &str,
-    volumes: &[ConfigMapVolumeSource],
-) -> Result<Vec<String>, DnsError> {
-    let api: Api<ConfigMap> = Api::namespaced(kube.clone(), &target.namespace);
-    let mut files = Vec::new();
-    for volume in volumes {
-        let Some(data) = api.find(&volume.name).await?.and_then(|it| it.data) else { continue };
-        for (key, text) in data {
-            let is_mounted =
-                volume.items.as_ref().is_none_or(|all| all.iter().any(|it| it.key == key));
-            // AKS and k3s import `*.override` inside of a server block.
-            if !is_mounted || key.rsplit('.').next() == Some("override") {
-                continue;
-            }
-            let is_edited = volume.name == target.config_map;
-            files.push(if is_edited { coredns::without_block(&text, name)? } else { text });
-        }
-    }
-    Ok(files)
-}
-
 /// Returns the Corefile with the block, or without it if another one has the zone, and the condition.
 fn with_zone(
     corefile: &str,
@@ -172,21 +120,6 @@ fn with_zone(
     let text = coredns::with_server_block(corefile, name, ZONE, BLOCK.to_owned())?;
     let message = format!("CoreDNS serves {ZONE} once it has reloaded its configuration");
     Ok((text, ConditionUpdate::yes("Patched", message)))
-}
-
-/// Returns the images of the containers that mount a ConfigMap.
-fn readers(pod: &PodSpec, config_map: &str) -> Vec<String> {
-    let volumes = pod
-        .volumes
-        .iter()
-        .flatten()
-        .filter(|it| it.config_map.as_ref().is_some_and(|it| it.name == config_map));
-    let volumes = Vec::from_iter(volumes.map(|it| &it.name));
-    let containers = pod
-        .containers
-        .iter()
-        .filter(|it| it.volume_mounts.iter().flatten().any(|it| volumes.contains(&&it.name)));
-    containers.filter_map(|it| it.image.clone()).collect()
 }
 
 /// Returns the version in the tag of an image of CoreDNS.
