@@ -111,10 +111,11 @@ fn connect(world: &World, peer: &Peer) -> String {
     let metadata =
         json!({"name": "dns", "namespace": "kube-system", "labels": {"k8s-app": "kube-dns"}});
     let mounts = json!([{"name": "config", "mountPath": "/etc/coredns"}]);
+    let imported = json!({"name": "imported", "configMap": {"name": "imported", "optional": true}});
     world.create(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {
         "serviceAccountName": "coredns",
         "containers": [{"name": "dns", "image": "coredns:v1.12.1", "volumeMounts": mounts}],
-        "volumes": [{"name": "config", "configMap": {"name": "coredns"}}],
+        "volumes": [{"name": "config", "configMap": {"name": "coredns"}}, imported],
     }}));
     let metadata = json!({"name": "coredns", "namespace": "kube-system"});
     world.create(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"Corefile": ".:53 {\n}\n"}}));
@@ -130,6 +131,26 @@ fn connect(world: &World, peer: &Peer) -> String {
         },
     });
     world.ours(HOME, "ConsulPeering", "far", spec)
+}
+
+/// Checks that the block for the cluster's domain is removed if CoreDNS imports another one.
+fn imported_block(world: &World, map: &str) {
+    let wait_for_block = |expected: bool| {
+        eventually("the block of the cluster", TIMEOUT, || {
+            let data = world.call("GET", map, None)?["data"].to_string();
+            if data.contains("consul:53") == expected { Ok(()) } else { Err(data) }
+        });
+    };
+    wait_for_block(true);
+    let metadata = json!({"name": "imported", "namespace": "kube-system"});
+    let data = json!({"consul.server": "consul:53 {\n}\n"});
+    world.create(
+        &json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data}),
+    );
+    // A change of the spec starts a reconciliation.
+    world.patch(CLUSTER, &json!({"spec": {"logLevel": "debug"}}));
+    wait_for_block(false);
+    world.delete("/api/v1/namespaces/kube-system/configmaps/imported");
 }
 
 pub fn hostile_peer(world: &World) {
@@ -227,6 +248,7 @@ pub fn hostile_peer(world: &World) {
     world.wait_gone(&import("set-shop", "db"));
     world.wait_for(&peering, "ClusterSetDNS", "Disabled");
     assert!(!has_zone());
+    imported_block(world, map);
     for path in [&peering, CLUSTER, pod, map] {
         world.delete(path);
     }
