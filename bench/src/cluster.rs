@@ -86,16 +86,15 @@ impl Cluster {
         self.has_acls
     }
 
-    /// Starts one of many client agents, with further arguments and without waiting. They share
-    /// the upper half of the cores, because real agents do not compete with their servers for the CPU.
+    /// Starts one of many client agents, with further arguments and without waiting. `cores` has the
+    /// format of `taskset -c`; the default is those of the servers.
     ///
     /// # Errors
     /// Fails when the program cannot be started.
-    pub fn start_background_client(&self, more: &[String]) -> Result<Program> {
+    pub fn start_background_client(&self, more: &[String], cores: Option<&str>) -> Result<Program> {
         let address = random_address();
-        let count = std::thread::available_parallelism()?.get();
         let how = self.how([&self.client_arguments(address), more].concat());
-        Program::start(Start { cores: format!("{}-{}", count / 2, count - 1), ..how }, address)
+        Program::start(Start { cores: cores.unwrap_or(&self.cores).to_owned(), ..how }, address)
     }
 
     fn client_arguments(&self, address: std::net::IpAddr) -> Vec<String> {

@@ -43,7 +43,7 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
         .collect();
     let (started, mut agents) = (Instant::now(), Vec::new());
     for _ in 0..count {
-        agents.push(cluster.start_background_client(&services)?);
+        agents.push(cluster.start_background_client(&services, None)?);
         tokio::time::sleep(START_INTERVAL).await;
     }
     note("all healthy after", Unit::Seconds, settle(cluster, agents.len(), started).await?);

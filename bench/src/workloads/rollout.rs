@@ -51,10 +51,16 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
     let (mut agents, mut applications) = (Vec::new(), JoinSet::new());
     let responses = Arc::new(AtomicUsize::new(0));
     let deadline = Instant::now() + START_MAX;
+    // Real agents have their own machines. Here, the servers and the probes need cores that the other
+    // agents cannot occupy.
+    let cores = std::thread::available_parallelism()?.get();
+    let upper_half = format!("{}-{}", cores / 2, cores - 1);
     while agents.len() < count {
         let ready = agents.len();
         for _ in 0..START_BATCH.min(count - ready) {
-            agents.push(cluster.start_background_client(&[AGENT_SETTINGS.to_owned()])?);
+            let is_probe = agents.len() < usize::from(settings.rollout.probes);
+            let cores = (!is_probe).then_some(upper_half.as_str());
+            agents.push(cluster.start_background_client(&[AGENT_SETTINGS.to_owned()], cores)?);
         }
         for (place, agent) in agents.iter().enumerate().skip(ready) {
             timeout_at(deadline, service.wait_for(agent.dns(), 0))
@@ -74,7 +80,7 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
     run.phase("no changes", &cluster.servers, &agents, 0).await?;
     run.phase("no faults", &cluster.servers, &agents, rate).await?;
 
-    let (stopped, running) = agents.split_at(count / 10);
+    let (running, stopped) = agents.split_at(count - count / 10);
     stopped.iter().try_for_each(|agent| agent.signal(Signal::SIGSTOP))?;
     run.phase("a tenth stopped", &cluster.servers, running, rate).await?;
     stopped.iter().try_for_each(|agent| agent.signal(Signal::SIGCONT))?;
