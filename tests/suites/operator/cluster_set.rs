@@ -22,7 +22,7 @@ impl Peer {
             let headers = [("X-Consul-Token", MANAGEMENT)];
             let response =
                 tests::http::request(address, method, path, &headers, body.to_string().as_bytes());
-            let response = response.map_err(|error| error.to_string())?;
+            let response = response?;
             if response.status == 200 { Ok(response.json()) } else { Err(response.text()) }
         })
     }
