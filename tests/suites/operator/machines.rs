@@ -42,7 +42,7 @@ fn client_only(world: &World, namespace: &str, token: &Value) -> String {
 }
 
 pub fn external_servers(world: &World) {
-    let namespace = world.namespace("external");
+    let namespace = world.namespace("client-only");
     let core = format!("/api/v1/namespaces/{namespace}");
     let identity = json!({"NodeIdentities": [{"NodeName": NODE, "Datacenter": "dc1"}]});
     let token = world.consul("PUT", "/v1/acl/token", &identity.to_string()).json();
@@ -55,7 +55,7 @@ pub fn external_servers(world: &World) {
     let status = json!({"observedGeneration": 1, "desiredNumberScheduled": 1, "numberReady": 1, "updatedNumberScheduled": 1});
     world.patch(&format!("{apps}/daemonsets/c-client/status"), &json!({"status": status}));
     world.wait_for(&path, "Ready", "NotRegistered");
-    let node = json!({"Node": NODE, "Address": "192.0.2.1", "NodeMeta": {"concord-cluster": "external/c"}});
+    let node = json!({"Node": NODE, "Address": "192.0.2.1", "NodeMeta": {"concord-cluster": "client-only/c"}});
     world.consul("PUT", "/v1/catalog/register", &node.to_string());
     let ready = world.wait_for(&path, "Ready", "ClusterHealthy");
     assert_eq!(ready["status"]["leader"], format!("{SERVER}:8300"));
