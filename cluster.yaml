@@ -1,5 +1,5 @@
 # Three servers, a client agent on each node, and names under .consul resolved in every pod.
-# Outside of the namespace default, Patch needs a trusted namespace: see docs/operator-permissions.md.
+# Outside of the namespace default, Patch needs a trusted namespace: see docs/reference/operator-permissions.md.
 # For production, start from examples/production.yaml instead.
 apiVersion: concord.dev/v1alpha1
 kind: ConsulCluster

@@ -1,5 +1,5 @@
-# A cluster for production; docs/production.md explains each choice. It needs three nodes.
-# Outside of the namespace default, Patch needs a trusted namespace: see docs/operator-permissions.md.
+# A cluster for production; docs/operations/production.md explains each choice. It needs three nodes.
+# Outside of the namespace default, Patch needs a trusted namespace: see docs/reference/operator-permissions.md.
 apiVersion: concord.dev/v1alpha1
 kind: ConsulCluster
 metadata:
@@ -24,7 +24,7 @@ spec:
     coreDNS:
       mode: Patch
 ---
-# This volume ends with the namespace. To survive that, use store.s3: see docs/operator-resources.md.
+# This volume ends with the namespace. To survive that, use store.s3: see docs/guides/operator-resources.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

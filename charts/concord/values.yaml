@@ -19,7 +19,7 @@ operator:
   # outside it, and the definitions in crds/ must be applied manually.
   namespace: ""
   # Namespaces whose resources may affect CoreDNS, the mesh, other namespaces and foreign addresses, in addition to that
-  # of the release; "*" for all. Treat their editors as administrators, see docs/operator-permissions.md.
+  # of the release; "*" for all. Treat their editors as administrators, see docs/reference/operator-permissions.md.
   trustedNamespaces: [default]
   # Log level: error, warn, info, debug, trace, or a tracing filter.
   log: info

@@ -252,7 +252,7 @@ fn set_up_completion(install: bool) -> ExitCode {
     command::end(complete::set_up(&home, &program, install))
 }
 
-/// Returns the page `docs/cli.md`.
+/// Returns the page `docs/reference/cli.md`.
 #[must_use]
 pub fn reference() -> String {
     reference::page(COMMANDS)

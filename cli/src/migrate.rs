@@ -26,7 +26,7 @@ pub const COMMAND: Command = Command {
     usage: "<subcommand> [options] [args]",
     about: "Moves a datacenter of Consul to Concord while its clients continue. Check it with plan, start new servers \
             with a migration block in their configuration, wait with follow, replace the client agents, and finish \
-            with switch. See docs/migrating.md.",
+            with switch. See docs/operations/migrating.md.",
     flags: &[],
     shared: Shared::None,
     run: Run::Group,

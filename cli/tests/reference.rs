@@ -1,8 +1,8 @@
-//! Checks that `docs/cli.md` matches the table of commands. `UPDATE=1` rewrites it.
+//! Checks that `docs/reference/cli.md` matches the table of commands. `UPDATE=1` rewrites it.
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let path = "../docs/cli.md";
+    let path = "../docs/reference/cli.md";
     let page = cli::reference();
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &page).unwrap();
@@ -10,6 +10,6 @@ fn the_page_of_commands_is_current() {
     let written = std::fs::read_to_string(path).unwrap_or_default();
     assert!(
         written == page,
-        "docs/cli.md is stale; run `UPDATE=1 cargo test -p cli --test reference`"
+        "docs/reference/cli.md is stale; run `UPDATE=1 cargo test -p cli --test reference`"
     );
 }

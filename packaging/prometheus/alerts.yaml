@@ -1,4 +1,4 @@
-# Alerting rules for the servers of one cluster, scraped as the job consul-servers. docs/alerts.md describes the setup.
+# Alerting rules for the servers of one cluster, scraped as the job consul-servers. docs/operations/alerts.md describes the setup.
 # On Kubernetes, the operator installs the same rules.
 groups:
   - name: consul
@@ -9,42 +9,42 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster has no leader, so writes fail.
-          runbook: docs/alerts.md#consulnoleader
+          runbook: docs/operations/alerts.md#consulnoleader
       - alert: ConsulServerDown
         expr: up{job="consul-servers"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: A server does not respond.
-          runbook: docs/alerts.md#consulserverdown
+          runbook: docs/operations/alerts.md#consulserverdown
       - alert: ConsulServersUnhealthy
         expr: min(consul_autopilot_healthy{job="consul-servers"}) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: A server is unhealthy. Another failure may stop the cluster.
-          runbook: docs/alerts.md#consulserversunhealthy
+          runbook: docs/operations/alerts.md#consulserversunhealthy
       - alert: ConsulCertificateExpires
         expr: min(consul_agent_tls_cert_expiry{job="consul-servers"}) < 7 * 24 * 3600
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: The certificate of a server expires within a week.
-          runbook: docs/alerts.md#consulcertificateexpires
+          runbook: docs/operations/alerts.md#consulcertificateexpires
       - alert: ConsulStateDiverged
         expr: max(consul_raft_state_diverged{job="consul-servers"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The states of the servers differ. The log of the leader names the server to replace.
-          runbook: docs/alerts.md#consulstatediverged
+          runbook: docs/operations/alerts.md#consulstatediverged
       - alert: ConsulDiskFull
         expr: consul_raft_storage_full{job="consul-servers"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The disk of a server is full, so it accepts no writes.
-          runbook: docs/alerts.md#consuldiskfull
+          runbook: docs/operations/alerts.md#consuldiskfull
       - alert: ConsulStorageDamaged
         # Unlike increase(), this also sees damage that a server counted at its start, before the first scrape.
         expr: >-
@@ -53,11 +53,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A server found damaged files in the last hour.
-          runbook: docs/alerts.md#consulstoragedamaged
+          runbook: docs/operations/alerts.md#consulstoragedamaged
       - alert: ConsulStateQuota
         expr: max(consul_state_bytes{job="consul-servers"} / consul_state_quota_bytes{job="consul-servers"}) > 0.8
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: The data uses more than 80% of its quota. At the quota, writes that add data fail.
-          runbook: docs/alerts.md#consulstatequota
+          runbook: docs/operations/alerts.md#consulstatequota

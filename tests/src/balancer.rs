@@ -69,7 +69,7 @@ fn forward(mut client: TcpStream, agents: &[SocketAddr], source: IpAddr) -> std:
 /// Panics when there is none.
 #[must_use]
 pub fn example(language: &str) -> &'static str {
-    let guide = include_str!("../../docs/applications.md");
+    let guide = include_str!("../../docs/guides/applications.md");
     let (_, rest) = guide.split_once(&format!("```{language}\n")).expect("an example");
     rest.split_once("```").expect("the end of the block").0
 }

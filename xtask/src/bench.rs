@@ -2,7 +2,7 @@
 //! benchmarks and stores the results.
 //!
 //! The results are in `bench/results`. The main rows of the table are also inserted into
-//! `docs/performance.md`, between two markers.
+//! `docs/reference/performance.md`, between two markers.
 
 use std::path::Path;
 use std::process::Command;
@@ -80,8 +80,8 @@ pub fn run(arguments: &[String]) -> Result<()> {
     }
     ensure!(suite.status()?.success(), "the benchmark suite failed");
     if keep {
-        publish(&results.join("table.md"), &tools::root().join("docs/performance.md"))?;
-        println!("the results are in bench/results and docs/performance.md");
+        publish(&results.join("table.md"), &tools::root().join("docs/reference/performance.md"))?;
+        println!("the results are in bench/results and docs/reference/performance.md");
     }
     Ok(())
 }

@@ -44,7 +44,7 @@ fn files() -> Result<Vec<(PathBuf, String)>> {
     ];
     let definitions = operator(&["crds"])?;
     let definitions: Vec<&str> = definitions.split("---\n").skip(1).collect();
-    files.push((root.join("docs/resource-fields.md"), fields::page(&definitions)?));
+    files.push((root.join("docs/reference/resource-fields.md"), fields::page(&definitions)?));
     for definition in definitions {
         let name = definition
             .lines()

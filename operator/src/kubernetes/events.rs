@@ -1,4 +1,4 @@
-//! Kubernetes events of the operator. This table and `docs/troubleshooting-kubernetes.md` list all
+//! Kubernetes events of the operator. This table and `docs/operations/troubleshooting-kubernetes.md` list all
 //! reasons.
 
 use kube::Resource;

@@ -1,4 +1,4 @@
-//! Checks that `docs/troubleshooting-kubernetes.md` explains each reason in a status or an event.
+//! Checks that `docs/operations/troubleshooting-kubernetes.md` explains each reason in a status or an event.
 
 use operator::kubernetes::events::REASONS;
 
@@ -35,7 +35,7 @@ fn reasons(source: &str) -> Vec<&str> {
 
 #[test]
 fn every_reason_is_explained() {
-    let page = include_str!("../../../docs/troubleshooting-kubernetes.md");
+    let page = include_str!("../../../docs/operations/troubleshooting-kubernetes.md");
     for prefix in BEFORE {
         assert!(
             SOURCES.iter().any(|source| source.contains(prefix)),

@@ -96,7 +96,7 @@ fn the_data_directory_of_a_consul_server_is_refused_and_left_alone() {
             .wait_until_ended();
         assert!(!ended.status.success());
         assert!(
-            ended.log.contains(log) && ended.log.contains("docs/migrating.md"),
+            ended.log.contains(log) && ended.log.contains("docs/operations/migrating.md"),
             "{}",
             ended.log
         );
@@ -224,7 +224,7 @@ fn a_server_does_not_join_the_servers_of_consul() {
         let refused =
             from.request("PUT", &format!("/v1/agent/join/{}", to.address()), b"").unwrap();
         assert!(
-            refused.status == 500 && refused.text().contains("docs/migrating.md"),
+            refused.status == 500 && refused.text().contains("docs/operations/migrating.md"),
             "{}",
             refused.text()
         );

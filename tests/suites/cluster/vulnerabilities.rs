@@ -1,4 +1,4 @@
-//! Checks that each row of `docs/security-rows.md` names an existing test, and contains the tests
+//! Checks that each row of `docs/reference/security-rows.md` names an existing test, and contains the tests
 //! that belong to no other file.
 
 use std::path::Path;
@@ -12,7 +12,8 @@ pub(crate) const MASTER: &str = "8b1247ac-91fc-4d71-9c2c-3b1a4d1f8e01";
 #[test]
 fn each_row_names_a_test_that_exists_or_the_reason_for_none() {
     let root = Path::new("..");
-    let page = std::fs::read_to_string(root.join("docs/security-rows.md")).expect("the page");
+    let page =
+        std::fs::read_to_string(root.join("docs/reference/security-rows.md")).expect("the page");
     let mut wanted = 1;
     for line in page.lines() {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();

@@ -1,4 +1,4 @@
-//! Check of `docs/differences.md`, which lists every intentional difference from Consul with its
+//! Check of `tests/data/differences.md`, which lists every intentional difference from Consul with its
 //! reason. It is generated from the conformance tests, so that it always matches the tested
 //! behavior. `UPDATE=1` updates it.
 
@@ -116,13 +116,13 @@ fn the_page_matches_the_test_cases() {
     of_dns(Path::new("data/dns/different.txt"), &mut found);
     let wanted = page(&found);
     assert!(found.len() > 5, "the cases were not found: {wanted}");
-    let path = "../docs/differences.md";
+    let path = "../tests/data/differences.md";
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &wanted).expect("the page is written");
     }
     let page = std::fs::read_to_string(path).unwrap_or_default();
     assert_eq!(
         page, wanted,
-        "docs/differences.md is not what the cases say: run this test with UPDATE=1"
+        "tests/data/differences.md is not what the cases say: run this test with UPDATE=1"
     );
 }

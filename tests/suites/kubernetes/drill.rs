@@ -1,4 +1,4 @@
-//! The drill in `docs/disaster-recovery.md`, with the manifests of that page and S3 over HTTPS.
+//! The drill in `docs/operations/disaster-recovery.md`, with the manifests of that page and S3 over HTTPS.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
@@ -19,7 +19,7 @@ const PORT: u16 = 9000;
 /// Backs up a cluster, deletes its namespace, and returns with one `kubectl apply`.
 pub fn from_the_docs(environment: &Environment) -> Result<()> {
     let (kubectl, store) = (&environment.kubectl, S3::start(environment)?);
-    let page = std::fs::read_to_string(environment.file("docs/disaster-recovery.md"))?
+    let page = std::fs::read_to_string(environment.file("docs/operations/disaster-recovery.md"))?
         .replace("https://s3.example", &store.endpoint)
         .replace("YOUR_CA_CERTIFICATE", &json!(store.authority).to_string());
     let blocks: Vec<&str> =

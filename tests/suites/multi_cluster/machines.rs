@@ -1,4 +1,4 @@
-//! The commands of `docs/machines.md`, with a machine that has no route to any pod.
+//! The commands of `docs/guides/machines.md`, with a machine that has no route to any pod.
 
 use std::process::Command;
 use std::time::Duration;
@@ -178,8 +178,9 @@ impl<'a> Machine<'a> {
 
     /// Runs the block of the guide that begins with a text.
     fn follow_guide(&self, start: &str) -> Result<()> {
-        let page =
-            std::fs::read_to_string(variable("CARGO_MANIFEST_DIR")? + "/../docs/machines.md")?;
+        let page = std::fs::read_to_string(
+            variable("CARGO_MANIFEST_DIR")? + "/../docs/guides/machines.md",
+        )?;
         let mut blocks = page.split("```").filter_map(|it| it.strip_prefix("sh\n"));
         let block = blocks
             .find(|it| it.starts_with(start))

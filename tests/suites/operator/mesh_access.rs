@@ -185,7 +185,7 @@ pub fn names(world: &World) {
 /// Applies the admission policy in the documentation: a node cannot choose the service of its pods,
 /// but still reports their status.
 pub fn annotations(world: &World) {
-    let guide = include_str!("../../../docs/mesh-kubernetes.md");
+    let guide = include_str!("../../../docs/guides/mesh-kubernetes.md");
     let manifests = guide
         .split("<<EOF\n")
         .skip(1)

@@ -29,7 +29,7 @@ pub struct Level(pub u8);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the data has feature level {needed}, and this server supports levels up to {supported}: run the version of the \
-     other servers, or see docs/upgrading.md for the way back"
+     other servers, or see docs/operations/upgrading.md for the way back"
 )]
 pub struct UnsupportedLevel {
     needed: Level,

@@ -66,7 +66,7 @@ impl ClusterId {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "two servers belong to different Raft clusters ({own} and {other}), so they ignore each other; see \"Servers of \
-     different clusters\" in docs/recovery.md"
+     different clusters\" in docs/operations/recovery.md"
 )]
 pub(crate) struct OtherCluster {
     own: Uuid,

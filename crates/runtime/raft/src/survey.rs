@@ -264,7 +264,7 @@ impl RaftNode {
         if !new.diverged.is_empty() {
             tracing::error!(
                 target: "agent::server", servers = new.diverged.join(", "), index = new.index,
-                "the state of these servers differs from that of the others: see docs/recovery.md"
+                "the state of these servers differs from that of the others: see docs/operations/recovery.md"
             );
         }
         *last = new;

@@ -39,33 +39,31 @@ macro_rules! pages {
 
 pages! {
     readme "README.md"
-    acl "docs/acl.md"
-    agentless "docs/agentless.md"
-    audit "docs/audit.md"
-    datacenters "docs/datacenters.md"
-    dns "docs/dns.md"
-    events "docs/events.md"
-    gossip_encryption "docs/gossip-encryption.md"
-    health "docs/health.md"
-    kv "docs/kv.md"
-    lists "docs/lists.md"
-    mesh "docs/mesh.md"
-    migrating "docs/migrating.md"
-    peering "docs/peering.md"
-    queries "docs/queries.md"
-    recovery "docs/recovery.md"
-    sessions "docs/sessions.md"
-    snapshots "docs/snapshots.md"
-    telemetry "docs/telemetry.md"
-    tls "docs/tls.md"
-    transactions "docs/transactions.md"
+    acl "docs/guides/acl.md"
+    agentless "docs/guides/agentless.md"
+    datacenters "docs/guides/datacenters.md"
+    dns "docs/guides/dns.md"
+    events "docs/guides/events.md"
+    health "docs/guides/health.md"
+    kv "docs/guides/kv.md"
+    lists "docs/guides/lists.md"
+    mesh "docs/guides/mesh.md"
+    peering "docs/guides/peering.md"
+    queries "docs/guides/queries.md"
+    sessions "docs/guides/sessions.md"
+    transactions "docs/guides/transactions.md"
+    audit "docs/operations/audit.md"
+    gossip_encryption "docs/operations/gossip-encryption.md"
+    migrating "docs/operations/migrating.md"
+    recovery "docs/operations/recovery.md"
+    snapshots "docs/operations/snapshots.md"
+    telemetry "docs/operations/telemetry.md"
+    tls "docs/operations/tls.md"
 }
 
 #[test]
 fn every_command_runs_or_has_a_reason_not_to() {
-    let docs = std::fs::read_dir(root().join("docs")).expect("the folder docs");
-    let names = docs.map(|entry| format!("docs/{}", entry.expect("a file").file_name().display()));
-    let mut paths: Vec<String> = names.filter(|name| name.ends_with(".md")).collect();
+    let mut paths = pages_in("docs");
     paths.push("README.md".to_owned());
     paths.sort();
     let pages: Vec<(&str, Page)> = paths.iter().map(|path| (path.as_str(), read(path))).collect();
@@ -83,6 +81,20 @@ fn every_command_runs_or_has_a_reason_not_to() {
         PAGES,
         "add the page to `pages!`"
     );
+}
+
+/// Returns the pages below a folder. All paths are relative to the repository.
+fn pages_in(dir: &str) -> Vec<String> {
+    let mut pages = Vec::new();
+    for entry in std::fs::read_dir(root().join(dir)).expect("a folder") {
+        let path = format!("{dir}/{}", entry.expect("a file").file_name().display());
+        if root().join(&path).is_dir() {
+            pages.extend(pages_in(&path));
+        } else if path.ends_with(".md") {
+            pages.push(path);
+        }
+    }
+    pages
 }
 
 fn root() -> PathBuf {

@@ -1,4 +1,4 @@
-//! Checks that `docs/configuration.md` matches the schema. `UPDATE=1` rewrites it.
+//! Checks that `docs/reference/configuration.md` matches the schema. `UPDATE=1` rewrites it.
 
 use std::fmt::Write as _;
 
@@ -59,13 +59,13 @@ const OLD: &str = "
 
 #[test]
 fn the_page_of_settings_is_current() {
-    let (path, page) = ("../../../docs/configuration.md", page());
+    let (path, page) = ("../../../docs/reference/configuration.md", page());
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &page).unwrap();
     }
     assert!(
         std::fs::read_to_string(path).is_ok_and(|written| written == page),
-        "docs/configuration.md is stale; run `UPDATE=1 cargo test -p config reference`"
+        "docs/reference/configuration.md is stale; run `UPDATE=1 cargo test -p config reference`"
     );
 }
 

@@ -79,7 +79,7 @@ impl GossipCore {
             Admission::Server(_) if tag("role") == "consul" && !is_concord(tag("build")) => {
                 Some(format!(
                     "Member '{node}' is a server of Consul {}, which cannot share a datacenter with servers of Concord: \
-                 see docs/migrating.md",
+                 see docs/operations/migrating.md",
                     tag("build")
                 ))
             }

@@ -1,7 +1,7 @@
 //! Services without an agent: shared registrations, and checks that the cluster runs.
 //!
 //! A shared registration is stored on a catalog node for its address, which has no agent. The names
-//! of these nodes start with [`NODE_PREFIX`]. See docs/agentless.md.
+//! of these nodes start with [`NODE_PREFIX`]. See docs/guides/agentless.md.
 
 mod messages;
 mod probe;

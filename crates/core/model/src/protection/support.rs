@@ -1,5 +1,5 @@
 //! Fields of config entries that do not work. Writes warn about the ignored ones, and
-//! `docs/mesh-support.md` lists all.
+//! `docs/reference/mesh-support.md` lists all.
 
 use super::is_set;
 use crate::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Json};

@@ -102,9 +102,9 @@ const ADVICE: &[(&str, &str, bool)] = &[
     ("server.", "see spec.server.podTemplate", false),
     ("client.", "see spec.client.podTemplate", false),
     ("ui.", "see spec.services.http, and ui in the values of Concord's chart", false),
-    ("meshGateway", "the operator runs no gateways; see docs/mesh.md", false),
-    ("ingressGateways", "the operator runs no gateways; see docs/mesh.md", false),
-    ("terminatingGateways", "the operator runs no gateways; see docs/mesh.md", false),
+    ("meshGateway", "the operator runs no gateways; see docs/guides/mesh.md", false),
+    ("ingressGateways", "the operator runs no gateways; see docs/guides/mesh.md", false),
+    ("terminatingGateways", "the operator runs no gateways; see docs/guides/mesh.md", false),
     ("connectInject.", "the mesh has no such setting; see spec.mesh", false),
 ];
 

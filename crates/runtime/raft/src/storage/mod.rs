@@ -69,7 +69,7 @@ pub enum StorageError {
     /// The directory belongs to a server of HashiCorp's Consul.
     #[error(
         "{0} is the Raft log of a Consul server, which Concord cannot read; nothing was changed. Save a snapshot with \
-         Consul, and restore it into Concord servers with empty data directories: see docs/migrating.md"
+         Consul, and restore it into Concord servers with empty data directories: see docs/operations/migrating.md"
     )]
     Consul(PathBuf),
 }

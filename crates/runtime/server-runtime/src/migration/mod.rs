@@ -189,7 +189,7 @@ impl Server {
         let Some(phase) = phase else {
             return refuse(match self.migrator.source {
                 Some(_) => follow::HAS_DATA,
-                None => "this cluster has no migration: see docs/migrating.md",
+                None => "this cluster has no migration: see docs/operations/migrating.md",
             });
         };
         let mut pause = None;
