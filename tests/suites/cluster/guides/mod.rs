@@ -1,9 +1,9 @@
 //! Runs the commands of the documentation as they stand in its pages, so that they stay correct.
 //!
 //! Each page has a bash session with its own network, where the default ports are free. The root
-//! file system is read-only there, except for a temporary folder. A command must print the output
-//! that the page shows, or else succeed. Until then it is repeated, as readers do when an agent has
-//! just started. `page.rs` describes the comments for exceptions.
+//! file system is read-only there, except for a temporary folder with a copy of `examples/`. A
+//! command must print the output that the page shows, or else succeed. Until then it is repeated,
+//! as readers do when an agent has just started. `page.rs` describes the comments for exceptions.
 
 mod page;
 
@@ -131,6 +131,8 @@ impl Session {
         std::fs::create_dir(&bin).and_then(|()| std::fs::create_dir(&home)).expect("two folders");
         let program = program.path().canonicalize().expect("the program exists");
         std::os::unix::fs::symlink(program, bin.join("consul")).expect("a link");
+        let copy = Command::new("cp").arg("-R").arg(root().join("examples")).arg(&home).status();
+        assert!(copy.expect("cp starts").success(), "cannot copy the examples");
         // HTTP errors are failures, and the output has no progress.
         std::fs::write(home.join(".curlrc"), "fail\nsilent\nshow-error\n")
             .expect("the settings of curl");
