@@ -18,10 +18,12 @@ const SOURCES: &[&str] = &[
     "packaging",
     "bench/results",
     "charts/concord/README.md",
+    "tests/data/differences.md",
 ];
 /// Pages outside of `docs/`, with their titles.
 const OTHER_PAGES: &[(&str, &str)] = &[
     ("Helm chart", "charts/concord/README.md"),
+    ("Differences from Consul, by test case", "tests/data/differences.md"),
     ("Changelog", "CHANGELOG.md"),
     ("Security policy", "SECURITY.md"),
     ("Architecture", "ARCHITECTURE.md"),
