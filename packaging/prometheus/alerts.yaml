@@ -9,42 +9,42 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster has no leader, so writes fail.
-          runbook: docs/operations/alerts.md#consulnoleader
+          runbook: docs/operations/runbook.md#the-cluster-has-no-leader
       - alert: ConsulServerDown
         expr: up{job="consul-servers"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: A server does not respond.
-          runbook: docs/operations/alerts.md#consulserverdown
+          runbook: docs/operations/runbook.md#a-server-is-down
       - alert: ConsulServersUnhealthy
         expr: min(consul_autopilot_healthy{job="consul-servers"}) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: A server is unhealthy. Another failure may stop the cluster.
-          runbook: docs/operations/alerts.md#consulserversunhealthy
+          runbook: docs/operations/runbook.md#a-server-is-slow-or-unhealthy
       - alert: ConsulCertificateExpires
         expr: min(consul_agent_tls_cert_expiry{job="consul-servers"}) < 7 * 24 * 3600
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: The certificate of a server expires within a week.
-          runbook: docs/operations/alerts.md#consulcertificateexpires
+          runbook: docs/operations/runbook.md#a-certificate-expires
       - alert: ConsulStateDiverged
         expr: max(consul_raft_state_diverged{job="consul-servers"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The states of the servers differ. The log of the leader names the server to replace.
-          runbook: docs/operations/alerts.md#consulstatediverged
+          runbook: docs/operations/runbook.md#servers-have-different-data
       - alert: ConsulDiskFull
         expr: consul_raft_storage_full{job="consul-servers"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The disk of a server is full, so it accepts no writes.
-          runbook: docs/operations/alerts.md#consuldiskfull
+          runbook: docs/operations/runbook.md#a-disk-is-full
       - alert: ConsulStorageDamaged
         # Unlike increase(), this also sees damage that a server counted at its start, before the first scrape.
         expr: >-
@@ -53,11 +53,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A server found damaged files in the last hour.
-          runbook: docs/operations/alerts.md#consulstoragedamaged
+          runbook: docs/operations/runbook.md#a-server-reports-damaged-files
       - alert: ConsulStateQuota
         expr: max(consul_state_bytes{job="consul-servers"} / consul_state_quota_bytes{job="consul-servers"}) > 0.8
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: The data uses more than 80% of its quota. At the quota, writes that add data fail.
-          runbook: docs/operations/alerts.md#consulstatequota
+          runbook: docs/operations/runbook.md#the-data-nears-its-quota

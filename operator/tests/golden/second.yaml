@@ -508,7 +508,7 @@ spec:
         cluster: consul
       annotations:
         summary: The cluster has no leader, so writes fail.
-        runbook: docs/operations/alerts.md#consulnoleader
+        runbook: docs/operations/runbook.md#the-cluster-has-no-leader
     - alert: ConsulServerDown
       expr: up{namespace="prod",service="consul-server"} == 0
       for: 5m
@@ -517,7 +517,7 @@ spec:
         cluster: consul
       annotations:
         summary: A server does not respond.
-        runbook: docs/operations/alerts.md#consulserverdown
+        runbook: docs/operations/runbook.md#a-server-is-down
     - alert: ConsulServersUnhealthy
       expr: min(consul_autopilot_healthy{namespace="prod",service="consul-server"}) == 0
       for: 10m
@@ -526,7 +526,7 @@ spec:
         cluster: consul
       annotations:
         summary: A server is unhealthy. Another failure may stop the cluster.
-        runbook: docs/operations/alerts.md#consulserversunhealthy
+        runbook: docs/operations/runbook.md#a-server-is-slow-or-unhealthy
     - alert: ConsulCertificateExpires
       expr: min(consul_agent_tls_cert_expiry{namespace="prod",service="consul-server"}) < 7 * 24 * 3600
       for: 1h
@@ -535,7 +535,7 @@ spec:
         cluster: consul
       annotations:
         summary: The certificate of a server expires within a week.
-        runbook: docs/operations/alerts.md#consulcertificateexpires
+        runbook: docs/operations/runbook.md#a-certificate-expires
     - alert: ConsulStateDiverged
       expr: max(consul_raft_state_diverged{namespace="prod",service="consul-server"}) > 0
       for: 1m
@@ -544,7 +544,7 @@ spec:
         cluster: consul
       annotations:
         summary: The states of the servers differ. The log of the leader names the server to replace.
-        runbook: docs/operations/alerts.md#consulstatediverged
+        runbook: docs/operations/runbook.md#servers-have-different-data
     - alert: ConsulDiskFull
       expr: consul_raft_storage_full{namespace="prod",service="consul-server"} == 1
       for: 1m
@@ -553,7 +553,7 @@ spec:
         cluster: consul
       annotations:
         summary: The disk of a server is full, so it accepts no writes.
-        runbook: docs/operations/alerts.md#consuldiskfull
+        runbook: docs/operations/runbook.md#a-disk-is-full
     - alert: ConsulStorageDamaged
       expr: consul_raft_storage_damaged{namespace="prod",service="consul-server"} > 0 unless consul_raft_storage_damaged{namespace="prod",service="consul-server"} == consul_raft_storage_damaged{namespace="prod",service="consul-server"} offset 1h
       labels:
@@ -561,7 +561,7 @@ spec:
         cluster: consul
       annotations:
         summary: A server found damaged files in the last hour.
-        runbook: docs/operations/alerts.md#consulstoragedamaged
+        runbook: docs/operations/runbook.md#a-server-reports-damaged-files
     - alert: ConsulStateQuota
       expr: max(consul_state_bytes{namespace="prod",service="consul-server"} / consul_state_quota_bytes{namespace="prod",service="consul-server"}) > 0.8
       for: 1m
@@ -570,7 +570,7 @@ spec:
         cluster: consul
       annotations:
         summary: The data uses more than 80% of its quota. At the quota, writes that add data fail.
-        runbook: docs/operations/alerts.md#consulstatequota
+        runbook: docs/operations/runbook.md#the-data-nears-its-quota
 # must not exist: networking.k8s.io/v1 NetworkPolicy consul
 # must not exist: v1 Service consul-peering
 # must not exist: networking.k8s.io/v1 NetworkPolicy consul-peering

@@ -1,5 +1,5 @@
 //! Checks links between documents: the file and the heading must exist, and the index must list
-//! each page.
+//! each page. Pages that code names must exist too, and each alert must link to the runbook.
 
 use std::path::Path;
 
@@ -9,6 +9,8 @@ use super::violation::Violation;
 use crate::tools;
 
 const INDEX: &str = "docs/README.md";
+const ALERTS: &str = "packaging/prometheus/alerts.yaml";
+const RUNBOOK: &str = "docs/operations/runbook.md";
 
 pub(super) fn check() -> Result<Vec<Violation>> {
     let root = tools::root();
@@ -25,7 +27,33 @@ pub(super) fn check() -> Result<Vec<Violation>> {
             violations.push(format!("{INDEX} does not list {document}"));
         }
     }
+    for extension in ["rs", "yaml", "yml", "hcl"] {
+        for source in &tools::source_files(extension)? {
+            let text = std::fs::read_to_string(root.join(source))?;
+            for page in named_pages(&text).filter(|page| !exists(&root.join("README.md"), page)) {
+                violations.push(format!("{source} names {page}, which does not exist"));
+            }
+        }
+    }
+    let rules = std::fs::read_to_string(root.join(ALERTS))?;
+    for alert in alerts_without_runbook(&rules) {
+        violations.push(format!("{ALERTS}: {alert} does not link to a section of {RUNBOOK}"));
+    }
     Ok(violations)
+}
+
+/// Returns the paths of pages in a source file that start at the root, with their anchors.
+fn named_pages(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|letter: char| !letter.is_alphanumeric() && !"/.#-_".contains(letter))
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|word| word.starts_with("docs/") && word.contains(".md"))
+}
+
+/// Returns the names of the alerts that link to no section of the runbook.
+fn alerts_without_runbook(rules: &str) -> impl Iterator<Item = &str> {
+    let annotation = format!("runbook: {RUNBOOK}#");
+    let alerts = rules.split("- alert: ").skip(1);
+    alerts.filter(move |rule| !rule.contains(&annotation)).filter_map(|rule| rule.lines().next())
 }
 
 /// Returns the lines outside of code blocks.
@@ -59,6 +87,17 @@ fn anchor(heading: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pages_in_code_and_alerts_without_a_section_are_found() {
+        let rules = format!(
+            "# See {INDEX}. Not https://example.com/{INDEX}\n\
+             - alert: A\n  runbook: {RUNBOOK}#a-b\n- alert: B\n  runbook: {RUNBOOK}\n- alert: C\n"
+        );
+        let section = format!("{RUNBOOK}#a-b");
+        assert_eq!(named_pages(&rules).collect::<Vec<_>>(), [INDEX, section.as_str(), RUNBOOK]);
+        assert_eq!(alerts_without_runbook(&rules).collect::<Vec<_>>(), ["B", "C"]);
+    }
 
     #[test]
     fn missing_files_and_headings_are_found() {
