@@ -486,6 +486,8 @@ fn a_client_that_closes_its_sending_side_gets_the_response() {
         ("PUT /v1/kv/a HTTP/1.0\r\nContent-Length: 1\r\n\r\nx", "true"),
         ("PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\ny", "true"),
         ("PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", "true"),
+        ("PUT /v1/kv/a?index=1 HTTP/1.1\r\nHost: x\r\n\r\n", "true"),
+        ("GET /v1/health/service/a?cached&index=0 HTTP/1.1\r\nHost: x\r\n\r\n", "[]"),
         ("DELETE /v1/kv/a HTTP/1.1\r\nHost: x\r\n\r\n", "true"),
         ("GET /v1/kv/large?raw&consistent HTTP/1.1\r\nHost: x\r\n\r\n", large.as_str()),
     ];

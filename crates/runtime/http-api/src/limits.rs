@@ -83,8 +83,10 @@ pub const BODY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Time for requests in progress to finish when the server stops.
 pub const STOP_WAIT: Duration = Duration::from_secs(2);
 /// Time for a request to finish after its client has closed the sending side, which looks the same
-/// as a disconnect. It exceeds the default wait for a leader. Blocking queries end at once.
+/// as a disconnect. It exceeds the default wait for a leader.
 pub const HALF_CLOSED_WAIT: Duration = Duration::from_secs(10);
+/// The same for blocking queries and streamed responses, which clients often abandon.
+pub const HALF_CLOSED_WATCH_WAIT: Duration = Duration::from_secs(1);
 /// Time to keep reading from a connection after the last response, so that the client receives it.
 pub const LINGER_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of bytes discarded during that time.

@@ -4,6 +4,8 @@ use std::error::Error as _;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use budget::{Newcomer, Transit};
@@ -11,6 +13,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use http::header::CONNECTION;
 use http::{HeaderValue, Request};
+use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
@@ -18,10 +21,30 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-use super::raw_target::Escaping;
+use super::raw_target::{Escaping, Progress};
 use super::{NO_MEMORY, Server, close, is_blocking};
-use crate::limits::REFUSAL_WAIT;
+use crate::limits::{HALF_CLOSED_WATCH_WAIT, REFUSAL_WAIT};
 use crate::sockets::Wire;
+
+/// Guard that delays the end of the input until a streamed response is complete.
+struct Streaming(Arc<Progress>);
+
+impl Streaming {
+    fn wrap(body: Body, progress: &Arc<Progress>) -> Body {
+        progress.delay_end(HALF_CLOSED_WATCH_WAIT);
+        let guard = Self(Arc::clone(progress));
+        Body::new(body.map_frame(move |frame| {
+            let _held = &guard;
+            frame
+        }))
+    }
+}
+
+impl Drop for Streaming {
+    fn drop(&mut self) {
+        self.0.delay_end(Duration::ZERO);
+    }
+}
 
 impl Server {
     /// Serves a connection from which `received` was already read.
@@ -52,7 +75,7 @@ impl Server {
         newcomer: Option<&Newcomer>,
     ) -> hyper::Result<()> {
         let memory = Transit::get().heads.open(peer.map(|it| it.ip()));
-        let (stream, progress) = Escaping::new(stream, received, memory, self.waits.half_closed);
+        let (stream, progress) = Escaping::new(stream, received, memory);
         let progress = &progress;
         // Each poll locks the token, so each connection has its own.
         let stop = &self.stop.child_token();
@@ -60,10 +83,13 @@ impl Server {
             self.recognize(&request, newcomer);
             progress.report_body(request.body().size_hint().exact());
             let blocks = is_blocking(&request);
-            progress.set_working(!blocks);
+            progress.delay_end(if blocks { HALF_CLOSED_WATCH_WAIT } else { self.waits.half_closed });
             progress.set_waiting(blocks && request.body().is_end_stream());
             self.handle(request.map(Body::new), peer).map(|mut answer| {
-                progress.set_working(false);
+                progress.delay_end(Duration::ZERO);
+if let Ok(response) = &mut answer && response.body().size_hint().exact().is_none() {
+*response.body_mut() = Streaming::wrap(std::mem::take(response.body_mut()), progress);
+}
                 progress.set_waiting(false);
                 // Only the end of the connection frees its large buffer.
                 let is_last = progress.has_large_head() || stop.is_cancelled();

@@ -38,7 +38,8 @@ pub(super) struct Progress {
     /// Length of the body that follows the last request head.
     body_length: AtomicU64,
     is_waiting: AtomicBool,
-    is_working: AtomicBool,
+    /// Delay of the end of the input, in milliseconds.
+    end_delay: AtomicU64,
     has_large_head: AtomicBool,
 }
 
@@ -61,10 +62,9 @@ impl Progress {
         }
     }
 
-    /// Reports whether a request that is no blocking query is being handled. The end of the input
-    /// is delayed meanwhile, because the library would cancel the request.
-    pub(super) fn set_working(&self, is_working: bool) {
-        self.is_working.store(is_working, Ordering::Relaxed);
+    /// Sets the delay of the end of the input, at which the library cancels the current request.
+    pub(super) fn delay_end(&self, delay: Duration) {
+        self.end_delay.store(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Reports whether a blocking query without a body waits for its response. Later requests are
@@ -169,10 +169,8 @@ pub(super) struct Escaping<S> {
     memory: Charge,
     /// True from a write that had to wait until the next complete flush.
     is_congested: bool,
-    /// Longest delay of the end of the input.
-    end_delay: Duration,
-    /// Timer of that delay, once the input has ended.
-    end_timer: Option<Pin<Box<Sleep>>>,
+    /// Delay of the end of the input with its timer, once the input has ended.
+    end_timer: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
 impl<S> Escaping<S> {
@@ -182,12 +180,11 @@ impl<S> Escaping<S> {
         stream: S,
         received: Bytes,
         memory: Charge,
-        end_delay: Duration,
     ) -> (Self, Arc<Progress>) {
         let shared = Arc::new(Progress {
             body_length: UNKNOWN.into(),
             is_waiting: false.into(),
-            is_working: false.into(),
+            end_delay: 0.into(),
             has_large_head: false.into(),
         });
         let (progress, escape, part) = (Arc::clone(&shared), Bytes::new(), Part::Method);
@@ -201,7 +198,6 @@ impl<S> Escaping<S> {
             head_bytes,
             memory,
             is_congested,
-            end_delay,
             end_timer: None,
         };
         (connection, shared)
@@ -209,11 +205,13 @@ impl<S> Escaping<S> {
 
     /// Completes when the library may learn that the input has ended.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let is_complete = matches!(self.part, Part::Body(0) | Part::Method);
-        if !is_complete || !self.progress.is_working.load(Ordering::Relaxed) {
+        let delay = self.progress.end_delay.load(Ordering::Relaxed);
+        if delay == 0 || !matches!(self.part, Part::HeadEnd | Part::Body(0) | Part::Method) {
             return Poll::Ready(());
         }
-        self.end_timer.get_or_insert_with(|| Box::pin(sleep(self.end_delay))).as_mut().poll(cx)
+        self.end_timer.take_if(|(earlier, _)| *earlier != delay);
+        let start = || (delay, Box::pin(sleep(Duration::from_millis(delay))));
+        self.end_timer.get_or_insert_with(start).1.as_mut().poll(cx)
     }
 
     /// Charges the bytes of a read that has ended in a head.
@@ -277,7 +275,7 @@ impl<S: AsyncRead + Unpin> Escaping<S> {
             let mut chunk = ReadBuf::new(&mut chunk);
             ready!(Pin::new(&mut self.stream).poll_read(cx, &mut chunk))?;
             if chunk.filled().is_empty() {
-                return Poll::Ready(Ok(()));
+                return self.poll_end(cx).map(Ok);
             }
             self.held = [&self.held, chunk.filled()].concat().into();
         }
