@@ -524,7 +524,12 @@ impl Sockets {
         let http_connections =
             ConnectionLimiter::new(config.limits.http_max_conns_per_client as usize);
         let tls_sockets = xds_server::bind(config.xds_tls_addrs())?;
+        let unix_sockets = config.xds.sockets.iter().map(|path| {
+            backend::listen::unix(path, &config.unix_sockets)
+                .with_context(|| format!("cannot listen on {} (addresses.grpc)", path.display()))
+        });
         let xds = xds_server::Listeners {
+            unix_sockets: unix_sockets.collect::<Result<_>>()?,
             sockets: bind_xds(config)?,
             tls_sockets,
             tls: Arc::clone(tls),

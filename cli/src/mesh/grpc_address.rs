@@ -49,7 +49,7 @@ impl GrpcPorts<'_> {
                 (None, Some(port)) => (port, true),
                 (None, None) => {
                     bail!(
-                        "the agent serves no proxies: set ports.grpc = {GRPC_PORT} in its configuration"
+                        "the agent serves no proxies: set ports.grpc = {GRPC_PORT} in its configuration, or pass its Unix socket as -grpc-addr"
                     );
                 }
             };

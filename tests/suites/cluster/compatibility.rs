@@ -599,3 +599,23 @@ fn lists_of_one_in_the_proxy_config_of_a_file_become_their_item() {
         agent.output_of(&["connect", "envoy", "-proxy-id=p", "-bootstrap"]).contains("\"own\"")
     );
 }
+
+#[test]
+fn a_unix_socket_replaces_the_grpc_port() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("grpc.sock");
+    let address = format!("unix://{}", path.display());
+    let hcl = format!(r#"-hcl=addresses {{ grpc = "{address}" }} unix_sockets {{ mode = "0600" }}"#);
+    let agent = Agent::server(&Program::ours(), &["-grpc-port=8502", &hcl]);
+    assert_eq!(agent.get_json("/v1/agent/self")["DebugConfig"]["GRPCAddrs"], json!([address]));
+    assert!(TcpStream::connect(agent.address().port(8502)).is_err());
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    let mut stream = std::os::unix::net::UnixStream::connect(path).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    let mut frame = [0; 9];
+    stream.read_exact(&mut frame).unwrap();
+    assert_eq!(frame[3], 4, "an HTTP/2 server starts with its settings");
+}

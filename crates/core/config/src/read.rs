@@ -213,7 +213,7 @@ impl<'a> Reader<'a> {
         let (ips, sockets) = self.ips_and_sockets(key);
         for path in sockets {
             let text = format!(
-                "{key}: a unix socket serves HTTP alone: use addresses.http, not {:?}",
+                "{key}: only addresses.http and addresses.grpc can be Unix sockets: use an IP address, not {:?}",
                 path.display()
             );
             self.refuse(key, &text);

@@ -1,6 +1,7 @@
 //! The settings for the configuration of Envoy proxies (xDS), read from the merged values.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 
 use crate::network::with_port;
 use crate::read::Reader;
@@ -16,6 +17,8 @@ pub struct Xds {
     pub addrs: Vec<SocketAddr>,
     /// The same with TLS, on a client agent. Servers use those for peered clusters.
     pub tls_addrs: Vec<SocketAddr>,
+    /// Paths of Unix sockets, which have no TLS.
+    pub sockets: Vec<PathBuf>,
     /// The port was configured explicitly, so the agent must not start without it.
     pub is_port_given: bool,
 }
@@ -23,9 +26,12 @@ pub struct Xds {
 pub(crate) fn xds(reader: &mut Reader<'_>, client_addrs: &[IpAddr]) -> Xds {
     let (port, tls_port) = (reader.port(PORT), reader.port(TLS_PORT));
     let tls_port = tls_port.filter(|_| !reader.flag("server"));
-    let addrs = listen_addresses(reader, "addresses.grpc", port, client_addrs);
+    let (ips, mut sockets) = reader.ips_and_sockets("addresses.grpc");
+    let addrs = with_port(if ips.is_empty() && sockets.is_empty() { client_addrs } else { &ips }, port);
+    // As in Consul, the port also enables the sockets.
+    if port.is_none() { sockets.clear(); }
     let tls_addrs = listen_addresses(reader, TLS_ADDRESSES, tls_port, client_addrs);
-    Xds { addrs, tls_addrs, is_port_given: reader.is_given(PORT) }
+    Xds { addrs, tls_addrs, sockets, is_port_given: reader.is_given(PORT) }
 }
 
 /// Returns the addresses for a port: those of the setting, or `client_addrs`.

@@ -6,8 +6,12 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use config::UnixSockets;
 use nix::sys::resource::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
 
@@ -131,11 +135,80 @@ pub fn tcp(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
+/// File of a Unix socket, removed when dropped.
+#[derive(Debug)]
+pub struct SocketFile(PathBuf);
+
+impl Drop for SocketFile {
+    fn drop(&mut self) {
+        // Ignore errors: the file may have been removed already, and the next start replaces it.
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// Listens on a non-blocking Unix socket, and replaces one left by an earlier process.
+///
+/// # Errors
+/// Fails if the path cannot be bound, or its owner or permissions cannot be set.
+pub fn unix(path: &Path, permissions: &UnixSockets) -> io::Result<(UnixListener, SocketFile)> {
+        if UnixStream::connect(path).is_ok() {
+            return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens there"));
+        }
+        match std::fs::symlink_metadata(path) {
+            Ok(found) if !std::os::unix::fs::FileTypeExt::is_socket(&found.file_type()) => {
+                return Err(io::Error::new(
+                    io::ErrorKind::AlreadyExists,
+                    "there is a file that is no socket",
+                ));
+            }
+            Ok(_) => std::fs::remove_file(path)?,
+            Err(_) => {}
+        }
+        let listener = UnixListener::bind(path)?;
+        let file = SocketFile(path.to_owned());
+        let user = number(&permissions.user, "/etc/passwd")?;
+        let group = number(&permissions.group, "/etc/group")?;
+        if user.is_some() || group.is_some() {
+            chown(path, user, group)?;
+        }
+        if let Some(mode) = permissions.mode {
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
+        }
+listener.set_nonblocking(true)?;
+Ok((listener, file))
+}
+
+/// Returns the ID of a user or group, given as a number or as a name in the system's list.
+fn number(name: &str, list: &str) -> io::Result<Option<u32>> {
+    if name.is_empty() {
+        return Ok(None);
+    }
+    if let Ok(number) = name.parse() {
+        return Ok(Some(number));
+    }
+    let text = std::fs::read_to_string(list)?;
+    let found = text.lines().find_map(|line| {
+        let mut fields = line.split(':');
+        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
+    });
+    found.map(Some).ok_or_else(|| {
+        io::Error::new(io::ErrorKind::NotFound, format!("{name:?} is not in {list}"))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use parking_lot::Mutex;
 
     use super::*;
+
+    #[test]
+    fn owners_are_numbers_or_names() {
+        assert_eq!(number("", "/etc/passwd").expect("nothing asked"), None);
+        assert_eq!(number("12", "/etc/passwd").expect("a number"), Some(12));
+        assert_eq!(number("root", "/etc/passwd").expect("everywhere"), Some(0));
+        number("nobody of this name", "/etc/passwd").expect_err("not there");
+    }
 
     #[test]
     fn clients_are_refused_before_agents_and_both_before_the_limit() {

@@ -2,11 +2,10 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use backend::listen::{self, Callers};
+use backend::listen::{self, Callers, SocketFile};
 use config::UnixSockets;
 use rpc::tls::AgentTls;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -48,17 +47,6 @@ pub enum Listener {
     Unix(std::os::unix::net::UnixListener, SocketFile),
 }
 
-/// File of a Unix socket, removed when dropped.
-#[derive(Debug)]
-pub struct SocketFile(PathBuf);
-
-impl Drop for SocketFile {
-    fn drop(&mut self) {
-        // Ignore errors: the file may have been removed already, and the next start replaces it.
-        let _ = std::fs::remove_file(&self.0);
-    }
-}
-
 /// Opens the TCP sockets. With port 0 the system chooses a port.
 ///
 /// # Errors
@@ -80,54 +68,11 @@ pub fn bind(
 /// If a path cannot be bound, or its owner or permissions cannot be set.
 pub fn bind_unix(
     paths: &[PathBuf],
-    render_options: &UnixSockets,
+    permissions: &UnixSockets,
 ) -> Result<Vec<Listener>, BindError> {
-    let open = |path: &Path| -> io::Result<Listener> {
-        if std::os::unix::net::UnixStream::connect(path).is_ok() {
-            return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens there"));
-        }
-        match std::fs::symlink_metadata(path) {
-            Ok(found) if !std::os::unix::fs::FileTypeExt::is_socket(&found.file_type()) => {
-                return Err(io::Error::new(
-                    io::ErrorKind::AlreadyExists,
-                    "there is a file that is no socket",
-                ));
-            }
-            Ok(_) => std::fs::remove_file(path)?,
-            Err(_) => {}
-        }
-        let listener = std::os::unix::net::UnixListener::bind(path)?;
-        let file = SocketFile(path.to_owned());
-        let user = number(&render_options.user, "/etc/passwd")?;
-        let group = number(&render_options.group, "/etc/group")?;
-        if user.is_some() || group.is_some() {
-            chown(path, user, group)?;
-        }
-        if let Some(mode) = render_options.mode {
-            std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
-        }
-        Ok(Listener::Unix(listener, file))
-    };
+    let open = |path: &Path| listen::unix(path, permissions).map(|(socket, file)| Listener::Unix(socket, file));
     let failed = |path: &PathBuf, reason| BindError::Path { path: path.clone(), reason };
     paths.iter().map(|path| open(path).map_err(|reason| failed(path, reason))).collect()
-}
-
-/// Returns the ID of a user or group, given as a number or as a name in the system's list.
-fn number(name: &str, list: &str) -> io::Result<Option<u32>> {
-    if name.is_empty() {
-        return Ok(None);
-    }
-    if let Ok(number) = name.parse() {
-        return Ok(Some(number));
-    }
-    let text = std::fs::read_to_string(list)?;
-    let found = text.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
-    });
-    found.map(Some).ok_or_else(|| {
-        io::Error::new(io::ErrorKind::NotFound, format!("{name:?} is not in {list}"))
-    })
 }
 
 impl Listener {
@@ -186,6 +131,8 @@ impl OpenListener {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     #[test]
@@ -204,28 +151,21 @@ mod tests {
     fn a_socket_replaces_a_dead_one_and_leaves_everything_else_alone() {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let path = dir.path().join("http.sock");
-        let render_options = UnixSockets { mode: Some(0o640), ..UnixSockets::default() };
+        let permissions = UnixSockets { mode: Some(0o640), ..UnixSockets::default() };
         drop(
             std::os::unix::net::UnixListener::bind(&path).expect("a socket nobody serves any more"),
         );
-        let open = bind_unix(std::slice::from_ref(&path), &render_options)
+        let open = bind_unix(std::slice::from_ref(&path), &permissions)
             .expect("the dead one is replaced");
         assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o640);
         let error =
-            bind_unix(std::slice::from_ref(&path), &render_options).expect_err("somebody listens");
+            bind_unix(std::slice::from_ref(&path), &permissions).expect_err("somebody listens");
         assert!(error.to_string().contains("another process listens there"), "{error}");
         drop(open);
         assert!(!path.exists(), "removed at the end");
         std::fs::write(&path, "precious").expect("written");
-        bind_unix(std::slice::from_ref(&path), &render_options).expect_err("a file is in the way");
+        bind_unix(std::slice::from_ref(&path), &permissions).expect_err("a file is in the way");
         assert_eq!(std::fs::read_to_string(&path).expect("still there"), "precious");
     }
 
-    #[test]
-    fn owners_are_numbers_or_names() {
-        assert_eq!(number("", "/etc/passwd").expect("nothing asked"), None);
-        assert_eq!(number("12", "/etc/passwd").expect("a number"), Some(12));
-        assert_eq!(number("root", "/etc/passwd").expect("everywhere"), Some(0));
-        number("nobody of this name", "/etc/passwd").expect_err("not there");
-    }
 }

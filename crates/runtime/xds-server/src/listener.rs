@@ -2,12 +2,13 @@
 //! no request is read.
 
 use std::io;
-use std::net::{IpAddr, TcpListener as StdListener};
+use std::net::{IpAddr, Ipv4Addr, TcpListener as StdListener};
+use std::os::unix::net::UnixListener as StdUnixListener;
 use std::sync::Arc;
 
 use acl::{Level, Resource};
 use backend::authentication::account;
-use backend::listen::Callers;
+use backend::listen::{Callers, SocketFile};
 use budget::{Newcomer, Newcomers, Share, Transit};
 use bytes::Bytes;
 use h2::server::SendResponse;
@@ -15,7 +16,7 @@ use http::{HeaderMap, Request};
 use model::Token;
 use rpc::tls::AgentTls;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -41,6 +42,8 @@ const STATE_OF_THE_WORLD: &str =
 pub struct Listeners<S> {
     /// Sockets without TLS.
     pub sockets: Vec<StdListener>,
+    /// Unix sockets, without TLS.
+    pub unix_sockets: Vec<(StdUnixListener, SocketFile)>,
     /// Sockets with TLS.
     pub tls_sockets: Vec<StdListener>,
     /// Certificates for `tls_sockets`.
@@ -71,7 +74,7 @@ pub async fn serve<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let Listeners { sockets, tls_sockets, tls, mut accepted } = listeners;
+    let Listeners { sockets, unix_sockets, tls_sockets, tls, mut accepted } = listeners;
     let (connections, streams) = (Semaphore::new(CONNECTIONS_MAX), Semaphore::new(STREAMS_MAX));
     let port = Arc::new(Port {
         shared,
@@ -84,6 +87,10 @@ where
     for (socket, tls) in sockets.into_iter().map(|socket| (socket, None)).chain(tls_sockets) {
         tokio::spawn(accept(TcpListener::from_std(socket)?, tls, Arc::clone(&port)));
     }
+    let (unix_sockets, _files): (Vec<_>, Vec<_>) = unix_sockets.into_iter().unzip();
+    for socket in unix_sockets {
+        tokio::spawn(accept_unix(UnixListener::from_std(socket)?, Arc::clone(&port)));
+    }
     while let Some(Some((stream, address))) = port.stop.run_until_cancelled(accepted.recv()).await {
         spawn_connection(
             guarded(stream, address),
@@ -93,6 +100,15 @@ where
     }
     port.stop.cancelled().await;
     Ok(())
+}
+
+/// Accepts the clients of a Unix socket, which share the limits of the loopback address.
+async fn accept_unix(socket: UnixListener, port: Arc<Port>) {
+    let next = || Callers::Clients.accept("gRPC", || socket.accept());
+    let client = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    while let Some((stream, _)) = port.stop.run_until_cancelled(next()).await {
+        spawn_connection(guarded(stream, client), port.newcomers.admit(client), Arc::clone(&port));
+    }
 }
 
 async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>) {

@@ -311,7 +311,8 @@ fn dns_addrs(config: &Config) -> Value {
 }
 
 fn grpc_addrs(config: &Config) -> Value {
-    config.xds.addrs.iter().map(|address| Value::from(format!("tcp://{address}"))).collect()
+    let sockets = config.xds.sockets.iter().map(|path| format!("unix://{}", path.display()));
+    config.xds.addrs.iter().map(|address| format!("tcp://{address}")).chain(sockets).collect()
 }
 
 fn http_addrs(config: &Config) -> Value {
