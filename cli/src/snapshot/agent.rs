@@ -3,13 +3,14 @@
 //! Any number may run; a lock lets one work at a time, and another takes over when that one stops,
 //! fails to save, or its session ends.
 
-use std::time::{Duration, SystemTime};
+use std::cell::Cell;
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result};
 use client::{Client, Contender, LockOptions, QueryOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::health::{Health, LastSave};
 use super::settings::{FLAGS, Plan, plan, with_files};
@@ -64,6 +65,10 @@ fn run(parsed: &Parsed) -> Outcome {
             let Some(next) = worker.work_until(successor).await else {
                 return Ok(Report::line("Stopped"));
             };
+            if next.plan.store.destination() == worker.plan.store.destination() {
+                next.saved_at.set(worker.saved_at.get());
+                next.last.send_replace(*worker.last.borrow());
+            }
             worker = next;
             log_line("Configuration reloaded");
         }
@@ -76,6 +81,9 @@ struct Worker {
     client: Client,
     options: QueryOptions,
     last: watch::Sender<LastSave>,
+    /// Start of the last snapshot, unless it has failed. The next one is due an interval later, also
+    /// after a reload or a lost lock, because additional snapshots would replace retained ones.
+    saved_at: Cell<Option<Instant>>,
 }
 
 impl Worker {
@@ -90,6 +98,7 @@ impl Worker {
             client: agent(&parsed)?,
             options: query_options(&parsed),
             last: watch::Sender::new(LastSave::None),
+saved_at: Cell::new(None),
         })
     }
 
@@ -182,17 +191,22 @@ impl Worker {
     }
 
     async fn save_until_failure(&self) {
-        let mut ticks = interval(self.plan.interval);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let error = loop {
-            ticks.tick().await;
+            if let Some(saved_at) = self.saved_at.get() {
+                self.last.send_replace(LastSave::Succeeded);
+                let pause = self.plan.interval.saturating_sub(saved_at.elapsed());
+                log_line(&format!("Next snapshot in {}s", pause.as_secs()));
+                sleep(pause).await;
+            }
+            let started_at = Instant::now();
             match timeout(self.plan.interval.max(SAVE_TIMEOUT), self.save()).await {
                 Ok(Ok(text)) => log_line(&text),
                 Ok(Err(error)) => break error_text(&error),
                 Err(_) => break "timed out".to_owned(),
             }
-            self.last.send_replace(LastSave::Succeeded);
+            self.saved_at.set(Some(started_at));
         };
+self.saved_at.set(None);
         log_line(&format!("Snapshot failed: {error}"));
         self.last.send_replace(LastSave::Failed);
     }

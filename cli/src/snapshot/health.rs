@@ -37,10 +37,7 @@ pub(super) struct Health<'a> {
 impl<'a> Health<'a> {
     /// Derives the ID from the host and the destination, so that it is the same after a restart.
     pub(super) fn new(client: &'a Client, store: &Store) -> Self {
-        let destination = match store {
-            Store::Folder(dir) => dir.display().to_string(),
-            Store::Bucket(..) => store.location(""),
-        };
+        let destination = store.destination();
         let host = crate::sources::host().name;
         let digest = model::hex(model::digest::sha256(format!("{host} {destination}")));
         Self { client, id: format!("{SERVICE}-{digest:.12}") }

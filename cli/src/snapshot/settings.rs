@@ -205,10 +205,12 @@ impl FileSettings {
         let node = Node::from(&document);
         let root = Decoder::new(&node, &lenient::refuse);
         for block in root.entries()? {
-            if !same_name(block.name(), "snapshot_agent") {
-                bail!("unknown key {}: the settings must be in snapshot_agent", block.path());
+            if same_name(block.name(), "snapshot_agent") {
+                self.add_block("", &block)?;
+            } else {
+                // The agent can share the files.
+                self.warnings.push(format!("Ignoring {}, which is not in snapshot_agent", block.path()));
             }
-            self.add_block("", &block)?;
         }
         Ok(())
     }
@@ -226,6 +228,10 @@ impl FileSettings {
                 self.flags.push((flag.name, value));
             } else if ["snapshot", "local_storage", "aws_storage"].iter().any(is_key) {
                 self.add_block(&format!("{key}."), &field)?;
+            } else if is_key(&"aws_storage.s3_force_path_style") {
+                if field.decode::<bool>()? {
+                    self.flags.push((STYLE.name, "path".to_owned()));
+                }
             } else if is_key(&"backup_destinations") {
                 self.add_block("", &field)?;
             } else if KEYS_WITHOUT_EFFECT.iter().any(is_key) {

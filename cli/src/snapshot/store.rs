@@ -68,6 +68,14 @@ impl Store {
         Ok(Receipt { name, index, size, sum, removed })
     }
 
+    /// Returns the directory, or the bucket with its prefix.
+    pub fn destination(&self) -> String {
+        match self {
+            Self::Folder(dir) => dir.display().to_string(),
+            Self::Bucket(..) => self.location(""),
+        }
+    }
+
     /// Returns the name of a snapshot with its bucket, for messages.
     pub fn location(&self, name: &str) -> String {
         match self {

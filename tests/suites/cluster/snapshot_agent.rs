@@ -123,9 +123,11 @@ fn it_reads_a_directory_of_consuls_files_again_on_sighup() {
         |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("a file");
     let common = serde_json::json!({"snapshot_agent": {
         "http_addr": server.address().port(8500).to_string(), "token": "root", "ca_file": "",
+        "aws_storage": {"s3_force_path_style": true},
         "log": {"level": "INFO"}, "snapshot": {"retain": 3, "stale": false, "max_failures": 3},
     }});
     write("a.json", &common.to_string());
+    write("agent.hcl", "server = true");
     let store_in = |name: &str| {
         let path = dir.path().join(name);
         std::fs::create_dir(&path).expect("a folder");
@@ -142,7 +144,16 @@ fn it_reads_a_directory_of_consuls_files_again_on_sighup() {
     command.stdout(std::fs::File::create(&log).expect("a file"));
     let running = Running(command.spawn().expect("it runs"));
     let pid = nix::unistd::Pid::from_raw(running.0.id().try_into().expect("a process ID"));
-    until_saved(&first);
+    let until_idle = |count: usize| {
+        eventually("the wait for the next snapshot", TIMEOUT, || {
+            let text = std::fs::read_to_string(&log).expect("a log");
+            (text.matches("Next snapshot in").count() >= count).then_some(()).ok_or(text)
+        });
+    };
+    until_idle(1);
+    kill(pid, Signal::SIGHUP).expect("it runs");
+    until_idle(2);
+    assert_eq!(snapshots(&first).len(), 1, "a reload keeps the schedule");
 
     write("b.hcl", "snapshot_agent { aws_storage { s3_enable_kms = true } }");
     kill(pid, Signal::SIGHUP).expect("it runs");
