@@ -34,7 +34,7 @@ const PORT_ANNOTATION: &str = "consul.hashicorp.com/auto-join-port";
 /// Selection of the pods to join.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KubernetesPods {
-    /// Namespace of the pods; empty for all.
+    /// Namespace of the pods; empty for `default`.
     pub namespace: String,
     /// Label selector in the syntax of Kubernetes.
     pub label_selector: String,
@@ -46,15 +46,18 @@ pub(super) struct KubernetesPods {
     pub kubeconfig: String,
 }
 
-impl From<Provider> for KubernetesPods {
-    fn from(provider: Provider) -> Self {
+impl KubernetesPods {
+    /// Reads the arguments. The kubeconfig defaults to `.kube/config` in `home`, if that exists.
+    pub(super) fn new(provider: &Provider, home: Option<String>) -> Self {
+        let default = home.map(|home| format!("{home}/.kube/config"));
+        let default = default.filter(|path| provider.get("kubeconfig").is_empty() && Path::new(path).exists());
         let get = |argument| provider.get(argument).to_owned();
         Self {
             namespace: get("namespace"),
             label_selector: get("label_selector"),
             field_selector: get("field_selector"),
             host_network: config::parse_bool(provider.get("host_network")).unwrap_or_default(),
-            kubeconfig: get("kubeconfig"),
+            kubeconfig: default.unwrap_or_else(|| get("kubeconfig")),
         }
     }
 }
@@ -257,11 +260,8 @@ pub(super) async fn addresses(pods: &KubernetesPods) -> Result<Vec<String>, Kube
 }
 
 fn path(pods: &KubernetesPods, more: &str) -> String {
-    let dir = match pods.namespace.as_str() {
-        "" => "/api/v1/pods".to_owned(),
-        namespace => format!("/api/v1/namespaces/{}/pods", encoded(namespace)),
-    };
-    let mut path = format!("{dir}?limit={PAGE}");
+    let namespace = if pods.namespace.is_empty() { "default" } else { &pods.namespace };
+    let mut path = format!("/api/v1/namespaces/{}/pods?limit={PAGE}", encoded(namespace));
     for (key, value) in [
         ("labelSelector", pods.label_selector.as_str()),
         ("fieldSelector", &pods.field_selector),
@@ -327,6 +327,7 @@ fn of_file(path: &Path) -> Result<Api, KubernetesError> {
     let context = entry(file.contexts, "context", file.current_context).map_err(wrong)?;
     let cluster = entry(file.clusters, "cluster", context.cluster).map_err(wrong)?;
     let user = entry(file.users, "user", context.user).map_err(wrong)?;
+    let dir = path.parent().unwrap_or(Path::new("."));
     // The value is either inline (`...-data`) or the path of a file.
     let bytes = |name, data: Option<String>, file: Option<String>| {
         if let Some(data) = data {
@@ -334,12 +335,11 @@ fn of_file(path: &Path) -> Result<Api, KubernetesError> {
                 .map(Some)
                 .map_err(|_| wrong(KubeconfigError::Base64(name)));
         }
-        let dir = path.parent().unwrap_or(Path::new("."));
         file.map(|file| read(&dir.join(file))).transpose()
     };
     let token = match (user.token, user.token_file) {
         (Some(token), _) => token,
-        (None, Some(file)) => String::from_utf8_lossy(&read(&file)?).trim().to_owned(),
+        (None, Some(file)) => String::from_utf8_lossy(&read(&dir.join(file))?).trim().to_owned(),
         _ => String::new(),
     };
     let certificate =

@@ -107,7 +107,7 @@ async fn hosts_are_joined_where_pods_use_their_network() {
         outcome(KubernetesPods { host_network: true, ..Default::default() }, vec![(200, list)])
             .await;
     assert_eq!(found.unwrap(), ["192.168.0.1:9401"]);
-    assert!(asked[0].starts_with("GET /api/v1/pods?limit=500 HTTP/1.1"), "{}", asked[0]);
+    assert!(asked[0].starts_with("GET /api/v1/namespaces/default/pods?limit=500 HTTP/1.1"), "{}", asked[0]);
 }
 
 #[tokio::test]
@@ -134,4 +134,17 @@ fn a_kubeconfig_can_be_yaml() {
     std::fs::write(file.path(), "users: secret").unwrap();
     let error = of_file(file.path()).err().unwrap().to_string();
     assert!(error.contains("it is invalid") && !error.contains("secret"), "{error}");
+}
+
+#[test]
+fn the_kubeconfig_of_the_user_is_the_default() {
+    let home = tempfile::tempdir().unwrap();
+    let chosen = |entry: &str| {
+        KubernetesPods::new(&Provider::parse(entry).unwrap(), Some(home.path().display().to_string())).kubeconfig
+    };
+    assert_eq!(chosen("provider=k8s"), "");
+    std::fs::create_dir(home.path().join(".kube")).unwrap();
+    std::fs::write(home.path().join(".kube/config"), "").unwrap();
+    assert!(chosen("provider=k8s").ends_with("/.kube/config"));
+    assert_eq!(chosen("provider=k8s kubeconfig=other"), "other");
 }
