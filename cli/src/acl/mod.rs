@@ -300,6 +300,15 @@ async fn id_of(client: &Client, parsed: &Parsed, kind: ObjectKind) -> Result<Str
     }
 }
 
+/// Replaces the ID prefixes in links with full IDs.
+async fn expand_links(client: &Client, parsed: &Parsed, kind: ObjectKind, links: &mut [AclLink]) -> Result<()> {
+    for link in links.iter_mut().filter(|link| !link.id.is_empty()) {
+        let found = full_id(client, parsed, kind, &link.id).await;
+        link.id = found.with_context(|| format!("Error resolving {} ID {}", kind.noun, link.id))?;
+    }
+    Ok(())
+}
+
 /// Links by the flags of ids and names.
 fn links(parsed: &Parsed, ids: Flag, names: Flag) -> Vec<AclLink> {
     let link = |id: &str, name: &str| AclLink { id: id.to_owned(), name: name.to_owned() };

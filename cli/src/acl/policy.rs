@@ -13,7 +13,7 @@ use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
 
-const KIND: ObjectKind = ObjectKind { list: "policies", noun: "policy" };
+pub(super) const KIND: ObjectKind = ObjectKind { list: "policies", noun: "policy" };
 const RULES: Flag =
     Flag::new("rules", ValueKind::Text("string"), "Rules as text, @FILE, or - for stdin.");
 const FROM_TOKEN: Flag = Flag::new(

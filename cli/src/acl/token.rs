@@ -6,7 +6,7 @@ use model::{AclToken, List, Token};
 
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NODE_IDENTITY, ObjectKind, POLICY_ID, POLICY_NAME,
-    SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expanded, full_id, group,
+    SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expand_links, policy, role, expanded, full_id, group,
     join, links, node_identities, put, render, report, same_link, service_identities, set, show,
     templated_policies,
 };
@@ -178,6 +178,8 @@ fn create(parsed: &Parsed) -> Outcome {
         body.set_extra("ExpirationTTL", ttl);
     }
     with_agent(parsed, async |client| {
+expand_links(&client, parsed, policy::KIND, &mut body.policies).await?;
+expand_links(&client, parsed, role::KIND, &mut body.roles).await?;
         put(&client, parsed, &["token"], &body, "Failed to create new token", show::token).await
     })
 }
@@ -234,6 +236,8 @@ fn update(parsed: &Parsed) -> Outcome {
             merges(MERGE_TEMPLATED_POLICIES),
             PartialEq::eq,
         );
+expand_links(&client, parsed, policy::KIND, &mut body.policies).await?;
+expand_links(&client, parsed, role::KIND, &mut body.roles).await?;
         put(
             &client,
             parsed,

@@ -619,3 +619,17 @@ fn a_unix_socket_replaces_the_grpc_port() {
     stream.read_exact(&mut frame).unwrap();
     assert_eq!(frame[3], 4, "an HTTP/2 server starts with its settings");
 }
+
+#[test]
+fn links_to_policies_and_roles_accept_prefixes_and_built_in_names() {
+    let agent = server_with_acls();
+    agent.output_of(&["acl", "role", "create", "-name=admin", "-policy-id=global-management"]);
+    let role = agent.get_json("/v1/acl/role/name/admin");
+    assert_eq!(role["Policies"][0]["ID"], model::MANAGEMENT_POLICY_ID);
+    let id = role["ID"].as_str().unwrap();
+    assert!(agent.output_of(&["acl", "token", "create", "-role-id", &id[..8]]).contains(id));
+    let update = ["acl", "token", "update", "-id=anonymous", "-append-role-id", &id[..8]];
+    for _ in 0..2 {
+        assert_eq!(agent.output_of(&update).matches(id).count(), 1);
+    }
+}
