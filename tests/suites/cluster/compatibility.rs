@@ -509,7 +509,8 @@ fn a_query_for_something_missing_waits_until_it_exists() {
     let create = |name: &str| {
         agent.put(&format!("/v1/kv/{name}"), "");
         let service = json!({"Service": name, "Port": 1, "Connect": {"Native": true}});
-        let registration = json!({"Node": name, "Address": "10.0.0.1", "Service": service});
+        let check = json!({"Name": "c", "ServiceID": name});
+let registration = json!({"Node": name, "Address": "10.0.0.1", "Service": service, "Check": check});
         agent.put("/v1/catalog/register", &registration.to_string());
     };
     let write_unrelated = |name: &str| {
@@ -517,7 +518,7 @@ fn a_query_for_something_missing_waits_until_it_exists() {
         agent.put("/v1/catalog/deregister", &json!({"Node": name}).to_string());
     };
     write_unrelated("other");
-    let paths = ["kv/web?", "kv/web?recurse&", "health/service/web?", "health/connect/web?"];
+    let paths = ["kv/web?", "kv/web?recurse&", "health/service/web?", "health/connect/web?", "health/checks/web?", "health/node/web?"];
     let queries = paths.map(|path| {
         let index = agent.request("GET", &format!("/v1/{path}"), b"").unwrap().index();
         let (address, path) = (agent.address().port(8500), format!("/v1/{path}index={index}"));
@@ -527,7 +528,7 @@ fn a_query_for_something_missing_waits_until_it_exists() {
         let gauges = agent.get_json("/v1/agent/metrics")["Gauges"].take();
         let has_all = |it: &Value| {
             it["Name"].as_str().unwrap().ends_with("queries_blocking")
-                && it["Value"].as_f64() >= Some(4.0)
+                && it["Value"].as_f64() >= Some(6.0)
         };
         gauges
             .as_array()

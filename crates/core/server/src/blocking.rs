@@ -138,8 +138,8 @@ where
             let index = view.index_of(source.as_source());
             // A server that lags behind the caller may not have the rows that the caller saw yet.
             let is_absent = view.index() >= min_index
-                && !shows_deletions(&read.query)
-                && view.is_absent_after(source.as_source(), min_index);
+                && view.restore_index() <= min_index
+                && has_no_rows(&view, &read.query, source.as_source());
             // The first view proves nothing: the caller may not know of a deletion yet.
             let stays_absent = std::mem::replace(&mut was_absent, is_absent) && is_absent;
             // The index decreases if a node or the last gateway of a kind is deleted.
@@ -165,12 +165,15 @@ where
     }
 }
 
-/// Returns whether a key that is created and deleted again can change the result.
-fn shows_deletions(query: &Query) -> bool {
-    matches!(
-        query,
-        Query::KvHistory { .. } | Query::KvAt { .. } | Query::KvSince { .. } | Query::Changes(_)
-    )
+/// Returns true if the subject of a query is known to be missing.
+fn has_no_rows(view: &View, query: &Query, source: Source<'_>) -> bool {
+    match query {
+        // A row that is created and deleted again changes these results.
+        Query::KvHistory { .. } | Query::KvAt { .. } | Query::KvSince { .. } | Query::Changes(_) => false,
+        Query::ServiceChecks { service, .. } => view.checks_of(service).next().is_none(),
+        Query::NodeChecks { node } => view.checks_on(node).next().is_none(),
+        _ => view.is_absent(source),
+    }
 }
 
 /// Executes a query on the published view without waiting for an index. The caller must ensure that

@@ -174,11 +174,12 @@ impl View {
         }
     }
 
-    /// Returns whether this key, prefix or service has no rows, and no restore followed `index`.
-    /// Its index then also grows with unrelated writes. Returns false for other sources.
+    /// Returns whether this key, prefix, service or session has no rows. Its index then also grows
+    /// with unrelated writes. Returns false for other sources.
     #[must_use]
-    pub fn is_absent_after(&self, source: Source<'_>, index: u64) -> bool {
-        let is_absent = match source {
+    pub fn is_absent(&self, source: Source<'_>) -> bool {
+        match source {
+            Source::Session(id) => self.session(id).is_none(),
             Source::Key(key) => self.tables.kv.get(key).is_none(),
             Source::Prefix(prefix) => self.tables.kv.max_stamp(prefix) == 0,
             Source::Service(name) => self.instances_of(name).next().is_none(),
@@ -187,8 +188,7 @@ impl View {
                     && self.gateways_to(EntryKind::TerminatingGateway, name).is_empty()
             }
             _ => false,
-        };
-        is_absent && self.tables.restored.index <= index
+        }
     }
 
     /// Returns the index of a name or, if it does not exist, the extinction index.
