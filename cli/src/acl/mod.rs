@@ -301,7 +301,12 @@ async fn id_of(client: &Client, parsed: &Parsed, kind: ObjectKind) -> Result<Str
 }
 
 /// Replaces the ID prefixes in links with full IDs.
-async fn expand_links(client: &Client, parsed: &Parsed, kind: ObjectKind, links: &mut [AclLink]) -> Result<()> {
+async fn expand_links(
+    client: &Client,
+    parsed: &Parsed,
+    kind: ObjectKind,
+    links: &mut [AclLink],
+) -> Result<()> {
     for link in links.iter_mut().filter(|link| !link.id.is_empty()) {
         let found = full_id(client, parsed, kind, &link.id).await;
         link.id = found.with_context(|| format!("Error resolving {} ID {}", kind.noun, link.id))?;

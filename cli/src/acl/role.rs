@@ -6,9 +6,9 @@ use model::AclRole;
 
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, NODE_IDENTITY, ObjectKind, POLICY_ID,
-    POLICY_NAME, SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expand_links, policy, group, id_of,
-    join, links, node_identities, put, render, render_list, same_link, service_identities, set,
-    show, templated_policies,
+    POLICY_NAME, SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expand_links,
+    group, id_of, join, links, node_identities, policy, put, render, render_list, same_link,
+    service_identities, set, show, templated_policies,
 };
 use crate::command::{Command, Outcome, Run, Shared, usage_error};
 use crate::connect::{query_options, with_agent};
@@ -55,7 +55,7 @@ fn create(parsed: &Parsed) -> Outcome {
         );
     }
     with_agent(parsed, async |client| {
-expand_links(&client, parsed, policy::KIND, &mut body.policies).await?;
+        expand_links(&client, parsed, policy::KIND, &mut body.policies).await?;
         put(&client, parsed, &["role"], &body, "Failed to create new role", show::role).await
     })
 }
@@ -87,7 +87,7 @@ fn update(parsed: &Parsed) -> Outcome {
         set(&mut body.name, parsed.text(NAME));
         set(&mut body.description, parsed.value(DESCRIPTION));
         add_links(&mut body, parsed)?;
-expand_links(&client, parsed, policy::KIND, &mut body.policies).await?;
+        expand_links(&client, parsed, policy::KIND, &mut body.policies).await?;
         put(
             &client,
             parsed,

@@ -6,9 +6,9 @@ use model::{AclToken, List, Token};
 
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NODE_IDENTITY, ObjectKind, POLICY_ID, POLICY_NAME,
-    SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expand_links, policy, role, expanded, full_id, group,
-    join, links, node_identities, put, render, report, same_link, service_identities, set, show,
-    templated_policies,
+    SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expand_links, expanded,
+    full_id, group, join, links, node_identities, policy, put, render, report, role, same_link,
+    service_identities, set, show, templated_policies,
 };
 use crate::command::{Command, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -178,8 +178,8 @@ fn create(parsed: &Parsed) -> Outcome {
         body.set_extra("ExpirationTTL", ttl);
     }
     with_agent(parsed, async |client| {
-expand_links(&client, parsed, policy::KIND, &mut body.policies).await?;
-expand_links(&client, parsed, role::KIND, &mut body.roles).await?;
+        expand_links(&client, parsed, policy::KIND, &mut body.policies).await?;
+        expand_links(&client, parsed, role::KIND, &mut body.roles).await?;
         put(&client, parsed, &["token"], &body, "Failed to create new token", show::token).await
     })
 }
@@ -236,8 +236,8 @@ fn update(parsed: &Parsed) -> Outcome {
             merges(MERGE_TEMPLATED_POLICIES),
             PartialEq::eq,
         );
-expand_links(&client, parsed, policy::KIND, &mut body.policies).await?;
-expand_links(&client, parsed, role::KIND, &mut body.roles).await?;
+        expand_links(&client, parsed, policy::KIND, &mut body.policies).await?;
+        expand_links(&client, parsed, role::KIND, &mut body.roles).await?;
         put(
             &client,
             parsed,

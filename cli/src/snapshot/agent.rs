@@ -98,7 +98,7 @@ impl Worker {
             client: agent(&parsed)?,
             options: query_options(&parsed),
             last: watch::Sender::new(LastSave::None),
-saved_at: Cell::new(None),
+            saved_at: Cell::new(None),
         })
     }
 
@@ -206,7 +206,7 @@ saved_at: Cell::new(None),
             }
             self.saved_at.set(Some(started_at));
         };
-self.saved_at.set(None);
+        self.saved_at.set(None);
         log_line(&format!("Snapshot failed: {error}"));
         self.last.send_replace(LastSave::Failed);
     }

@@ -209,7 +209,8 @@ impl FileSettings {
                 self.add_block("", &block)?;
             } else {
                 // The agent can share the files.
-                self.warnings.push(format!("Ignoring {}, which is not in snapshot_agent", block.path()));
+                self.warnings
+                    .push(format!("Ignoring {}, which is not in snapshot_agent", block.path()));
             }
         }
         Ok(())

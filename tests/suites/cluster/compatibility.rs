@@ -510,7 +510,8 @@ fn a_query_for_something_missing_waits_until_it_exists() {
         agent.put(&format!("/v1/kv/{name}"), "");
         let service = json!({"Service": name, "Port": 1, "Connect": {"Native": true}});
         let check = json!({"Name": "c", "ServiceID": name});
-let registration = json!({"Node": name, "Address": "10.0.0.1", "Service": service, "Check": check});
+        let registration =
+            json!({"Node": name, "Address": "10.0.0.1", "Service": service, "Check": check});
         agent.put("/v1/catalog/register", &registration.to_string());
     };
     let write_unrelated = |name: &str| {
@@ -518,7 +519,14 @@ let registration = json!({"Node": name, "Address": "10.0.0.1", "Service": servic
         agent.put("/v1/catalog/deregister", &json!({"Node": name}).to_string());
     };
     write_unrelated("other");
-    let paths = ["kv/web?", "kv/web?recurse&", "health/service/web?", "health/connect/web?", "health/checks/web?", "health/node/web?"];
+    let paths = [
+        "kv/web?",
+        "kv/web?recurse&",
+        "health/service/web?",
+        "health/connect/web?",
+        "health/checks/web?",
+        "health/node/web?",
+    ];
     let queries = paths.map(|path| {
         let index = agent.request("GET", &format!("/v1/{path}"), b"").unwrap().index();
         let (address, path) = (agent.address().port(8500), format!("/v1/{path}index={index}"));
@@ -608,7 +616,8 @@ fn a_unix_socket_replaces_the_grpc_port() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("grpc.sock");
     let address = format!("unix://{}", path.display());
-    let hcl = format!(r#"-hcl=addresses {{ grpc = "{address}" }} unix_sockets {{ mode = "0600" }}"#);
+    let hcl =
+        format!(r#"-hcl=addresses {{ grpc = "{address}" }} unix_sockets {{ mode = "0600" }}"#);
     let agent = Agent::server(&Program::ours(), &["-grpc-port=8502", &hcl]);
     assert_eq!(agent.get_json("/v1/agent/self")["DebugConfig"]["GRPCAddrs"], json!([address]));
     assert!(TcpStream::connect(agent.address().port(8502)).is_err());

@@ -53,7 +53,10 @@ async fn find(provider: &Provider, variable: &Variable) -> Result<Vec<String>, D
             "packet" => token_providers::packet(&cloud).await,
             "scaleway" => token_providers::scaleway(&cloud).await,
             "tencentcloud" => signing_providers::tencentcloud(&cloud).await,
-            _ => { let pods = kubernetes::KubernetesPods::new(provider, cloud.variable("HOME")); return Ok(kubernetes::addresses(&pods).await?); }
+            _ => {
+                let pods = kubernetes::KubernetesPods::new(provider, cloud.variable("HOME"));
+                return Ok(kubernetes::addresses(&pods).await?);
+            }
         }
         .and_then(|mut found| {
             // Instances without an address of the wanted kind.

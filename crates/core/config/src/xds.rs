@@ -27,9 +27,12 @@ pub(crate) fn xds(reader: &mut Reader<'_>, client_addrs: &[IpAddr]) -> Xds {
     let (port, tls_port) = (reader.port(PORT), reader.port(TLS_PORT));
     let tls_port = tls_port.filter(|_| !reader.flag("server"));
     let (ips, mut sockets) = reader.ips_and_sockets("addresses.grpc");
-    let addrs = with_port(if ips.is_empty() && sockets.is_empty() { client_addrs } else { &ips }, port);
+    let addrs =
+        with_port(if ips.is_empty() && sockets.is_empty() { client_addrs } else { &ips }, port);
     // As in Consul, the port also enables the sockets.
-    if port.is_none() { sockets.clear(); }
+    if port.is_none() {
+        sockets.clear();
+    }
     let tls_addrs = listen_addresses(reader, TLS_ADDRESSES, tls_port, client_addrs);
     Xds { addrs, tls_addrs, sockets, is_port_given: reader.is_given(PORT) }
 }

@@ -169,7 +169,10 @@ where
 fn has_no_rows(view: &View, query: &Query, source: Source<'_>) -> bool {
     match query {
         // A row that is created and deleted again changes these results.
-        Query::KvHistory { .. } | Query::KvAt { .. } | Query::KvSince { .. } | Query::Changes(_) => false,
+        Query::KvHistory { .. }
+        | Query::KvAt { .. }
+        | Query::KvSince { .. }
+        | Query::Changes(_) => false,
         Query::ServiceChecks { service, .. } => view.checks_of(service).next().is_none(),
         Query::NodeChecks { node } => view.checks_on(node).next().is_none(),
         _ => view.is_absent(source),

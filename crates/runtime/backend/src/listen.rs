@@ -151,31 +151,31 @@ impl Drop for SocketFile {
 /// # Errors
 /// Fails if the path cannot be bound, or its owner or permissions cannot be set.
 pub fn unix(path: &Path, permissions: &UnixSockets) -> io::Result<(UnixListener, SocketFile)> {
-        if UnixStream::connect(path).is_ok() {
-            return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens there"));
+    if UnixStream::connect(path).is_ok() {
+        return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens there"));
+    }
+    match std::fs::symlink_metadata(path) {
+        Ok(found) if !std::os::unix::fs::FileTypeExt::is_socket(&found.file_type()) => {
+            return Err(io::Error::new(
+                io::ErrorKind::AlreadyExists,
+                "there is a file that is no socket",
+            ));
         }
-        match std::fs::symlink_metadata(path) {
-            Ok(found) if !std::os::unix::fs::FileTypeExt::is_socket(&found.file_type()) => {
-                return Err(io::Error::new(
-                    io::ErrorKind::AlreadyExists,
-                    "there is a file that is no socket",
-                ));
-            }
-            Ok(_) => std::fs::remove_file(path)?,
-            Err(_) => {}
-        }
-        let listener = UnixListener::bind(path)?;
-        let file = SocketFile(path.to_owned());
-        let user = number(&permissions.user, "/etc/passwd")?;
-        let group = number(&permissions.group, "/etc/group")?;
-        if user.is_some() || group.is_some() {
-            chown(path, user, group)?;
-        }
-        if let Some(mode) = permissions.mode {
-            std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
-        }
-listener.set_nonblocking(true)?;
-Ok((listener, file))
+        Ok(_) => std::fs::remove_file(path)?,
+        Err(_) => {}
+    }
+    let listener = UnixListener::bind(path)?;
+    let file = SocketFile(path.to_owned());
+    let user = number(&permissions.user, "/etc/passwd")?;
+    let group = number(&permissions.group, "/etc/group")?;
+    if user.is_some() || group.is_some() {
+        chown(path, user, group)?;
+    }
+    if let Some(mode) = permissions.mode {
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
+    }
+    listener.set_nonblocking(true)?;
+    Ok((listener, file))
 }
 
 /// Returns the ID of a user or group, given as a number or as a name in the system's list.

@@ -66,11 +66,10 @@ pub fn bind(
 ///
 /// # Errors
 /// If a path cannot be bound, or its owner or permissions cannot be set.
-pub fn bind_unix(
-    paths: &[PathBuf],
-    permissions: &UnixSockets,
-) -> Result<Vec<Listener>, BindError> {
-    let open = |path: &Path| listen::unix(path, permissions).map(|(socket, file)| Listener::Unix(socket, file));
+pub fn bind_unix(paths: &[PathBuf], permissions: &UnixSockets) -> Result<Vec<Listener>, BindError> {
+    let open = |path: &Path| {
+        listen::unix(path, permissions).map(|(socket, file)| Listener::Unix(socket, file))
+    };
     let failed = |path: &PathBuf, reason| BindError::Path { path: path.clone(), reason };
     paths.iter().map(|path| open(path).map_err(|reason| failed(path, reason))).collect()
 }
@@ -155,8 +154,8 @@ mod tests {
         drop(
             std::os::unix::net::UnixListener::bind(&path).expect("a socket nobody serves any more"),
         );
-        let open = bind_unix(std::slice::from_ref(&path), &permissions)
-            .expect("the dead one is replaced");
+        let open =
+            bind_unix(std::slice::from_ref(&path), &permissions).expect("the dead one is replaced");
         assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o640);
         let error =
             bind_unix(std::slice::from_ref(&path), &permissions).expect_err("somebody listens");
@@ -167,5 +166,4 @@ mod tests {
         bind_unix(std::slice::from_ref(&path), &permissions).expect_err("a file is in the way");
         assert_eq!(std::fs::read_to_string(&path).expect("still there"), "precious");
     }
-
 }

@@ -50,7 +50,8 @@ impl KubernetesPods {
     /// Reads the arguments. The kubeconfig defaults to `.kube/config` in `home`, if that exists.
     pub(super) fn new(provider: &Provider, home: Option<String>) -> Self {
         let default = home.map(|home| format!("{home}/.kube/config"));
-        let default = default.filter(|path| provider.get("kubeconfig").is_empty() && Path::new(path).exists());
+        let default = default
+            .filter(|path| provider.get("kubeconfig").is_empty() && Path::new(path).exists());
         let get = |argument| provider.get(argument).to_owned();
         Self {
             namespace: get("namespace"),

@@ -107,7 +107,11 @@ async fn hosts_are_joined_where_pods_use_their_network() {
         outcome(KubernetesPods { host_network: true, ..Default::default() }, vec![(200, list)])
             .await;
     assert_eq!(found.unwrap(), ["192.168.0.1:9401"]);
-    assert!(asked[0].starts_with("GET /api/v1/namespaces/default/pods?limit=500 HTTP/1.1"), "{}", asked[0]);
+    assert!(
+        asked[0].starts_with("GET /api/v1/namespaces/default/pods?limit=500 HTTP/1.1"),
+        "{}",
+        asked[0]
+    );
 }
 
 #[tokio::test]
@@ -140,7 +144,11 @@ fn a_kubeconfig_can_be_yaml() {
 fn the_kubeconfig_of_the_user_is_the_default() {
     let home = tempfile::tempdir().unwrap();
     let chosen = |entry: &str| {
-        KubernetesPods::new(&Provider::parse(entry).unwrap(), Some(home.path().display().to_string())).kubeconfig
+        KubernetesPods::new(
+            &Provider::parse(entry).unwrap(),
+            Some(home.path().display().to_string()),
+        )
+        .kubeconfig
     };
     assert_eq!(chosen("provider=k8s"), "");
     std::fs::create_dir(home.path().join(".kube")).unwrap();

@@ -83,13 +83,20 @@ impl Server {
             self.recognize(&request, newcomer);
             progress.report_body(request.body().size_hint().exact());
             let blocks = is_blocking(&request);
-            progress.delay_end(if blocks { HALF_CLOSED_WATCH_WAIT } else { self.waits.half_closed });
+            progress.delay_end(if blocks {
+                HALF_CLOSED_WATCH_WAIT
+            } else {
+                self.waits.half_closed
+            });
             progress.set_waiting(blocks && request.body().is_end_stream());
             self.handle(request.map(Body::new), peer).map(|mut answer| {
                 progress.delay_end(Duration::ZERO);
-if let Ok(response) = &mut answer && response.body().size_hint().exact().is_none() {
-*response.body_mut() = Streaming::wrap(std::mem::take(response.body_mut()), progress);
-}
+                if let Ok(response) = &mut answer
+                    && response.body().size_hint().exact().is_none()
+                {
+                    *response.body_mut() =
+                        Streaming::wrap(std::mem::take(response.body_mut()), progress);
+                }
                 progress.set_waiting(false);
                 // Only the end of the connection frees its large buffer.
                 let is_last = progress.has_large_head() || stop.is_cancelled();

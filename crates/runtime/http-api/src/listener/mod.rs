@@ -375,7 +375,8 @@ fn without_body(mut response: Response) -> Response {
 /// Returns whether the request is a blocking query, which can take minutes.
 fn is_blocking<T>(request: &Request<T>) -> bool {
     let waits = |pair: &str| matches!(pair.split_once('='), Some(("index" | "hash", value)) if !matches!(value, "" | "0"));
-    request.method().is_safe() && request.uri().query().is_some_and(|query| query.split('&').any(waits))
+    request.method().is_safe()
+        && request.uri().query().is_some_and(|query| query.split('&').any(waits))
 }
 
 /// Copies the target and the headers out of the read buffer of the HTTP library, which can then reuse

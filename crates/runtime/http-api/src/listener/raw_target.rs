@@ -64,7 +64,8 @@ impl Progress {
 
     /// Sets the delay of the end of the input, at which the library cancels the current request.
     pub(super) fn delay_end(&self, delay: Duration) {
-        self.end_delay.store(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.end_delay
+            .store(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Reports whether a blocking query without a body waits for its response. Later requests are
@@ -176,11 +177,7 @@ pub(super) struct Escaping<S> {
 impl<S> Escaping<S> {
     /// Wraps a connection from which `received` was already read. The server must report each
     /// request to the [`Progress`].
-    pub(super) fn new(
-        stream: S,
-        received: Bytes,
-        memory: Charge,
-    ) -> (Self, Arc<Progress>) {
+    pub(super) fn new(stream: S, received: Bytes, memory: Charge) -> (Self, Arc<Progress>) {
         let shared = Arc::new(Progress {
             body_length: UNKNOWN.into(),
             is_waiting: false.into(),

@@ -424,15 +424,19 @@ async fn a_blocking_query_that_ends_during_a_stop_is_answered_and_its_connection
     assert!(text.contains("Connection: close") && text.ends_with("ok"), "{text}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn half_closed_queries_and_streams_get_complete_responses() {
-    let part = || tokio::time::sleep(HALF_CLOSED_WAIT / 100).map(|()| Ok::<_, std::io::Error>("end"));
+    let part =
+        || tokio::time::sleep(Duration::from_millis(5)).map(|()| Ok::<_, std::io::Error>("end"));
     let handler = move || part().map(move |_| Body::from_stream(futures::stream::once(part())));
     let waits = Timeouts { half_closed: HALF_CLOSED_WAIT, ..WAITS };
     let server = server(Router::new().fallback(handler), 1, waits, CancellationToken::new());
     for target in ["/", "/?index=0", "/?index=1", "/?hash=a"] {
         let (mut client, stream) = tokio::io::duplex(4096);
-        client.write_all(format!("GET {target} HTTP/1.1\r\n\r\n").as_bytes()).await.expect("connected");
+        client
+            .write_all(format!("GET {target} HTTP/1.1\r\n\r\n").as_bytes())
+            .await
+            .expect("connected");
         client.shutdown().await.expect("connected");
         server.serve_connection(stream, None, None).await;
         let mut text = String::new();
