@@ -15,6 +15,7 @@
 //! | 7 | a session only changes the status and the output of the checks that follow it |
 //! | 8 | [`crate::Command::Share`], [`crate::Command::ChangeChecks`]; the interval and the timeout of checks |
 //! | 9 | [`crate::ImportServices::differences`]; an instance that moves to a new service changes the index of the service names |
+//! | 10 | the cost of a transaction includes the tombstones of keys that it deletes and writes again |
 
 use std::fmt;
 
@@ -55,8 +56,10 @@ impl Level {
     pub const AGENTLESS: Self = Self(8);
     /// Level from which imported services are updated with differences.
     pub const DIFFERENCES: Self = Self(9);
+    /// Level from which the tombstones that a transaction leaves count toward its cost.
+    pub const TOMBSTONE_COSTS: Self = Self(10);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::DIFFERENCES;
+    pub const SUPPORTED: Self = Self::TOMBSTONE_COSTS;
 
     /// Returns the level of an encoded command.
     #[must_use]

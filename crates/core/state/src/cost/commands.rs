@@ -9,6 +9,7 @@ use model::{
 };
 
 use super::catalog::Catalog;
+use super::deletions::Deletions;
 use super::total::{Cost, Excess, Need};
 use crate::acl_command::AclCommand;
 use crate::command::Command;
@@ -39,7 +40,7 @@ impl Cost {
             Command::ChangeChecks(body) => {
                 body.changes.iter().try_for_each(|change| cost.change_check(tables, change))
             }
-            Command::KvChange(change) => cost.change_key(tables, change, false),
+            Command::KvChange(change) => cost.change_key(tables, change, false, 0),
             Command::KvCopy(copy) => cost.copy(tables, copy),
             Command::Txn(operations) => return Self::of_txn(tables, operations),
             Command::SessionCreate(session) => {
@@ -117,7 +118,7 @@ impl Cost {
     /// Returns the cost of a transaction on a state.
     pub(crate) fn of_txn(tables: &Tables, operations: &[TxnOp]) -> Result<Self, Excess> {
         let (mut cost, mut catalog, mut keys) = (Self::default(), Catalog::new(tables), 0);
-        let mut has_deleted = false;
+        let (mut has_deleted, mut deletions) = (false, Deletions::default());
         let reads = operations
             .iter()
             .filter_map(|it| if let TxnOp::Read(read) = it { Some(read) } else { None });
@@ -129,6 +130,7 @@ impl Cost {
         });
         cost.repeatable = Self::undone_steps(tables, operations) + follower_steps(tables, nodes);
         for operation in operations {
+            let spent = deletions.add(tables, operation);
             match operation {
                 TxnOp::Read(TxnRead::KvTree { .. }) => cost.work(RESULT_STEPS * (keys + 1)),
                 TxnOp::Read(_) => cost.work(RESULT_STEPS),
@@ -138,7 +140,7 @@ impl Cost {
                         change.verb,
                         KvVerb::Delete | KvVerb::DeleteCas | KvVerb::DeleteTree
                     );
-                    cost.change_key(tables, change, has_deleted)
+                    cost.change_key(tables, change, has_deleted, spent)
                 }
                 TxnOp::Node { verb: Delete | DeleteCas, .. }
                 | TxnOp::Service { verb: Delete | DeleteCas, .. } => {
@@ -232,11 +234,14 @@ impl Cost {
         )
     }
 
+    /// Adds a change of a key. Earlier operations may have used `spent` bytes of the room of the
+    /// stored key.
     fn change_key(
         &mut self,
         tables: &Tables,
         change: &KvChange,
         has_deleted: bool,
+        spent: u64,
     ) -> Result<(), Excess> {
         let length = change.key.len();
         let stored = tables.kv.get(&change.key);
@@ -267,7 +272,7 @@ impl Cost {
         if stored.is_none() {
             KEY.check("the key", length)?;
         }
-        self.put(new, old, need)
+        self.put(new, old.saturating_sub(spent), need)
     }
 
     /// Adds a result of a check. Without room, the check gets a part of the output.

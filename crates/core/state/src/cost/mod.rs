@@ -9,6 +9,7 @@
 
 mod catalog;
 mod commands;
+mod deletions;
 #[cfg(test)]
 mod tests;
 mod total;

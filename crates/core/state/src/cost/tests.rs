@@ -228,6 +228,67 @@ fn a_session_copies_tags_into_checks_only_in_the_logs_of_earlier_levels() {
     assert!(growth_by_session(Level::CONFIGURED_ENTRIES) > 100_000);
 }
 
+const HOLDER: &str = "11111111-2222-3333-4444-555555555555";
+
+fn kv(verb: KvVerb, key: &str, bytes: usize) -> TxnOp {
+    let (value, session) = (Blob::new(vec![0_u8; bytes]), SessionId::new(HOLDER));
+    TxnOp::Kv(KvChange { verb, key: Key::from(key), value, session, ..KvChange::default() })
+}
+
+/// Returns the growth and the cost of a transaction on the keys `free` and `held`, which have 200
+/// bytes each. The end of a session on the node `a` deletes the second one.
+fn growth_and_cost(level: Level, operations: Vec<TxnOp>) -> (u64, u64) {
+    let mut store = store_at(level);
+    let session = Session {
+        id: SessionId::new(HOLDER),
+        node: "a".into(),
+        node_checks: Some(Vec::new()),
+        behavior: SessionBehavior::Delete,
+        ..Session::default()
+    };
+    apply(&mut store, &Command::Register(Registration { node: "a".into(), ..Default::default() }));
+    apply(&mut store, &Command::SessionCreate(session));
+    let keys = vec![kv(KvVerb::Set, "free", 200), kv(KvVerb::Lock, "held", 200)];
+    assert!(apply(&mut store, &Command::Txn(keys)) > 0);
+    let command = Command::Txn(operations);
+    let cost = store.reader().view().cost(&command).expect("a small command");
+    (apply(&mut store, &command), cost.growth())
+}
+
+#[test]
+fn a_key_that_is_deleted_and_written_again_pays_for_its_tombstones() {
+    let round = |prefix| [kv(KvVerb::DeleteTree, prefix, 0), kv(KvVerb::Set, "free", 0)];
+    for operations in [
+        vec![kv(KvVerb::Delete, "free", 0), kv(KvVerb::Set, "free", 200)],
+        vec![kv(KvVerb::DeleteTree, "f", 0), kv(KvVerb::Cas, "free", 200)],
+        vec![kv(KvVerb::Delete, "held", 0), kv(KvVerb::Lock, "held", 200)],
+        vec![
+            kv(KvVerb::DeleteTree, "fa", 0),
+            kv(KvVerb::DeleteTree, "f", 0),
+            kv(KvVerb::Set, "free", 200),
+        ],
+        ["f", "fr", "fre"].into_iter().flat_map(round).collect(),
+    ] {
+        let (growth, cost) = growth_and_cost(Level::SUPPORTED, operations.clone());
+        assert!((1..=cost).contains(&growth), "{growth} bytes for {cost}: {operations:?}");
+        let earlier = growth_and_cost(Level::DIFFERENCES, operations);
+        assert_eq!(earlier, (growth, 0), "a replay repeats the original decisions");
+    }
+}
+
+#[test]
+fn only_keys_that_a_transaction_can_delete_pay_for_a_tombstone() {
+    let cost = |first, key, bytes| {
+        growth_and_cost(Level::SUPPORTED, vec![first, kv(KvVerb::Set, key, bytes)]).1
+    };
+    let node = Node { node: "a".into(), ..Node::default() };
+    let end_of_session = TxnOp::Node { verb: ObjectVerb::Delete, node };
+    assert_eq!(cost(end_of_session.clone(), "held", 200), crate::size::of_tombstone(4));
+    assert_eq!(cost(end_of_session, "free", 200), 0);
+    assert_eq!(cost(kv(KvVerb::Delete, "held", 0), "free", 200), 0);
+    assert_eq!(cost(kv(KvVerb::Delete, "free", 0), "free", 0), 0, "it shrinks by more");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
