@@ -18,24 +18,20 @@ use model::mesh_pod;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
+use rustix::fs::{AtFlags, CWD, FlockOperation, Timespec, Timestamps, UTIME_NOW, flock, utimensat};
 use rustix::net::{
     AddressFamily, SocketAddrUnix, SocketFlags, SocketType, accept_with, bind, listen, socket_with,
 };
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::limits::{CALLER_MARK, MARK, OUTBOUND_PORT};
+use crate::limits::{BACKLOG, CALLER_MARK, MARK};
+use crate::listeners;
 use crate::netfilter::{self, Family, Inbound};
 use crate::plugin::install::{Directories, Installation, remove};
 use crate::plugin::{self, PluginConfig};
 use crate::pods::Ports;
 use crate::routing;
 use crate::sockets::{DONE, ENDED, REFUSES, Task, receive, send};
-
-/// Connections that wait to be accepted by the proxy.
-const BACKLOG: i32 = 1024;
-/// State of a listening socket in `/proc/net/tcp`.
-const LISTENING: &str = "0A";
 
 /// Connections to pods from outside of the mesh. They are counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,7 +192,11 @@ impl Helper {
                 self.enter(pod).and_then(|()| socket_from(source)).map(|it| vec![it])?
             }
             Task::Redirect(pod, rules) => {
-                self.enter(pod).and_then(|()| netfilter::redirect(&rules)).map(|()| Vec::new())?
+                self.enter(pod)?;
+                let port = netfilter::outgoing_port()?
+                    .ok_or_else(|| io::Error::other("the rules of the pod were removed"))?;
+                netfilter::redirect(&rules, port)?;
+                Vec::new()
             }
             Task::Destinations(pod, change) => self
                 .enter(pod)
@@ -261,35 +261,60 @@ impl Helper {
     fn join(&self, pod: &str, ports: &Ports) -> io::Result<Vec<OwnedFd>> {
         self.refusing.iter().try_for_each(NodeNetwork::repair)?;
         self.enter(pod)?;
+        let open = ports.plaintext.iter().chain(&ports.excluded).copied().chain(ports.envoy);
+        let ports = Ports { plaintext: open.collect(), ..ports.clone() };
+        // During an update, two helpers must not choose different ports. A program of the pod can
+        // hold the lock too, so this does not wait for it.
+        let lock = File::open("/proc/thread-self/ns/net")?;
+        let joined = flock(&lock, FlockOperation::NonBlockingLockExclusive)
+            .map_err(|error| io::Error::other(format!("cannot lock the pod's network: {error}")))
+            .and_then(|()| self.intercept(&ports));
+        if joined.is_err() {
+            // The pod is protected anyway.
+            self.filter(&ports)?;
+        }
+        joined
+    }
+
+    /// Listens in the namespace of this thread, and leads its connections to the listeners.
+    fn intercept(&self, ports: &Ports) -> io::Result<Vec<OwnedFd>> {
         let has_ipv6 = has_ipv6()?;
-        let listen = |ipv4: Ipv4Addr, ipv6: Ipv6Addr, port: u16| -> io::Result<Vec<OwnedFd>> {
-            let addresses = [ipv4.into()].into_iter().chain(has_ipv6.then_some(ipv6.into()));
-            addresses.map(|address| listener(SocketAddr::new(address, port))).collect()
+        let listen = |ipv4: Ipv4Addr, ipv6: Ipv6Addr, earlier| {
+            let addresses = [IpAddr::V4(ipv4), IpAddr::V6(ipv6)];
+            listeners::open(&addresses[..Family::all(has_ipv6).len()], earlier)
         };
-        // A program of the pod may have taken one of the ports. The pod is protected anyway.
-        let incoming = listen(Ipv4Addr::UNSPECIFIED, Ipv6Addr::UNSPECIFIED, mesh_pod::PORT);
-        let proxies: Vec<u16> =
-            incoming.iter().map(|_| mesh_pod::PORT).chain(ports.envoy).collect();
-        self.filter(&Ports {
-            plaintext: [&ports.plaintext[..], &ports.excluded, &proxies].concat(),
-            ..ports.clone()
-        })?;
-        let (incoming, outgoing) =
-            (incoming?, listen(Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST, OUTBOUND_PORT)?);
+        let (incoming_port, incoming) =
+            listen(Ipv4Addr::UNSPECIFIED, Ipv6Addr::UNSPECIFIED, netfilter::incoming_port()?)?;
+        let (outgoing_port, outgoing) =
+            listen(Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST, netfilter::outgoing_port()?)?;
+        let probing = if ports.probes.contains(&mesh_pod::PORT) {
+            self.node_addresses()?
+        } else {
+            Vec::new()
+        };
+        netfilter::translate(has_ipv6, &own_addresses()?, &probing, incoming_port)?;
+        self.filter(ports)?;
         Family::all(has_ipv6).iter().copied().try_for_each(routing::deliver_locally)?;
         netfilter::mark_replies(has_ipv6)?;
-        netfilter::redirect(&ports.redirection(has_ipv6))?;
+        netfilter::redirect(&ports.redirection(has_ipv6), outgoing_port)?;
         Ok(outgoing.into_iter().zip(incoming).flat_map(<[OwnedFd; 2]>::from).collect())
+    }
+
+    /// Returns the addresses with which the node calls the namespace of this thread: its own or that
+    /// of the gateway, depending on the network plugin.
+    fn node_addresses(&self) -> io::Result<Vec<IpAddr>> {
+        let Some(plaintext) = &self.plaintext else { return Ok(Vec::new()) };
+        Ok([gateways(Family::of(plaintext.node))?, vec![plaintext.node]].concat())
     }
 
     /// Counts or refuses connections from outside of the mesh in the namespace of this thread.
     fn filter(&self, ports: &Ports) -> io::Result<()> {
-        let Some(plaintext) = &self.plaintext else { return netfilter::accept_all() };
+        if self.plaintext.is_none() {
+            return netfilter::accept_all();
+        }
         netfilter::filter(&Inbound {
-            open_ports: &ports.plaintext,
-            // Depending on the network plugin, the node uses its own address or that of the
-            // gateway.
-            node: &[gateways(Family::of(plaintext.node))?, vec![plaintext.node]].concat(),
+            open_ports: &[&ports.plaintext[..], netfilter::incoming_port()?.as_slice()].concat(),
+            node: &self.node_addresses()?,
             has_ipv6: has_ipv6()?,
             probe_ports: &ports.probes,
             refuses_without_ttl: self
@@ -305,8 +330,10 @@ impl Helper {
         self.enter(pod)?;
         // Another proxy may have taken over during an update. Without a listener, the pod has not
         // joined.
-        if listeners_at(OUTBOUND_PORT)? == 1 {
-            netfilter::stop_redirecting()?;
+        if let Some(port) = netfilter::outgoing_port()?
+            && listeners::count(Some(port))? == 1
+        {
+            netfilter::stop_redirecting(port)?;
         }
         self.namespaces.lock().remove(pod);
         Ok(())
@@ -320,10 +347,14 @@ impl Helper {
         };
         setns(&namespace, CloneFlags::CLONE_NEWNET)?;
         // If the pod has never joined, a listener belongs to one of its programs.
-        if netfilter::was_served()? && listeners_at(OUTBOUND_PORT)? > 0 {
+        if netfilter::was_served()? && listeners::count(netfilter::outgoing_port()?)? > 0 {
             return Err(io::Error::other("a proxy still serves the pod"));
         }
-        netfilter::accept_all().map(|()| true)
+        netfilter::accept_all()?;
+        if listeners::count(netfilter::incoming_port()?)? > 0 {
+            return Err(io::Error::other("a proxy still accepts connections for the pod"));
+        }
+        netfilter::stop_translating().map(|()| true)
     }
 
     /// Returns the network plugin while it uses this listener. During an update, or with several
@@ -456,32 +487,18 @@ fn socket_from(source: IpAddr) -> io::Result<OwnedFd> {
     Ok(socket.into())
 }
 
-/// Listens in the namespace of this thread. A new proxy can listen before the old one has stopped.
-fn listener(address: SocketAddr) -> io::Result<OwnedFd> {
-    let socket =
-        Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?;
-    socket.set_reuse_port(true)?;
-    if address.is_ipv6() {
-        socket.set_only_v6(true)?;
+/// Returns the addresses in the namespace of this thread that other hosts can call.
+fn own_addresses() -> io::Result<Vec<IpAddr>> {
+    let all = nix::ifaddrs::getifaddrs()?.filter_map(|interface| {
+        let address = interface.address?;
+        let ipv4 = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
+        ipv4.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
+    });
+    let addresses: Vec<_> = all.filter(|address| !address.is_loopback()).collect();
+    if addresses.is_empty() {
+        return Err(io::Error::other("the pod has no address yet"));
     }
-    socket.bind(&address.into()).map_err(|error| {
-        io::Error::new(error.kind(), format!("cannot listen on {address} in the pod: {error}"))
-    })?;
-    socket.listen(BACKLOG)?;
-    Ok(socket.into())
-}
-
-/// Counts the sockets that listen on a port in the namespace of this thread.
-fn listeners_at(port: u16) -> io::Result<usize> {
-    let sockets = fs::read_to_string("/proc/thread-self/net/tcp")?;
-    let suffix = format!(":{port:04X}");
-    let listens = |line: &&str| {
-        let mut fields = line.split_whitespace().skip(1);
-        fields.next().is_some_and(|local| local.ends_with(&suffix))
-            && fields.nth(1) == Some(LISTENING)
-    };
-    Ok(sockets.lines().filter(listens).count())
+    Ok(addresses)
 }
 
 #[cfg(test)]

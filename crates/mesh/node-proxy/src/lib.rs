@@ -13,6 +13,7 @@ mod catalog;
 mod destinations;
 pub mod helper;
 pub mod limits;
+mod listeners;
 mod netfilter;
 pub mod plugin;
 mod pod;

@@ -1,9 +1,14 @@
 //! Limits and constants of the node proxy.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Port in a pod to which its outgoing connections are redirected.
-pub const OUTBOUND_PORT: u16 = 15_001;
+/// Ports of a pod, two of which the proxy listens on. They are neither registered for a program nor
+/// in the default range that Linux assigns to connections.
+pub const LISTENER_PORTS: RangeInclusive<u16> = 65_100..=65_499;
+
+/// Connections that wait to be accepted by the proxy.
+pub(crate) const BACKLOG: i32 = 1024;
 
 /// Ports of the agents for HTTP and gRPC, which pods with Envoy can always connect to.
 pub const AGENT_PORTS: [u16; 4] = [8500, 8501, 8502, 8503];

@@ -2,19 +2,20 @@
 //! the network namespace of a pod.
 //!
 //! Only the first packet of a new TCP connection is redirected, so that connections from before are
-//! not interrupted. The proxy's own sockets have a mark. In the language of `nft`:
+//! not interrupted. The proxy's own sockets have a mark. In the language of `nft`, for a proxy that
+//! listens on the ports 65101 and 65108:
 //!
 //! ```text
 //! table ip concord-mesh {
 //!     chain output {
 //!         type nat hook output priority dstnat;
 //!         meta mark 0x434f4e43 return
-//!         meta mark 0x434f4e43 redirect to :15001
+//!         meta mark 0x434f4e43 redirect to :65101
 //!         oifname "lo" return
 //!         # Only with Envoy, whose own connections use mutual TLS.
 //!         tcp dport { 15008, 20000 } return
 //!         # Without the address while the set is filled, and if destinations outside of the mesh are forbidden.
-//!         ip daddr @mesh tcp flags & (fin | syn | rst | ack) == syn redirect to :15001
+//!         ip daddr @mesh tcp flags & (fin | syn | rst | ack) == syn redirect to :65101
 //!     }
 //!     set mesh { type ipv4_addr; }
 //!     # The proxy connects to the pod with the address of the caller. `routing` delivers packets with this mark locally.
@@ -22,6 +23,23 @@
 //!         type route hook output priority mangle;
 //!         meta mark 0x434f4e49 ct state new ct mark set 0x434f4e49
 //!         ct mark 0x434f4e49 meta mark set 0x434f4e49
+//!     }
+//!     # Other proxies call port 15008, on which a program of the pod can listen too.
+//!     chain incoming {
+//!         type nat hook prerouting priority dstnat;
+//!         # Only if the kubelet probes that port.
+//!         ip saddr 10.244.1.1 return
+//!         ip daddr 10.244.1.7 tcp dport 15008 tcp flags & (fin | syn | rst | ack) == syn dnat to :65108
+//!     }
+//!     # The pod calls itself through a Service.
+//!     chain hairpin {
+//!         type nat hook output priority dstnat;
+//!         meta mark 0x434f4e43 ip daddr 10.244.1.7 tcp dport 15008 tcp flags & (fin | syn | rst | ack) == syn dnat to :65108
+//!     }
+//!     # Late packets are not translated, and would cause a reset.
+//!     chain untranslated {
+//!         type filter hook input priority filter;
+//!         tcp dport { 15008, 65108 } ct state invalid drop
 //!     }
 //!     set outside {
 //!         type ipv4_addr; flags dynamic, timeout; timeout 1h; size 1024;
@@ -32,7 +50,7 @@
 //!         # For each address of the node and each port of a probe.
 //!         ip saddr 10.244.1.1 tcp dport 8080 ip ttl 63-64 return
 //!         # Also for Envoy's port, and for those that accept plain connections.
-//!         tcp dport 15008 return
+//!         tcp dport 65108 return
 //!         tcp flags & (fin | syn | rst | ack) == syn update @outside { ip saddr counter }
 //!         # Only if plain connections are refused.
 //!         tcp flags & (fin | syn | rst | ack) == syn reject with tcp reset
@@ -62,11 +80,12 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
+use model::mesh_pod;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
 };
 
-use crate::limits::{CALLER_MARK, MARK, OUTBOUND_PORT};
+use crate::limits::{CALLER_MARK, MARK};
 use crate::redirection::{Change, Redirection};
 
 const TABLE: &str = "concord-mesh";
@@ -74,6 +93,9 @@ const OUTPUT: &str = "output";
 const INPUT: &str = "input";
 const POSTROUTING: &str = "postrouting";
 const REPLIES: &str = "replies";
+const INCOMING: &str = "incoming";
+const HAIRPIN: &str = "hairpin";
+const UNTRANSLATED: &str = "untranslated";
 
 const HEADER_BYTES: usize = 16;
 /// `NFNL_SUBSYS_NFTABLES`.
@@ -99,6 +121,7 @@ const DELETE_TABLE: u16 = 2;
 const NEW_CHAIN: u16 = 3;
 const GET_CHAIN: u16 = 4;
 const NEW_RULE: u16 = 6;
+const GET_RULE: u16 = 7;
 const DELETE_RULE: u16 = 8;
 const NEW_SET: u16 = 9;
 const NEW_ELEMENT: u16 = 12;
@@ -115,6 +138,8 @@ const DYNAMIC_WITH_TIMEOUT: u32 = 0x30;
 const IPV4_ADDRESS: u32 = 7;
 const IPV6_ADDRESS: u32 = 8;
 
+/// Hook for all packets that arrive.
+const HOOK_PREROUTING: u32 = 0;
 /// Hook for packets to local processes.
 const HOOK_INPUT: u32 = 1;
 /// Hook for packets of local processes.
@@ -129,6 +154,7 @@ const PRIORITY_MANGLE: u32 = -150_i32 as u32;
 const PRIORITY_FILTER: u32 = 0;
 const REGISTER: u32 = 1;
 const VERDICT_REGISTER: u32 = 0;
+const VERDICT_DROP: u32 = 0;
 const VERDICT_RETURN: u32 = -5_i32 as u32;
 const META_MARK: u32 = 3;
 const META_INPUT_NAME: u32 = 6;
@@ -137,6 +163,7 @@ const META_USER: u32 = 10;
 const META_PROTOCOL: u32 = 16;
 const CONNECTION_STATE: u32 = 0;
 const CONNECTION_MARK: u32 = 3;
+const STATE_INVALID: u32 = 1;
 const STATE_NEW: u32 = 8;
 const TCP: u8 = 6;
 const NETWORK_HEADER: u32 = 1;
@@ -234,10 +261,10 @@ pub(crate) struct Inbound<'a> {
     pub refuses_without_ttl: Option<u8>,
 }
 
-/// Redirects new connections in the namespace of this thread. Replaces earlier rules.
-pub(crate) fn redirect(redirection: &Redirection) -> io::Result<()> {
+/// Redirects new connections in the namespace of this thread to a port. Replaces earlier rules.
+pub(crate) fn redirect(redirection: &Redirection, port: u16) -> io::Result<()> {
     send_for(redirection.has_ipv6, |family| {
-        let mut messages = without_redirection();
+        let mut messages = without_redirection(port);
         messages.push(message(NEW_SET, CREATE, &mesh_addresses(family)));
         messages.push(accept(OUTPUT, &[load_meta(META_OUTPUT_NAME), equals(&interface("lo"))]));
         messages.extend(redirection.direct.iter().map(|port| accept(OUTPUT, &[is_to_port(*port)])));
@@ -246,10 +273,84 @@ pub(crate) fn redirect(redirection: &Redirection) -> io::Result<()> {
             expressions.push(load_header(NETWORK_HEADER, family.destination()));
             expressions.push(expression("lookup", &[text(1, MESH), number(2, REGISTER)].concat()));
         }
-        expressions.extend([load_value(&OUTBOUND_PORT.to_be_bytes()), redirect_to_register()]);
+        expressions.extend([load_value(&port.to_be_bytes()), redirect_to_register()]);
         messages.push(rule(OUTPUT, &expressions));
         messages
     })
+}
+
+/// Leads new connections of other proxies to a port, in the namespace of this thread, which has the
+/// addresses `own`. Callers in `probing` reach the pod's program. Replaces earlier rules.
+pub(crate) fn translate(
+    has_ipv6: bool,
+    own: &[IpAddr],
+    probing: &[IpAddr],
+    port: u16,
+) -> io::Result<()> {
+    send_for(has_ipv6, |family| {
+        let mut messages = empty_chain(UNTRANSLATED, HOOK_INPUT);
+        let is_invalid = [load_connection(CONNECTION_STATE), equals(&STATE_INVALID.to_ne_bytes())];
+        messages.extend([mesh_pod::PORT, port].map(|port| {
+            rule(UNTRANSLATED, &[is_to_port(port), is_invalid.concat(), verdict(VERDICT_DROP)])
+        }));
+        for (name, hook) in [(INCOMING, HOOK_PREROUTING), (HAIRPIN, HOOK_OUTPUT)] {
+            messages.push(message(NEW_CHAIN, CREATE, &chain(name, "nat", hook, PRIORITY_DSTNAT)));
+            messages.push(delete_rules(name));
+        }
+        messages.extend(probing.iter().filter_map(|it| family.bytes(it)).map(|address| {
+            accept(INCOMING, &[load_header(NETWORK_HEADER, family.source()), equals(&address)])
+        }));
+        for address in own.iter().filter_map(|it| family.bytes(it)) {
+            let translation = [
+                load_header(NETWORK_HEADER, family.destination()),
+                equals(&address),
+                is_to_port(mesh_pod::PORT),
+                is_new_connection().concat(),
+                set_destination_port(family, port),
+            ];
+            messages.push(rule(INCOMING, &translation));
+            messages.push(rule(
+                HAIRPIN,
+                &[load_meta(META_MARK), equals(&MARK.to_ne_bytes()), translation.concat()],
+            ));
+        }
+        messages
+    })
+}
+
+/// Removes the rules of [`translate`] from the namespace of this thread. Open connections continue.
+pub(crate) fn stop_translating() -> io::Result<()> {
+    if !has_chain(Family::V4, INCOMING)? {
+        return Ok(());
+    }
+    send_for(has_chain(Family::V6, INCOMING)?, |_| {
+        [INCOMING, HAIRPIN, UNTRANSLATED].map(delete_rules).to_vec()
+    })
+}
+
+/// Returns the port that [`redirect`] has used last in the namespace of this thread.
+pub(crate) fn outgoing_port() -> io::Result<Option<u16>> {
+    target_port(Family::V4, OUTPUT)
+}
+
+/// Returns the port at which connections of other proxies arrive in the namespace of this thread.
+pub(crate) fn incoming_port() -> io::Result<Option<u16>> {
+    if !has_chain(Family::V4, INCOMING)? {
+        // Earlier versions listen without a translation.
+        return Ok(was_served()?.then_some(mesh_pod::PORT));
+    }
+    Ok(target_port(Family::V4, INCOMING)?.or(target_port(Family::V6, INCOMING)?))
+}
+
+/// Returns the port to which a chain leads connections, which is the only value that it loads.
+fn target_port(family: Family, chain: &str) -> io::Result<Option<u16>> {
+    let port = |expression: &[u8]| {
+        find(expression, &[1]).filter(|name| *name == b"immediate\0")?;
+        find(expression, &[2, 2, 1])?.first_chunk().copied().map(u16::from_be_bytes)
+    };
+    let rules = dump(family, GET_RULE, chain)?;
+    let lists = rules.iter().filter_map(|body| find(body.get(4..)?, &[4]));
+    Ok(lists.flat_map(attributes).find_map(|(_, expression)| port(expression)))
 }
 
 /// Changes the addresses of the mesh in the namespace of this thread.
@@ -287,7 +388,7 @@ pub(crate) fn mark_replies(has_ipv6: bool) -> io::Result<()> {
         vec![
             message(NEW_TABLE, CREATE, &text(1, TABLE)),
             message(NEW_CHAIN, CREATE, &chain(REPLIES, "route", HOOK_OUTPUT, PRIORITY_MANGLE)),
-            message(DELETE_RULE, 0, &[text(1, TABLE), text(2, REPLIES)].concat()),
+            delete_rules(REPLIES),
             rule(
                 REPLIES,
                 &[is_new.clone(), load_meta(META_MARK), equals(&mark), mark_connection.clone()],
@@ -345,7 +446,7 @@ fn accept_ipv6() -> io::Result<()> {
     if !has_chain(Family::V6, INPUT)? {
         return Ok(());
     }
-    send_to(Family::V6, vec![message(DELETE_RULE, 0, &[text(1, TABLE), text(2, INPUT)].concat())])
+    send_to(Family::V6, vec![delete_rules(INPUT)])
 }
 
 /// Reserves a time to live for connections of root processes, in the namespace of this thread,
@@ -401,24 +502,29 @@ pub(crate) fn outside() -> io::Result<Vec<(IpAddr, u64)>> {
 }
 
 fn outside_of(family: Family) -> io::Result<Vec<(IpAddr, u64)>> {
+    Ok(dump(family, GET_ELEMENT, OUTSIDE)?.iter().flat_map(|body| elements(body)).collect())
+}
+
+/// Returns the bodies of the messages that list the rules of a chain or the elements of a set.
+fn dump(family: Family, kind: u16, name: &str) -> io::Result<Vec<Vec<u8>>> {
     let socket = open()?;
     let request = packet(
-        NFTABLES << 8 | GET_ELEMENT,
+        NFTABLES << 8 | kind,
         REQUEST | DUMP,
         0,
         family as u8,
         0,
-        &[text(1, TABLE), text(2, OUTSIDE)].concat(),
+        &[text(1, TABLE), text(2, name)].concat(),
     );
     sendto(socket.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
-    let (mut callers, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+    let (mut bodies, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
     loop {
         let count = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
         for (kind, body) in messages(&buffer[..count]) {
             match kind {
-                DONE => return Ok(callers),
+                DONE => return Ok(bodies),
                 ERROR => check(&buffer[..count]).map(drop)?,
-                kind if kind == NFTABLES << 8 | NEW_ELEMENT => callers.extend(elements(body)),
+                kind if kind >> 8 == NFTABLES => bodies.push(body.to_vec()),
                 _ => {}
             }
         }
@@ -430,8 +536,12 @@ fn empty_chain(name: &str, hook: u32) -> Vec<Vec<u8>> {
     vec![
         message(NEW_TABLE, CREATE, &text(1, TABLE)),
         message(NEW_CHAIN, CREATE, &chain(name, "filter", hook, PRIORITY_FILTER)),
-        message(DELETE_RULE, 0, &[text(1, TABLE), text(2, name)].concat()),
+        delete_rules(name),
     ]
+}
+
+fn delete_rules(chain: &str) -> Vec<u8> {
+    message(DELETE_RULE, 0, &[text(1, TABLE), text(2, chain)].concat())
 }
 
 /// Returns a rule that ends a chain for packets that match.
@@ -461,25 +571,25 @@ fn is_new_connection() -> [Vec<u8>; 5] {
 }
 
 /// Redirects no more connections in the namespace of this thread. Those that are open continue.
-pub(crate) fn stop_redirecting() -> io::Result<()> {
-    send_for(has_chain(Family::V6, OUTPUT)?, |_| without_redirection())
+pub(crate) fn stop_redirecting(port: u16) -> io::Result<()> {
+    send_for(has_chain(Family::V6, OUTPUT)?, |_| without_redirection(port))
 }
 
 /// Returns the messages that leave a chain which redirects nothing. It stays until the pod ends,
 /// because the kernel translates the addresses of open connections only while there is a chain for
 /// it with a rule that redirects. That rule is never reached.
-fn without_redirection() -> Vec<Vec<u8>> {
+fn without_redirection(port: u16) -> Vec<Vec<u8>> {
     vec![
         message(NEW_TABLE, CREATE, &text(1, TABLE)),
         message(NEW_CHAIN, CREATE, &chain(OUTPUT, "nat", HOOK_OUTPUT, PRIORITY_DSTNAT)),
-        message(DELETE_RULE, 0, &[text(1, TABLE), text(2, OUTPUT)].concat()),
+        delete_rules(OUTPUT),
         rule(OUTPUT, &[load_meta(META_MARK), equals(&MARK.to_ne_bytes()), verdict(VERDICT_RETURN)]),
         rule(
             OUTPUT,
             &[
                 load_meta(META_MARK),
                 equals(&MARK.to_ne_bytes()),
-                load_value(&OUTBOUND_PORT.to_be_bytes()),
+                load_value(&port.to_be_bytes()),
                 redirect_to_register(),
             ],
         ),
@@ -725,6 +835,13 @@ fn load_value(value: &[u8]) -> Vec<u8> {
 /// Redirects to the port in the register.
 fn redirect_to_register() -> Vec<u8> {
     expression("redir", &number(1, REGISTER))
+}
+
+/// Translates the destination port of a connection, and keeps its address.
+fn set_destination_port(family: Family, port: u16) -> Vec<u8> {
+    const DESTINATION: u32 = 1;
+    let fields = [number(1, DESTINATION), number(2, family as u32), number(5, REGISTER)];
+    [load_value(&port.to_be_bytes()), expression("nat", &fields.concat())].concat()
 }
 
 /// Counts the address in the register as a caller from outside of the mesh.

@@ -19,7 +19,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::destinations::PodDestinations;
 use crate::limits::{
     AGENT_PORTS, CONNECT_TIMEOUT, EJECTION, ENDPOINT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER,
-    OUTBOUND_PORT,
 };
 use crate::pods::{Pod, Ports, port_of};
 use crate::shared::NodeProxy;
@@ -165,7 +164,7 @@ impl PodProxy {
             if address.is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() };
         let original = original.ok().and_then(|address| address.as_socket());
         // Without a redirection, a process in the pod has connected directly to the proxy.
-        let Some(destination) = original.filter(|original| original.port() != OUTBOUND_PORT) else {
+        let Some(destination) = original.filter(|original| !original.ip().is_loopback()) else {
             return;
         };
         let handled = match self.node.pods().find(&self.uid, destination) {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{ENDED_INTERVAL, RELEASE_INTERVAL};
+use crate::limits::{ENDED_INTERVAL, INBOUND_LINGER, RELEASE_INTERVAL};
 use crate::shared::NodeProxy;
 
 /// Namespaces of the pods, with the times at which they were last known to exist, by UID.
@@ -60,8 +60,17 @@ pub(crate) async fn follow(node: &NodeProxy) {
 /// Opens all pods after the mesh is removed.
 pub(crate) async fn release_all(node: &NodeProxy) {
     let unserved = std::mem::take(&mut *node.unserved.lock());
-    let mut are_open = true;
+    let mut lingering = Vec::new();
     for uid in unserved.keys() {
+        if node.sockets.release(uid).await.is_err() {
+            lingering.push(uid);
+        }
+    }
+    if !lingering.is_empty() {
+        sleep(INBOUND_LINGER + RELEASE_INTERVAL).await;
+    }
+    let mut are_open = true;
+    for uid in lingering {
         if let Err(error) = node.sockets.release(uid).await {
             are_open = false;
             tracing::warn!(target: "agent::proxy", pod = uid, %error, "cannot remove the rules of a pod");

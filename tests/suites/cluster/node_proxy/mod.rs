@@ -585,7 +585,10 @@ fn a_pod_starts_when_its_connections_are_redirected() {
     assert!(output.status.success(), "{result}");
     assert_eq!(result, json!({"cniVersion": "1.0.0", "ips": []}), "that of the plugin before");
     eventually("the called pod to join", TIMEOUT, || {
-        api.inside(|| TcpStream::connect("127.0.0.1:15008")).map_err(|error| error.to_string())
+        // The last step of joining creates this chain.
+        let list = || Command::new("nft").arg("list chain ip concord-mesh output").output();
+        let output = api.inside(list).expect("nft runs");
+        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
     });
     call_in_mesh(&web, &format!("{}:8080", api.address)).expect("the first call");
     eventually("the plugin to be installed", TIMEOUT, || {
@@ -730,10 +733,10 @@ fn a_node_proxy_logs_in_for_the_services_of_its_node() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_pod_that_uses_the_port_of_the_proxy_accepts_callers_again_when_it_leaves() {
+fn a_pod_without_a_free_port_for_the_proxy_is_closed_until_it_leaves() {
     let [node, _web, api] = node_with_pods();
     serve(&api, 8080);
-    let _taken = api.inside(|| TcpListener::bind("0.0.0.0:15001").expect("a free port"));
+    let _taken: Vec<_> = (65_100..65_500).map(|port| listen(&api, port)).collect();
     let mesh = RefusingNode::start(&node);
     mesh.list("kubernetes-mesh-members", &["shop"]);
     let meta =

@@ -172,6 +172,78 @@ fn sockets_behave_the_same_with_and_without_the_mesh() {
 
 #[test]
 #[ignore = "needs root"]
+fn programs_can_listen_on_the_ports_of_the_mesh_before_and_after_the_proxy() {
+    const PORTS: [u16; 2] = [15_001, 15_008];
+    let [node, web, api] = dual_stack();
+    for port in PORTS {
+        serve(&api, port);
+    }
+    // Only two ports remain, so a second proxy must share those of the first.
+    let _taken: Vec<_> = (65_102..65_500).map(|port| listen(&api, port)).collect();
+    let mesh = RefusingNode::start(&node);
+    mesh.list("kubernetes-mesh-members", &["shop"]);
+    register_with(&mesh.agent, &web, "web", json!({"concord-probe-ports": "15008"}));
+    let meta =
+        json!({"external-k8s-ns": "shop", "concord-service-addresses": "10.96.0.7:80=15008"});
+    register_with(&mesh.agent, &api, "api", meta);
+    let first = mesh.start_proxy();
+    eventually("both pods to join", TIMEOUT, || call_in_mesh(&web, "10.88.0.3:15001"));
+    for port in PORTS {
+        serve(&web, port);
+    }
+    let is_closed = |state: &str| {
+        for address in ["10.88.0.3:15001", "10.88.0.3:15008", "[fd00::3]:15008"] {
+            let Ok(mut stream) = node.inside(|| TcpStream::connect(address)) else { continue };
+            let mut received = Vec::new();
+            // The proxy resets the connection at any of these steps.
+            let _ =
+                stream.shutdown(Shutdown::Write).and_then(|()| stream.read_to_end(&mut received));
+            assert!(received.len() < super::GREETING_BYTES, "{address} {state}");
+        }
+    };
+    let works = |state: &str| {
+        let calls =
+            [(&web, "10.88.0.3"), (&web, "[fd00::3]"), (&api, "10.88.0.2"), (&api, "[fd00::2]")];
+        for (caller, host) in calls {
+            for address in PORTS.map(|port| format!("{host}:{port}")) {
+                eventually(&format!("{address} {state}"), TIMEOUT, || {
+                    call_in_mesh(caller, &address)
+                });
+            }
+        }
+        eventually("a call to its own Service", TIMEOUT, || call_in_mesh(&api, "10.96.0.7:80"));
+        call(&node, "10.88.0.2:15008").expect("a probe");
+        is_closed(state);
+    };
+    works("with the first proxy");
+    let second = mesh.start_proxy();
+    eventually("both proxies to listen", TIMEOUT, || {
+        let table = std::fs::read_to_string(api.network().replace("ns/net", "net/tcp"));
+        let table = table.expect("the sockets of the pod");
+        if table.matches(":0000 0A ").count() == 4 { Ok(()) } else { Err(table) }
+    });
+    first.terminate();
+    works("after an update");
+    drop(second);
+    is_closed("after the proxy was killed");
+    let _third = mesh.start_proxy();
+    works("after a restart");
+
+    mesh.list("kubernetes-mesh-members", &[]);
+    put(
+        &mesh.agent,
+        "/v1/catalog/deregister",
+        &json!({"Node": "kubernetes", "ServiceID": api.uid}),
+    );
+    wait_until_accepted(&node, "10.88.0.3:15001", true);
+    for port in [65_100, 65_101] {
+        wait_until_accepted(&node, &format!("10.88.0.3:{port}"), false);
+    }
+    eventually("the program to get its port back", TIMEOUT, || call(&node, "10.88.0.3:15008"));
+}
+
+#[test]
+#[ignore = "needs root"]
 fn connections_that_leave_the_mesh_do_not_depend_on_the_proxy() {
     let [node, web, api] = dual_stack();
     serve(&node, 8080);
