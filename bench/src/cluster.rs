@@ -7,10 +7,21 @@ use anyhow::{Context as _, Result, bail, ensure};
 use load::Connection;
 use serde_json::json;
 
+use crate::options::Options;
 use crate::program::{Program, Start, dir_mb, random_address};
 
 /// Timeout for the other servers to follow the leader.
 const FOLLOW_MAX: Duration = Duration::from_secs(60);
+
+/// Settings of all agents of both programs.
+pub const SETTINGS: [&str; 4] = [
+    // Consul 1.8 has no service mesh by default.
+    "connect { enabled = true }",
+    "performance { raft_multiplier = 1 }",
+    // All clients have the same address.
+    "limits { http_max_conns_per_client = 15000 }",
+    "disable_update_check = true",
+];
 
 /// Secret of the management token.
 const MANAGEMENT: &str = "0b1d5ad5-0000-4000-8000-000000000001";
@@ -22,11 +33,14 @@ pub struct Cluster {
     path: std::path::PathBuf,
     cores: String,
     has_acls: bool,
-    data: tempfile::TempDir,
     /// The servers.
     pub servers: Vec<Program>,
     /// Time in milliseconds from the start until a write was accepted.
     pub leader_ms: f64,
+    /// Path of Envoy, if it is compared.
+    pub envoy: Option<std::path::PathBuf>,
+    /// Removed after the servers have stopped.
+    data: tempfile::TempDir,
 }
 
 impl Cluster {
@@ -34,11 +48,17 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails when a program cannot be started, or when there is no leader within three minutes.
-    pub async fn start(path: &Path, count: usize, has_acls: bool, cores: &str) -> Result<Self> {
+    pub async fn start(
+        path: &Path,
+        count: usize,
+        has_acls: bool,
+        options: &Options,
+    ) -> Result<Self> {
         let data = tempfile::tempdir_in(std::env::current_dir()?)?;
         let mut cluster = Self {
             path: path.to_owned(),
-            cores: cores.to_owned(),
+            cores: options.cores.clone(),
+            envoy: options.programs.envoy.clone(),
             has_acls,
             data,
             servers: Vec::new(),
@@ -81,9 +101,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether ACLs are enabled.
-    pub fn has_acls(&self) -> bool {
-        self.has_acls
+    /// Returns the size of the program's file.
+    ///
+    /// # Errors
+    /// Fails when the file is missing.
+    pub fn program_mb(&self) -> Result<f64> {
+        Ok(std::fs::metadata(&self.path)?.len() as f64 / f64::from(1 << 20))
     }
 
     /// Starts one of many client agents, with further arguments and without waiting. `cores` has the
@@ -135,12 +158,8 @@ impl Cluster {
             format!("-bind={address}"),
             format!("-client={address}"),
             "-grpc-port=8502".to_owned(),
-            // Consul 1.8 has no service mesh by default.
-            "-hcl=connect { enabled = true }".to_owned(),
-            "-hcl=performance { raft_multiplier = 1 }".to_owned(),
-            "-hcl=limits { http_max_conns_per_client = 15000 }".to_owned(),
-            "-hcl=disable_update_check = true".to_owned(),
         ];
+        arguments.extend(SETTINGS.map(|setting| format!("-hcl={setting}")));
         if self.has_acls {
             arguments.push(format!(
                 "-hcl=acl {{ enabled = true, default_policy = \"deny\", tokens {{ master = \

@@ -1,17 +1,86 @@
-//! Performance limits of the machine, measured at the same time as the programs: the disk, and UDP
-//! and TCP on the loopback interface.
+//! Identity of the machine and the programs, and the speed of the disk and of the loopback
+//! interface.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
+use serde::{Deserialize, Serialize};
 
-/// Maximum duration of each measurement in seconds.
-const SECONDS_MAX: u64 = 2;
+use crate::cluster;
+use crate::options::Options;
+use crate::results::{Build, Results};
+use crate::side::Side;
+
+/// Maximum duration of each measurement.
+const TIME_MAX: Duration = Duration::from_millis(500);
+
+/// Returns results that describe the run and have no measurements yet.
+///
+/// # Errors
+/// Fails when a program does not print its version.
+pub fn identify(options: &Options) -> Result<Results> {
+    let builds = options.programs.all().map(|(side, path)| build(side, path).map(|it| (side, it)));
+    Ok(Results {
+        date: output(Command::new("date").args(["-u", "+%F %R UTC"]))?,
+        machine: describe()?,
+        command: options.portable_command(),
+        commit: options.commit.clone(),
+        is_trial: options.shrink > 1 || cfg!(debug_assertions),
+        builds: builds.collect::<Result<_>>()?,
+        settings: cluster::SETTINGS.map(str::to_owned).into(),
+        ..Results::default()
+    })
+}
+
+fn build(side: Side, path: &Path) -> Result<Build> {
+    let (argument, prefix) = match side {
+        Side::Concord => ("version", "Concord v"),
+        Side::Consul => ("version", "Consul v"),
+        Side::Unbound => ("-V", "Version "),
+        Side::Envoy => ("--version", "/"),
+        Side::Etcd | Side::Floor => ("--version", "Version: "),
+    };
+    let text = output(Command::new(path).arg(argument))?;
+    let (_, rest) = text
+        .split_once(prefix)
+        .with_context(|| format!("{} is not {}", path.display(), side.name()))?;
+    let word =
+        |text: &str| -> String { text.chars().take_while(|it| !" /\n".contains(*it)).collect() };
+    Ok(Build { version: word(rest), sha256: word(&output(Command::new("sha256sum").arg(path))?) })
+}
+
+fn describe() -> Result<String> {
+    let facts =
+        [std::fs::read_to_string("/proc/cpuinfo")?, std::fs::read_to_string("/proc/meminfo")?]
+            .concat();
+    let fact = |name: &str| {
+        let line = facts.lines().find(|line| line.starts_with(name))?;
+        Some(line.split_once(':')?.1.trim().to_owned())
+    };
+    let kilobytes: f64 =
+        fact("MemTotal").context("no MemTotal")?.trim_end_matches(" kB").parse()?;
+    let kernel = output(Command::new("uname").arg("-sr"))?;
+    Ok(format!(
+        "{} cores of {}, {:.0} GB of memory, {}",
+        std::thread::available_parallelism()?,
+        fact("model name").as_deref().unwrap_or(std::env::consts::ARCH),
+        kilobytes / f64::from(1 << 20),
+        kernel.split('-').next().unwrap_or(&kernel),
+    ))
+}
+
+fn output(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
+    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
 
 /// Performance limits of this machine.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Floors {
     /// `fdatasync` calls per second after appending 512 bytes each.
     pub syncs: f64,
@@ -21,12 +90,12 @@ pub struct Floors {
     pub tcp_round_trip_us: f64,
 }
 
-/// Measures all limits, each for at most `seconds`.
+/// Measures all limits, each for at most `time`.
 ///
 /// # Errors
 /// Fails when the disk or the loopback interface cannot be used.
-pub fn measure(seconds: u64) -> Result<Floors> {
-    let time = Duration::from_secs(seconds.min(SECONDS_MAX));
+pub fn measure(time: Duration) -> Result<Floors> {
+    let time = time.min(TIME_MAX);
     Ok(Floors {
         syncs: syncs(time)?,
         udp_echoes: udp_echoes(time)?,

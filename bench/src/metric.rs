@@ -1,20 +1,23 @@
 //! A measured value with its name and unit.
 
 use load::Outcome;
+use serde::{Deserialize, Serialize};
+
+use crate::side::Side;
 
 /// Unit of a value, which determines whether higher is better.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unit {
     /// Per second; higher is better. For all other units, lower is better.
     PerSecond,
     /// Milliseconds.
     Ms,
+    /// Latency in milliseconds, of requests whose rate is also measured.
+    LatencyMs,
     /// Seconds.
     Seconds,
     /// Mebibytes of memory, disk space or traffic.
     Mb,
-    /// CPU time in seconds.
-    CpuSeconds,
     /// CPU time in milliseconds.
     CpuMillis,
     /// Kibibytes of memory.
@@ -23,8 +26,6 @@ pub enum Unit {
     CpuMicros,
     /// Bytes of traffic.
     Bytes,
-    /// Quotient of two costs.
-    Factor,
     /// Percentage of failures.
     Percent,
 }
@@ -34,15 +35,13 @@ impl Unit {
     pub fn text(self) -> &'static str {
         match self {
             Self::PerSecond => "/s",
-            Self::Ms => "ms",
+            Self::Ms | Self::LatencyMs => "ms",
+            Self::CpuMillis => "CPU ms",
             Self::Seconds => "s",
             Self::Mb => "MB",
-            Self::CpuSeconds => "CPU s",
-            Self::CpuMillis => "CPU ms",
             Self::Kb => "KB",
-            Self::CpuMicros => "CPU µs",
+            Self::CpuMicros => "µs/request",
             Self::Bytes => "bytes",
-            Self::Factor => "factor",
             Self::Percent => "%",
         }
     }
@@ -56,40 +55,38 @@ impl Unit {
 /// A measured value.
 #[derive(Clone, Debug)]
 pub struct Metric {
-    /// Name of the metric, such as `put, 64 clients`.
+    /// Name of the metric.
     pub name: String,
     /// Unit of the value.
     pub unit: Unit,
     /// Measured value.
     pub value: f64,
-    /// The value is that of the floor, and not of the measured program.
-    pub is_floor: bool,
+    /// Source of the value, if it is not the measured program.
+    pub side: Option<Side>,
 }
 
 impl Metric {
     /// Creates a metric.
     pub fn new(name: impl Into<String>, unit: Unit, value: f64) -> Self {
-        Self { name: name.into(), unit, value, is_floor: false }
+        Self { name: name.into(), unit, value, side: None }
     }
 }
 
 /// Metrics of one workload.
 pub type Metrics = Vec<Metric>;
 
-/// Returns the rate, the median and the 99th percentile of a run.
-pub fn of(name: &str, outcome: &Outcome) -> Metrics {
+/// Returns the rate and the latency of a run, and the CPU time per request.
+pub fn of(name: &str, outcome: &Outcome, cpu_seconds: f64) -> Metrics {
+    let each = cpu_seconds * 1e6 / outcome.count() as f64;
     vec![
-        Metric::new(name, Unit::PerSecond, outcome.rate()),
-        Metric::new(format!("{name}, p50"), Unit::Ms, outcome.percentile_ms(50.0)),
-        Metric::new(format!("{name}, p99"), Unit::Ms, outcome.percentile_ms(99.0)),
+        Metric::new(format!("{name}: rate"), Unit::PerSecond, outcome.rate()),
+        Metric::new(format!("{name}: p50"), Unit::LatencyMs, outcome.percentile_ms(50.0)),
+        Metric::new(format!("{name}: p99"), Unit::LatencyMs, outcome.percentile_ms(99.0)),
+        Metric::new(format!("{name}: CPU time"), Unit::CpuMicros, each),
     ]
 }
 
-/// Returns the same metrics and the server's CPU time per request. If clients and servers share the
-/// cores, this is more meaningful than the rate.
-pub fn with_cost(name: &str, outcome: &Outcome, cpu_seconds: f64) -> Metrics {
-    let each = cpu_seconds * 1e6 / outcome.count().max(1) as f64;
-    let mut metrics = of(name, outcome);
-    metrics.push(Metric::new(format!("{name}, cost of one"), Unit::CpuMicros, each));
-    metrics
+/// Marks metrics as those of another program than the measured one.
+pub fn attribute(metrics: Metrics, side: Side) -> Metrics {
+    metrics.into_iter().map(|metric| Metric { side: Some(side), ..metric }).collect()
 }

@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use clap::{Parser, value_parser};
 
 use crate::side::Programs;
+use crate::workloads::Schedule;
 
 /// Runs the same workloads with Concord and Consul in alternating rounds, and prints the ratios.
 #[derive(Parser)]
@@ -15,16 +16,21 @@ pub struct Options {
     /// Programs to compare.
     #[command(flatten)]
     pub programs: Programs,
-    /// Number of rounds; each restarts all programs.
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
+    /// Number of rounds; each restarts all programs. Long workloads run once.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
     pub rounds: u32,
     /// Duration of each workload.
     #[arg(long = "seconds", value_name = "N", default_value = "5", value_parser = seconds)]
     pub time: Duration,
-    /// Run only the workloads whose name contains TEXT, including those that take minutes:
-    /// agent 10000, keys 1000000, subscribers, proxy, proxies, fleet, growth, rollout.
-    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
-    pub only: String,
+    /// Run only the workloads whose name contains one of these texts; bench/README.md lists them.
+    #[arg(long, value_name = "TEXT,...", value_delimiter = ',')]
+    pub only: Vec<String>,
+    /// Time limit of the run; the remaining workloads are reported as failed.
+    #[arg(long, value_name = "N")]
+    pub minutes: Option<u32>,
+    /// Divide the large data sets by N, to test the benchmarks themselves.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u8).range(1..=50))]
+    pub shrink: u8,
     /// Number of client agents; default: 1000 for the fleet, 200 for the rollout.
     #[arg(long, value_name = "N")]
     pub agents: Option<usize>,
@@ -34,9 +40,33 @@ pub struct Options {
     /// Cores of the measured programs, such as 0-1; default: all.
     #[arg(long, value_name = "LIST", default_value = "", hide_default_value = true)]
     pub cores: String,
-    /// Write results.json and table.md into this folder.
-    #[arg(long, value_name = "FOLDER")]
-    pub out: Option<PathBuf>,
+    /// Commit from which Concord was built.
+    #[arg(long, value_name = "HASH")]
+    pub commit: Option<String>,
+    /// Replace the results, the page and the chart in this repository.
+    #[arg(long, value_name = "FOLDER", requires = "commit", conflicts_with = "only")]
+    pub publish: Option<PathBuf>,
+}
+
+impl Options {
+    /// Returns whether a workload is part of the run.
+    pub fn selects(&self, name: &str, schedule: Schedule) -> bool {
+        if self.only.is_empty() {
+            return schedule != Schedule::OnRequest;
+        }
+        self.only.iter().any(|text| name.contains(text.as_str()))
+    }
+
+    /// Returns the command that repeats the run on any machine.
+    pub fn portable_command(&self) -> String {
+        let (rounds, seconds) = (self.rounds, self.time.as_secs_f64());
+        let mut words = vec![format!("cargo xtask bench --rounds={rounds} --seconds={seconds}")];
+        words.extend(self.only.iter().map(|text| format!("--only={text}")));
+        words.extend(self.minutes.map(|minutes| format!("--minutes={minutes}")));
+        words.extend((self.shrink > 1).then(|| format!("--shrink={}", self.shrink)));
+        words.extend((!self.cores.is_empty()).then(|| format!("--cores={}", self.cores)));
+        words.join(" ")
+    }
 }
 
 /// Sizes of the rollout.

@@ -2,31 +2,36 @@
 
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
+
 /// A compared program.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Side {
     /// Concord.
     Concord,
-    /// An earlier build of Concord.
-    Before,
-    /// The real Consul 1.8.7.
+    /// The real Consul.
     Consul,
     /// etcd, for KV workloads.
     Etcd,
     /// Unbound, for DNS workloads.
     Unbound,
+    /// Envoy, for the service mesh.
+    Envoy,
     /// The least that any server must do; see [`crate::floor`].
     Floor,
 }
 
 impl Side {
+    /// Programs to which Concord can lose.
+    pub const COMPETITORS: [Self; 4] = [Self::Consul, Self::Etcd, Self::Unbound, Self::Envoy];
+
     /// Returns the name for tables.
     pub fn name(self) -> &'static str {
         match self {
             Self::Concord => "Concord",
-            Self::Before => "before",
+            Self::Envoy => "Envoy",
             Self::Floor => "floor",
-            Self::Consul => "Consul 1.8.7",
+            Self::Consul => "Consul",
             Self::Etcd => "etcd",
             Self::Unbound => "Unbound",
         }
@@ -42,24 +47,26 @@ pub struct Programs {
     /// The real Consul, if it is compared.
     #[arg(long, value_name = "PATH")]
     pub consul: Option<PathBuf>,
-    /// An earlier build of Concord, if it is compared.
-    #[arg(long, value_name = "PATH")]
-    pub before: Option<PathBuf>,
     /// etcd, if it is compared.
     #[arg(long, value_name = "PATH")]
     pub etcd: Option<PathBuf>,
     /// Unbound, if it is compared.
     #[arg(long, value_name = "PATH")]
     pub unbound: Option<PathBuf>,
+    /// Envoy, if it is compared.
+    #[arg(long, value_name = "PATH")]
+    pub envoy: Option<PathBuf>,
 }
 
 impl Programs {
-    /// Returns the programs with Consul's API.
-    pub fn consuls(&self) -> impl Iterator<Item = (Side, &Path)> {
+    /// Returns the given programs.
+    pub fn all(&self) -> impl Iterator<Item = (Side, &Path)> {
         let all = [
             (Side::Concord, Some(&self.concord)),
-            (Side::Before, self.before.as_ref()),
             (Side::Consul, self.consul.as_ref()),
+            (Side::Etcd, self.etcd.as_ref()),
+            (Side::Unbound, self.unbound.as_ref()),
+            (Side::Envoy, self.envoy.as_ref()),
         ];
         all.into_iter().filter_map(|(side, path)| Some((side, path?.as_path())))
     }

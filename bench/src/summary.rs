@@ -9,6 +9,7 @@ pub struct Summary {
     pub least: f64,
     /// Maximum.
     pub greatest: f64,
+    count: usize,
 }
 
 impl Summary {
@@ -17,22 +18,38 @@ impl Summary {
         let mut sorted = values.to_vec();
         sorted.sort_by(f64::total_cmp);
         let (least, greatest) = (*sorted.first()?, *sorted.last()?);
-        Some(Self { median: sorted[sorted.len() / 2], least, greatest })
+        Some(Self { median: sorted[sorted.len() / 2], least, greatest, count: sorted.len() })
     }
 
-    /// Formats the summary as `median [min..max]`.
+    /// Formats the summary as `median [min..max]`, or as its only value.
     pub fn text(self) -> String {
+        if self.count == 1 {
+            return digits(self.median);
+        }
         format!("{} [{}..{}]", digits(self.median), digits(self.least), digits(self.greatest))
     }
 }
 
-/// Formats a number with three significant digits, and without decimals from 100 on.
+/// Formats a number with two or three significant digits, and without decimals from 100 on.
 pub fn digits(value: f64) -> String {
     match value.abs() {
-        size if size >= 100.0 => format!("{value:.0}"),
+        _ if value >= 100.0 => grouped(value.round() as usize),
         size if size >= 10.0 => format!("{value:.1}"),
-        _ => format!("{value:.2}"),
+        size if size >= 0.1 => format!("{value:.2}"),
+        _ => format!("{value:.3}"),
     }
+}
+
+fn grouped(number: usize) -> String {
+    match number {
+        0..1000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
+    }
+}
+
+/// Formats a number with a regular noun, such as `1 key` or `2,000 keys`.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]
@@ -41,8 +58,8 @@ mod tests {
 
     #[test]
     fn the_median_is_of_sorted_values() {
-        let summary = Summary::of(&[3.0, 1.0, 250.0]).unwrap();
-        assert_eq!(summary.text(), "3.00 [1.00..250]");
+        let summary = Summary::of(&[3.0, 1.0, 2050.0]).unwrap();
+        assert_eq!(summary.text(), "3.00 [1.00..2,050]");
         assert_eq!(Summary::of(&[]), None);
     }
 }

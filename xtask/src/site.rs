@@ -16,6 +16,7 @@ const SOURCES: &[&str] = &[
     "cluster.yaml",
     "examples",
     "packaging",
+    "bench/README.md",
     "bench/results",
     "charts/concord/README.md",
     "tests/data/differences.md",
@@ -28,6 +29,7 @@ const OTHER_PAGES: &[(&str, &str)] = &[
     ("Security policy", "SECURITY.md"),
     ("Architecture", "ARCHITECTURE.md"),
     ("Contributing", "CONTRIBUTING.md"),
+    ("Benchmarks", "bench/README.md"),
 ];
 /// Configuration of mdBook. Its default preprocessors would rename each README without changing the
 /// links to it.

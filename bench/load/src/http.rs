@@ -145,7 +145,7 @@ pub struct HttpCall {
     pub body: Vec<u8>,
 }
 
-/// Client that creates each request with a function.
+/// Client that creates each request with a function. Each response must have status 200.
 pub struct Http<F> {
     connection: Connection,
     make: F,
@@ -165,8 +165,7 @@ impl<F: FnMut() -> HttpCall + Send + 'static> Client for Http<F> {
     async fn call(&mut self) -> Result<()> {
         let HttpCall { method, path, body } = (self.make)();
         let response = self.connection.request(method, &path, &body).await?;
-        // A 404 is a valid response when reading a missing key.
-        if response.status != 200 && !(method == "GET" && response.status == 404) {
+        if response.status != 200 {
             bail!(
                 "{method} {path} was answered with {}: {}",
                 response.status,

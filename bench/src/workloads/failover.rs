@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use load::Connection;
 
 use super::WorkloadSettings;
@@ -15,19 +15,16 @@ const RECOVER_MAX: Duration = Duration::from_secs(60);
 /// already know the new leader.
 const TRY_MAX: Duration = Duration::from_millis(300);
 
-/// Stops the leader gracefully, as for an update, and restarts it afterwards.
+/// Stops the leader gracefully, as for an update.
 pub(super) async fn graceful(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
     let leader = cluster.leader().await?;
     let survivor = cluster.servers[(leader + 1) % cluster.servers.len()].http();
-    let writer = tokio::spawn(longest_gap(survivor, Duration::from_secs(8)));
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    cluster.servers[leader].terminate()?;
-    cluster.servers[leader].ended().await?;
-    let gap = writer.await??;
-    cluster.servers[leader].restart("/v1/status/leader").await.or_else(|error| {
-        // The process has already ended, so it does not have to be killed before the restart.
-        Err(error).context("starting the stopped server again")
-    })?;
+    let stop = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        cluster.servers[leader].terminate()?;
+        cluster.servers[leader].ended().await
+    };
+    let (gap, ()) = tokio::try_join!(longest_gap(survivor, Duration::from_secs(8)), stop)?;
     Ok(vec![Metric::new(
         "leader stopped: longest time without a write",
         Unit::Ms,
@@ -72,7 +69,8 @@ async fn write(address: std::net::SocketAddr) -> Result<()> {
 async fn longest_gap(address: std::net::SocketAddr, time: Duration) -> Result<Duration> {
     let started = Instant::now();
     let (mut last, mut longest) = (started, Duration::ZERO);
-    while started.elapsed() < time {
+    // An outage counts until its end, also after `time`.
+    while last < started + time {
         if write(address).await.is_ok() {
             longest = longest.max(last.elapsed());
             last = Instant::now();
@@ -80,5 +78,5 @@ async fn longest_gap(address: std::net::SocketAddr, time: Duration) -> Result<Du
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
-    Ok(longest.max(last.elapsed()))
+    Ok(longest)
 }

@@ -12,6 +12,7 @@ use super::changing_service::{A, Service, address, put};
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
 use crate::program::Program;
+use crate::summary::counted;
 use crate::traffic::Traffic;
 
 const AGENTS: usize = 5;
@@ -20,11 +21,9 @@ const SIZES: [usize; 2] = [50, 5000];
 /// Number of changes before the measurement, during which the agents fetch the whole result.
 const WARM_UP: usize = 2;
 /// Number of measured changes.
-const CHANGES: usize = 20;
+const CHANGES: usize = 10;
 /// Time before each change, so that queries are waiting and changes are not merged.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Timeout for one query at one size.
-const TIME_MAX: Duration = Duration::from_secs(180);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Query {
@@ -33,35 +32,35 @@ enum Query {
     Keys,
 }
 
-pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
+pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
+    let sizes = [SIZES[0], SIZES[1] / settings.shrink];
     let mut agents = Vec::new();
     for _ in 0..AGENTS {
         agents.push(cluster.client().await?);
     }
     let server = &*cluster.only()?;
-    for rows in SIZES {
+    for rows in sizes {
         Service { instances: rows }.register(server.http()).await?;
         in_parts(server.http(), rows, move |number| key(rows, number)).await?;
     }
     let (mut metrics, mut first) = (Vec::new(), SIZES[1]);
     for (query, name) in [(Query::Health, "health"), (Query::Dns, "DNS"), (Query::Keys, "keys")] {
-        let mut cpu = Vec::new();
-        for rows in SIZES {
+        for rows in sizes {
             // Otherwise the agents still follow the previous query.
             for agent in &mut agents {
                 agent.restart("/v1/kv/bench/ready").await?;
             }
-            let name = format!("{name}, change 1 of {rows} rows");
-            let cost = tokio::time::timeout(TIME_MAX, measure(server, &agents, query, rows, first));
-            let (bytes, cpu_ms) = cost.await.with_context(|| name.clone())??;
-            eprintln!("      {name}: {bytes:.0} bytes, {cpu_ms:.1} ms");
-            metrics.push(Metric::new(format!("{name}: to each agent"), Unit::Bytes, bytes));
-            metrics.push(Metric::new(format!("{name}: server"), Unit::CpuMillis, cpu_ms));
-            cpu.push(cpu_ms);
+            let name = format!("{name}, {}, {AGENTS} agents", counted(rows, "row"));
+            let cost = measure(server, &agents, query, rows, first).await;
+            let (bytes, cpu_ms) = cost.with_context(|| name.clone())?;
+            metrics.push(Metric::new(format!("{name}: traffic to each"), Unit::Bytes, bytes));
+            metrics.push(Metric::new(
+                format!("{name}: server's CPU time"),
+                Unit::CpuMillis,
+                cpu_ms,
+            ));
             first += WARM_UP + CHANGES;
         }
-        let name = format!("{name}: growth of the server's CPU time");
-        metrics.push(Metric::new(name, Unit::Factor, cpu[1] / cpu[0]));
     }
     Ok(metrics)
 }

@@ -13,14 +13,15 @@ use super::WorkloadSettings;
 use super::catalog::{in_parts, registration};
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
+use crate::summary::counted;
 
 /// Number of clients, and of services that each of them watches.
 const CLIENTS: usize = 100;
 const SERVICES: usize = 100;
 /// Number of changes, one per second.
-const CHANGES: usize = 30;
-/// Time for all blocking queries to reach the server.
-const SETTLE: Duration = Duration::from_secs(5);
+const CHANGES: usize = 10;
+/// Time for the blocking queries to reach the server, after their first responses.
+const SETTLE: Duration = Duration::from_secs(2);
 
 /// Responses received by all watchers.
 #[derive(Default)]
@@ -42,6 +43,10 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
         let path = format!("/v1/health/service/crowd-{}", number % SERVICES);
         watchers.spawn(watch(address, path, seen.clone()));
     }
+    while seen.responses.load(Ordering::Relaxed) < (CLIENTS * SERVICES) as u64 {
+        check(&mut watchers)?;
+        tokio::time::sleep(SETTLE / 10).await;
+    }
     tokio::time::sleep(SETTLE).await;
     let (responses, bytes) =
         (seen.responses.load(Ordering::Relaxed), seen.bytes.load(Ordering::Relaxed));
@@ -56,23 +61,39 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
         ensure!(response.status == 200, "a change was answered with {}", response.status);
     }
     second.tick().await;
+    check(&mut watchers)?;
     let woken = seen.responses.load(Ordering::Relaxed) - responses;
     ensure!(
         woken >= (CHANGES * CLIENTS) as u64,
         "{woken} answers to {CHANGES} changes for {CLIENTS} clients each"
     );
-    let name = "100 clients with 100 watches each, one change a second for 30 s";
+    let name = format!(
+        "{} of {SERVICES} services, {CHANGES} changes",
+        counted(CLIENTS * SERVICES, "watcher")
+    );
     let metrics = vec![
-        Metric::new(format!("{name}: processor"), Unit::CpuSeconds, server.cpu_seconds()? - cpu),
+        Metric::new(
+            format!("{name}: CPU time"),
+            Unit::CpuMillis,
+            (server.cpu_seconds()? - cpu) * 1000.0,
+        ),
         Metric::new(format!("{name}: memory"), Unit::Mb, server.memory_mb()?),
         Metric::new(
-            format!("{name}: sent"),
+            format!("{name}: size of responses"),
             Unit::Mb,
             (seen.bytes.load(Ordering::Relaxed) - bytes) as f64 / f64::from(1 << 20),
         ),
     ];
     watchers.shutdown().await;
     Ok(metrics)
+}
+
+/// Returns the error of a watcher that has ended.
+fn check(watchers: &mut JoinSet<Result<()>>) -> Result<()> {
+    match watchers.try_join_next() {
+        Some(ended) => ended?,
+        None => Ok(()),
+    }
 }
 
 /// Repeats a blocking query with the index of the previous response until the task is aborted.

@@ -1,19 +1,18 @@
-//! All workloads, in the order in which they run: later ones use the data of earlier ones.
+//! All workloads, in the order in which they run.
 
 mod agents;
 mod catalog;
 mod changing_service;
-mod costs;
-mod dns_queries;
 mod failover;
 mod fleet;
+mod footprint;
 mod growth;
 mod keys;
-mod kv;
 mod many_watchers;
 pub mod other_programs;
 mod proxies;
 mod proxy;
+mod requests;
 mod rollout;
 mod snapshot;
 mod subscribers;
@@ -24,18 +23,20 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use anyhow::Result;
-use load::{Client, closed_loop};
 
+use self::requests::Request;
 use crate::cluster::Cluster;
-use crate::metric::{self, Metrics};
+use crate::metric::Metrics;
 use crate::options::Rollout;
-use crate::program::Program;
+use crate::results::Topic;
 
 /// Settings of all workloads.
 #[derive(Clone, Copy, Debug)]
 pub struct WorkloadSettings {
     /// Duration of each run.
     pub time: Duration,
+    /// Divisor for the sizes of large data sets.
+    pub shrink: usize,
     /// Number of client agents, instead of the workload's default.
     pub agents: Option<usize>,
     /// Sizes of the rollout.
@@ -49,20 +50,33 @@ type Run = for<'a> fn(
     WorkloadSettings,
 ) -> Pin<Box<dyn Future<Output = Result<Metrics>> + Send + 'a>>;
 
-/// Runs clients against a server. Returns their metrics and the server's cost per request.
-async fn measure<C: Client>(
-    server: &Program,
-    name: &str,
-    clients: Vec<C>,
-    settings: WorkloadSettings,
-) -> Result<Metrics> {
-    let before = server.cpu_seconds()?;
-    let outcome = closed_loop(clients, settings.time).await?;
-    Ok(metric::with_cost(name, &outcome, server.cpu_seconds()? - before))
+/// Frequency with which a group runs.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Schedule {
+    /// In each round.
+    EachRound,
+    /// Once, after all rounds.
+    Once,
+    /// Once, and only if `--only` selects it.
+    OnRequest,
+}
+
+impl Schedule {
+    /// Returns the time after which a workload fails. It sends requests for `time` up to four times.
+    pub fn timeout(self, time: Duration) -> Duration {
+        let minutes = match self {
+            Self::EachRound => 1,
+            Self::Once => 3,
+            Self::OnRequest => 60,
+        };
+        Duration::from_secs(60 * minutes) + 4 * time
+    }
 }
 
 /// A workload.
 pub struct Workload {
+    /// Table of the results.
+    pub topic: Topic,
     /// Name that `--only` selects.
     pub name: &'static str,
     /// Function that runs the workload.
@@ -71,21 +85,20 @@ pub struct Workload {
 
 /// Workloads that share a running cluster.
 pub struct Group {
-    /// Name in the progress output.
-    pub name: &'static str,
     /// Number of servers.
     pub servers: usize,
     /// ACLs are enabled, and deny by default.
     pub has_acls: bool,
-    /// The group runs only when `--only` selects it, because it takes minutes.
-    pub on_request: bool,
+    /// Frequency of the runs.
+    pub schedule: Schedule,
     /// Workloads in the order in which they run.
     pub workloads: &'static [Workload],
 }
 
 macro_rules! work {
-    ($name:literal, $body:expr) => {
+    ($topic:ident, $name:literal, $body:expr) => {
         Workload {
+            topic: Topic::$topic,
             name: $name,
             run: |cluster, settings| {
                 let body: fn(_, _) -> _ = $body;
@@ -95,138 +108,126 @@ macro_rules! work {
     };
 }
 
-/// Workloads with a floor.
-const COSTS: &[Workload] = &[
-    work!("cost: read", costs::read),
-    work!("cost: health", costs::health),
-    work!("cost: dns", costs::dns),
-    work!("cost: write", costs::write),
-];
-
 /// All groups.
 pub const GROUPS: &[Group] = &[
-    Group { name: "costs", servers: 1, has_acls: false, on_request: false, workloads: COSTS },
-    Group { name: "costs, ACLs", servers: 1, has_acls: true, on_request: false, workloads: COSTS },
     Group {
-        name: "one idle server",
         servers: 1,
         has_acls: false,
-        on_request: false,
+        schedule: Schedule::EachRound,
         workloads: &[
-            work!("idle 1", costs::idle),
-            work!("wake 10000", |c, s| watches::wake(c, s, 1, 10_000)),
+            work!(Footprint, "start-1", footprint::start),
+            work!(Keys, "kv-write-1", |c, s| requests::run(c, s, Request::Write(1))),
+            work!(Keys, "kv-write-64", |c, s| requests::with_floor(c, s, Request::Write(64))),
+            work!(Keys, "kv-write-256", |c, s| requests::run(c, s, Request::Write(256))),
+            work!(Keys, "kv-read", |c, s| requests::with_floor(c, s, Request::Read)),
+            work!(Keys, "kv-consistent", |c, s| requests::run(c, s, Request::ConsistentRead)),
+            work!(Catalog, "health-1", |c, s| requests::with_floor(c, s, Request::Health(1))),
+            work!(Catalog, "health-50", |c, s| requests::run(c, s, Request::Health(50))),
+            work!(Dns, "dns-1", |c, s| requests::with_floor(c, s, Request::Dns(1))),
+            work!(Dns, "dns-50", |c, s| requests::run(c, s, Request::Dns(50))),
+            work!(Watches, "wake-1000", |c, s| watches::wake(c, s, 50, 1000)),
+            work!(Catalog, "register", |c, s| requests::run(c, s, Request::Register)),
         ],
     },
     Group {
-        name: "three idle servers",
-        servers: 3,
-        has_acls: false,
-        on_request: false,
-        workloads: &[work!("idle 3", costs::idle)],
-    },
-    Group {
-        name: "many agents",
-        servers: 3,
-        has_acls: false,
-        on_request: true,
-        workloads: &[work!("fleet", fleet::run)],
-    },
-    Group {
-        name: "small and large results",
         servers: 1,
-        has_acls: false,
-        on_request: true,
-        workloads: &[work!("growth", growth::run)],
-    },
-    Group {
-        name: "many agents that follow a service",
-        servers: 3,
-        has_acls: false,
-        on_request: true,
-        workloads: &[work!("rollout", rollout::run)],
-    },
-    Group {
-        name: "one server",
-        servers: 1,
-        has_acls: false,
-        on_request: false,
+        has_acls: true,
+        schedule: Schedule::EachRound,
         workloads: &[
-            work!("put 1", |c, s| kv::put(c, s, 1, 256)),
-            work!("put 64", |c, s| kv::put(c, s, 64, 256)),
-            work!("put 256", |c, s| kv::put(c, s, 256, 256)),
-            work!("put 64 of 1 KB", |c, s| kv::put(c, s, 64, 1024)),
-            work!("get default", |c, s| kv::get(c, s, "")),
-            work!("get stale", |c, s| kv::get(c, s, "stale")),
-            work!("get consistent", |c, s| kv::get(c, s, "consistent")),
-            work!("mixed", kv::mixed),
-            work!("transactions", kv::transactions),
-            work!("register", catalog::register),
-            work!("deregister", catalog::deregister),
-            work!("health 1", |c, s| catalog::health(c, s, 1, 64)),
-            work!("health 50", |c, s| catalog::health(c, s, 50, 64)),
-            work!("dns 1", |c, s| dns_queries::send_queries(c, s, 1)),
-            work!("dns 50", |c, s| dns_queries::send_queries(c, s, 50)),
-            work!("wake 1000 of 50", |c, s| watches::wake(c, s, 50, 1000)),
-            work!("health 2000", |c, s| catalog::health(c, s, 2000, 16)),
-            work!("dns 2000", |c, s| dns_queries::send_queries(c, s, 2000)),
-            work!("wake 100 of 2000", |c, s| watches::wake(c, s, 2000, 100)),
-            work!("snapshot", snapshot::save_and_restore),
+            work!(Acls, "acl-write", |c, s| requests::run(c, s, Request::Write(64))),
+            work!(Acls, "acl-read", |c, s| requests::run(c, s, Request::Read)),
+            work!(Acls, "acl-health", |c, s| requests::run(c, s, Request::Health(1))),
+            work!(Acls, "acl-dns", |c, s| requests::run(c, s, Request::Dns(1))),
         ],
     },
     Group {
-        name: "three servers",
         servers: 3,
         has_acls: false,
-        on_request: false,
+        schedule: Schedule::EachRound,
         workloads: &[
-            work!("three: put 64", |c, s| kv::put_three(c, s, 64)),
-            work!("three: put 256", |c, s| kv::put_three(c, s, 256)),
-            work!("three: through a follower", kv::through_follower),
-            work!("three: through a client", kv::through_client),
-            work!("three: leader stopped", failover::graceful),
-            work!("three: leader killed", failover::killed),
+            work!(Footprint, "start-3", footprint::start),
+            work!(Cluster, "cluster-write", |c, s| requests::run(c, s, Request::Write(64))),
+            work!(Cluster, "cluster-read", requests::through_client),
+            work!(Cluster, "leader-killed", failover::killed),
         ],
     },
     Group {
-        name: "a crowd of watchers",
         servers: 1,
         has_acls: false,
-        on_request: false,
-        workloads: &[work!("crowd", many_watchers::run)],
+        schedule: Schedule::EachRound,
+        workloads: &[work!(Data, "snapshot", snapshot::save_and_restore)],
     },
     Group {
-        name: "services through an agent",
         servers: 1,
         has_acls: false,
-        on_request: true,
-        workloads: &[work!("agent 10000", agents::run)],
+        schedule: Schedule::Once,
+        workloads: &[
+            work!(Footprint, "size", footprint::size),
+            work!(Footprint, "idle-1", footprint::idle),
+            work!(Watches, "wake-10000", |c, s| watches::wake(c, s, 1, 10_000)),
+        ],
     },
     Group {
-        name: "a million keys",
-        servers: 1,
-        has_acls: false,
-        on_request: true,
-        workloads: &[work!("keys 1000000", keys::run)],
-    },
-    Group {
-        name: "a large catalog",
-        servers: 1,
-        has_acls: false,
-        on_request: true,
-        workloads: &[work!("subscribers", subscribers::run)],
-    },
-    Group {
-        name: "the service mesh",
-        servers: 1,
-        has_acls: false,
-        on_request: true,
-        workloads: &[work!("proxy", proxy::run)],
-    },
-    Group {
-        name: "many proxies",
         servers: 3,
         has_acls: false,
-        on_request: true,
-        workloads: &[work!("proxies", proxies::run)],
+        schedule: Schedule::Once,
+        workloads: &[
+            work!(Footprint, "idle-3", footprint::idle),
+            work!(Cluster, "leader-stopped", failover::graceful),
+        ],
+    },
+    Group {
+        servers: 1,
+        has_acls: false,
+        schedule: Schedule::Once,
+        workloads: &[work!(Watches, "crowd", many_watchers::run)],
+    },
+    Group {
+        servers: 1,
+        has_acls: false,
+        schedule: Schedule::Once,
+        workloads: &[work!(Changes, "growth", growth::run)],
+    },
+    Group {
+        servers: 1,
+        has_acls: false,
+        schedule: Schedule::Once,
+        workloads: &[work!(Mesh, "proxy", proxy::run)],
+    },
+    Group {
+        servers: 1,
+        has_acls: false,
+        schedule: Schedule::Once,
+        workloads: &[work!(Data, "large-catalog", subscribers::run)],
+    },
+    Group {
+        servers: 1,
+        has_acls: false,
+        schedule: Schedule::Once,
+        workloads: &[work!(Data, "many-keys", keys::run)],
+    },
+    Group {
+        servers: 3,
+        has_acls: false,
+        schedule: Schedule::Once,
+        workloads: &[work!(Mesh, "xds", proxies::run)],
+    },
+    Group {
+        servers: 1,
+        has_acls: false,
+        schedule: Schedule::OnRequest,
+        workloads: &[work!(Catalog, "anti-entropy", agents::run)],
+    },
+    Group {
+        servers: 3,
+        has_acls: false,
+        schedule: Schedule::OnRequest,
+        workloads: &[work!(Agents, "fleet", fleet::run)],
+    },
+    Group {
+        servers: 3,
+        has_acls: false,
+        schedule: Schedule::OnRequest,
+        workloads: &[work!(Agents, "rollout", rollout::run)],
     },
 ];

@@ -1,26 +1,28 @@
 //! Programs that support only some of the workloads: etcd for the KV store, Unbound for DNS.
 
+use std::net::SocketAddr;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
-use load::{Channel, Dns, Etcd, EtcdCall, closed_loop};
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use anyhow::Result;
+use load::{Channel, Client as _, Dns, Etcd, EtcdCall};
+use tokio::task::JoinSet;
 
-use super::dns_queries::CLIENTS;
-use super::{WorkloadSettings, costs};
-use crate::metric::{self, Metrics};
+use super::changing_service::A;
+use super::requests::{self, READ_KEYS, Request};
+use crate::metric::Metrics;
 use crate::program::{Program, Start, random_address};
 
-const START_MAX: Duration = Duration::from_secs(30);
-/// Number of keys that are read and written, as for the other programs.
-const KEYS: u32 = 100_000;
+/// Interval for checking whether a program is ready.
+const POLL: Duration = Duration::from_millis(20);
+/// Number of clients that prepare data.
+const WRITERS: usize = 64;
 /// Number of clients per connection, as in etcd's own benchmark.
 const CLIENTS_PER_CONNECTION: usize = 16;
 
 /// Measures etcd with its own protocol and default durability, with the same keys, values and
 /// clients.
-pub async fn etcd(path: &Path, cores: &str, settings: WorkloadSettings) -> Result<Metrics> {
+pub async fn etcd(path: &Path, cores: &str, time: Duration) -> Result<Metrics> {
     let data = tempfile::tempdir_in(std::env::current_dir()?)?;
     let address = random_address();
     let (client, peer) = (format!("http://{address}:2379"), format!("http://{address}:2380"));
@@ -35,54 +37,62 @@ pub async fn etcd(path: &Path, cores: &str, settings: WorkloadSettings) -> Resul
     ];
     let start =
         Start { path: path.to_owned(), arguments: arguments.into(), cores: cores.to_owned() };
-    let _program = Program::start(start, address)?;
-    let server = std::net::SocketAddr::new(address, 2379);
-    let put = |random: &mut SmallRng| EtcdCall::Put {
-        key: format!("bench/{}", random.random_range(0..KEYS)),
-        value: vec![b'v'; 256],
-    };
-    let get = |random: &mut SmallRng| EtcdCall::Get {
-        key: format!("bench/{}", random.random_range(0..KEYS)),
-    };
-    let started = Instant::now();
-    while run(server, 1, Duration::from_millis(1), put).await.is_err() {
-        if started.elapsed() > START_MAX {
-            bail!("etcd took no write within {START_MAX:?}");
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    let program = Program::start(start, address)?;
+    let server = SocketAddr::new(address, 2379);
+    while fill(server, 1).await.is_err() {
+        tokio::time::sleep(POLL).await;
     }
     let mut metrics = Vec::new();
-    for (name, clients) in
-        [("put, 1 client", 1), ("put, 64 clients", 64), ("put, 256 clients", 256)]
-    {
-        metrics.extend(metric::of(name, &run(server, clients, settings.time, put).await?));
+    for clients in [1, 64, 256] {
+        let put = || {
+            let (key, value) = requests::next_write();
+            EtcdCall::Put { key, value }
+        };
+        metrics.extend(measure(&program, server, Request::Write(clients), time, put).await?);
     }
-    metrics.extend(metric::of(
-        "get consistent, 64 clients",
-        &run(server, 64, settings.time, get).await?,
-    ));
+    fill(server, READ_KEYS).await?;
+    let get = || EtcdCall::Get { key: requests::next_key(READ_KEYS) };
+    metrics.extend(measure(&program, server, Request::ConsistentRead, time, get).await?);
     Ok(metrics)
 }
 
-async fn run(
-    server: std::net::SocketAddr,
-    clients: usize,
+/// Writes the first `count` keys to etcd.
+async fn fill(server: SocketAddr, count: usize) -> Result<()> {
+    let (channel, mut writers) = (Channel::open(server).await?, JoinSet::new());
+    for first in 0..WRITERS {
+        let channel = channel.clone();
+        writers.spawn(async move {
+            for number in (first..count).step_by(WRITERS) {
+                let put = move || EtcdCall::Put {
+                    key: requests::key(number),
+                    value: requests::next_write().1,
+                };
+                Etcd::new(&channel, put).call().await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+    writers.join_all().await.into_iter().collect()
+}
+
+async fn measure(
+    program: &Program,
+    server: SocketAddr,
+    request: Request,
     time: Duration,
-    make: fn(&mut SmallRng) -> EtcdCall,
-) -> Result<load::Outcome> {
+    make: fn() -> EtcdCall,
+) -> Result<Metrics> {
     let mut channels = Vec::new();
-    for _ in 0..clients.div_ceil(CLIENTS_PER_CONNECTION) {
+    for _ in 0..request.clients().div_ceil(CLIENTS_PER_CONNECTION) {
         channels.push(Channel::open(server).await?);
     }
-    let client = |number: usize| {
-        let mut random = SmallRng::seed_from_u64(number as u64);
-        Etcd::new(&channels[number / CLIENTS_PER_CONNECTION], move || make(&mut random))
-    };
-    closed_loop((0..clients).map(client).collect(), time).await
+    let client = |number: usize| Etcd::new(&channels[number / CLIENTS_PER_CONNECTION], make);
+    let clients = (0..request.clients()).map(client).collect();
+    requests::measure(&request.name(), clients, &[program], time).await
 }
 
 /// Measures Unbound with local data, as a reference for a dedicated DNS server.
-pub async fn unbound(path: &Path, cores: &str, settings: WorkloadSettings) -> Result<Metrics> {
+pub async fn unbound(path: &Path, cores: &str, time: Duration) -> Result<Metrics> {
     let data = tempfile::tempdir_in(std::env::current_dir()?)?;
     let address = random_address();
     let records = |name: &str, count: usize| -> String {
@@ -103,25 +113,12 @@ pub async fn unbound(path: &Path, cores: &str, settings: WorkloadSettings) -> Re
     let arguments = vec!["-d".to_owned(), "-c".to_owned(), file.display().to_string()];
     let start = Start { path: path.to_owned(), arguments, cores: cores.to_owned() };
     let program = Program::start(start, address)?;
-    let started = Instant::now();
-    let mut metrics = Vec::new();
-    for instances in [1, 50] {
-        let name = format!("s{instances}.service.consul");
-        let outcome = loop {
-            let mut clients = Vec::new();
-            for _ in 0..CLIENTS {
-                clients.push(Dns::open(program.dns(), &name, 1).await?);
-            }
-            match closed_loop(clients, settings.time).await {
-                Ok(outcome) => break outcome,
-                Err(error) if started.elapsed() > START_MAX => {
-                    return Err(error).context("Unbound does not answer");
-                }
-                Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-            }
-        };
-        metrics.extend(metric::of(&format!("DNS A of {instances} instances"), &outcome));
+    while Dns::open(program.dns(), &requests::domain(1), A).await?.call().await.is_err() {
+        tokio::time::sleep(POLL).await;
     }
-    metrics.extend(costs::cost(&program, costs::DNS, costs::Load::Dns, settings.time).await?);
+    let mut metrics = Vec::new();
+    for request in [Request::Dns(1), Request::Dns(50)] {
+        metrics.extend(request.send(&request.name(), &program, &[&program], time).await?);
+    }
     Ok(metrics)
 }

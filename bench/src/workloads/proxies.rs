@@ -18,6 +18,7 @@ use super::WorkloadSettings;
 use super::catalog::in_parts;
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
+use crate::summary::counted;
 
 const PROXIES: usize = 10_000;
 /// Number of services, with the same number of proxies each.
@@ -31,7 +32,8 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(180);
 /// Interval at which a follower is asked for its last heartbeat.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
+pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
+    let count = PROXIES / settings.shrink;
     let leader = cluster.leader().await?;
     let (server, follower) =
         (&cluster.servers[leader], &cluster.servers[(leader + 1) % cluster.servers.len()]);
@@ -41,29 +43,28 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
         // Consul 1.8 does not have this protocol.
         return Ok(Vec::new());
     }
-    in_parts(address, PROXIES, |number| {
+    in_parts(address, count, |number| {
         let upstream = json!({"DestinationName": service(number + 1), "LocalBindPort": 9000});
         let proxy = json!({"DestinationServiceName": service(number), "Upstreams": [upstream]});
         let body = json!({"Kind": "connect-proxy", "ID": id(number), "Name": "proxy", "Port": 20_000, "Proxy": proxy});
         ("/v1/agent/service/register".to_owned(), body.to_string().into_bytes())
     })
     .await?;
-    wait_for_catalog(&mut control).await?;
+    wait_for_catalog(&mut control, count).await?;
     let term = raft_statistic(&mut control, "term").await?;
     let before = server.memory_mb()?;
     let started = Instant::now();
-    let (ready, permits) = (
-        Arc::new(Barrier::new(PROXIES + 1)),
-        Arc::new(tokio::sync::Semaphore::new(CONNECTING_MAX)),
-    );
+    let (ready, permits) =
+        (Arc::new(Barrier::new(count + 1)), Arc::new(tokio::sync::Semaphore::new(CONNECTING_MAX)));
     let mut proxies = JoinSet::new();
-    for number in 0..PROXIES {
+    for number in 0..count {
         let (ready, permits) = (Arc::clone(&ready), Arc::clone(&permits));
         proxies.spawn(async move {
             let permit = permits.acquire_owned().await?;
-            let mut stream = configured(ProxyStream::open(agent, &id(number), "").await?).await?;
+            let opened = configured(agent, number).await;
             drop(permit);
             ready.wait().await;
+            let mut stream = opened?;
             while stream.next().await?.type_url != Kind::Filter.type_url() {}
             anyhow::Ok((Instant::now(), stream))
         });
@@ -89,16 +90,16 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
     let cpu = server.cpu_seconds()? - cpu;
     let heartbeat_gap = heartbeats.longest_gap_ms()?;
     ensure!(raft_statistic(&mut control, "term").await? == term, "the proxies caused an election");
-    let name = "10,000 proxies";
+    let name = counted(count, "xDS stream");
     Ok(vec![
         Metric::new(
-            format!("{name}: until all have their configuration"),
+            format!("{name}: time until all have their configuration"),
             Unit::Seconds,
             connected,
         ),
-        Metric::new(format!("{name}: memory"), Unit::Mb, memory),
+        Metric::new(format!("{name}: added memory"), Unit::Mb, memory),
         Metric::new(
-            format!("{name}: until the last one has an intention"),
+            format!("{name}: time until the last one has an intention"),
             Unit::Seconds,
             (last - changed).as_secs_f64(),
         ),
@@ -108,14 +109,14 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
 }
 
 /// Waits until all proxies are in the catalog, whose memory must not count as that of the streams.
-async fn wait_for_catalog(control: &mut Connection) -> Result<()> {
+async fn wait_for_catalog(control: &mut Connection, wanted: usize) -> Result<()> {
     let deadline = Instant::now() + SYNC_TIMEOUT;
     loop {
         // The list of instances would be large enough to change the measured memory.
         let usage = control.request("GET", "/v1/operator/usage", b"").await?;
         let usage: serde_json::Value = serde_json::from_slice(&usage.body)?;
         let count = &usage["Usage"]["dc1"]["ConnectServiceInstances"]["connect-proxy"];
-        if *count == PROXIES {
+        if *count == wanted {
             return Ok(());
         }
         ensure!(Instant::now() < deadline, "only {count} proxies are in the catalog");
@@ -178,7 +179,8 @@ fn id(number: usize) -> String {
 }
 
 /// Subscribes to everything that Envoy does, and waits for it.
-async fn configured(mut stream: ProxyStream) -> Result<ProxyStream> {
+async fn configured(agent: SocketAddr, number: usize) -> Result<ProxyStream> {
+    let mut stream = ProxyStream::open(agent, &id(number), "").await?;
     stream.subscribe(Kind::Cluster, Vec::new())?;
     let clusters = stream.next().await?;
     let names = clusters

@@ -2,26 +2,31 @@
 //! Envoy with Concord.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use load::{Connection, Http, HttpCall, closed_loop, open_loop};
+use load::{Connection, Http, HttpCall, open_loop};
 use serde_json::json;
 
-use super::WorkloadSettings;
+use super::{WorkloadSettings, requests};
 use crate::cluster::Cluster;
+use crate::floor::{self, Sample};
 use crate::metric::{self, Metric, Metrics, Unit};
 use crate::program::Program;
+use crate::side::Side;
+use crate::summary::counted;
 
 const CLIENTS: usize = 16;
 /// Timeout until a connection through the proxies works.
 const START_MAX: Duration = Duration::from_secs(60);
-/// Load for the comparison of latencies, as a part of the highest rate of the slower proxy.
-const HALF: f64 = 0.5;
+/// Requests per second at which the latencies are compared.
+const RATE: usize = 2000;
+/// Request whose response the destination repeats.
+const PATH: &str = "/v1/status/leader";
 
 /// A caller's and a destination's proxy.
 struct Pair {
-    name: &'static str,
     /// Local address of the upstream.
     upstream_address: SocketAddr,
     proxies: [Program; 2],
@@ -33,35 +38,25 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
     let this_agent = control.request("GET", "/v1/agent/self", b"").await?;
     let serves_envoy =
         !serde_json::from_slice::<serde_json::Value>(&this_agent.body)?["xDS"]["Ports"].is_null();
-    let mut pairs = vec![start(cluster, &mut control, agent, "built-in proxy", 0, None).await?];
-    if let Some(envoy) = std::env::var("CONCORD_ENVOY").ok().filter(|_| serves_envoy) {
-        pairs.push(start(cluster, &mut control, agent, "Envoy", 1, Some(&envoy)).await?);
-    }
-    let (mut metrics, mut slowest) = (Metrics::new(), f64::MAX);
-    for pair in &pairs {
-        let before = pair.cpu_seconds()?;
-        let outcome = closed_loop(pair.clients().await?, settings.time).await?;
-        slowest = slowest.min(outcome.rate());
-        metrics.extend(metric::with_cost(pair.name, &outcome, pair.cpu_seconds()? - before));
-        let memory = pair.proxies[0].memory_mb()?;
-        metrics.push(Metric::new(format!("{}: memory", pair.name), Unit::Mb, memory));
-    }
-    for pair in &pairs {
-        let outcome = open_loop(pair.clients().await?, slowest * HALF, settings.time).await?;
-        let name = format!("{} at half load, p99", pair.name);
-        metrics.push(Metric::new(name, Unit::Ms, outcome.percentile_ms(99.0)));
+    let dir = tempfile::tempdir_in(std::env::current_dir()?)?;
+    let destination = floor::start(cluster.only()?, Sample::Http("GET", PATH), dir.path()).await?;
+    let pair = start(cluster, &mut control, agent, destination.ip, 0, None).await?;
+    let mut metrics = pair.measure(settings).await?;
+    if serves_envoy && let Some(envoy) = cluster.envoy.as_deref() {
+        let pair = start(cluster, &mut control, agent, destination.ip, 1, Some(envoy)).await?;
+        metrics.extend(metric::attribute(pair.measure(settings).await?, Side::Envoy));
     }
     Ok(metrics)
 }
 
-/// Registers two services and starts their proxies. The destination is the agent's own HTTP API.
+/// Registers two services and starts their proxies.
 async fn start(
     cluster: &Cluster,
     control: &mut Connection,
     agent: IpAddr,
-    name: &'static str,
+    destination: IpAddr,
     number: u16,
-    envoy: Option<&str>,
+    envoy: Option<&Path>,
 ) -> Result<Pair> {
     let upstream_address = SocketAddr::new(agent, 9000 + number);
     let (api, web) = (format!("api-{number}"), format!("web-{number}"));
@@ -69,7 +64,7 @@ async fn start(
     let mut proxies = Vec::new();
     for (service, port, upstreams) in [(&api, 21_000, json!([])), (&web, 22_000, json!([upstream]))]
     {
-        let proxy = json!({"LocalServiceAddress": agent, "Config": {"bind_address": agent}, "Upstreams": upstreams});
+        let proxy = json!({"LocalServiceAddress": destination, "Config": {"bind_address": agent}, "Upstreams": upstreams});
         let check = json!({"Name": "listener", "TCP": format!("{agent}:{}", port + number), "Interval": "1s"});
         let sidecar = json!({"Port": port + number, "Proxy": proxy, "Checks": [check]});
         let body = json!({"Name": service, "Address": agent, "Port": 8500, "Connect": {"SidecarService": sidecar}});
@@ -88,7 +83,7 @@ async fn start(
             let admin = format!("-admin-bind={agent}:{}", 19_000 + port / 1000);
             arguments.extend([
                 admin,
-                format!("-envoy-binary={envoy}"),
+                format!("-envoy-binary={}", envoy.display()),
                 "--".to_owned(),
                 "--log-level".to_owned(),
             ]);
@@ -99,25 +94,22 @@ async fn start(
     let Ok(proxies) = <[Program; 2]>::try_from(proxies) else {
         unreachable!("two services have two proxies")
     };
-    let pair = Pair { name, upstream_address, proxies };
+    let pair = Pair { upstream_address, proxies };
     let deadline = Instant::now() + START_MAX;
     while let Err(error) = pair.try_request().await {
-        ensure!(Instant::now() < deadline, "{name}: {error:#}");
+        ensure!(Instant::now() < deadline, "no connection through the proxies: {error:#}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     Ok(pair)
 }
 
 fn call() -> HttpCall {
-    HttpCall { method: "GET", path: "/v1/agent/version".to_owned(), body: Vec::new() }
+    HttpCall { method: "GET", path: PATH.to_owned(), body: Vec::new() }
 }
 
 impl Pair {
     async fn try_request(&self) -> Result<()> {
-        Connection::open(self.upstream_address)
-            .await?
-            .request("GET", "/v1/agent/version", b"")
-            .await?;
+        Connection::open(self.upstream_address).await?.request("GET", PATH, b"").await?;
         Ok(())
     }
 
@@ -129,7 +121,18 @@ impl Pair {
         Ok(clients)
     }
 
-    fn cpu_seconds(&self) -> Result<f64> {
-        Ok(self.proxies[0].cpu_seconds()? + self.proxies[1].cpu_seconds()?)
+    async fn measure(self, settings: WorkloadSettings) -> Result<Metrics> {
+        let (name, proxies) = (format!("proxies, {CLIENTS} clients"), self.proxies.each_ref());
+        let clients = self.clients().await?;
+        let mut metrics = requests::measure(&name, clients, &proxies, settings.time).await?;
+        metrics.push(Metric::new(
+            format!("{name}: memory of one"),
+            Unit::Mb,
+            proxies[0].memory_mb()?,
+        ));
+        let outcome = open_loop(self.clients().await?, RATE as f64, settings.time).await?;
+        let name = format!("proxies, {} per second: p99", counted(RATE, "request"));
+        metrics.push(Metric::new(name, Unit::Ms, outcome.percentile_ms(99.0)));
+        Ok(metrics)
     }
 }

@@ -1,19 +1,27 @@
-//! Saves and restores a snapshot of the data of the other workloads, and measures memory and disk
-//! usage.
+//! Saves and restores a snapshot of keys and instances, and measures memory and disk usage.
 
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use load::Connection;
 
-use super::WorkloadSettings;
+use super::{WorkloadSettings, catalog, keys};
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
+use crate::summary::counted;
+
+const KEYS: usize = 50_000;
+const INSTANCES: usize = 2_000;
 
 pub(super) async fn save_and_restore(
     cluster: &mut Cluster,
-    _: WorkloadSettings,
+    settings: WorkloadSettings,
 ) -> Result<Metrics> {
+    let (count, instances) = (KEYS / settings.shrink, INSTANCES / settings.shrink);
+    let address = cluster.only()?.http();
+    keys::fill(address, count, keys::key, keys::VALUE_BYTES).await?;
+    catalog::fill(address, instances).await?;
+    let name = format!("{} and {}", counted(count, "key"), counted(instances, "instance"));
     let disk = cluster.disk_mb()?;
     let server = cluster.only()?;
     let memory = server.memory_mb()?;
@@ -27,10 +35,18 @@ pub(super) async fn save_and_restore(
     ensure!(response.status == 200, "the restore was answered with {}", response.status);
     let restored = started.elapsed();
     Ok(vec![
-        Metric::new("memory after load", Unit::Mb, memory),
-        Metric::new("data directory after load", Unit::Mb, disk),
-        Metric::new("snapshot", Unit::Ms, saved.as_secs_f64() * 1000.0),
-        Metric::new("snapshot, size", Unit::Mb, archive.body.len() as f64 / f64::from(1 << 20)),
-        Metric::new("restore", Unit::Ms, restored.as_secs_f64() * 1000.0),
+        Metric::new(format!("{name}: memory"), Unit::Mb, memory),
+        Metric::new(format!("{name}: data directory"), Unit::Mb, disk),
+        Metric::new(
+            format!("{name}: time to save a snapshot"),
+            Unit::Ms,
+            saved.as_secs_f64() * 1000.0,
+        ),
+        Metric::new(
+            format!("{name}: snapshot size"),
+            Unit::Mb,
+            archive.body.len() as f64 / f64::from(1 << 20),
+        ),
+        Metric::new(format!("{name}: time to restore"), Unit::Ms, restored.as_secs_f64() * 1000.0),
     ])
 }

@@ -3,19 +3,30 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use load::{Connection, Outcome};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
 use super::WorkloadSettings;
 use super::catalog::{fill, registration};
+use super::changing_service::put;
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
+use crate::summary::counted;
 
 /// Time for [`SETTLE_WATCHERS`] blocking queries to reach the server.
 const SETTLE: Duration = Duration::from_millis(1500);
 const SETTLE_WATCHERS: usize = 2500;
+
+/// Opens a connection and waits until the server uses it. Many at once overflow its listen queue,
+/// and the retransmissions must not count as time to wake.
+async fn accepted(address: std::net::SocketAddr) -> Result<Connection> {
+    let mut connection = Connection::open(address).await?;
+    let status = connection.request("GET", "/v1/status/leader", b"").await?.status;
+    ensure!(status == 200, "a new connection got status {status}");
+    Ok(connection)
+}
 
 /// Starts blocking queries for one service, changes it once, and measures the time until each
 /// watcher has the new response.
@@ -36,8 +47,9 @@ pub(super) async fn wake(
     for _ in 0..watchers {
         let (ready, path) = (ready.clone(), format!("{path}&index={index}&wait=60s"));
         tasks.spawn(async move {
-            let mut connection = Connection::open(address).await?;
+            let opened = accepted(address).await;
             ready.wait().await;
+            let mut connection = opened?;
             let response = connection.request("GET", &path, b"").await?;
             if response.status != 200 || response.index <= index || response.body.is_empty() {
                 bail!(
@@ -55,19 +67,21 @@ pub(super) async fn wake(
     let each = (cluster.only()?.memory_mb()? - memory) * 1024.0 / watchers as f64;
     let changed = Instant::now();
     let output = format!("changed {changed:?}");
-    control.request("PUT", "/v1/catalog/register", &registration(&service, 0, &output)).await?;
+    put(&mut control, ("/v1/catalog/register".to_owned(), registration(&service, 0, &output)))
+        .await?;
     let mut outcome = Outcome::new()?;
     for woken in tasks.join_all().await {
-        outcome.record(woken?.0.duration_since(changed))?;
+        let delay = woken?.0.checked_duration_since(changed);
+        outcome.record(delay.context("a watcher woke before the change")?)?;
     }
-    let name = format!("wake {watchers} watchers of {instances} instances");
+    let name = format!("{} of {}", counted(watchers, "watcher"), counted(instances, "instance"));
     let mut metrics = vec![
-        Metric::new(format!("{name}, p50"), Unit::Ms, outcome.percentile_ms(50.0)),
-        Metric::new(format!("{name}, p99"), Unit::Ms, outcome.percentile_ms(99.0)),
+        Metric::new(format!("{name}: time to wake, p50"), Unit::Ms, outcome.percentile_ms(50.0)),
+        Metric::new(format!("{name}: time to wake, p99"), Unit::Ms, outcome.percentile_ms(99.0)),
     ];
     // Fewer watchers fit into memory that earlier workloads have freed.
     if watchers > SETTLE_WATCHERS {
-        metrics.push(Metric::new(format!("{name}, memory of one"), Unit::Kb, each));
+        metrics.push(Metric::new(format!("{name}: memory for each"), Unit::Kb, each));
     }
     Ok(metrics)
 }

@@ -1,0 +1,188 @@
+//! Everything that one run has measured, as it is stored.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use serde::{Deserialize, Serialize};
+
+use crate::machine::Floors;
+use crate::metric::{Metric, Metrics, Unit};
+use crate::side::Side;
+use crate::summary::Summary;
+
+/// Path of the results in the repository.
+const FILE: &str = "bench/results/results.json";
+
+/// Results of one run.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Results {
+    /// Start of the run.
+    pub date: String,
+    /// Processor, memory and kernel.
+    pub machine: String,
+    /// Command that repeats the run.
+    pub command: String,
+    /// Commit from which Concord was built.
+    pub commit: Option<String>,
+    /// The run had smaller data sets, or a load generator without optimizations.
+    pub is_trial: bool,
+    /// Measured programs.
+    pub builds: BTreeMap<Side, Build>,
+    /// Settings of all agents, in HCL.
+    pub settings: Vec<String>,
+    /// Speed of the machine in each round.
+    pub floors: Vec<Floors>,
+    /// Workloads without a result.
+    pub failures: Vec<Failure>,
+    /// Measurements, in the order of their first values.
+    pub rows: Vec<Row>,
+}
+
+/// Identity of a program.
+#[derive(Serialize, Deserialize)]
+pub struct Build {
+    /// Version that it prints.
+    pub version: String,
+    /// Digest of its file.
+    pub sha256: String,
+}
+
+/// One round of a workload that failed.
+#[derive(Serialize, Deserialize)]
+pub struct Failure {
+    /// Measured program.
+    pub side: Side,
+    /// Name of the workload.
+    pub workload: String,
+    /// Cause.
+    pub error: String,
+}
+
+/// Subject of a table, in the order of the page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Topic {
+    Keys,
+    Catalog,
+    Dns,
+    Acls,
+    Cluster,
+    Watches,
+    Changes,
+    Mesh,
+    Footprint,
+    Data,
+    Agents,
+}
+
+impl Topic {
+    /// Returns the heading.
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Keys => "Keys",
+            Self::Catalog => "Catalog",
+            Self::Dns => "DNS",
+            Self::Acls => "With ACLs",
+            Self::Cluster => "Three servers",
+            Self::Watches => "Blocking queries",
+            Self::Changes => "Cost of a change",
+            Self::Mesh => "Service mesh",
+            Self::Footprint => "Start and idle cost",
+            Self::Data => "Large data sets",
+            Self::Agents => "Many agents",
+        }
+    }
+}
+
+/// A measurement with its value for each program and round.
+#[derive(Serialize, Deserialize)]
+pub struct Row {
+    topic: Topic,
+    /// Name, which is unique in the topic.
+    pub name: String,
+    /// Unit of the values.
+    pub unit: Unit,
+    values: BTreeMap<Side, Vec<f64>>,
+}
+
+impl Row {
+    /// Returns the median and the range of a program.
+    pub fn summary(&self, side: Side) -> Option<Summary> {
+        Summary::of(self.values.get(&side)?)
+    }
+
+    /// Returns the factor by which Concord's median is better than that of `side`, if both are
+    /// positive.
+    pub fn ratio(&self, side: Side) -> Option<f64> {
+        let (ours, theirs) = (self.summary(Side::Concord)?.median, self.summary(side)?.median);
+        (ours > 0.0 && theirs > 0.0).then(|| self.unit.ratio(ours, theirs))
+    }
+
+    /// Returns whether `side` has a better median than Concord, or a result that Concord lacks.
+    pub fn loses_to(&self, side: Side) -> bool {
+        match (self.summary(Side::Concord), self.summary(side)) {
+            (_, None) => false,
+            (None, Some(_)) => true,
+            (Some(ours), Some(theirs)) if self.unit == Unit::PerSecond => {
+                ours.median < theirs.median
+            }
+            (Some(ours), Some(theirs)) => ours.median > theirs.median,
+        }
+    }
+}
+
+impl Results {
+    /// Adds the values or the failure of one round of a workload.
+    pub fn add(&mut self, side: Side, topic: Topic, workload: &str, outcome: Result<Metrics>) {
+        if let Err(error) = outcome.and_then(|metrics| self.add_values(side, topic, metrics)) {
+            let (workload, error) = (workload.to_owned(), format!("{error:#}"));
+            self.failures.push(Failure { side, workload, error });
+        }
+    }
+
+    fn add_values(&mut self, measured: Side, topic: Topic, metrics: Metrics) -> Result<()> {
+        ensure!(metrics.iter().all(|it| it.value.is_finite()), "a result is not a number");
+        for Metric { name, unit, value, side } in metrics {
+            let found = self.rows.iter().position(|row| row.topic == topic && row.name == name);
+            let at = found.unwrap_or_else(|| {
+                self.rows.push(Row { topic, name, unit, values: BTreeMap::new() });
+                self.rows.len() - 1
+            });
+            self.rows[at].values.entry(side.unwrap_or(measured)).or_default().push(value);
+        }
+        Ok(())
+    }
+
+    /// Returns the rows of each topic.
+    pub fn topics(&self) -> BTreeMap<Topic, Vec<&Row>> {
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        for row in &self.rows {
+            topics.entry(row.topic).or_default().push(row);
+        }
+        topics
+    }
+
+    /// Returns the name of a program with its version.
+    pub fn name(&self, side: Side) -> String {
+        match self.builds.get(&side) {
+            Some(build) => format!("{} {}", side.name(), build.version),
+            None => side.name().to_owned(),
+        }
+    }
+
+    /// Reads the results of a repository.
+    ///
+    /// # Errors
+    /// Fails when the file is missing or invalid.
+    pub fn load(root: &Path) -> Result<Self> {
+        serde_json::from_slice(&std::fs::read(root.join(FILE)).context(FILE)?).context(FILE)
+    }
+
+    /// Replaces the results of a repository.
+    ///
+    /// # Errors
+    /// Fails when the file cannot be written.
+    pub fn store(&self, root: &Path) -> Result<()> {
+        std::fs::write(root.join(FILE), serde_json::to_string_pretty(self)? + "\n").context(FILE)
+    }
+}
