@@ -181,7 +181,7 @@ fn pods_meet_the_restricted_standard() {
                 continue;
             }
             if pod["hostPID"] == true {
-                // The helper of the node proxy has privileges, which `docs/guides/mesh-kubernetes.md`
+                // The helper of the node proxy has privileges, which `docs/reference/mesh-kubernetes.md`
                 // describes.
                 continue;
             }

@@ -185,16 +185,7 @@ pub fn names(world: &World) {
 /// Applies the admission policy in the documentation: a node cannot choose the service of its pods,
 /// but still reports their status.
 pub fn annotations(world: &World) {
-    let guide = include_str!("../../../docs/guides/mesh-kubernetes.md");
-    let manifests = guide
-        .split("<<EOF\n")
-        .skip(1)
-        .filter_map(|rest| rest.split_once("\nEOF"))
-        .map(|(text, _)| text);
-    let policy = manifests
-        .into_iter()
-        .find(|text| text.contains("ValidatingAdmissionPolicy"))
-        .expect("a policy");
+    let policy = include_str!("../../../examples/mesh-node-policy.yaml");
     for document in serde_yaml::Deserializer::from_str(policy) {
         world.create(&Value::deserialize(document).expect("an object"));
     }

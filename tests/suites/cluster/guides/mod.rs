@@ -59,6 +59,7 @@ pages! {
     snapshots "docs/operations/snapshots.md"
     telemetry "docs/operations/telemetry.md"
     tls "docs/operations/tls.md"
+    service_mesh "docs/tutorials/service-mesh.md"
 }
 
 #[test]
