@@ -68,8 +68,9 @@ fn the_spring_example_works() {
 #[test]
 fn the_spring_example_does_not_wait_for_a_silent_server() {
     let (dir, jar) = (tempfile::tempdir().expect("a folder"), program("spring-1.jar"));
-    for (name, language) in [("application.yaml", "yaml"), ("ConsulTimeouts.java", "java")] {
-        std::fs::write(dir.path().join(name), example(language)).expect("a file");
+    let class = include_str!("../../../examples/applications/ConsulTimeouts.java");
+    for (name, text) in [("application.yaml", example("yaml")), ("ConsulTimeouts.java", class)] {
+        std::fs::write(dir.path().join(name), text).expect("a file");
     }
     let script = r#"jar xf "$0" && javac -cp 'BOOT-INF/lib/*' -d . ConsulTimeouts.java"#;
     let built = Command::new("sh").args(["-c", script]).arg(jar).current_dir(dir.path()).output();
@@ -124,7 +125,7 @@ fn the_go_example_works() {
     for (name, text) in [
         ("go.mod", include_str!("tools/go-kit/go.mod")),
         ("go.sum", include_str!("tools/go-kit/go.sum")),
-        ("main.go", example("go")),
+        ("main.go", include_str!("../../../examples/applications/main.go")),
     ] {
         std::fs::write(dir.path().join(name), text).expect("a file");
     }
