@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, MigrationAction, os_error_text};
-use config::{Inputs, Loaded};
+use config::{Format, Inputs, Loaded, Source};
 use model::{MigrationPhase, MigrationStatus, format_duration};
 
 use crate::command::{Command, Outcome, Report, Run, Shared, usage_error};
@@ -72,8 +72,11 @@ const MAX_PAUSE: Flag = Flag::new(
     ValueKind::Text("duration"),
     "Longest time to hold requests, up to 15s. Defaults to 5s.",
 );
-const PARTIAL: Flag =
-    Flag::new("partial", ValueKind::Bool, "Also switch if Consul has data that cannot be copied.");
+const PARTIAL: Flag = Flag::new(
+    "partial",
+    ValueKind::Bool,
+    "Accept the loss of data that cannot be copied, and of the services on Consul's servers.",
+);
 
 /// The row of `switch`.
 pub const SWITCH: Command = Command {
@@ -129,7 +132,9 @@ fn plan(parsed: &Parsed) -> Outcome {
             Some(Err(problems)) => {
                 plan.blockers.push(format!("the configuration is invalid: {problems:#}"));
             }
-            None => {}
+            None => plan.warnings.push(
+                "no configuration was checked: add the files or directories of an agent".to_owned(),
+            ),
         }
         let (mut lines, is_ready) = (plan.summary, plan.blockers.is_empty());
         lines.extend(plan.warnings.iter().map(|text| format!("Warning: {text}")));
@@ -140,9 +145,13 @@ fn plan(parsed: &Parsed) -> Outcome {
 }
 
 fn load(paths: &[String]) -> Result<Loaded> {
-    // The plan does not use the data directory, which agents often get from a flag.
-    let flags = vec![("data-dir".to_owned(), "unused".to_owned())];
-    let mut inputs = Inputs { flags, ..Inputs::default() };
+    // The plan does not use these settings, which agents often get from flags.
+    let defaults = Source {
+        name: "defaults".to_owned(),
+        format: Format::Json,
+        text: r#"{"data_dir": "unused", "advertise_addr": "127.0.0.1"}"#.to_owned(),
+    };
+    let mut inputs = Inputs { files: vec![defaults], ..Inputs::default() };
     for path in paths {
         inputs.files.extend(read(path, None)?.sources);
     }
@@ -271,10 +280,8 @@ fn export(parsed: &Parsed) -> Outcome {
     let [input, output] = parsed.args.as_slice() else {
         return Err(usage_error("Expected two arguments: the snapshot and the new file"));
     };
-    let mut numbers =
-        parsed.text(TO).unwrap_or_default().split('.').map(|number| number.parse().ok());
     let Some(version) =
-        numbers.next().flatten().zip(numbers.next().flatten()).filter(|it| *it >= (1, 8))
+        parsed.text(TO).and_then(migration::parse_version).filter(|it| *it >= (1, 8))
     else {
         return Err(usage_error("-to must be the version of Consul, 1.8 or later"));
     };

@@ -763,6 +763,8 @@ const COMMANDS: &str = "\
     acl token delete -id=$ID
     acl token update -id=anonymous -policy-name=p
     acl token list
+    acl templated-policy list
+    acl templated-policy preview -name=builtin/service -var=name:web
     acl auth-method create -name=m -type=jwt -max-token-ttl=1h -config=@$DIR/method
     acl auth-method update -name=m -description=d
     acl binding-rule create -method=m -bind-type=service -bind-name=web
@@ -780,6 +782,7 @@ const COMMANDS: &str = "\
     config delete -kind=terminating-gateway -name=global
     config write $DIR/ingress-gateway
     config list -kind=service-router
+    config list -kind=service-intentions
     config read -kind=service-router -name=global
     config delete -kind=service-router -name=global
     intention create web db
@@ -796,13 +799,16 @@ const COMMANDS: &str = "\
     kv delete a
     lock job true
     catalog nodes
+    peering list
+    services exported-services
+    operator autopilot set-config -max-trailing-logs=300
+    operator autopilot set-config -max-trailing-logs=301
     operator autopilot get-config
     operator raft list-peers
     snapshot save $DIR/snapshot";
 
-#[test]
-#[ignore = "needs Consul in CONCORD_ORACLE"]
-fn commands_work_while_following() {
+/// Returns Consul, and a server with a default token that follows it.
+fn following() -> (Datacenter, Agent) {
     let datacenter = Datacenter::start(Program::required_oracle(), 1);
     let arguments = [
         "-node=new",
@@ -812,6 +818,13 @@ fn commands_work_while_following() {
     ];
     let server = Agent::server(&Program::ours(), &arguments);
     complete(&server, &["follow"]);
+    (datacenter, server)
+}
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn commands_work_while_following() {
+    let (datacenter, server) = following();
     let dir = tempfile::tempdir().unwrap();
     let method = json!({"JWTValidationPubKeys": [tests::jwt::Signer::new().public_key]});
     std::fs::write(dir.path().join("method"), method.to_string()).unwrap();
@@ -842,6 +855,57 @@ fn commands_work_while_following() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.concat());
+    let autopilot = "/v1/operator/autopilot/configuration";
+    let anonymous = server.request("PUT", &format!("{autopilot}?token=anonymous"), b"{}");
+    assert_eq!(anonymous.unwrap().status, 403);
+    complete(&server, &["switch"]);
+    for agent in [&datacenter.old.servers[0], &server] {
+        assert_eq!(agent.get_json(autopilot)["MaxTrailingLogs"], 301);
+    }
+}
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn requests_that_are_too_new_for_consul_do_not_reach_it() {
+    let (_datacenter, server) = following();
+    // The built-in proxy accepts no connection until it has this response.
+    assert_eq!(server.request("GET", "/v1/config/mesh/mesh", b"").unwrap().status, 404);
+    let entry = "/v1/config/service-defaults/web";
+    server.put("/v1/config", r#"{"Kind":"service-defaults","Name":"web"}"#);
+    let refusal = server.request("DELETE", &format!("{entry}?cas=1"), b"").unwrap().text();
+    assert!(refusal.contains("after `consul migrate switch`"), "{refusal}");
+    assert_eq!(server.get_json(entry)["Name"], "web");
+    assert_eq!(server.get_json("/v1/acl/tokens?servicename=other"), json!([]));
+    let token = server.get_json("/v1/acl/token/self");
+    let path = format!("/v1/acl/token/{}?expanded", token["AccessorID"].as_str().unwrap());
+    assert_eq!(server.get_json(&path)["ExpandedPolicies"][0]["Name"], "global-management");
+    assert_eq!(server.request("GET", &format!("{path}&token=anonymous"), b"").unwrap().status, 403);
+}
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn the_switch_names_the_services_of_old_servers() {
+    let (datacenter, server) = following();
+    datacenter.old.servers[0].put("/v1/agent/service/register", r#"{"Name":"vault"}"#);
+    wait_for(&server, "/v1/catalog/service/vault", |found| found[0].is_object());
+    wait_for_status(&server, |status| status["ConsulServers"][0].is_string());
+    assert_refused(&server, &["switch"], "(vault), unless you move them");
+    assert!(complete(&server, &["switch", "-partial"]).contains("switched"));
+}
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn a_service_that_consul_has_deregistered_does_not_return() {
+    let (datacenter, _server) = following();
+    let mut client = datacenter.client("c1");
+    client.put("/v1/agent/service/register", r#"{"Name":"web","Check":{"TTL":"1h"}}"#);
+    replace(&mut client, &Program::ours());
+    replace(&mut client, &datacenter.consul);
+    client.put("/v1/agent/service/deregister/web", "");
+    replace(&mut client, &Program::ours());
+    for path in ["/v1/agent/services", "/v1/agent/checks"] {
+        assert_eq!(client.get_json(path), json!({}));
+    }
 }
 
 #[test]

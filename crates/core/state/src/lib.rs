@@ -54,7 +54,7 @@ pub use command::{
     ImportServices, PutConfigEntry, PutDataId, PutMeshCa, PutPeering,
 };
 pub use consul::EntryReader;
-pub use consul::export::ConsulVersion;
+pub use consul::export::{ConsulVersion, first_version_with_kind};
 pub use cost::{Cost, Excess, QuotaExceeded, check_check_limits, check_service_limits};
 pub use instance::Instance;
 pub use inventory::{Inventory, InventoryRow, SnapshotError};

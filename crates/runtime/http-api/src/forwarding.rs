@@ -12,6 +12,8 @@ pub struct Forwarding {
     pub(crate) route: &'static str,
     /// True if the leader has left the request to Consul.
     pub(crate) is_needed: AtomicBool,
+    /// True if the version of Consul does not understand the request.
+    pub(crate) is_too_new: bool,
     /// Body, once it is read.
     pub(crate) body: Bytes,
 }

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, StatusCode};
 use migration::limits::{SWITCH_PAUSE_DEFAULT, SWITCH_PAUSE_MAX};
-use model::{Json, format_duration, parse_duration};
+use model::{Json, MemberStatus, format_duration, parse_duration};
+use serf::member_tags::{self, AgentKind};
 use server::request::migration::{Forwarded, MigrationReply, MigrationRequest, is_forwarded};
 use server::request::{Action, Cluster, Consistency, Response};
 
@@ -40,7 +41,23 @@ impl Call<'_> {
         let route = self.forwarding.route;
         let is_own =
             |name: &&str| self.query.has(name) && !(*name == "limit" && route == "/v1/query/");
-        is_forwarded(route) && !OWN_ENDPOINTS.contains(&route) && !OWN_PARAMETERS.iter().any(is_own)
+        is_forwarded(route)
+            && !self.forwarding.is_too_new
+            && !OWN_ENDPOINTS.contains(&route)
+            && !OWN_PARAMETERS.iter().any(is_own)
+    }
+
+    /// Returns whether all running servers of Consul are known to understand a request.
+    fn is_understood(&self, request: &Forwarded) -> bool {
+        let Some(required) = migration::required_version(request) else { return true };
+        let members = self.state.agent.lan.members();
+        let oldest = members
+            .iter()
+            .filter(|member| member_tags::kind(member) == Some(AgentKind::ConsulServer))
+            .filter(|member| member_tags::status(member.status) == MemberStatus::Alive)
+            .map(|member| migration::parse_version(member_tags::tag(member, "build")))
+            .min();
+        oldest.flatten().is_some_and(|version| version >= required)
     }
 
     /// Marks a read that must not be answered from the copy of Consul's state.
@@ -59,13 +76,15 @@ impl Call<'_> {
     }
 }
 
-/// Forwards a request. Returns `None` if the switch came first; the handler can then run again.
+/// Forwards a request. Returns `None` if the switch came first, or if the request is too new for
+/// Consul. The handler must then run again.
 pub(crate) async fn forward(call: &mut Call<'_>, head: &Parts) -> Result<Option<Reply>, Failure> {
     if call.headers.contains_key(migration::LOOP_HEADER) {
         return Err(Failure::internal(
             "migration.addresses names an agent of Concord instead of a server of Consul",
         ));
     }
+    call.body = Body::from(call.forwarding.body.clone()).into();
     let (min_index, wait_ms) = call.blocking()?;
     let pair = |(name, value): (&str, &str)| match name {
         "near" => (name.to_owned(), call.near().to_string()),
@@ -84,6 +103,10 @@ pub(crate) async fn forward(call: &mut Call<'_>, head: &Parts) -> Result<Option<
         wait_ms,
         body,
     };
+    if !call.is_understood(&request) {
+        call.forwarding.is_too_new = true;
+        return Ok(None);
+    }
     match send(call, MigrationRequest::Forward(request)).await? {
         MigrationReply::Forwarded { status, headers, body } => {
             let reply = Reply::untyped(
@@ -103,10 +126,7 @@ pub(crate) async fn forward(call: &mut Call<'_>, head: &Parts) -> Result<Option<
         MigrationReply::Status(_) => {
             Err(Failure::internal("unexpected status of the migration from the server"))
         }
-        MigrationReply::Switched => {
-            call.body = Body::from(call.forwarding.body.clone()).into();
-            Ok(None)
-        }
+        MigrationReply::Switched => Ok(None),
     }
 }
 

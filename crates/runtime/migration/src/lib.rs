@@ -9,7 +9,9 @@ mod facts;
 pub mod limits;
 pub mod plan;
 mod source;
+mod versions;
 
 pub use catalog::catalog_body;
 pub use facts::{Protection, left_out};
 pub use source::{ForwardError, LOOP_HEADER, Source, SourceError};
+pub use versions::{parse_version, required_version};

@@ -48,12 +48,7 @@ pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, Sourc
         Err(error) if error.is_about_data() => plan.blockers.push(error.to_string()),
         Err(error) => return Err(error),
     }
-    let Some(config) = config else {
-        plan.warnings.push(
-            "no configuration was checked: add the files or directories of an agent".to_owned(),
-        );
-        return Ok(plan);
-    };
+    let Some(config) = config else { return Ok(plan) };
     if let Some(setting) = Protection::of(config).lacks(&source.protection()) {
         plan.blockers.push(format!("the configuration must have {setting}, like Consul"));
     }
@@ -82,7 +77,8 @@ impl Plan {
         let ids: Vec<&str> = ids.filter(|id| *id != state::CONSUL_SERVICE).collect();
         if !ids.is_empty() {
             self.blockers.push(format!(
-                "these services disappear with the server {}: {}; register them with a client agent instead",
+                "these services disappear with the server {}: {}; register them with a client agent, \
+                 or accept that with `consul migrate switch -partial`",
                 server.node.node, ids.join(", ")
             ));
         }

@@ -4,8 +4,7 @@ use bytes::Bytes;
 use model::MigrationStatus;
 use serde::{Deserialize, Serialize};
 
-/// Families of HTTP endpoints whose data Consul owns until the switch. Only these are forwarded to
-/// it.
+/// Families of HTTP endpoints whose data Consul owns until the switch.
 const FORWARDED: &[&str] = &[
     "acl",
     "catalog",
@@ -27,9 +26,11 @@ const FORWARDED: &[&str] = &[
 /// Returns whether requests for this path can be forwarded to Consul.
 #[must_use]
 pub fn is_forwarded(path: &str) -> bool {
-    path.strip_prefix("/v1/")
-        .and_then(|below| below.split('/').next())
-        .is_some_and(|it| FORWARDED.contains(&it))
+    path == "/v1/operator/autopilot/configuration"
+        || path
+            .strip_prefix("/v1/")
+            .and_then(|below| below.split('/').next())
+            .is_some_and(|it| FORWARDED.contains(&it))
 }
 
 /// Request about a migration. The leader executes it.

@@ -55,7 +55,8 @@ const OPAQUE: &[&str] = &["Add", "Arguments", "Config", "Header", "LegacyMeta", 
 pub type ConsulVersion = (u32, u32);
 
 /// Returns the first version of Consul that has a kind of config entry.
-fn first_version(kind: EntryKind) -> ConsulVersion {
+#[must_use]
+pub fn first_version_with_kind(kind: EntryKind) -> ConsulVersion {
     use EntryKind as Kind;
     match kind {
         Kind::IngressGateway
@@ -143,7 +144,7 @@ fn is_unset(value: &Json) -> bool {
 /// Returns the description of an entry if a version of Consul would not apply all of it.
 fn lost_entry(entry: &ConfigEntry, version: ConsulVersion) -> Option<String> {
     let description = format!("the config entry {} {:?}", entry.kind(), entry.name);
-    match first_version(entry.kind()) {
+    match first_version_with_kind(entry.kind()) {
         first if first > version || entry.is_of_cluster_set() => Some(description),
         (1, 8) if entry.kind() != EntryKind::ServiceIntentions => {
             let field = newer_field("", &serde_json::to_value(entry).ok()?, version)?;

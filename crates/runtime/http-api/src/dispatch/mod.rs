@@ -219,7 +219,7 @@ async fn answer(
         if !call.must_forward() {
             return reply;
         }
-        // The switch is final, so the handler runs at most twice.
+        // Both reasons not to forward are final, so the handler runs at most twice.
         if let Some(reply) = Box::pin(forward(call, head)).await? {
             return Ok(reply);
         }

@@ -238,10 +238,24 @@ impl Server {
                 session.name, session.node
             )));
         }
-        let left_out = self.migrator.progress.lock().left_out.join(", ");
-        if !left_out.is_empty() && !is_partial {
+        let mut lost = self.migrator.progress.lock().left_out.clone();
+        // The agents of Consul's servers are not moved.
+        for server in
+            servers.iter().chain(&self.agents(AgentKind::ConsulServer, MemberStatus::Failed))
+        {
+            let ids = view.instances_on(server).map(|instance| instance.service.id.as_str());
+            let ids: Vec<&str> = ids.filter(|id| *id != state::CONSUL_SERVICE).collect();
+            if !ids.is_empty() {
+                lost.push(format!(
+                    "the services of Consul's server {server} ({}), unless you move them to a client agent",
+                    ids.join(", ")
+                ));
+            }
+        }
+        if !lost.is_empty() && !is_partial {
             return Err(RequestError::failed(format!(
-                "this data would be lost: {left_out}; use -partial to accept that"
+                "this data would be lost: {}; use -partial to accept that",
+                lost.join("; ")
             )));
         }
         Ok(())

@@ -87,7 +87,10 @@ impl Server {
             Action::Read(options, _) => !self.has_data_for(options),
             Action::Write(_)
             | Action::Cluster(
-                Cluster::RenewSession { .. } | Cluster::RestoreSnapshot | Cluster::Peering(_),
+                Cluster::AutopilotConfig { .. }
+                | Cluster::RenewSession { .. }
+                | Cluster::RestoreSnapshot
+                | Cluster::Peering(_),
             ) => !self.owns_data(),
             Action::Cluster(Cluster::SaveSnapshot { .. }) => {
                 !self.has_data_for(&ReadOptions::default())
@@ -135,7 +138,9 @@ impl Server {
             Some(MigrationPhase::Aborted) => return Err(ProposeError::Failed(aborted())),
             Some(MigrationPhase::Waiting) => self.waiting(),
             Some(MigrationPhase::Following) => {
-                "this request is not available until the migration is switched".into()
+                "this request is not available until the migration is switched: repeat it after \
+                 `consul migrate switch`"
+                    .into()
             }
         };
         let is_for_source = match &request.action {
