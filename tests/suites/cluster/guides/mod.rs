@@ -55,6 +55,7 @@ pages! {
     audit "docs/operations/audit.md"
     gossip_encryption "docs/operations/gossip-encryption.md"
     migrating "docs/operations/migrating.md"
+    production "docs/operations/production.md"
     recovery "docs/operations/recovery.md"
     snapshots "docs/operations/snapshots.md"
     telemetry "docs/operations/telemetry.md"
