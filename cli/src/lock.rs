@@ -134,7 +134,10 @@ impl Job {
             .map_or(3, |retries| u32::try_from(retries).unwrap_or(u32::MAX));
         Ok(Self {
             options: LockOptions {
-                prefix: prefix.trim_matches('/').to_owned(),
+                path: match limit {
+                    1 => format!("{}/.lock", prefix.trim_matches('/')),
+                    _ => prefix.trim_matches('/').to_owned(),
+                },
                 limit,
                 session_name: name,
                 monitor_retries: retries,
@@ -159,12 +162,11 @@ impl Job {
     async fn run(&self, client: &Client) -> Outcome {
         let mut signals = Signals::listen().context("Error listening for signals")?;
         client.agent_self().await.context("Error querying Consul agent")?;
-        let (prefix, limit) = (&self.options.prefix, self.options.limit);
+        let (path, limit) = (&self.options.path, self.options.limit);
         match limit {
-            1 => self.print_verbose(&format!("Setting up lock at path: {prefix}/.lock")),
-            _ => self.print_verbose(&format!(
-                "Setting up semaphore (limit {limit}) at prefix: {prefix}"
-            )),
+            1 => self.print_verbose(&format!("Setting up lock at path: {path}")),
+            _ => self
+                .print_verbose(&format!("Setting up semaphore (limit {limit}) at prefix: {path}")),
         }
         self.print_verbose("Attempting lock acquisition");
         let failed = "Lock acquisition failed";

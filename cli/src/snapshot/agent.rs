@@ -124,7 +124,7 @@ impl Worker {
     async fn work(&self, mut stop: Stop) {
         while !*stop.borrow() {
             let options = LockOptions {
-                prefix: self.plan.lock.clone(),
+                path: self.plan.lock.clone(),
                 limit: 1,
                 session_name: "Consul Snapshot Agent".to_owned(),
                 monitor_retries: 3,

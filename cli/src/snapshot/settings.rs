@@ -78,7 +78,7 @@ const LOCAL_PATH: Flag =
 const LOCK_KEY: Flag = Flag::new(
     "lock-key",
     ValueKind::Text("string"),
-    "Key prefix of the lock. Defaults to consul-snapshot/lock.",
+    "Key of the lock. Defaults to consul-snapshot/lock.",
 );
 const RECEIPT: Flag = Flag::new(
     "receipt",
@@ -129,7 +129,7 @@ pub struct Plan {
     pub interval: Duration,
     /// Number of snapshots to keep; 0 keeps all.
     pub retain: usize,
-    /// Prefix of the lock.
+    /// Key of the lock.
     pub lock: String,
     /// File for the receipt of the last snapshot.
     pub receipt: Option<PathBuf>,

@@ -135,7 +135,7 @@ fn snapshots_go_to_a_bucket_and_the_oldest_go() {
         "its session has ended"
     );
     assert!(
-        server.get_json("/v1/kv/consul-snapshot/lock/.lock")[0].get("Session").is_none(),
+        server.get_json("/v1/kv/consul-snapshot/lock")[0].get("Session").is_none(),
         "the lock is free"
     );
 

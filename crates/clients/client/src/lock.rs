@@ -34,8 +34,8 @@ const RENEW_RETRY: Duration = Duration::from_secs(1);
 /// Options of a lock.
 #[derive(Clone, Debug)]
 pub struct LockOptions {
-    /// Prefix of the keys without a trailing slash.
-    pub prefix: String,
+    /// Key of a lock, or prefix of the keys of a semaphore without a trailing slash.
+    pub path: String,
     /// Maximum number of holders: 1 for a lock, more for a semaphore.
     pub limit: u64,
     /// Human-readable name of the session.
@@ -128,11 +128,12 @@ impl Contender {
     }
 
     fn lock_key(&self) -> Key {
-        Key::from(format!("{}/.lock", self.options.prefix).as_str())
+        let suffix = if self.is_semaphore() { "/.lock" } else { "" };
+        Key::from(format!("{}{suffix}", self.options.path).as_str())
     }
 
     fn own_key(&self) -> Key {
-        Key::from(format!("{}/{}", self.options.prefix, self.session).as_str())
+        Key::from(format!("{}/{}", self.options.path, self.session).as_str())
     }
 
     fn is_semaphore(&self) -> bool {
@@ -256,7 +257,7 @@ impl Contender {
         index: u64,
         consistent: bool,
     ) -> Result<(Holders, u64, u64), LockError> {
-        let prefix = Key::from(format!("{}/", self.options.prefix).as_str());
+        let prefix = Key::from(format!("{}/", self.options.path).as_str());
         let seen = self.client.kv_list(&prefix, &self.read_options(index, consistent)).await?;
         let lock_key = self.lock_key();
         let lock = seen.rows.iter().find(|entry| entry.key == lock_key);
