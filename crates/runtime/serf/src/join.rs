@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use config::Provider;
 use hickory_resolver::TokioResolver;
+use hickory_resolver::config::ResolverConfig;
+use hickory_resolver::net::NetError;
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use rand::Rng as _;
 use tokio::sync::Notify;
 
@@ -45,27 +48,15 @@ pub enum JoinError {
 /// Resolver for join entries.
 #[derive(Clone)]
 pub struct Resolver {
-    dns: Option<TokioResolver>,
     port: u16,
 }
 
 impl Resolver {
-    /// Creates a resolver that uses the system's name servers. `port` is the default port.
+    /// Creates a resolver that uses the system's hosts file and name servers. `port` is the default
+    /// port.
     #[must_use]
     pub fn new(port: u16) -> Self {
-        let dns = TokioResolver::builder_tokio()
-            .map(|mut builder| {
-                // Join names often belong to short-lived pods, so stale addresses would be worse
-                // than another request.
-                builder.options_mut().cache_size = 0;
-                builder.build()
-            })
-            .and_then(|resolver| resolver)
-            .map_err(
-                |error| tracing::warn!(target: "agent::join", %error, "no usable resolv.conf; join needs IP addresses"),
-            )
-            .ok();
-        Self { dns, port }
+        Self { port }
     }
 
     /// Resolves one entry.
@@ -95,10 +86,10 @@ impl Resolver {
             return Ok(vec![SocketAddr::from(([127, 0, 0, 1], port))]);
         }
         let unresolved = |cause: String| JoinError::Unresolved { host: host.clone(), cause };
-        let dns = self
-            .dns
-            .as_ref()
-            .ok_or_else(|| unresolved("no name servers are configured".to_owned()))?;
+        let dns = tokio::task::spawn_blocking(system_resolver)
+            .await
+            .map_err(|error| unresolved(error.to_string()))?
+            .map_err(|error| unresolved(error.to_string()))?;
         let response =
             dns.lookup_ip(host.as_str()).await.map_err(|error| unresolved(error.to_string()))?;
         let addresses: Vec<SocketAddr> = response
@@ -112,6 +103,18 @@ impl Resolver {
             Ok(addresses)
         }
     }
+}
+
+/// Creates a resolver for one lookup from `/etc/hosts` and `/etc/resolv.conf`. Nothing is cached:
+/// both files can be written after the agent has started, and names often belong to short-lived
+/// pods.
+fn system_resolver() -> Result<TokioResolver, NetError> {
+    let mut builder = TokioResolver::builder_tokio().unwrap_or_else(|error| {
+        tracing::warn!(target: "agent::join", %error, "no usable resolv.conf; join only resolves the names in /etc/hosts");
+        TokioResolver::builder_with_config(ResolverConfig::default(), TokioRuntimeProvider::default())
+    });
+    builder.options_mut().cache_size = 0;
+    builder.build()
 }
 
 /// Parses `host`, `host:port`, `ip`, `[ipv6]` or `[ipv6]:port`.
