@@ -23,6 +23,7 @@ const SOURCES: &[&str] = &[
 ];
 /// Pages outside of `docs/`, with their titles.
 const OTHER_PAGES: &[(&str, &str)] = &[
+    ("Examples", "examples/README.md"),
     ("Helm chart", "charts/concord/README.md"),
     ("Differences from Consul, by test case", "tests/data/differences.md"),
     ("Changelog", "CHANGELOG.md"),

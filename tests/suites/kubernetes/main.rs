@@ -34,6 +34,7 @@ mod production;
 mod resources;
 mod sidecar;
 mod site;
+mod tutorial;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -55,6 +56,7 @@ const CASES: &[Case] = &[
         discovery::write_and_read_across_nodes,
     ),
     ("a_registered_service_resolves_in_every_pod", discovery::register_and_resolve),
+    ("the_tutorial_finds_its_application_and_key", tutorial::application_and_key),
     ("anonymous_callers_cannot_administer", production::anonymous_is_limited),
     ("a_changed_child_is_put_right", cluster::repairs_drift),
     // The production example needs a node for each server.

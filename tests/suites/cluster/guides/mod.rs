@@ -4,6 +4,7 @@
 //! file system is read-only there, except for a temporary folder with a copy of `examples/`. A
 //! command must print the output that the page shows, or else succeed. Until then it is repeated,
 //! as readers do when an agent has just started. `page.rs` describes the comments for exceptions.
+//! A page that needs several machines loads `machines.sh`, from below `$REPOSITORY`.
 
 mod page;
 
@@ -60,7 +61,9 @@ pages! {
     snapshots "docs/operations/snapshots.md"
     telemetry "docs/operations/telemetry.md"
     tls "docs/operations/tls.md"
+    getting_started "docs/tutorials/getting-started.md"
     service_mesh "docs/tutorials/service-mesh.md"
+    three_machines "docs/tutorials/three-machines.md"
 }
 
 #[test]
@@ -83,6 +86,18 @@ fn every_command_runs_or_has_a_reason_not_to() {
         PAGES,
         "add the page to `pages!`"
     );
+}
+
+#[test]
+#[ignore = "needs curl, dig, jq and user namespaces"]
+fn a_name_that_is_added_to_the_hosts_file_can_be_joined() {
+    let text = r#"<!-- run:
+        . "$REPOSITORY/tests/suites/cluster/guides/machines.sh"
+        ssh 10.0.0.1 consul agent -data-dir=data &
+        consul members
+        ssh 10.0.0.1 'echo 10.0.0.1 added >> /etc/hosts'
+        consul join added -->"#;
+    run_page("hosts file", Page::parse(text).expect("valid commands"));
 }
 
 /// Returns the pages below a folder. All paths are relative to the repository.
@@ -109,8 +124,12 @@ fn read(path: &str) -> Page {
 }
 
 fn run(path: &str) {
+    run_page(path, read(path));
+}
+
+fn run_page(path: &str, page: Page) {
     let mut session = Session::start(&Program::ours());
-    for command in read(path).commands {
+    for command in page.commands {
         let name = format!("{path}:{}: {}", command.line, command.text);
         session.logs.push((name.clone(), session.file(&command, "log")));
         eventually(&name, TIMEOUT, || session.attempt(&name, &command));
@@ -155,6 +174,7 @@ impl Session {
             .env_clear()
             .env("PATH", format!("{}:{path}", bin.display()))
             .env("HOME", home)
+            .env("REPOSITORY", root())
             .stdin(Stdio::piped())
             .spawn()
             .expect("setpriv starts");

@@ -1,0 +1,49 @@
+//! Test of the files and commands of `docs/tutorials/kubernetes.md`. Other tests cover its
+//! installation and the loss of the leader.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use crate::environment::Environment;
+use crate::kubectl::wait_for;
+
+/// Timeout for the expected output of a command.
+const OUTPUT_MAX: Duration = Duration::from_secs(180);
+/// Command that lists the services.
+const SERVICES: &str = "exec consul-server-0 -- consul catalog services";
+/// Arguments of kubectl in the page, with a part of their output.
+const COMMANDS: &[(&str, &str)] = &[
+    ("rollout status deployment/hello", "successfully rolled out"),
+    (SERVICES, "hello"),
+    ("exec deployment/hello -- wget -q -O - http://hello.service.consul:8080", "Hello from hello-"),
+    ("wait --for=condition=Ready consulkv/color", "condition met"),
+    (
+        "exec deployment/hello -- wget -q -O - 'http://consul-agent:8500/v1/kv/hello/color?raw'",
+        "blue",
+    ),
+];
+
+/// Applies the examples to the cluster of `cluster.yaml`, uses them, and deletes them.
+pub fn application_and_key(environment: &Environment) -> Result<()> {
+    let kubectl = &environment.kubectl;
+    let run = |line: &str| kubectl.run(&line.replace('\'', "").split(' ').collect::<Vec<_>>());
+    let examples = environment.file("examples/kubernetes");
+    for file in std::fs::read_dir(&examples)? {
+        let manifest = std::fs::read_to_string(file?.path())?;
+        kubectl.apply(&manifest.replace("busybox:stable", &environment.shell_image))?;
+    }
+    let page = std::fs::read_to_string(environment.file("docs/tutorials/kubernetes.md"))?;
+    for &(line, expected) in COMMANDS {
+        ensure!(page.contains(&format!("$ kubectl {line}\n")), "the page lacks `kubectl {line}`");
+        wait_for(line, OUTPUT_MAX, || {
+            let output = run(line)?;
+            ensure!(output.contains(expected), "expected {expected:?} in {output:?}");
+            Ok(Some(()))
+        })?;
+    }
+    kubectl.run(&["delete", "-f", &examples, "--timeout=180s"])?;
+    wait_for("the catalog without hello", OUTPUT_MAX, || {
+        Ok((!run(SERVICES)?.contains("hello")).then_some(()))
+    })
+}
