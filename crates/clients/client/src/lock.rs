@@ -1,8 +1,8 @@
 //! Locks and semaphores based on keys, compatible with Consul's own clients.
 //!
-//! A lock is the key `PREFIX/.lock`, locked by a session. A semaphore stores a list of holders in
-//! the same key, which is only changed with compare-and-set. In addition, each contender has a key
-//! locked by its session, which shows that it is alive.
+//! A lock is a key that a session has locked. A semaphore stores a list of holders in the key
+//! `PREFIX/.lock`, which is only changed with compare-and-set. In addition, each contender has a
+//! key locked by its session, which shows that it is alive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
