@@ -1,8 +1,9 @@
 //! Rules for bootstrapping a cluster and changing its members. They are pure functions of gossip
 //! data and the Raft configuration, and `membership_manager` applies their decisions.
 //!
-//! Bootstrap: with `-bootstrap-expect N`, N servers that know each other form a cluster once. The
-//! server with the smallest ID coordinates and offers the same list of N servers to all of them.
+//! Bootstrap: with `-bootstrap-expect N`, N servers that know each other form a cluster once. Of
+//! those with the setting, the server with the smallest ID coordinates and offers the same list of
+//! N servers to all of them. Servers without the setting complete the list, as in Consul.
 //! Each server accepts one offer at a time, so two coordinators with different views cannot both
 //! succeed if their lists overlap.
 //!
@@ -287,11 +288,9 @@ pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) ->
             other.name, other.expect
         ));
     }
-    let mut ids: Vec<&ServerId> = alive
-        .iter()
-        .filter(|it| it.expect == expect && !it.is_non_voter)
-        .map(|server| &server.id)
-        .collect();
+    let voters = || alive.iter().filter(|it| !it.is_non_voter);
+    let mut ids: Vec<&ServerId> =
+        voters().filter(|it| it.expect == expect).map(|server| &server.id).collect();
     if !ids.contains(&own) {
         // Gossip does not contain this server yet.
         if expect > 1 {
@@ -301,6 +300,11 @@ pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) ->
     }
     ids.sort();
     ids.dedup();
+    // A failed server with the setting may have bootstrapped a cluster, so none stands in for it.
+    if !servers.iter().any(|it| it.expect != 0 && it.status == MemberStatus::Failed) {
+        let others = voters().filter(|it| it.expect == 0).map(|server| &server.id);
+        ids.extend(others.collect::<BTreeSet<_>>());
+    }
     ids.truncate(expect as usize);
     if ids.len() < expect as usize || ids.first() != Some(&own) {
         return BootstrapAction::Wait;
@@ -592,6 +596,23 @@ mod tests {
         members[1].address = address("z");
         let servers = [("a", Alive, 1), ("b", Alive, 1), ("c", Alive, 1)];
         assert_eq!(step(&members, &servers), Some(Step::Update("b".into())));
+    }
+
+    #[test]
+    fn servers_without_the_setting_complete_the_list() {
+        let now = Instant::now() + DAY;
+        let with = |id, status| known(id, status, DAY, now);
+        let without = |id| KnownServer { expect: 0, ..with(id, Alive) };
+        let action = |other| {
+            bootstrap_action(&"m".into(), 3, &[without("b"), with("m", Alive), other, without("a")])
+        };
+        let offer = |ids: [&str; 3]| BootstrapAction::Offer(ids.map(Into::into).to_vec());
+        assert_eq!(action(without("c")), offer(["m", "a", "b"]));
+        assert_eq!(action(with("z", Alive)), offer(["m", "z", "a"]));
+        assert_eq!(action(with("c", Alive)), BootstrapAction::Wait);
+        assert_eq!(action(with("z", Failed)), BootstrapAction::Wait);
+        let replica = KnownServer { is_non_voter: true, ..without("0") };
+        assert_eq!(action(replica), offer(["m", "a", "b"]));
     }
 
     #[test]
