@@ -222,7 +222,7 @@ impl RunningServer {
             tokens: tokens.clone(),
         };
         tasks.spawn(leader::run(Arc::new(context)));
-        let expect = if config.bootstrap || config.dev_mode { 1 } else { config.bootstrap_expect };
+        let expect = if config.bootstrap { 1 } else { config.bootstrap_expect };
         let membership = server_runtime::membership::MembershipManager::new(
             self.local.clone(),
             expect,

@@ -342,3 +342,30 @@ fn servers_that_start_in_any_order_come_together() {
         wait_for_peers(agent, 3);
     }
 }
+
+#[test]
+fn bootstrap_expect_on_one_server_is_enough() {
+    let program = Program::ours();
+    let first = server(&program, "n1", 3, None);
+    let join = format!("-retry-join={}", first.address());
+    let others =
+        ["-node=n2", "-node=n3"].map(|node| Agent::start(&program, &["-server", node, &join]));
+    for agent in &others {
+        agent.wait_for_leader();
+        wait_for_peers(agent, 3);
+    }
+}
+
+#[test]
+fn development_agents_join_a_development_server() {
+    let program = Program::ours();
+    let patient = r#"-hcl=gossip_lan { probe_interval = "5s" probe_timeout = "3s" }"#;
+    let first = Agent::start(&program, &["-dev", "-node=n1", patient]);
+    first.put_with_retry("/v1/kv/shared", "yes");
+    let join = format!("-join={}", first.address());
+    for (node, role) in [("-node=client", "-server=false"), ("-node=n2", "-server")] {
+        let agent = Agent::start(&program, &["-dev", node, role, &join, patient]);
+        agent.wait_for_leader();
+        assert_eq!(agent.request_with_retry("GET", "/v1/kv/shared?raw", b"").text(), "yes");
+    }
+}

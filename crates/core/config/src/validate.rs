@@ -93,6 +93,9 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
     let xds = crate::xds::xds(reader, &client_addrs);
     let advertise_addr = advertise_address(reader, bind_addr, host);
     let bind_addr = reachable_at(bind_addr, advertise_addr);
+    // `start_join` names a cluster that exists. `retry_join` may also name this server itself.
+    let start_join = reader.expanded_list("start_join");
+    let bootstrap = reader.flag("bootstrap") || (dev && server && start_join.is_empty());
     let data_dir = reader.text("data_dir");
     if data_dir.is_empty() && !dev {
         reader.refuse("data_dir", "data_dir cannot be empty");
@@ -115,7 +118,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         locality: locality(reader),
         data_dir: (!dev && !data_dir.is_empty()).then(|| PathBuf::from(data_dir)),
         server,
-        bootstrap: reader.flag("bootstrap"),
+        bootstrap,
         bootstrap_expect: reader.at_least_zero("bootstrap_expect"),
         recover_raft: recover_raft(reader),
         node_id_from_name: reader.flag("node_id_from_name"),
@@ -144,8 +147,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
             .map(|domain| domain.trim_matches('.').to_owned()),
         dns: dns(reader),
         recursors: reader.recursors("recursors"),
-        retry_join: [reader.expanded_list("start_join"), reader.expanded_list("retry_join")]
-            .concat(),
+        retry_join: [start_join, reader.expanded_list("retry_join")].concat(),
         retry_join_wan: [
             reader.expanded_list("start_join_wan"),
             reader.expanded_list("retry_join_wan"),
@@ -720,9 +722,6 @@ fn check_roles(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Stri
             "bootstrap_expect",
             "'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive",
         );
-    }
-    if config.dev_mode && !config.server {
-        reader.refuse("server", "dev mode runs a server; remove 'server = false' or '-dev'");
     }
     match expect {
         0 => {}

@@ -104,7 +104,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     // Joining and leaving.
     row("retry_join", TextList, "[]", "Addresses of agents to join, or cloud providers to find them; retried until one responds.").flag("retry-join"),
     row("retry_join_wan", TextList, "[]", "Same as retry_join, for the WAN pool.").flag("retry-join-wan"),
-    row("start_join", TextList, "[]", "Old name of retry_join.").flag("join"),
+    row("start_join", TextList, "[]", "Like retry_join. With it, a development server does not start a new cluster.").flag("join"),
     row("start_join_wan", TextList, "[]", "Old name of retry_join_wan.").flag("join-wan"),
     row("retry_interval", Duration, "\"30s\"", "Time between attempts to join the LAN pool.").flag("retry-interval"),
     row("retry_interval_wan", Duration, "\"30s\"", "Time between attempts to join the WAN pool.").flag("retry-interval-wan"),
