@@ -23,6 +23,8 @@ COPY --from=build /dist/consul /dist/consul-operator /bin/
 COPY --from=build /dist/ca-certificates.crt /etc/ssl/certs/
 # Empty data and configuration folders.
 COPY --from=build --chown=65532:65532 /dist/folders/ /consul/
+# An empty /tmp, for command lines with -data-dir=/tmp/consul.
+COPY --from=build --chown=65532:65532 /dist/folders/data/ /tmp/
 ENV PATH=/bin
 VOLUME /consul/data
 # RPC, gossip (LAN, WAN), HTTP, gRPC for proxies, DNS.
