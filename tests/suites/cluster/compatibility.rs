@@ -633,7 +633,11 @@ fn a_unix_socket_replaces_the_grpc_port() {
 #[test]
 fn links_to_policies_and_roles_accept_prefixes_and_built_in_names() {
     let agent = server_with_acls();
-    agent.output_of(&["acl", "role", "create", "-name=admin", "-policy-id=global-management"]);
+    assert!(
+        agent
+            .output_of(&["acl", "role", "create", "-name=admin", "-policy-id=global-management"])
+            .contains("admin")
+    );
     let role = agent.get_json("/v1/acl/role/name/admin");
     assert_eq!(role["Policies"][0]["ID"], model::MANAGEMENT_POLICY_ID);
     let id = role["ID"].as_str().unwrap();
