@@ -594,6 +594,22 @@ fn the_names_of_built_in_acl_objects_work_as_ids() {
 }
 
 #[test]
+fn the_blocks_of_a_proxy_can_be_written_with_or_without_a_list() {
+    let service = r#"-hcl=service { name = "p" kind = "connect-proxy" port = 1 proxy {
+        destination_service_name = "web"
+        access_logs = [{ enabled = true text_format = "line" }]
+        envoy_extensions {
+            name = "builtin/lua"
+            arguments { ProxyType = "connect-proxy" Listener = "inbound" Script = "-- nothing" }
+        }
+    } }"#;
+    let agent = Agent::server(&Program::ours(), &[service]);
+    let proxy = &agent.get_json("/v1/agent/services")["p"]["Proxy"];
+    assert_eq!(proxy["AccessLogs"], json!({"Enabled": true, "TextFormat": "line"}));
+    assert_eq!(proxy["EnvoyExtensions"][0]["Arguments"]["Listener"], "inbound");
+}
+
+#[test]
 fn lists_of_one_in_the_proxy_config_of_a_file_become_their_item() {
     let service = r#"-hcl=service { name = "p" kind = "connect-proxy" port = 1 proxy {
         destination_service_name = "web"

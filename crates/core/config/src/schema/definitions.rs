@@ -158,9 +158,26 @@ static PROXY: [Field; 14] = [
     field("expose", "Expose", One(&EXPOSE)),
     field("transparent_proxy", "TransparentProxy", One(&TRANSPARENT_PROXY)),
     field("local_service_socket_path", "LocalServiceSocketPath", Text),
-    field("local_service_ports", "LocalServicePorts", Free),
-    field("envoy_extensions", "EnvoyExtensions", Free),
-    field("access_logs", "AccessLogs", Free),
+    field("local_service_ports", "LocalServicePorts", Many(&PORT)),
+    field("envoy_extensions", "EnvoyExtensions", Many(&ENVOY_EXTENSION)),
+    field("access_logs", "AccessLogs", One(&ACCESS_LOGS)),
+];
+
+static ENVOY_EXTENSION: [Field; 5] = [
+    field("name", "Name", Text),
+    field("required", "Required", Bool),
+    field("arguments", "Arguments", Free),
+    field("consul_version", "ConsulVersion", Text),
+    field("envoy_version", "EnvoyVersion", Text),
+];
+
+static ACCESS_LOGS: [Field; 6] = [
+    field("enabled", "Enabled", Bool),
+    field("disable_listener_logs", "DisableListenerLogs", Bool),
+    field("type", "Type", Text),
+    field("path", "Path", Text),
+    field("json_format", "JSONFormat", Text),
+    field("text_format", "TextFormat", Text),
 ];
 
 static TRANSPARENT_PROXY: [Field; 2] = [
