@@ -600,7 +600,7 @@ fn the_blocks_of_a_proxy_can_be_written_with_or_without_a_list() {
         access_logs = [{ enabled = true text_format = "line" }]
         envoy_extensions {
             name = "builtin/lua"
-            arguments { ProxyType = "connect-proxy" Listener = "inbound" Script = "-- nothing" }
+            arguments = [{ ProxyType = "connect-proxy" Listener = "inbound" Script = "-- nothing" }]
         }
     } }"#;
     let agent = Agent::server(&Program::ours(), &[service]);

@@ -132,7 +132,12 @@ fn field_value(
         FieldKind::TextList => setting_value(Kind::TextList, given, notes),
         FieldKind::TextMap => setting_value(Kind::TextMap, given, notes),
         FieldKind::TextListMap => json!(given.decode::<BTreeMap<String, Vec<String>>>()?),
-        FieldKind::Free => given.decode()?,
+        FieldKind::Free => match given.decode::<Value>()? {
+            Value::Array(mut blocks) if matches!(blocks[..], [Value::Object(_)]) => {
+                blocks.remove(0)
+            }
+            other => other,
+        },
         FieldKind::Opaque => without_lists_of_one(given.decode()?),
         FieldKind::Duration => {
             let text: String = given.decode()?;

@@ -39,7 +39,7 @@ pub enum FieldKind {
     Many(&'static [Field]),
     /// Structures by name.
     ByName(&'static [Field]),
-    /// Kept as it is.
+    /// Kept as it is, except for a list around a single block.
     Free,
     /// Any keys and values. As in Consul, each list of one becomes its item.
     Opaque,
