@@ -38,6 +38,13 @@ impl ConnectionLimiter {
         self.max.store(max, Ordering::Relaxed);
     }
 
+    /// Returns whether an address uses more than half of its limit.
+    #[must_use]
+    pub fn is_half_used(&self, address: IpAddr) -> bool {
+        let max = self.max.load(Ordering::Relaxed).saturating_mul(PARTS_PER_CONNECTION);
+        max > 0 && self.open.lock().get(&address).is_some_and(|parts| *parts > max / 2)
+    }
+
     /// Returns a permit for one more connection, or `None` if the address has reached the limit.
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
         self.take_parts(address, PARTS_PER_CONNECTION)

@@ -85,7 +85,8 @@ pub const STOP_WAIT: Duration = Duration::from_secs(2);
 /// Time for a request to finish after its client has closed the sending side, which looks the same
 /// as a disconnect. It exceeds the default wait for a leader.
 pub const HALF_CLOSED_WAIT: Duration = Duration::from_secs(10);
-/// The same for blocking queries and streamed responses, which clients often abandon.
+/// The same for blocking queries and streamed responses, which clients often abandon. It counts
+/// from their start, so a client that restarts its watches gets their connections back at once.
 pub const HALF_CLOSED_WATCH_WAIT: Duration = Duration::from_secs(1);
 /// Time to keep reading from a connection after the last response, so that the client receives it.
 pub const LINGER_WAIT: Duration = Duration::from_millis(500);

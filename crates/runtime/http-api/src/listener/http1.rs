@@ -5,7 +5,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use budget::{Newcomer, Transit};
@@ -19,9 +18,9 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::AsyncWriteExt as _;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::raw_target::{Escaping, Progress};
+use super::raw_target::{EndDelay, Escaping, Progress};
 use super::{NO_MEMORY, Server, close, is_blocking};
 use crate::limits::{HALF_CLOSED_WATCH_WAIT, REFUSAL_WAIT};
 use crate::sockets::Wire;
@@ -31,7 +30,7 @@ struct Streaming(Arc<Progress>);
 
 impl Streaming {
     fn wrap(body: Body, progress: &Arc<Progress>) -> Body {
-        progress.delay_end(HALF_CLOSED_WATCH_WAIT);
+        progress.delay_end(EndDelay::Until(Instant::now() + HALF_CLOSED_WATCH_WAIT));
         let guard = Self(Arc::clone(progress));
         Body::new(body.map_frame(move |frame| {
             let _held = &guard;
@@ -42,7 +41,7 @@ impl Streaming {
 
 impl Drop for Streaming {
     fn drop(&mut self) {
-        self.0.delay_end(Duration::ZERO);
+        self.0.delay_end(EndDelay::None);
     }
 }
 
@@ -83,14 +82,17 @@ impl Server {
             self.recognize(&request, newcomer);
             progress.report_body(request.body().size_hint().exact());
             let blocks = is_blocking(&request);
-            progress.delay_end(if blocks {
-                HALF_CLOSED_WATCH_WAIT
+            progress.delay_end(if !blocks {
+                EndDelay::For(self.waits.half_closed)
+            } else if peer.is_some_and(|peer| self.limiter.is_half_used(peer.ip())) {
+                // Canceled queries must not use up the connections of their client.
+                EndDelay::None
             } else {
-                self.waits.half_closed
+                EndDelay::Until(Instant::now() + HALF_CLOSED_WATCH_WAIT)
             });
             progress.set_waiting(blocks && request.body().is_end_stream());
             self.handle(request.map(Body::new), peer).map(|mut answer| {
-                progress.delay_end(Duration::ZERO);
+                progress.delay_end(EndDelay::None);
                 if let Ok(response) = &mut answer
                     && response.body().size_hint().exact().is_none()
                 {

@@ -20,7 +20,8 @@ use std::time::Duration;
 use budget::Charge;
 use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Sleep, sleep};
+use parking_lot::Mutex;
+use tokio::time::{Instant, Sleep, sleep};
 
 use crate::limits::{READ_AHEAD_BYTES, READ_BYTES_MAX};
 
@@ -38,9 +39,16 @@ pub(super) struct Progress {
     /// Length of the body that follows the last request head.
     body_length: AtomicU64,
     is_waiting: AtomicBool,
-    /// Delay of the end of the input, in milliseconds.
-    end_delay: AtomicU64,
+    end_delay: Mutex<EndDelay>,
     has_large_head: AtomicBool,
+}
+
+/// Time for a request to finish after its input has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum EndDelay {
+    None,
+    For(Duration),
+    Until(Instant),
 }
 
 impl Progress {
@@ -63,9 +71,8 @@ impl Progress {
     }
 
     /// Sets the delay of the end of the input, at which the library cancels the current request.
-    pub(super) fn delay_end(&self, delay: Duration) {
-        self.end_delay
-            .store(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    pub(super) fn delay_end(&self, delay: EndDelay) {
+        *self.end_delay.lock() = delay;
     }
 
     /// Reports whether a blocking query without a body waits for its response. Later requests are
@@ -171,7 +178,7 @@ pub(super) struct Escaping<S> {
     /// True from a write that had to wait until the next complete flush.
     is_congested: bool,
     /// Delay of the end of the input with its timer, once the input has ended.
-    end_timer: Option<(u64, Pin<Box<Sleep>>)>,
+    end_timer: Option<(EndDelay, Pin<Box<Sleep>>)>,
 }
 
 impl<S> Escaping<S> {
@@ -181,7 +188,7 @@ impl<S> Escaping<S> {
         let shared = Arc::new(Progress {
             body_length: UNKNOWN.into(),
             is_waiting: false.into(),
-            end_delay: 0.into(),
+            end_delay: Mutex::new(EndDelay::None),
             has_large_head: false.into(),
         });
         let (progress, escape, part) = (Arc::clone(&shared), Bytes::new(), Part::Method);
@@ -202,12 +209,17 @@ impl<S> Escaping<S> {
 
     /// Completes when the library may learn that the input has ended.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let delay = self.progress.end_delay.load(Ordering::Relaxed);
-        if delay == 0 || !matches!(self.part, Part::HeadEnd | Part::Body(0) | Part::Method) {
+        let delay = *self.progress.end_delay.lock();
+        let time = match delay {
+            EndDelay::None => Duration::ZERO,
+            EndDelay::For(time) => time,
+            EndDelay::Until(deadline) => deadline.saturating_duration_since(Instant::now()),
+        };
+        if time.is_zero() || !matches!(self.part, Part::HeadEnd | Part::Body(0) | Part::Method) {
             return Poll::Ready(());
         }
         self.end_timer.take_if(|(earlier, _)| *earlier != delay);
-        let start = || (delay, Box::pin(sleep(Duration::from_millis(delay))));
+        let start = || (delay, Box::pin(sleep(time)));
         self.end_timer.get_or_insert_with(start).1.as_mut().poll(cx)
     }
 

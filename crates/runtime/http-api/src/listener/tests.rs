@@ -444,3 +444,23 @@ async fn half_closed_queries_and_streams_get_complete_responses() {
         assert!(text.ends_with("end\r\n0\r\n\r\n"), "{target}: {text}");
     }
 }
+
+#[tokio::test]
+async fn a_canceled_query_ends_at_once_if_it_is_old_or_its_client_is_near_the_limit() {
+    let peer = SocketAddr::from(([127, 0, 0, 1], 1));
+    for (limit, age) in [(0, crate::limits::HALF_CLOSED_WATCH_WAIT), (1, Duration::ZERO)] {
+        let (sender, mut events) = mpsc::unbounded_channel();
+        let server = server(hanging(sender), limit, WAITS, CancellationToken::new());
+        let _permit = server.limiter.take(peer.ip());
+        let (mut client, stream) = tokio::io::duplex(4096);
+        client.write_all(b"GET /hang?index=1 HTTP/1.1\r\n\r\n").await.expect("connected");
+        let mut served = Box::pin(server.serve_connection(stream, Some(peer), None));
+        tokio::select! {
+            () = &mut served => panic!("the query must wait"),
+            event = events.recv() => assert_eq!(event, Some("reached")),
+        }
+        tokio::time::sleep(age).await;
+        drop(client);
+        assert!(served.now_or_never().is_some(), "limit {limit}, age {age:?}");
+    }
+}
