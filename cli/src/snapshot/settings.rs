@@ -192,6 +192,15 @@ const KEYS_WITHOUT_EFFECT: &[&str] = &[
     "snapshot.service",
 ];
 
+/// Returns whether a top-level key is meant for the snapshot agent. Ignoring it could delete
+/// snapshots or turn off their encryption.
+fn is_misplaced(key: &str) -> bool {
+    key.to_ascii_lowercase().starts_with("snapshot")
+        || ["aws_storage", "backup_destinations", "local_storage", "retain"]
+            .iter()
+            .any(|name| same_name(key, name))
+}
+
 /// Contents of the configuration files.
 #[derive(Default)]
 struct FileSettings {
@@ -207,6 +216,8 @@ impl FileSettings {
         for block in root.entries()? {
             if same_name(block.name(), "snapshot_agent") {
                 self.add_block("", &block)?;
+            } else if is_misplaced(block.name()) {
+                bail!("unknown key {}: the settings must be in snapshot_agent", block.path());
             } else {
                 // The agent can share the files.
                 self.warnings
@@ -366,6 +377,19 @@ mod tests {
         assert!(refusal(&[&both[..], &[("local-path", "/x")]].concat()).contains("not both"));
         assert!(refusal(&[&both[..], &[("aws-s3-style", "x")]].concat()).contains("path or host"));
         assert!(refusal(&[("config-file", "/none.json")]).contains("/none.json"));
+    }
+
+    #[test]
+    fn settings_outside_their_block_are_refused() {
+        for text in [
+            "snapshot { retain = 0 }",
+            "snapshot_agnet { snapshot { retain = 0 } }",
+            "aws_storage { s3_server_side_encryption = true }",
+        ] {
+            let error = FileSettings::default().add(text).expect_err(text).to_string();
+            assert!(error.contains("must be in snapshot_agent"), "{error}");
+        }
+        FileSettings::default().add("raft_snapshot_threshold = 1").expect("a setting of the agent");
     }
 
     #[test]

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use budget::Charge;
 use bytes::{Buf as _, Bytes};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::limits::{READ_AHEAD_BYTES, READ_BYTES_MAX};
