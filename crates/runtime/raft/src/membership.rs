@@ -3,7 +3,8 @@
 //!
 //! Bootstrap: with `-bootstrap-expect N`, N servers that know each other form a cluster once. Of
 //! those with the setting, the server with the smallest ID coordinates and offers the same list of
-//! N servers to all of them. Servers without the setting complete the list, as in Consul.
+//! N servers to all of them. Servers without the setting complete the list, as in Consul, but only
+//! while all known servers are alive.
 //! Each server accepts one offer at a time, so two coordinators with different views cannot both
 //! succeed if their lists overlap.
 //!
@@ -267,7 +268,7 @@ fn dead_member(
 pub enum BootstrapAction {
     /// Wait for more information from gossip.
     Wait,
-    /// Wait and log a warning about an incorrect setting.
+    /// Wait and log a warning with the cause.
     Warn(String),
     /// Offer to bootstrap a cluster with these servers, which include this one.
     Offer(Vec<ServerId>),
@@ -300,14 +301,21 @@ pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) ->
     }
     ids.sort();
     ids.dedup();
-    // A failed server with the setting may have bootstrapped a cluster, so none stands in for it.
-    if !servers.iter().any(|it| it.expect != 0 && it.status == MemberStatus::Failed) {
-        let others = voters().filter(|it| it.expect == 0).map(|server| &server.id);
-        ids.extend(others.collect::<BTreeSet<_>>());
-    }
+    let needs_others = ids.len() < expect as usize;
+    let others = voters().filter(|it| it.expect == 0).map(|server| &server.id);
+    ids.extend(others.collect::<BTreeSet<_>>());
     ids.truncate(expect as usize);
     if ids.len() < expect as usize || ids.first() != Some(&own) {
         return BootstrapAction::Wait;
+    }
+    // Servers without the setting may be meant to join the cluster of a server that cannot be asked.
+    if needs_others && let Some(absent) = servers.iter().find(|it| it.status != MemberStatus::Alive)
+    {
+        return BootstrapAction::Warn(format!(
+            "not bootstrapping, because server {0} may have the data of a cluster: start it, or run \
+             `consul force-leave -prune {0}`",
+            absent.name
+        ));
     }
     BootstrapAction::Offer(ids.into_iter().cloned().collect())
 }
@@ -610,7 +618,10 @@ mod tests {
         assert_eq!(action(without("c")), offer(["m", "a", "b"]));
         assert_eq!(action(with("z", Alive)), offer(["m", "z", "a"]));
         assert_eq!(action(with("c", Alive)), BootstrapAction::Wait);
-        assert_eq!(action(with("z", Failed)), BootstrapAction::Wait);
+        for (expect, status) in [(3, Failed), (0, Failed), (3, Left), (0, Left)] {
+            let found = action(KnownServer { expect, ..with("z", status) });
+            assert!(matches!(found, BootstrapAction::Warn(_)), "it may have data: {found:?}");
+        }
         let replica = KnownServer { is_non_voter: true, ..without("0") };
         assert_eq!(action(replica), offer(["m", "a", "b"]));
     }
