@@ -4,7 +4,7 @@
 //! Bootstrap: with `-bootstrap-expect N`, N servers that know each other form a cluster once. Of
 //! those with the setting, the server with the smallest ID coordinates and offers the same list of
 //! N servers to all of them. Servers without the setting complete the list, as in Consul, but only
-//! while all known servers are alive.
+//! if the coordinator alone has it and all known servers are alive.
 //! Each server accepts one offer at a time, so two coordinators with different views cannot both
 //! succeed if their lists overlap.
 //!
@@ -301,12 +301,20 @@ pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) ->
     }
     ids.sort();
     ids.dedup();
-    let needs_others = ids.len() < expect as usize;
+    let with_setting = ids.len();
+    let needs_others = with_setting < expect as usize;
     let others = voters().filter(|it| it.expect == 0).map(|server| &server.id);
     ids.extend(others.collect::<BTreeSet<_>>());
     ids.truncate(expect as usize);
     if ids.len() < expect as usize || ids.first() != Some(&own) {
         return BootstrapAction::Wait;
+    }
+    // More servers with the setting may complete another list behind a partition.
+    if needs_others && with_setting > 1 {
+        return BootstrapAction::Warn(format!(
+            "not bootstrapping, because only {with_setting} servers have -bootstrap-expect: set it on \
+             {expect} servers, or on exactly one"
+        ));
     }
     // Servers without the setting may be meant to join the cluster of a server that cannot be asked.
     if needs_others && let Some(absent) = servers.iter().find(|it| it.status != MemberStatus::Alive)
@@ -616,7 +624,7 @@ mod tests {
         };
         let offer = |ids: [&str; 3]| BootstrapAction::Offer(ids.map(Into::into).to_vec());
         assert_eq!(action(without("c")), offer(["m", "a", "b"]));
-        assert_eq!(action(with("z", Alive)), offer(["m", "z", "a"]));
+        assert!(matches!(action(with("z", Alive)), BootstrapAction::Warn(_)));
         assert_eq!(action(with("c", Alive)), BootstrapAction::Wait);
         for (expect, status) in [(3, Failed), (0, Failed), (3, Left), (0, Left)] {
             let found = action(KnownServer { expect, ..with("z", status) });
