@@ -45,6 +45,8 @@ fn build(side: Side, path: &Path) -> Result<Build> {
         Side::Etcd | Side::Floor => ("--version", "Version: "),
     };
     let text = output(Command::new(path).arg(argument))?;
+    // Envoy begins with its own path.
+    let text = text.trim_start_matches(&*path.to_string_lossy());
     let (_, rest) = text
         .split_once(prefix)
         .with_context(|| format!("{} is not {}", path.display(), side.name()))?;

@@ -67,10 +67,10 @@ fn description(topic: Topic) -> &'static str {
         }
         Topic::Cluster => "The servers share one disk. CPU time is the sum of all agents.",
         Topic::Watches => {
-            "Each watcher has one connection and waits for the health of a service. The time to wake it starts with the write."
+            "Each watcher has one connection and waits for the health of a service. They connect a few at a time. The time to wake them starts with the write."
         }
         Topic::Changes => {
-            "One row changes in a result that client agents follow, which Concord sends as [views](views.md). The kernel counts the bytes of their RPC connections. The server's CPU time includes the write, the responses to all agents, and its idle work."
+            "One row changes in a result that client agents follow, which Concord sends as [views](views.md). DNS has the default settings, with which Consul asks a server for each query. The kernel counts the bytes of their RPC connections. The server's CPU time includes the write, the responses to all agents, and its idle work."
         }
         Topic::Mesh => {
             "Requests pass two proxies with mutual TLS to a minimal server; CPU time is the sum of both. Concord and Consul use their built-in proxies, and Concord configures Envoy. The xDS streams connect to the leader of three servers, with a version of the protocol that Consul 1.8 lacks."

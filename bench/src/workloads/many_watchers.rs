@@ -98,7 +98,7 @@ fn check(watchers: &mut JoinSet<Result<()>>) -> Result<()> {
 
 /// Repeats a blocking query with the index of the previous response until the task is aborted.
 async fn watch(address: SocketAddr, path: String, seen: Arc<Seen>) -> Result<()> {
-    let mut connection = Connection::open(address).await?;
+    let mut connection = super::watches::accepted(address).await?;
     let mut index = 0;
     loop {
         let response =

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use load::{Connection, Http, HttpCall, open_loop};
+use load::{Client as _, Connection, Http, HttpCall, open_loop};
 use serde_json::json;
 
 use super::{WorkloadSettings, requests};
@@ -116,7 +116,10 @@ impl Pair {
     async fn clients(&self) -> Result<Vec<Http<fn() -> HttpCall>>> {
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
-            clients.push(Http::open(self.upstream_address, call as fn() -> HttpCall).await?);
+            let mut client = Http::open(self.upstream_address, call as fn() -> HttpCall).await?;
+            // The TLS handshake is not measured.
+            client.call().await?;
+            clients.push(client);
         }
         Ok(clients)
     }

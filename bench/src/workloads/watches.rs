@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use load::{Connection, Outcome};
-use tokio::sync::Barrier;
+use tokio::sync::{Barrier, Semaphore};
 use tokio::task::JoinSet;
 
 use super::WorkloadSettings;
@@ -18,10 +18,13 @@ use crate::summary::counted;
 /// Time for [`SETTLE_WATCHERS`] blocking queries to reach the server.
 const SETTLE: Duration = Duration::from_millis(1500);
 const SETTLE_WATCHERS: usize = 2500;
+/// Number of watchers that connect at the same time. Thousands would overflow the listen queue.
+const CONNECTING_MAX: usize = 64;
 
-/// Opens a connection and waits until the server uses it. Many at once overflow its listen queue,
-/// and the retransmissions must not count as time to wake.
-async fn accepted(address: std::net::SocketAddr) -> Result<Connection> {
+/// Opens a connection and waits until the server uses it.
+pub(super) async fn accepted(address: std::net::SocketAddr) -> Result<Connection> {
+    static CONNECTING: Semaphore = Semaphore::const_new(CONNECTING_MAX);
+    let _permit = CONNECTING.acquire().await?;
     let mut connection = Connection::open(address).await?;
     let status = connection.request("GET", "/v1/status/leader", b"").await?.status;
     ensure!(status == 200, "a new connection got status {status}");
