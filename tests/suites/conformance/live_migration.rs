@@ -876,6 +876,11 @@ fn requests_that_are_too_new_for_consul_do_not_reach_it() {
     assert!(refusal.contains("after `consul migrate switch`"), "{refusal}");
     assert_eq!(server.get_json(entry)["Name"], "web");
     assert_eq!(server.get_json("/v1/acl/tokens?servicename=other"), json!([]));
+    for path in ["/v1/catalog/services?filter=ServicePort==1", "/v1/kv/?recurse&limit=1"] {
+        let refusal = server.request("GET", &format!("{path}&consistent"), b"").unwrap().text();
+        assert!(refusal.contains("after `consul migrate switch`"), "{path}: {refusal}");
+    }
+    assert_eq!(server.get_json(&format!("{entry}?consistent"))["Name"], "web");
     let token = server.get_json("/v1/acl/token/self");
     let path = format!("/v1/acl/token/{}?expanded", token["AccessorID"].as_str().unwrap());
     assert_eq!(server.get_json(&path)["ExpandedPolicies"][0]["Name"], "global-management");

@@ -65,7 +65,10 @@ impl Call<'_> {
         if let Action::Read(options, _) = action {
             let may_be_old =
                 options.consistency == Consistency::Stale && options.max_stale_ms.is_none();
-            options.needs_source = !may_be_old && self.can_forward();
+            // Such a read is refused if it cannot be forwarded.
+            let must_be_current = options.consistency == Consistency::Consistent
+                && is_forwarded(self.forwarding.route);
+            options.needs_source = must_be_current || (!may_be_old && self.can_forward());
         }
     }
 
