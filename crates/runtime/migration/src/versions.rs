@@ -1,4 +1,6 @@
 //! Requests that older versions of Consul refuse, or execute without one of their parameters.
+//!
+//! A feature that came with a patch release counts from the next minor version.
 
 use model::EntryKind;
 use server::request::migration::Forwarded;
@@ -22,7 +24,7 @@ const PARAMETERS: &[(&str, &str, ConsulVersion)] = &[
     ("/v1/catalog/", "peer", (1, 13)),
     ("/v1/catalog/services", "filter", (1, 14)),
     ("/v1/config/", "cas", (1, 11)),
-    ("/v1/config/", "filter", (1, 17)),
+    ("/v1/config/", "filter", (1, 16)),
     ("/v1/health/", "merge-central-config", (1, 13)),
     ("/v1/health/", "peer", (1, 13)),
 ];
@@ -67,6 +69,7 @@ mod tests {
             ("/v1/config/mesh/mesh", "cas", Some((1, 11))),
             ("/v1/config/http-route/a", "cas", Some((1, 15))),
             ("/v1/catalog/service/services", "filter", None),
+            ("/v1/config/service-defaults", "filter", Some((1, 16))),
             ("/v1/kv/a", "cas", None),
         ] {
             let query = vec![(parameter.to_owned(), "1".to_owned())];
