@@ -895,6 +895,7 @@ fn the_switch_names_the_services_of_old_servers() {
     wait_for(&server, "/v1/catalog/service/vault", |found| found[0].is_object());
     wait_for_status(&server, |status| status["ConsulServers"][0].is_string());
     assert_refused(&server, &["switch"], "(vault), unless you move them");
+    assert_refused(&server, &["switch"], "run `consul migrate switch -partial`");
     assert!(complete(&server, &["switch", "-partial"]).contains("switched"));
 }
 

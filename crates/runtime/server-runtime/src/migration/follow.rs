@@ -254,7 +254,7 @@ impl Server {
         }
         if !lost.is_empty() && !is_partial {
             return Err(RequestError::failed(format!(
-                "this data would be lost: {}; use -partial to accept that",
+                "this data would be lost: {}; run `consul migrate switch -partial` to accept that",
                 lost.join("; ")
             )));
         }
