@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use config::UnixSockets;
 use nix::sys::resource::{Resource, getrlimit};
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::failures::Failures;
 
@@ -164,7 +164,8 @@ pub fn unix(path: &Path, permissions: &UnixSockets) -> io::Result<(UnixListener,
         Ok(_) => std::fs::remove_file(path)?,
         Err(_) => {}
     }
-    let listener = UnixListener::bind(path)?;
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.bind(&SockAddr::unix(path)?)?;
     let file = SocketFile(path.to_owned());
     let user = number(&permissions.user, "/etc/passwd")?;
     let group = number(&permissions.group, "/etc/group")?;
@@ -174,8 +175,11 @@ pub fn unix(path: &Path, permissions: &UnixSockets) -> io::Result<(UnixListener,
     if let Some(mode) = permissions.mode {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
     }
-    listener.set_nonblocking(true)?;
-    Ok((listener, file))
+    socket.set_nonblocking(true)?;
+    // Listen last: a connection from before the change of permissions would stay open. Clients fail
+    // instead of waiting if the queue is full, so it is as long as the system allows.
+    socket.listen(i32::MAX)?;
+    Ok((socket.into(), file))
 }
 
 /// Returns the ID of a user or group, given as a number or as a name in the system's list.
