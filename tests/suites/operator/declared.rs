@@ -129,6 +129,15 @@ pub fn foreign_key(world: &World) {
     let key = world.ours(&namespace, "ConsulKV", "taken", spec);
     world.wait_for(&key, "Ready", "Synced");
     assert_eq!(world.consul("GET", "/v1/kv/old/key?raw", "").text(), "new");
+
+    // Dots are a part of the key, and do not lead to another one.
+    let spec = json!({"key": "dots/../old/key", "value": "x", "management": {"takeOver": true}});
+    let dotted = world.ours(&namespace, "ConsulKV", "dotted", spec);
+    world.wait_for(&dotted, "Ready", "Synced");
+    assert_eq!(world.consul("GET", "/v1/kv/dots/?keys", "").json(), json!(["dots/../old/key"]));
+    world.delete(&dotted);
+    assert_eq!(world.consul("GET", "/v1/kv/dots/?keys", "").status, 404);
+    assert_eq!(world.consul("GET", "/v1/kv/old/key?raw", "").text(), "new");
 }
 
 pub fn conflict(world: &World) {
