@@ -2,7 +2,7 @@
 //! returns the result.
 
 use backend::tokens::now;
-use model::{Json, Token};
+use model::{ANONYMOUS_ACCESSOR, Json, Token};
 use raft::node::ProposeError;
 use server::acl::{self, AclWrite, Caller, Login, Subject, table};
 use server::endpoint;
@@ -44,6 +44,13 @@ impl Server {
     pub(super) async fn try_acl_write(&self, token: &Token, write: &AclWrite) -> Attempt {
         if let Err(propose_error) = self.raft.ready_to_read(Consistency::Default).await {
             return propose_error.into();
+        }
+        if matches!(write, AclWrite::Bootstrap { .. })
+            && self.raft.reader().load().acl_token(ANONYMOUS_ACCESSOR).is_none()
+            && !self.has_initial_token
+        {
+            // The leader is still creating the built-in objects, of which this token is the last.
+            return Attempt::Retry;
         }
         let new_id = || Uuid::new_v4().to_string();
         let (reset_index, datacenter) = (self.reset_index(write), self.datacenter.as_str());

@@ -100,6 +100,21 @@ fn a_name_that_is_added_to_the_hosts_file_can_be_joined() {
     run_page("hosts file", Page::parse(text).expect("valid commands"));
 }
 
+#[test]
+#[ignore = "needs curl, dig, jq and user namespaces"]
+fn an_acl_bootstrap_during_the_first_election_succeeds() {
+    let text = r#"<!-- run:
+        agent() { consul agent -server -bootstrap-expect=2 -hcl='acl { enabled = true }' -node=n$1 -data-dir=n$1 -bind=127.0.0.$1 -client=127.0.0.$1; }
+        bootstrap() { while consul acl bootstrap 2>&1 | tee -a responses | grep 'No cluster leader'; do :; done; }
+        set +o pipefail
+        for n in 1 2; do agent $n & done
+        consul members && consul members -http-addr=127.0.0.2:8500
+        for n in 1 2; do CONSUL_HTTP_ADDR=127.0.0.$n:8500 bootstrap & done
+        consul join 127.0.0.2
+        grep SecretID responses && grep 'no longer allowed' responses -->"#;
+    run_page("ACL bootstrap", Page::parse(text).expect("valid commands"));
+}
+
 /// Returns the pages below a folder. All paths are relative to the repository.
 fn pages_in(dir: &str) -> Vec<String> {
     let mut pages = Vec::new();
