@@ -172,6 +172,17 @@ fn logins_keep_their_auth_method() {
 }
 
 #[test]
+fn the_login_example_is_valid() {
+    let example = include_str!("../../../examples/login.yaml");
+    let (method, rule) = example.split_once("\n---\n").expect("two documents");
+    let method: ConsulACLAuthMethod = serde_yaml::from_str(method).expect("an auth method");
+    let rule: ConsulACLBindingRule = serde_yaml::from_str(rule).expect("a binding rule");
+    method.validate_cel().expect("a valid auth method");
+    rule.validate_cel().expect("a valid binding rule");
+    assert_eq!(method.metadata.name, Some(rule.spec.auth_method));
+}
+
+#[test]
 fn a_role_grants_permissions() {
     accepted!(ConsulACLRole, "policies: [a]", "serviceIdentities: [{serviceName: web}]");
     refused!(ConsulACLRole, "description: none", "a role needs");
