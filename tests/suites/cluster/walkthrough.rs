@@ -344,16 +344,17 @@ fn servers_that_start_in_any_order_come_together() {
 }
 
 #[test]
-fn bootstrap_expect_on_one_server_is_enough() {
+fn servers_without_bootstrap_expect_form_no_cluster_and_the_log_names_the_fix() {
     let program = Program::ours();
     let first = server(&program, "n1", 3, None);
     let join = format!("-retry-join={}", first.address());
-    let others =
+    let _others =
         ["-node=n2", "-node=n3"].map(|node| Agent::start(&program, &["-server", node, &join]));
-    for agent in &others {
-        agent.wait_for_leader();
-        wait_for_peers(agent, 3);
-    }
+    eventually("the warning", TIMEOUT, || {
+        let log = first.log();
+        if log.contains("set it on all 3 servers") { Ok(()) } else { Err(log) }
+    });
+    assert_eq!(first.request_with_retry("GET", "/v1/status/leader", b"").json(), "");
 }
 
 #[test]

@@ -1,10 +1,8 @@
 //! Rules for bootstrapping a cluster and changing its members. They are pure functions of gossip
 //! data and the Raft configuration, and `membership_manager` applies their decisions.
 //!
-//! Bootstrap: with `-bootstrap-expect N`, N servers that know each other form a cluster once. Of
-//! those with the setting, the server with the smallest ID coordinates and offers the same list of
-//! N servers to all of them. Servers without the setting complete the list, as in Consul, but only
-//! if the coordinator alone has it and all known servers are alive.
+//! Bootstrap: with `-bootstrap-expect N`, N servers that know each other form a cluster once. The
+//! server with the smallest ID coordinates and offers the same list of N servers to all of them.
 //! Each server accepts one offer at a time, so two coordinators with different views cannot both
 //! succeed if their lists overlap.
 //!
@@ -268,7 +266,7 @@ fn dead_member(
 pub enum BootstrapAction {
     /// Wait for more information from gossip.
     Wait,
-    /// Wait and log a warning with the cause.
+    /// Wait and log a warning about an incorrect setting.
     Warn(String),
     /// Offer to bootstrap a cluster with these servers, which include this one.
     Offer(Vec<ServerId>),
@@ -289,9 +287,11 @@ pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) ->
             other.name, other.expect
         ));
     }
-    let voters = || alive.iter().filter(|it| !it.is_non_voter);
-    let mut ids: Vec<&ServerId> =
-        voters().filter(|it| it.expect == expect).map(|server| &server.id).collect();
+    let mut ids: Vec<&ServerId> = alive
+        .iter()
+        .filter(|it| it.expect == expect && !it.is_non_voter)
+        .map(|server| &server.id)
+        .collect();
     if !ids.contains(&own) {
         // Gossip does not contain this server yet.
         if expect > 1 {
@@ -301,29 +301,18 @@ pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) ->
     }
     ids.sort();
     ids.dedup();
-    let with_setting = ids.len();
-    let needs_others = with_setting < expect as usize;
-    let others = voters().filter(|it| it.expect == 0).map(|server| &server.id);
-    ids.extend(others.collect::<BTreeSet<_>>());
     ids.truncate(expect as usize);
+    // Consul also counts servers without the setting. But these may be meant to join a cluster
+    // that they cannot reach at the moment, and would then form a second one.
+    let uncounted = alive.iter().filter(|it| it.expect == 0 && !it.is_non_voter).count();
+    if (1..=uncounted).contains(&(expect as usize - ids.len())) {
+        return BootstrapAction::Warn(format!(
+            "waiting to join an existing cluster, because servers without -bootstrap-expect do \
+             not form one: for a new cluster, set it on all {expect} servers"
+        ));
+    }
     if ids.len() < expect as usize || ids.first() != Some(&own) {
         return BootstrapAction::Wait;
-    }
-    // More servers with the setting may complete another list behind a partition.
-    if needs_others && with_setting > 1 {
-        return BootstrapAction::Warn(format!(
-            "not bootstrapping, because only {with_setting} servers have -bootstrap-expect: set it on \
-             {expect} servers, or on exactly one"
-        ));
-    }
-    // Servers without the setting may be meant to join the cluster of a server that cannot be asked.
-    if needs_others && let Some(absent) = servers.iter().find(|it| it.status != MemberStatus::Alive)
-    {
-        return BootstrapAction::Warn(format!(
-            "not bootstrapping, because server {0} may have the data of a cluster: start it, or run \
-             `consul force-leave -prune {0}`",
-            absent.name
-        ));
     }
     BootstrapAction::Offer(ids.into_iter().cloned().collect())
 }
@@ -615,26 +604,6 @@ mod tests {
     }
 
     #[test]
-    fn servers_without_the_setting_complete_the_list() {
-        let now = Instant::now() + DAY;
-        let with = |id, status| known(id, status, DAY, now);
-        let without = |id| KnownServer { expect: 0, ..with(id, Alive) };
-        let action = |other| {
-            bootstrap_action(&"m".into(), 3, &[without("b"), with("m", Alive), other, without("a")])
-        };
-        let offer = |ids: [&str; 3]| BootstrapAction::Offer(ids.map(Into::into).to_vec());
-        assert_eq!(action(without("c")), offer(["m", "a", "b"]));
-        assert!(matches!(action(with("z", Alive)), BootstrapAction::Warn(_)));
-        assert_eq!(action(with("c", Alive)), BootstrapAction::Wait);
-        for (expect, status) in [(3, Failed), (0, Failed), (3, Left), (0, Left)] {
-            let found = action(KnownServer { expect, ..with("z", status) });
-            assert!(matches!(found, BootstrapAction::Warn(_)), "it may have data: {found:?}");
-        }
-        let replica = KnownServer { is_non_voter: true, ..without("0") };
-        assert_eq!(action(replica), offer(["m", "a", "b"]));
-    }
-
-    #[test]
     fn the_server_with_the_smallest_id_bootstraps() {
         let now = Instant::now() + DAY;
         let alive =
@@ -653,6 +622,8 @@ mod tests {
         assert_eq!(bootstrap_action(&"a".into(), 1, &[]), BootstrapAction::Offer(vec!["a".into()]));
         let mut mixed = alive(&["a", "b", "c"]);
         mixed[2].expect = 5;
+        assert!(matches!(bootstrap_action(&"a".into(), 3, &mixed), BootstrapAction::Warn(_)));
+        mixed[2].expect = 0;
         assert!(matches!(bootstrap_action(&"a".into(), 3, &mixed), BootstrapAction::Warn(_)));
         let mut failed = alive(&["a", "b", "c"]);
         failed[1].status = Failed;
