@@ -17,8 +17,9 @@ use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::failures::Failures;
 
-/// Maximum number of connections that wait to be accepted.
-const BACKLOG: i32 = 1024;
+/// Maximum number of connections that wait to be accepted. The kernel lowers it to
+/// `net.core.somaxconn`, which Consul also uses.
+const BACKLOG: i32 = 65_535;
 
 /// Number of file descriptors that connections of clients leave free; at most a quarter of all.
 const RESERVED_FILES: u64 = 256;
@@ -178,7 +179,7 @@ pub fn unix(path: &Path, permissions: &UnixSockets) -> io::Result<(UnixListener,
     socket.set_nonblocking(true)?;
     // Listen last: a connection from before the change of permissions would stay open. Clients fail
     // instead of waiting if the queue is full, so it is as long as the system allows.
-    socket.listen(i32::MAX)?;
+    socket.listen(BACKLOG)?;
     Ok((socket.into(), file))
 }
 
