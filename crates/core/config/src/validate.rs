@@ -1,6 +1,7 @@
 //! Merged values to a checked [`Config`]; every problem is reported, in Consul's words where it has
 //! some.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -81,6 +82,13 @@ pub(crate) fn validate(
     (problems.is_empty().then_some(config), problems)
 }
 
+/// Reports whether an address to join names this agent. It resolves no names.
+fn is_own_address(target: &str, gossip: SocketAddr, host: &Host) -> bool {
+    let name = target.strip_suffix(&format!(":{}", gossip.port())).unwrap_or(target);
+    let ip = if name == "localhost" { "127.0.0.1" } else { name.trim_matches(['[', ']']) };
+    name == host.name || ip.parse() == Ok(gossip.ip())
+}
+
 #[expect(clippy::too_many_lines, reason = "one line for each field")]
 fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
     let server = reader.flag("server");
@@ -93,9 +101,12 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
     let xds = crate::xds::xds(reader, &client_addrs);
     let advertise_addr = advertise_address(reader, bind_addr, host);
     let bind_addr = reachable_at(bind_addr, advertise_addr);
-    // `start_join` names a cluster that exists. `retry_join` may also name this server itself.
+    let ports = ports(reader);
+    // Other agents in `start_join` already have a cluster, unlike those in `retry_join`.
     let start_join = reader.expanded_list("start_join");
-    let bootstrap = reader.flag("bootstrap") || (dev && server && start_join.is_empty());
+    let own = SocketAddr::new(advertise_addr, ports.serf_lan);
+    let is_first = start_join.iter().all(|target| is_own_address(target, own, host));
+    let bootstrap = reader.flag("bootstrap") || (dev && server && is_first);
     let data_dir = reader.text("data_dir");
     if data_dir.is_empty() && !dev {
         reader.refuse("data_dir", "data_dir cannot be empty");
@@ -136,7 +147,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         default_intention_allow: default_intention_allow(reader),
         peering,
         xds,
-        ports: ports(reader),
+        ports,
         serf_lan_networks: reader.networks("serf_lan_allowed_cidrs"),
         serf_wan_networks: reader.networks("serf_wan_allowed_cidrs"),
         serf_lan_bind: reader.one_ip("serf_lan").unwrap_or(bind_addr),

@@ -45,3 +45,14 @@ fn an_agent_for_development_is_reached_from_its_machine_only() {
     let config = load(&Inputs { dev: true, flags, ..Inputs::default() }, &host).unwrap().config;
     assert_eq!(config.bind_addr.to_string(), "10.0.0.1", "unless it is told otherwise");
 }
+
+#[test]
+fn a_development_server_bootstraps_unless_it_joins_another_agent() {
+    let host = Host { name: "vm".to_owned(), ..Host::default() };
+    let bootstraps = |target: &str| {
+        let flags = vec![("join".to_owned(), target.to_owned())];
+        load(&Inputs { dev: true, flags, ..Inputs::default() }, &host).unwrap().config.bootstrap
+    };
+    assert_eq!(["vm", "localhost", "127.0.0.1", "127.0.0.1:8301"].map(bootstraps), [true; 4]);
+    assert_eq!(["other", "127.0.0.2", "127.0.0.1:9301"].map(bootstraps), [false; 3]);
+}
