@@ -166,7 +166,8 @@ fn proxy_fields(path: &str, fields: &[Field]) -> Vec<(String, Option<Handling>)>
         }
     };
     let listed = |path: &str| {
-        OF_PROXIES.iter().find(|(own, ..)| *own == path).map(|(_, handling, _)| *handling)
+        let covers = |own: &str| path == own || path.starts_with(&format!("{own}."));
+        OF_PROXIES.iter().find(|(own, ..)| covers(own)).map(|(_, handling, _)| *handling)
     };
     fields
         .iter()
