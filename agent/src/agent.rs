@@ -57,7 +57,9 @@ impl StopMode {
 /// # Errors
 /// Fails when a part cannot start or stops unexpectedly; the message names the cause and the fix.
 pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMode> {
-    budget::Transit::set_memory(crate::memory::of_process());
+    let limits = &loaded.config.limits;
+    let request_bytes = limits.kv_max_value_size.max(limits.txn_max_req_len);
+    budget::SizeLimits::configure(crate::memory::of_process(), request_bytes);
     let mut signals = Signals::listen()?;
     let (loaded, issued, received) = tokio::select! {
         issued = request_auto_config(loaded, &read_again) => issued?,
@@ -69,9 +71,6 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMo
     let (control, queue) = ControlHandle::channel();
     let (debug_config, mut settings) = (loaded.debug_config(), loaded.settings);
     let config = Arc::new(loaded.config);
-    if config.acl.enabled {
-        budget::Transit::get().reserve_for_tokens();
-    }
     let mut parts = start::start(config.clone(), debug_config, control, issued).await?;
     let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
     tracing::info!(target: "agent::agent", "Consul agent running!");

@@ -202,7 +202,14 @@ impl AutoConfigClient<'_> {
             server: None,
             is_from_server: false,
         };
-        Ok(Connection::open(Some(self.config.bind_addr), address, request, dial).await?)
+        Ok(Connection::open(
+            Some(self.config.bind_addr),
+            address,
+            request,
+            dial,
+            &budget::AdmissionController::default(),
+        )
+        .await?)
     }
 
     async fn request_until_answered(&self, by: &AutoConfigMethod) -> Result<AutoConfigResult> {

@@ -1,6 +1,7 @@
 //! The agent: starts the parts from the other crates, connects them, and stops them in order.
 #![cfg_attr(not(test), forbid(unsafe_code))]
 
+mod admission;
 pub mod agent;
 mod agent_info;
 pub mod auto_config;

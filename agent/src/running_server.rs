@@ -45,7 +45,7 @@ fn guard_of(config: &Config) -> Guard {
         is_primary: config.primary_datacenter == config.datacenter,
         datacenter: config.datacenter.clone(),
     })
-    .with_cache_bytes(budget::Transit::get().permissions_bytes_max)
+    .with_cache_bytes(budget::SizeLimits::get().permissions_bytes_max)
 }
 
 /// Connections of a server to other servers and to peered clusters.
@@ -123,7 +123,7 @@ impl RunningServer {
         let local = Server::new(settings, raft.clone(), connections.clone(), directory.clone());
         let local = Arc::new(local);
         let reader = raft.reader().clone();
-        budget::Transit::get().count_state(move || reader.load().size() as usize);
+        connections.admission().count_state(move || reader.load().size() as usize);
         let counted = local.clone();
         telemetry::collect(move |gauges| {
             for copy in counted.replicator().states() {

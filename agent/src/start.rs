@@ -107,7 +107,9 @@ const PROXIES_WAITING_MAX: usize = 64;
 /// Returns the connections to the servers of this datacenter.
 fn connection_pool(config: &Config, tls: &Arc<AgentTls>) -> ConnectionPool {
     let origin = Origin { address: Some(config.bind_addr), is_server: config.server };
-    ConnectionPool::with_tls(tls.clone()).with_origin(origin)
+    ConnectionPool::with_tls(tls.clone())
+        .with_origin(origin)
+        .with_admission(crate::admission::start(config))
 }
 
 /// Returns the backend of a client agent, which forwards requests to the servers.
@@ -189,7 +191,7 @@ pub(crate) async fn start(
     );
     let settings = agent_info::local_settings(&config, &id, tokens.clone());
     let local = start_registrations(&config, &tasks, &lan, &backend, settings).await?;
-    let events = Events::new(lan.clone(), local.clone());
+    let events = Events::new(lan.clone(), local.clone(), backend.admission().clone());
     tasks.spawn(events.clone().run(heard, remote_exec(&config, &backend, &tokens)));
     let raft = server.as_ref().map(RunningServer::raft);
     let sharing =

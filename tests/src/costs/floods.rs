@@ -107,17 +107,6 @@ pub fn idle_queries(agent: &Agent) {
     assert_one_is_refused_and_writes_work(agent, &waiting);
 }
 
-/// Sends blocking queries that are small each, until the server refuses one.
-///
-/// # Panics
-/// See [`idle_queries`].
-pub fn small_idle_queries(agent: &Agent) {
-    let reader = token(agent, "small", r#"key_prefix "" { policy = "read" }"#);
-    let line = format!("GET /v1/kv/{}?index=999999&token={reader}", "a".repeat(15_000));
-    let waiting: Vec<_> = (0..800).map(|number| begin(agent, number, &line, (0, b""))).collect();
-    assert_one_is_refused_and_writes_work(agent, &waiting);
-}
-
 /// Fills the memory for blocking queries without a token, in both spellings.
 ///
 /// # Panics
@@ -128,7 +117,7 @@ pub fn anonymous_idle_queries(agent: &Agent) {
         let line = format!("GET /v1/catalog/nodes?index=999999&token={token}&x={filler}");
         begin(agent, number, &line, (0, b""))
     };
-    let waiting: Vec<_> = (0..800).map(request).collect();
+    let waiting: Vec<_> = (0..200).map(request).collect();
     assert_one_is_refused_and_writes_work(agent, &waiting);
     root(agent, "GET", "/v1/kv/value?index=1", &Value::Null);
 }
@@ -140,7 +129,7 @@ pub fn anonymous_idle_queries(agent: &Agent) {
 pub fn small_unfinished_uploads(agent: &Agent) {
     let line = with_token("PUT /v1/txn", &token(agent, "small-uploads", ""));
     let waiting: Vec<_> =
-        (0..600).map(|number| begin(agent, number, &line, (64_000, b"["))).collect();
+        (0..200).map(|number| begin(agent, number, &line, (64_000, b"["))).collect();
     assert_one_is_refused_and_writes_work(agent, &waiting);
 }
 
@@ -392,15 +381,15 @@ pub fn canceled_responses(agent: &Agent) {
     assert!(cancel(1).is_err(), "the server keeps all canceled requests");
 }
 
-/// Leaves 700 gRPC connections with a token whose only stream has ended.
+/// Leaves 300 gRPC connections with a token whose only stream has ended.
 ///
 /// # Panics
-/// Panics when they do not take the token's memory for streams on a server with 256 MB.
+/// Panics when they do not take the memory of a server that has 16 MiB for requests.
 pub fn idle_grpc_connections(agent: &Agent) {
     const HEAD: &[u8] = b"\x83\x86\x04\x4f/envoy.service.discovery.v3.AggregatedDiscoveryService\
         /DeltaAggregatedResources\x01\x09localhost\0\x0ex-consul-token\x24";
     let call = http2_frame([1, 5], 1, &[HEAD, ROOT.as_bytes()].concat());
-    let _open = Vec::from_iter((0..700).map(|_| {
+    let _open = Vec::from_iter((0..300).map(|_| {
         let mut stream = connect_to(agent, 8502);
         stream.write_all(&[HTTP2_START, &call[..]].concat()).expect("the server runs");
         skip_to_frame(&mut stream, 1).expect("a response");

@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::time::Duration;
 
 use serde_json::json;
-use tests::attacks::wire::{self, HEARTBEATS, PEERING, REFUSED, REQUESTS};
-use tests::attacks::{HARDENED, ROOT, Target, blocking_query, empty_registrations, filter_path};
+use tests::attacks::wire::{self, HEARTBEATS, PEERING, REQUESTS};
+use tests::attacks::{HARDENED, ROOT, Target, empty_registrations, filter_path};
 use tests::pki::TestCa;
 use tests::usage::peak_memory_mb;
 use tests::{Agent, Program, eventually};
@@ -130,25 +130,6 @@ fn large_calls_without_a_token_are_neither_stored_nor_decoded() {
     assert!(grown < 25, "{grown} MB");
     let leader = call(&mut stream, &wire::request("", &json!({"Cluster": "Leader"})));
     assert!(leader.contains(":8300"), "the connection still serves others: {leader}");
-}
-
-#[test]
-fn waiting_calls_without_a_token_have_a_budget_for_each_address() {
-    let agent = server(&[]);
-    let mut stream = rpc(ATTACKER, &agent, REQUESTS).expect("a connection");
-    let query = blocking_query("", &"a".repeat(60_000));
-    (1..=120).for_each(|number| {
-        stream.write_all(&wire::call(number, &query)).expect("the server reads");
-    });
-    let ask = |token| wire::request(token, &json!({"Cluster": "Leader"}));
-    stream.write_all(&wire::call(0, &ask(""))).expect("the server reads");
-    assert_eq!(wire::response(&mut stream).expect("a response").0, REFUSED);
-    assert!(
-        call(&mut rpc(ATTACKER, &agent, REQUESTS).expect("a connection"), &ask(ROOT))
-            .contains(":8300")
-    );
-    let mut other = rpc(Ipv4Addr::new(127, 79, 2, 2), &agent, REQUESTS).expect("a connection");
-    assert!(call(&mut other, &ask("")).contains(":8300"));
 }
 
 #[test]
@@ -278,7 +259,10 @@ fn a_transaction_cannot_multiply_its_results() {
 
 #[test]
 fn streams_cannot_remember_more_keys_than_their_budget_holds() {
-    let agent = Agent::server(&Program::ours().with_memory(512), &[]);
+    let agent = Agent::server(
+        &Program::ours().with_memory(512),
+        &["-hcl=limits { request_memory_max_bytes = 100000000 }"],
+    );
     for part in 0..25 {
         let key = |number| format!("app/{part}/{number}/{}", "k".repeat(8000));
         let sets = (0..40).map(|number| json!({"KV": {"Verb": "set", "Key": key(number)}}));

@@ -21,6 +21,14 @@ fn small_server() -> Agent {
     server_of(&Program::ours().with_memory(512), 0)
 }
 
+/// Starts a server whose memory for requests a small flood can fill.
+fn tight_server() -> Agent {
+    let limits = "-hcl=limits { request_memory_max_bytes = 16777216 }";
+    let agent = Agent::server(&Program::ours().with_memory(512), &[HARDENED, "-node=n1", limits]);
+    scenario::wait_for_node(&agent);
+    agent
+}
+
 fn server_of(program: &Program, quota: usize) -> Agent {
     let limits = format!("-hcl=limits {{ state_max_bytes = {quota} }}");
     let agent = Agent::server(program, &[HARDENED, "-node=n1", &limits]);
@@ -142,7 +150,7 @@ fn the_table_for_compression_keeps_no_buffers_on_the_port_for_peers() {
 
 #[test]
 fn idle_connections_count_the_slots_of_their_past_frames() {
-    floods::canceled_bodies(&small_server());
+    floods::canceled_bodies(&tight_server());
 }
 
 #[test]
@@ -157,7 +165,7 @@ fn canceled_requests_do_not_add_up_behind_a_closed_window() {
 
 #[test]
 fn grpc_connections_count_after_their_streams() {
-    floods::idle_grpc_connections(&server_of(&Program::ours().with_memory(256), 0));
+    floods::idle_grpc_connections(&tight_server());
 }
 
 #[test]
@@ -167,25 +175,7 @@ fn compressed_heads_do_not_add_up() {
 
 #[test]
 fn idle_queries_do_not_hold_up_writes() {
-    floods::idle_queries(&small_server());
-}
-
-#[test]
-fn small_waiting_calls_of_one_token_do_not_add_up() {
-    let agent = small_server();
-    let mut stream = TcpStream::connect(agent.address().port(8300)).expect("a connection");
-    stream.set_read_timeout(Some(Duration::from_secs(120))).expect("an open socket");
-    stream.write_all(&wire::greeting(wire::REQUESTS)).expect("the server reads");
-    stream.read_exact(&mut [0; 4]).expect("a greeting");
-    let options = serde_json::json!({"min_index": u64::MAX, "wait_ms": 600_000});
-    let read = serde_json::json!({"Read": [options, {"KvList": {"prefix": "a".repeat(15_000)}}]});
-    let payload = wire::request(&scenario::token(&agent, "waiting", ""), &read);
-    for number in 0..800 {
-        stream.write_all(&wire::call(number, &payload)).expect("the server reads");
-    }
-    let (_, response) = wire::response(&mut stream).expect("a refusal");
-    assert!(response.contains("too many requests"), "{response}");
-    agent.put_with_retry(&format!("/v1/kv/a?token={ROOT}"), "");
+    floods::idle_queries(&tight_server());
 }
 
 #[test]
@@ -199,7 +189,8 @@ fn unread_small_replies_do_not_add_up() {
 /// Wakes blocking queries whose replies exceed the memory of a token. Returns whether one is refused.
 fn refuses_unread_replies() -> std::io::Result<bool> {
     const CALLS: u64 = 1000;
-    let agent = server_of(&Program::ours().with_memory(256), 0);
+    let limits = "-hcl=limits { request_memory_max_bytes = 50000000 }";
+    let agent = Agent::server(&Program::ours().with_memory(256), &[HARDENED, limits]);
     let path = format!("/v1/kv/a?token={ROOT}");
     agent.put_with_retry(&path, "");
     let read = |index: &Value| json!({"Read": [{"min_index": index}, {"KvList": {"prefix": "a"}}]});
@@ -295,18 +286,13 @@ fn errors_do_not_multiply_a_request() {
 }
 
 #[test]
-fn small_blocking_queries_of_one_token_do_not_add_up() {
-    floods::small_idle_queries(&small_server());
-}
-
-#[test]
 fn anonymous_blocking_queries_leave_room_for_tokens() {
-    floods::anonymous_idle_queries(&small_server());
+    floods::anonymous_idle_queries(&tight_server());
 }
 
 #[test]
 fn small_unfinished_uploads_do_not_add_up() {
-    floods::small_unfinished_uploads(&small_server());
+    floods::small_unfinished_uploads(&tight_server());
 }
 
 #[test]

@@ -392,6 +392,8 @@ pub struct Limits {
     pub kv_history_max_bytes: u64,
     /// Quota for the state in bytes; 0 derives it from the available memory.
     pub state_max_bytes: u64,
+    /// Memory for requests and connections in bytes; 0 derives it from the available memory.
+    pub request_memory_max_bytes: u64,
 }
 
 /// Memory of a server for each byte of its default quota. A restore holds the old state, the snapshot

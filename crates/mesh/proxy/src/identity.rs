@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::sync::{Arc, LazyLock};
 
-use budget::{NewcomerLimits, Newcomers};
+use budget::{PendingConnections, PendingLimits};
 use client::Client;
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -25,8 +25,8 @@ use crate::protections::{Permit, Protections};
 use crate::tunnel::tune;
 
 /// Pending handshakes of all services of this process.
-pub(crate) static HANDSHAKES: LazyLock<Arc<Newcomers>> = LazyLock::new(|| {
-    Newcomers::new(NewcomerLimits {
+pub(crate) static HANDSHAKES: LazyLock<Arc<PendingConnections>> = LazyLock::new(|| {
+    PendingConnections::new(PendingLimits {
         per_address: HANDSHAKES_MAX,
         total: HANDSHAKES_MAX,
         time: HANDSHAKE_TIMEOUT,
@@ -117,7 +117,7 @@ impl Identity {
     pub async fn accept(&self, stream: TcpStream) -> Result<Accepted, Refusal> {
         tune(&stream).map_err(ConnectionError::Io)?;
         let address = stream.peer_addr().map_err(|_| Refusal::Closed)?;
-        let newcomer = HANDSHAKES.admit(address.ip());
+        let pending = HANDSHAKES.admit(address.ip());
         let handshake = async {
             let tls = self.tls().await?;
             let config = tls.server.clone().map_err(ConnectionError::UnsupportedTls)?;
@@ -126,9 +126,9 @@ impl Identity {
         };
         let (tls, accepted) = tokio::select! {
             done = handshake => done.map_err(Refusal::Failed)?,
-            () = newcomer.dismissed() => return Err(ConnectionError::Dismissed.into()),
+            () = pending.dismissed() => return Err(ConnectionError::Dismissed.into()),
         };
-        drop(newcomer);
+        drop(pending);
         let stream = match accepted {
             Ok(stream) => stream,
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Err(Refusal::Closed),

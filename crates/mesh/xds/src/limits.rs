@@ -114,8 +114,6 @@ pub(crate) const KEY_FACTOR: usize = 8;
 pub(crate) const BASIC_INPUTS: usize = 16;
 /// Services for external authorization that each service behind a gateway can have in the same way.
 pub(crate) const BASIC_AUTHORIZERS: usize = 3;
-/// Number of groups into which tokens are divided that take turns with large configurations.
-pub const TURN_LANES: usize = 256;
 /// Findings of each kind that are logged for a proxy.
 pub const REPORTS_MAX: usize = 64;
 

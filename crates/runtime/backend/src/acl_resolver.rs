@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ::acl::Default as Policy;
 use bounded_cache::BoundedCache;
-use budget::Transit;
+use budget::{Account, Flow, Principal, SizeLimits, Source};
 use config::DownPolicy;
 use model::{NodeName, Timestamp, Token};
 use server::acl::query::CallerPermissions;
@@ -17,12 +17,16 @@ use server::request::{
 use tokio::time::Instant;
 
 use crate::Backend;
+use crate::authentication::principal;
 use crate::tokens::{Tokens, now};
 
 /// Maximum number of tokens that a client agent caches.
 const TOKENS_MAX: usize = 4096;
 /// Age from which cached permissions are checked again if they do not suffice.
 const RECHECK_AGE: Duration = Duration::from_millis(200);
+
+/// Time for which the admission of a request waits for the servers to verify its token.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Settings of the ACL resolution.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +62,7 @@ impl CachedPermissions {
     /// Returns its weight in the cache, in which one token of any size has room.
     fn weight(&self) -> usize {
         let caller = self.permissions.as_ref().ok().and_then(|it| it.caller.as_ref().ok());
-        let max = Transit::get().permissions_bytes_max;
+        let max = SizeLimits::get().permissions_bytes_max;
         caller.map_or(0, Caller::bytes).clamp(max / TOKENS_MAX, max / 4 * 3)
     }
 }
@@ -117,10 +121,10 @@ impl AclResolver {
             tokens,
             backend,
             cache: BoundedCache::weighted(
-                Transit::get().permissions_bytes_max,
+                SizeLimits::get().permissions_bytes_max,
                 CachedPermissions::weight,
             ),
-            compiled: CompiledRules::for_cache(Transit::get().permissions_bytes_max),
+            compiled: CompiledRules::for_cache(SizeLimits::get().permissions_bytes_max),
         }))
     }
 
@@ -215,14 +219,33 @@ impl AclResolver {
         }
     }
 
-    /// Returns the [account](crate::authentication::account) of a token, without asking a server.
+    /// Returns the account of a caller, without asking a server. It grants no access.
     #[must_use]
-    pub fn account(&self, token: &Token) -> Option<Token> {
-        crate::authentication::account(token).filter(|token| {
-            !self.0.settings.enabled
-                || self.0.backend.caller(token).is_some()
-                || self.0.cache.get(token).is_some_and(|cached| cached.permissions.is_ok())
-        })
+    pub fn account(&self, token: &Token, source: Source) -> Account {
+        let principal = self.known_principal(token).unwrap_or_default();
+        self.0.backend.admission().account(Flow { principal, source })
+    }
+
+    /// Asks the servers about a token that this agent has not seen, so that [`Self::account`] knows it.
+    pub async fn identify(&self, token: &Token) {
+        if self.known_principal(token).is_none() && !self.0.backend.0.is_offline() {
+            // After a failure, the caller stays unverified.
+            drop(tokio::time::timeout(IDENTIFY_TIMEOUT, self.fetch(token)).await);
+        }
+    }
+
+    fn known_principal(&self, token: &Token) -> Option<Principal> {
+        if !self.0.settings.enabled {
+            return Some(Principal::Anonymous);
+        }
+        if self.0.tokens.is_recovery(token) {
+            return Some(Principal::Internal("agent recovery token"));
+        }
+        if let Some(caller) = self.0.backend.caller(token) {
+            return Some(principal(&caller));
+        }
+        let caller = self.0.cache.get(token)?.permissions.and_then(ParsedPermissions::into_caller);
+        Some(caller.as_ref().map(principal).unwrap_or_default())
     }
 
     /// Returns the permissions of a token after cached ones did not suffice: they may have been

@@ -1,17 +1,21 @@
 //! Check of a token before a large request is read. It does not replace the authorization of the
 //! request.
 
+use budget::Principal;
 use model::{ANONYMOUS_ACCESSOR, Token};
-use server::acl::{AclQuery, AclResponse};
+use server::acl::{AclQuery, AclResponse, Caller};
 use server::request::{
     Action, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response, Rows,
 };
 
-/// Returns the token whose part of the budgets for memory a caller with a valid token uses. Anonymous
-/// callers, in any spelling, share one part with those whose token is not known to be valid: `None`.
+/// Returns the identity under which the admission controller counts a caller.
 #[must_use]
-pub fn account(valid: &Token) -> Option<Token> {
-    (!matches!(valid.secret(), "" | model::ANONYMOUS_SECRET)).then(|| valid.clone())
+pub fn principal(caller: &Caller) -> Principal {
+    match caller.accessor() {
+        "" | ANONYMOUS_ACCESSOR if caller.is_authenticated() => Principal::Anonymous,
+        "" | ANONYMOUS_ACCESSOR => Principal::Unverified,
+        accessor => Principal::Token(accessor.into()),
+    }
 }
 
 /// Returns the error for a large request of a caller that can only read and log in.

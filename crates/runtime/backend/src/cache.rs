@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use budget::RequestContext;
 use bytes::Bytes;
 use model::{CheckServiceNode, Token};
 use parking_lot::Mutex;
 use server::request::{
-    Action, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request, RequestError, Response,
-    Rows,
+    Action, Body, Consistency, ErrorKind, Form, Query, ReadMeta, ReadOptions, Request,
+    RequestError, Response, Rows,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -50,7 +51,7 @@ const PACE_BURST: Duration = Duration::from_secs(2);
 
 /// Returns the maximum total size of the cached results, in bytes.
 fn bytes_max() -> usize {
-    budget::Transit::get().cache_bytes_max
+    budget::SizeLimits::get().cache_bytes_max
 }
 
 /// Returns the total size from which unused results give way to new ones, in bytes.
@@ -352,6 +353,8 @@ impl Follower {
                         }
                     }
                 }
+                // An overloaded server needs the memory for queries whose callers wait.
+                (Err(error), _) if error.kind == ErrorKind::Busy && self.is_unused() => return,
                 (Err(error), Some((_, arrived))) if !is_refusal(&error) => {
                     is_current = false;
                     self.lose(NOTICE_MAX.min(arrived.elapsed()));
@@ -399,7 +402,9 @@ impl Follower {
         let action = Action::Read(options, self.key.query.clone());
         let token = Token::new(self.key.token.clone());
         let request = Request { datacenter: self.key.datacenter.clone(), token, action };
-        match self.backend.call(request).await? {
+        let context =
+            RequestContext { is_background: self.is_unused(), ..RequestContext::default() };
+        match context.scope(self.backend.call(request)).await? {
             Response::Read(meta, Body::Json { json, .. }) => Ok((meta, CachedBody::Json(json))),
             Response::Read(meta, Body::Rows(rows)) => Ok((meta, CachedBody::Rows(Arc::new(rows)))),
             _ => Err(RequestError::failed("unexpected response from the server to a query")),
@@ -419,6 +424,14 @@ impl Follower {
         let fits = (before + bytes).saturating_sub(replaced.unwrap_or(0)) <= bytes_max();
         self.sender.send_replace(fits.then_some(Ok(result)));
         fits
+    }
+
+    /// Returns whether no caller waits for the result, or has recently read it.
+    fn is_unused(&self) -> bool {
+        let idle =
+            self.started.elapsed().as_secs().saturating_sub(self.used.load(Ordering::Relaxed));
+        // The entry itself has one receiver.
+        self.sender.receiver_count() <= 1 && idle >= UNUSED_SECONDS
     }
 
     fn is_large(&self) -> bool {

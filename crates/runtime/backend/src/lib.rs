@@ -18,6 +18,7 @@ pub mod transfer;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use budget::AdmissionController;
 use futures::FutureExt as _;
 use futures::future::{Either, lazy, ready};
 use model::{ServerId, Token};
@@ -53,6 +54,11 @@ pub trait RequestHandler: Send + Sync {
     /// Returns the permissions of a token if this agent can resolve it locally.
     fn caller(&self, token: &Token) -> Option<Caller>;
 
+    /// Returns the admission controller of the agent.
+    fn admission(&self) -> AdmissionController {
+        AdmissionController::default()
+    }
+
     /// Returns whether the checks of a client agent have found that no server answers.
     fn is_offline(&self) -> bool {
         false
@@ -61,13 +67,20 @@ pub trait RequestHandler: Send + Sync {
 
 /// Access to the replicated state. Clones share the same handler.
 #[derive(Clone)]
-pub struct Backend(Arc<dyn RequestHandler>);
+pub struct Backend(Arc<dyn RequestHandler>, AdmissionController);
 
 impl Backend {
     /// Creates a backend that sends requests to this handler.
     #[must_use]
     pub fn new(handler: Arc<impl RequestHandler + 'static>) -> Self {
-        Self(handler)
+        let admission = handler.admission();
+        Self(handler, admission)
+    }
+
+    /// Returns the admission controller of the agent.
+    #[must_use]
+    pub fn admission(&self) -> &AdmissionController {
+        &self.1
     }
 
     /// Sends a request and waits for the response. Dropping the future cancels the request if

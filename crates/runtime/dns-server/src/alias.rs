@@ -4,7 +4,7 @@
 //! Names in the DNS zone are looked up in the catalog, others are resolved by recursors. Only the
 //! requested address family is resolved, whereas Consul 1.8.7 adds every family it finds.
 
-use budget::{Share, Transit};
+use budget::{Class, Flow, Reservation};
 use dns::{Context, Data, Draft, Group, Name, Owner, Plan, Question, Record, RecordType};
 use futures::future::join_all;
 use hickory_proto::op::Message;
@@ -21,7 +21,7 @@ impl DnsServer {
         if !draft.groups.iter().any(|group| is_alias(group) || unresolved_target(group).is_some()) {
             return draft;
         }
-        let Some(_own) = hold(context, draft.bytes()) else { return draft };
+        let Some(_own) = self.reserve(context, draft.bytes()) else { return draft };
         let mut held = Vec::new();
         let alias =
             draft.groups.iter().enumerate().find_map(|(at, group)| match &group.answer.data {
@@ -51,13 +51,15 @@ impl DnsServer {
         &self,
         context: Context<'_>,
         mut name: Name,
-        held: &mut Vec<Share<'static>>,
+        held: &mut Vec<Reservation>,
     ) -> Vec<Record> {
         let mut records = Vec::new();
         for _ in 0..ALIASES_MAX {
             let found = self.resolve_once(context, &name).await;
-            let Some(share) = hold(context, found.iter().map(Record::bytes).sum()) else { break };
-            held.push(share);
+            let Some(memory) = self.reserve(context, found.iter().map(Record::bytes).sum()) else {
+                break;
+            };
+            held.push(memory);
             let next = match found.last() {
                 Some(Record { data: Data::Cname(next), .. }) => next.clone(),
                 _ => {
@@ -96,8 +98,11 @@ impl DnsServer {
     }
 }
 
-fn hold(context: Context<'_>, bytes: usize) -> Option<Share<'static>> {
-    Transit::get().aliases.try_take(bytes, || context.client).ok()
+impl DnsServer {
+    fn reserve(&self, context: Context<'_>, bytes: usize) -> Option<Reservation> {
+        let account = self.backend.admission().account(Flow::unverified(context.client));
+        account.try_reserve(Class::Optional, bytes).ok()
+    }
 }
 
 /// Returns the target of an SRV record that has no address yet.

@@ -43,9 +43,11 @@ async fn serve_connection(server: &Current, stream: TcpStream, client: IpAddr) {
     let (read, mut write) = stream.into_split();
     let mut read = BufReader::new(read);
     while let Ok(Ok(Some(packet))) = timeout(TCP_IDLE, read_message(&mut read)).await {
-        let handle = async { server.load_full().handle(&packet, client, Transport::Tcp).await };
+        let server = server.load_full();
+        let handle = server.handle(&packet, client, Transport::Tcp);
         // Thousands of requests may be ready, and no rate limit applies to cached results.
-        let Some(answer) = budget::run_in_turns(client, Box::pin(handle)).await else {
+        let Some(answer) = server.backend.admission().run_throttled(client, Box::pin(handle)).await
+        else {
             return;
         };
         let Ok(length) = u16::try_from(answer.len()) else { return };

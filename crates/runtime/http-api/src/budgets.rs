@@ -9,7 +9,7 @@ use model::Token;
 use rpc::limits::{CONTENT_COPIES, ELEMENT_BYTES, FIELD_BYTES};
 use server::request::RequestError;
 
-use super::limits::{HTTP1_BUFFER_BYTES, ROUTER_BYTES};
+use super::limits::ROUTER_BYTES;
 
 /// Part of a body that was read without checking the token.
 #[derive(Default)]
@@ -86,5 +86,5 @@ pub(crate) fn waiting_bytes(head: &http::request::Parts) -> usize {
     }
     // The read buffer has grown to the size of the head.
     let values: usize = head.headers.values().map(http::HeaderValue::len).sum();
-    ROUTER_BYTES + HTTP1_BUFFER_BYTES + values
+    ROUTER_BYTES + values
 }

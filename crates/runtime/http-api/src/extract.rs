@@ -5,8 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
-use budget::limits::{DECODED_FREE_BYTES, REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
-use budget::{Exhausted, Share, Transit};
+use budget::limits::REQUEST_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
 use futures::TryFutureExt as _;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH};
@@ -23,7 +22,8 @@ use server::request::{
 
 use super::HttpState;
 use super::accept::preferred;
-use super::budgets::{Allowance, decoded_bytes, require_authentication};
+use super::admission::RequestMemory;
+use super::budgets::{Allowance, require_authentication};
 use super::decode::{DecodeError, is_default_tenancy};
 use super::forwarding::Forwarding;
 use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX};
@@ -59,8 +59,8 @@ pub struct Call<'a> {
     pub forwarding: Forwarding,
     /// Estimated memory of the request line and the headers, in bytes.
     pub head_bytes: usize,
-    /// Memory for the received and for the decoded body.
-    pub memory: [Share<'static>; 2],
+    /// Memory that the admission controller has granted.
+    pub(crate) memory: RequestMemory,
 }
 
 /// Returns the token of a request; see [`Call::token`].
@@ -74,20 +74,6 @@ pub(crate) fn token_of(state: &HttpState, query: &Query<'_>, headers: &HeaderMap
     let given = query.get("token").filter(|token| !token.is_empty());
     let secret = given.or_else(|| header(TOKEN).filter(|token| !token.is_empty())).or_else(bearer);
     secret.map_or_else(|| state.acl_resolver.tokens().default_token(), Token::new)
-}
-
-/// Returns whether a request has a token that is known to be valid. The agent's default token does
-/// not count, because anybody can use it.
-pub(crate) fn has_own_token(state: &HttpState, query: &str, headers: &HeaderMap) -> bool {
-    if !(headers.contains_key(TOKEN)
-        || headers.contains_key(AUTHORIZATION)
-        || query.contains("token="))
-    {
-        return false;
-    }
-    let token = token_of(state, &Query::parse(query).unwrap_or_default(), headers);
-    let resolver = &state.acl_resolver;
-    resolver.account(&token).is_some_and(|valid| valid != resolver.tokens().default_token())
 }
 
 impl Call<'_> {
@@ -180,35 +166,6 @@ impl Call<'_> {
         let limits = &self.state.limits;
         let wait = if wait.is_zero() { limits.wait_default } else { wait.min(limits.wait_max) };
         Ok((min_index, u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)))
-    }
-
-    /// Takes the memory that the request holds while it blocks or streams, with `bytes` in addition to
-    /// its head. Returns its [account](backend::authentication::account) too.
-    ///
-    /// # Errors
-    /// Fails with 429 if there is no room.
-    pub(crate) async fn admit_blocking(
-        &self,
-        bytes: usize,
-    ) -> Result<(Share<'static>, Option<Token>), Failure> {
-        let bytes = self.head_bytes + bytes;
-        self.take_memory(|account| Transit::get().admit_blocking(bytes, || account.as_ref())).await
-    }
-
-    /// Takes memory from the part of the caller. A client agent only verifies a token for that when
-    /// the part of all unverified callers is full.
-    async fn take_memory(
-        &self,
-        take: impl Fn(&Option<Token>) -> Result<Share<'static>, Exhausted>,
-    ) -> Result<(Share<'static>, Option<Token>), Failure> {
-        let (resolver, token) = (&self.state.acl_resolver, self.token());
-        let mut account = resolver.account(&token);
-        let mut taken = take(&account);
-        if taken.is_err() && account.is_none() && Box::pin(resolver.caller(&token)).await.is_ok() {
-            account = resolver.account(&token);
-            taken = take(&account);
-        }
-        Ok((taken?, account))
     }
 
     /// Returns the requested page of a list.
@@ -435,6 +392,7 @@ impl Call<'_> {
             return Err(refuse(size));
         }
         let mut body = self.take_stream();
+        let mut is_reserved = false;
         let mut whole = BodyBuffer::default();
         let mut allowance = self.state.acl_resolver.is_enabled().then(Allowance::default);
         let deadline = self
@@ -459,15 +417,13 @@ impl Call<'_> {
                 );
                 Box::pin(checked).await.map_err(|error| Failure::from(error).closing())?;
             }
-            if self.memory[0].is_empty()
+            if !is_reserved
                 && length.unwrap_or(0).max((whole.len() + frame.len()) as u64)
                     > REQUEST_BYTES_MAX as u64
             {
                 let bytes = length.map_or(max, |length| length as usize);
-                let taken = Transit::get()
-                    .received
-                    .try_take(bytes, || backend::authentication::account(&self.token()));
-                self.memory[0] = taken.map_err(|error| Failure::from(error).closing())?;
+                Box::pin(self.admit_large_body(bytes)).await?;
+                is_reserved = true;
             }
             whole.push(frame, length);
             if body.is_end_stream() {
@@ -475,22 +431,7 @@ impl Call<'_> {
             }
         }
         self.forwarding.body = whole.into_bytes();
-        self.memory[1] = Share::default();
-        let (transit, bytes) = (Transit::get(), decoded_bytes(&self.forwarding.body));
-        if self.blocking().is_ok_and(|(index, _)| index > 0) {
-            self.memory = [Share::default(), self.admit_blocking(bytes).await?.0];
-        } else if bytes <= DECODED_FREE_BYTES {
-            let bytes = bytes + self.head_bytes + REQUEST_OVERHEAD_BYTES;
-            self.memory[1] = self
-                .take_memory(|account| transit.running.try_take(bytes, || account.as_ref()))
-                .await?
-                .0;
-        } else {
-            // The token of a large body was checked above.
-            let account =
-                backend::authentication::account(&self.token()).filter(|_| allowance.is_none());
-            self.memory[1] = transit.admit(bytes, || account).await?;
-        }
+        self.admit_decoding().await?;
         Ok(self.forwarding.body.clone())
     }
 }

@@ -2,17 +2,15 @@
 
 use std::io::Write;
 
-use budget::Transit;
+use budget::Queue;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::HeaderMap;
 use http::header::ACCEPT_ENCODING;
-use tokio::sync::Semaphore;
 
 use super::limits::{GZIP_AT_ONCE_MAX, GZIP_BYTES_MIN, GZIP_INLINE_BYTES_MAX};
-
-static TURNS: Semaphore = Semaphore::const_new(GZIP_AT_ONCE_MAX);
+use super::unsent::Recipient;
 
 /// Returns whether the client accepts gzip. `gzip;q=0` means no.
 #[must_use]
@@ -27,18 +25,19 @@ pub fn is_accepted(headers: &HeaderMap) -> bool {
 }
 
 /// Returns the compressed body, or `None` if it is too small to benefit. Large bodies are
-/// compressed on a blocking thread, if the budget for responses has room.
-pub async fn compress(body: &Bytes) -> Option<Bytes> {
+/// compressed on a blocking thread, if there is memory for them.
+pub async fn compress(body: &Bytes, recipient: Recipient<'_>) -> Option<Bytes> {
     match body.len() {
         0..GZIP_BYTES_MIN => None,
         GZIP_BYTES_MIN..=GZIP_INLINE_BYTES_MAX => encode(body),
         _ => {
-            let body = Transit::get().responses.pin(body.clone()).ok()?;
-            // A response above an eighth of the maximum takes several turns.
-            let turns =
-                body.len().div_ceil(Transit::get().responses.single_bytes_max() / GZIP_AT_ONCE_MAX);
-            let turns = TURNS.acquire_many(turns.min(GZIP_AT_ONCE_MAX) as u32).await.ok()?;
-            let work = move || (encode(&body), turns);
+            let account = recipient()?;
+            let body = account.pin_response(body.clone()).ok()?;
+            // The minimum covers the state of the encoder, and bounds the number of threads.
+            let least =
+                account.controller().queue(Queue::Compression).weight_max() / GZIP_AT_ONCE_MAX;
+            let permit = account.acquire(Queue::Compression, body.len().max(least)).await;
+            let work = move || (encode(&body), permit);
             tokio::task::spawn_blocking(work).await.ok()?.0
         }
     }
@@ -73,7 +72,8 @@ mod tests {
         for len in [GZIP_BYTES_MIN, GZIP_INLINE_BYTES_MAX, GZIP_INLINE_BYTES_MAX * 3] {
             let body =
                 Bytes::from(b"abcdefg".iter().copied().cycle().take(len).collect::<Vec<_>>());
-            let packed = compress(&body).await.expect("large enough");
+            let account = budget::AdmissionController::default().account(budget::Flow::default());
+            let packed = compress(&body, &|| Some(account.clone())).await.expect("large enough");
             assert!(packed.len() < body.len() / 4);
             let mut unpacked = Vec::new();
             flate2::read::GzDecoder::new(&packed[..])
@@ -81,6 +81,6 @@ mod tests {
                 .expect("valid gzip");
             assert_eq!(unpacked, body);
         }
-        assert_eq!(compress(&Bytes::from_static(b"small")).await, None);
+        assert_eq!(compress(&Bytes::from_static(b"small"), &|| None).await, None);
     }
 }

@@ -8,6 +8,7 @@
 
 mod accept;
 mod acl;
+mod admission;
 pub mod agent;
 mod audit_log;
 mod authorize;

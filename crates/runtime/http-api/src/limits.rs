@@ -19,29 +19,28 @@ pub const HEAD_BYTES_MAX: usize = 128 * 1024;
 pub const HEAD_BYTES_BOUNDS: (usize, usize) = (8 * 1024, 1024 * 1024);
 /// Number of bytes of later requests that are read during a blocking query, to detect a disconnect.
 pub const READ_AHEAD_BYTES: usize = 8 * 1024;
-/// Memory that the two buffers of an HTTP/1.1 connection occupy during a blocking query, in bytes.
-pub const HTTP1_BUFFER_BYTES: usize = 12 * 1024;
 /// Memory of the router and its layers for a pending request, in bytes.
 pub const ROUTER_BYTES: usize = 3 * 1024;
 /// Memory of an open connection, and what TLS and HTTP/2 add to it, in bytes.
 pub const CONNECTION_BYTES: usize = 16 * 1024;
 /// See [`CONNECTION_BYTES`].
-pub const TLS_CONNECTION_BYTES: usize = 24 * 1024;
+pub const TLS_CONNECTION_BYTES: usize = 16 * 1024;
 /// See [`CONNECTION_BYTES`].
 pub const HTTP2_CONNECTION_BYTES: usize = 48 * 1024;
 /// Maximum size of one read of HTTP/1.1, in bytes. A read that fills the first buffer of the HTTP
 /// library makes it keep a larger one. A head that fits into one read needs no budget.
 pub const READ_BYTES_MAX: usize = 8 * 1024 - 1;
-/// Memory that an HTTP/1.1 request without a valid token can use outside of the budgets, in bytes, so
-/// that a flood does not stop logins.
-pub const UNVERIFIED_FREE_BYTES: usize = 12 * 1024;
-/// Maximum number of open connections.
-pub const CONNECTIONS_MAX: usize = 20_000;
+/// Maximum number of open connections. It is below the usual limit of open files, so that a new
+/// connection can still be accepted and replace another one.
+pub const CONNECTIONS_MAX: usize = 50_000;
+
+/// Time after which a client agent verifies the token of a blocking query, to count it for its holder.
+pub const IDENTIFY_DELAY: Duration = Duration::from_secs(1);
+
+/// Divisor of the memory limit from which a client agent verifies tokens before it admits requests.
+pub const IDENTIFY_PART: usize = 8;
 /// Maximum number of further connections, which wait for the end of another one or are refused.
 pub const ARRIVALS_MAX: usize = 256;
-/// Maximum number of connections that are closed for the place of a new one. Others may take what
-/// becomes free.
-pub const REPLACEMENTS_MAX: usize = 16;
 /// Maximum number of concurrent requests on one HTTP/2 connection. Go clients open another
 /// connection for more.
 pub const HTTP2_STREAMS_MAX: u32 = 1000;
@@ -131,7 +130,7 @@ pub const STREAM_QUEUED_FRAME_BYTES_MAX: usize = 4096;
 pub const STREAM_STALL_MAX: Duration = Duration::from_secs(30);
 /// Time after which a stream that waits for its client releases its rows, if another stream needs
 /// the memory.
-pub const STREAM_TURN: Duration = Duration::from_secs(1);
+pub const STREAM_PERMIT_TIME: Duration = Duration::from_secs(1);
 /// Maximum silence of a stream, after which it sends a keep-alive comment.
 pub const STREAM_KEEPALIVE: Duration = Duration::from_secs(15);
 /// Time after a restore in which a resumed stream of keys starts with a reset, because its index

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 
 use axum::body::Body;
 use axum::response::Response;
-use budget::{Exhausted, Transit};
+use budget::{Overloaded, SizeLimits};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{
-    ALLOW, CONNECTION, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, VARY,
+    ALLOW, CONNECTION, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, VARY,
     X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderMap, StatusCode};
@@ -18,6 +18,7 @@ use server::request::{Consistency, ErrorKind, ReadMeta, RequestError};
 
 use super::limits::PRETTY_PART;
 use super::pretty::render_pretty;
+use super::unsent::Recipient;
 use super::{gzip, unsent};
 
 /// Result of a handler.
@@ -76,7 +77,7 @@ impl Reply {
 
     /// Serializes a value as JSON, with `<`, `>` and `&` escaped as in Consul.
     pub fn json_of(value: &impl Serialize) -> HttpResult {
-        Ok(Self::json(Output::json(Transit::get().responses.single_bytes_max(), value)?))
+        Ok(Self::json(Output::json(SizeLimits::get().response_bytes_max, value)?))
     }
 
     /// Returns `true` or `false`, the response to most writes.
@@ -290,8 +291,8 @@ impl Failure {
     }
 }
 
-impl From<Exhausted> for Failure {
-    fn from(error: Exhausted) -> Self {
+impl From<Overloaded> for Failure {
+    fn from(error: Overloaded) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
     }
 }
@@ -303,7 +304,7 @@ impl From<RequestError> for Failure {
             ErrorKind::Unauthorized => StatusCode::UNAUTHORIZED,
             ErrorKind::Denied => StatusCode::FORBIDDEN,
             ErrorKind::NotFound => StatusCode::NOT_FOUND,
-            ErrorKind::Busy => return Self::new(StatusCode::TOO_MANY_REQUESTS, ""),
+            ErrorKind::Busy => StatusCode::TOO_MANY_REQUESTS,
             ErrorKind::Failed | ErrorKind::NoLeader | ErrorKind::NoPath | ErrorKind::Unknown => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
@@ -324,25 +325,37 @@ pub struct RenderOptions {
 }
 
 /// Converts a result to an HTTP response.
-pub async fn render(response: HttpResult, render_options: RenderOptions) -> Response {
+pub async fn render(
+    response: HttpResult,
+    render_options: RenderOptions,
+    recipient: Recipient<'_>,
+) -> Response {
     match response {
-        Ok(reply) => render_reply(reply, render_options).await,
-        Err(failure) => render_failure(failure),
+        Ok(reply) => render_reply(reply, render_options, recipient).await,
+        Err(failure) => render_failure(failure, recipient),
     }
 }
 
 /// Renders a response for which no endpoint was called. The future is boxed, so that it adds
 /// nothing to those of waiting requests.
 pub fn render_plain(response: HttpResult) -> BoxFuture<'static, Response> {
-    Box::pin(render(response, RenderOptions { pretty: false, gzip: false, is_read: true }))
+    Box::pin(render(response, RenderOptions { pretty: false, gzip: false, is_read: true }, &|| {
+        None
+    }))
 }
 
-async fn render_reply(reply: Reply, render_options: RenderOptions) -> Response {
+async fn render_reply(
+    reply: Reply,
+    render_options: RenderOptions,
+    recipient: Recipient<'_>,
+) -> Response {
     let (body, is_compressed) = match reply.body {
-        Payload::Whole(body) => match render_body(body, reply.content, render_options).await {
+        Payload::Whole(body) => match render_body(body, reply.content, render_options, recipient)
+            .await
+        {
             Ok(rendered) => rendered,
-            Err(error) if render_options.is_read => return render_failure(error.into()),
-            Err(_) => return render_failure(RequestError::lost_response().into()),
+            Err(error) if render_options.is_read => return render_failure(error.into(), recipient),
+            Err(_) => return render_failure(RequestError::lost_response().into(), recipient),
         },
         Payload::Stream(body) => (body, false),
     };
@@ -380,24 +393,26 @@ async fn render_body(
     mut body: Bytes,
     content: Content,
     render_options: RenderOptions,
-) -> Result<(Body, bool), Exhausted> {
+    recipient: Recipient<'_>,
+) -> Result<(Body, bool), Overloaded> {
     if render_options.pretty
         && content == Content::Json
-        && body.len() <= Transit::get().responses.single_bytes_max() / PRETTY_PART
+        && body.len() <= SizeLimits::get().response_bytes_max / PRETTY_PART
     {
         body = render_pretty(&body).into_boxed_slice().into();
     }
-    let compressed = if render_options.gzip { gzip::compress(&body).await } else { None };
+    let compressed =
+        if render_options.gzip { gzip::compress(&body, recipient).await } else { None };
     let is_compressed = compressed.is_some();
-    Ok((unsent::body(compressed.unwrap_or(body))?, is_compressed))
+    Ok((unsent::body(compressed.unwrap_or(body), recipient)?, is_compressed))
 }
 
-fn render_failure(failure: Failure) -> Response {
+pub(crate) fn render_failure(failure: Failure, recipient: Recipient<'_>) -> Response {
     let is_empty = failure.message.is_empty();
     let mut response = Response::new(match failure.message {
         Cow::Borrowed(text) => Body::from(text),
         // An error can repeat a large part of the request.
-        Cow::Owned(text) => unsent::body(text.into()).unwrap_or_default(),
+        Cow::Owned(text) => unsent::body(text.into(), recipient).unwrap_or_default(),
     });
     *response.status_mut() = failure.status;
     let headers = response.headers_mut();
@@ -408,6 +423,9 @@ fn render_failure(failure: Failure) -> Response {
     set(headers, VARY, HeaderValue::from_static("Accept-Encoding"));
     for (name, value) in failure.headers {
         set(headers, name, value);
+    }
+    if failure.status == StatusCode::TOO_MANY_REQUESTS {
+        set(headers, RETRY_AFTER, HeaderValue::from_static("1"));
     }
     if failure.close {
         set(headers, CONNECTION, HeaderValue::from_static("close"));
@@ -439,7 +457,8 @@ mod tests {
         };
         let reply = Reply::boolean(true).with_read(&meta).with_consistency(&meta);
         let response =
-            render(Ok(reply), RenderOptions { pretty: true, gzip: false, is_read: true }).await;
+            render(Ok(reply), RenderOptions { pretty: true, gzip: false, is_read: true }, &|| None)
+                .await;
         assert_eq!(response.headers()["x-consul-index"], "1");
         assert_eq!(response.headers()["x-consul-lastcontact"], "7");
         assert_eq!(response.headers()["x-consul-effective-consistency"], "stale");
@@ -454,7 +473,8 @@ mod tests {
             Body::from("data: {}\n\n"),
         );
         let response =
-            render(Ok(reply), RenderOptions { pretty: true, gzip: true, is_read: true }).await;
+            render(Ok(reply), RenderOptions { pretty: true, gzip: true, is_read: true }, &|| None)
+                .await;
         assert_eq!(response.headers()["content-type"], "text/event-stream");
         assert!(!response.headers().contains_key("content-encoding"));
         let body = axum::body::to_bytes(response.into_body(), 100).await.expect("short");
@@ -474,12 +494,16 @@ mod tests {
         ];
         for (kind, status) in cases {
             let failure = Failure::from(RequestError::new(kind, "why"));
-            let response =
-                render(Err(failure), RenderOptions { pretty: false, gzip: true, is_read: true })
-                    .await;
+            let response = render(
+                Err(failure),
+                RenderOptions { pretty: false, gzip: true, is_read: true },
+                &|| None,
+            )
+            .await;
             assert_eq!(response.status().as_u16(), status);
+            assert_eq!(response.headers().contains_key(RETRY_AFTER), status == 429);
             let body = axum::body::to_bytes(response.into_body(), 100).await.expect("short");
-            assert_eq!(&body[..], if status == 429 { &b""[..] } else { b"why" });
+            assert_eq!(&body[..], b"why");
         }
     }
 }

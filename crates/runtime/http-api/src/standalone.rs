@@ -55,7 +55,7 @@ impl StandaloneAgent {
         };
         let context = AgentContext {
             leader_reported: Default::default(),
-            events: Events::new(lan.clone(), local.clone()),
+            events: Events::new(lan.clone(), local.clone(), connections.admission().clone()),
             local,
             sharing: None,
             resolver: Resolver::new(lan.local().addr.port()),

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use axum::body::{Body as HttpBody, Bytes};
 use backend::Backend;
-use budget::{Share, Transit};
+use budget::{Account, Class, FairQueue, Permit, Principal, Queue, RequestContext, Reservation};
 use futures::stream::{self, Stream, StreamExt as _};
 use http::header::{CACHE_CONTROL, HeaderValue};
 use model::{
@@ -36,8 +36,8 @@ use tokio::time::{Instant, timeout};
 use super::extract::{Call, parse_u64, unexpected};
 use super::limits::{
     STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_KEY_BYTES, STREAM_PAUSE_PER_ROW,
-    STREAM_QUEUED_FRAME_BYTES_MAX, STREAM_RESET_AFTER_RESTORE, STREAM_ROW_BYTES, STREAM_ROWS_MAX,
-    STREAM_STALL_MAX, STREAM_TURN,
+    STREAM_PERMIT_TIME, STREAM_QUEUED_FRAME_BYTES_MAX, STREAM_RESET_AFTER_RESTORE,
+    STREAM_ROW_BYTES, STREAM_ROWS_MAX, STREAM_STALL_MAX,
 };
 use super::reply::{Failure, HttpResult, Reply};
 
@@ -47,14 +47,14 @@ const NOTHING_NEW: &[u8] = b": nothing new\n\n";
 /// Streams the changes of the keys with a prefix.
 pub async fn keys(call: &Call<'_>, prefix: Key) -> HttpResult {
     let (source, resume) = (StreamSource::new(call)?, resume_index(call)?);
-    let memory = call.admit_blocking(0).await?;
+    let memory = call.admit_stream(0).await?;
     Ok(reply(start(memory, move |frames| watch_keys(source, frames, prefix, resume))))
 }
 
 /// Streams the changes in the result of a health query.
 pub async fn health(call: &Call<'_>, query: Query) -> HttpResult {
     let (source, resume) = (StreamSource::new(call)?, resume_index(call)?);
-    let (query, memory) = (call.of_peer(query), call.admit_blocking(0).await?);
+    let (query, memory) = (call.of_peer(query), call.admit_stream(0).await?);
     Ok(reply(start(memory, move |frames| watch_health(source, frames, query, resume))))
 }
 
@@ -67,17 +67,15 @@ fn resume_index(call: &Call<'_>) -> Result<u64, Failure> {
     }
 }
 
-fn start<F, W>(
-    (memory, account): (Share<'static>, Option<Token>),
-    watch: F,
-) -> impl Stream<Item = Bytes>
+fn start<F, W>((memory, account): (Reservation, Account), watch: F) -> impl Stream<Item = Bytes>
 where
     F: FnOnce(Frames) -> W,
     W: Future<Output = Result<(), End>> + Send + 'static,
 {
     let (sender, receiver) = mpsc::channel(STREAM_FRAMES_MAX);
     let (reason_sender, cause) = oneshot::channel();
-    let watch = watch(Frames { sender: sender.clone(), account });
+    let context = RequestContext { source: account.flow().source, is_background: false };
+    let watch = context.scope(watch(Frames { sender: sender.clone(), account }));
     tokio::spawn(async move {
         // A waiting query must not outlive its connection, which the limits count.
         let ended = tokio::select! {
@@ -120,52 +118,60 @@ impl From<RequestError> for End {
 /// Sender of events to the client.
 struct Frames {
     sender: mpsc::Sender<Bytes>,
-    /// Token whose memory the stream uses.
-    account: Option<Token>,
+    /// Caller whose memory the stream uses.
+    account: Account,
 }
 
 /// Memory for the rows that a stream is sending.
-struct Turn {
-    share: Share<'static>,
+struct RowPermit {
+    permit: Permit,
     /// Time from which other streams can claim it.
     end: Instant,
 }
 
-impl Turn {
-    fn new(share: Share<'static>) -> Self {
-        Self { share, end: Instant::now() + STREAM_TURN }
+impl RowPermit {
+    fn new(permit: Permit) -> Self {
+        Self { permit, end: Instant::now() + STREAM_PERMIT_TIME }
     }
 
     /// Returns when the time is over and another stream waits for memory.
-    async fn claimed(&self) {
-        if self.share.is_empty() {
+    async fn claimed(&self, queue: &FairQueue) {
+        if self.permit.is_empty() {
             return std::future::pending().await;
         }
         tokio::time::sleep_until(self.end).await;
-        while !Transit::get().streamed.is_wanted() {
-            tokio::time::sleep(STREAM_TURN).await;
+        while !queue.has_waiters() {
+            tokio::time::sleep(STREAM_PERMIT_TIME).await;
         }
     }
 }
 
 impl Frames {
+    fn queue(&self) -> &FairQueue {
+        self.account.controller().queue(Queue::StreamRows)
+    }
+
     /// Takes memory that the stream holds while its client does not read.
-    fn take(&self, bytes: usize) -> Result<Share<'static>, End> {
-        let taken = Transit::get().waiting.try_take(bytes, || self.account.as_ref());
+    fn take(&self, bytes: usize) -> Result<Reservation, End> {
+        self.reserve(Class::Stream, bytes)
+    }
+
+    fn reserve(&self, class: Class, bytes: usize) -> Result<Reservation, End> {
+        let taken = self.account.try_reserve(class, bytes);
         taken.map_err(|error| End::Because(format!("{error}; resume from the last event ID")))
     }
 
     /// Takes memory for rows to send, if it is free.
-    fn try_turn(&self, bytes: usize) -> Option<Turn> {
-        Transit::get().streamed.try_take(bytes, || self.account.as_ref()).ok().map(Turn::new)
+    fn try_permit(&self, bytes: usize) -> Option<RowPermit> {
+        self.queue().try_acquire(bytes).map(RowPermit::new)
     }
 
     /// Waits for memory for rows to send. The caller must hold no rows.
-    async fn wait_for_turn(&self, bytes: usize) -> Turn {
-        let mut waiting = pin!(Transit::get().streamed.wait_for(bytes, || self.account.as_ref()));
+    async fn wait_for_permit(&self, bytes: usize) -> RowPermit {
+        let mut waiting = pin!(self.account.acquire(Queue::StreamRows, bytes));
         loop {
             match timeout(STREAM_KEEPALIVE, &mut waiting).await {
-                Ok(share) => return Turn::new(share),
+                Ok(permit) => return RowPermit::new(permit),
                 // With a full queue, the client has something to read.
                 Err(_) => drop(self.sender.try_send(Bytes::from_static(NOTHING_NEW))),
             }
@@ -188,19 +194,19 @@ impl Frames {
 
     async fn send(&self, frame: Bytes) -> Result<(), End> {
         let is_large = frame.len() > STREAM_QUEUED_FRAME_BYTES_MAX;
-        let frame = self.take(frame.len())?.attach(frame);
+        let frame = self.reserve(Class::Response, frame.len())?.attach(frame);
         self.room(if is_large { STREAM_FRAMES_MAX } else { 1 }).await?;
         // Nothing else sends, so the room is still there.
         self.sender.try_send(frame).map_err(|_| End::Gone)
     }
 
-    /// Sends an event, unless the turn is claimed first. Returns whether it was sent. If not, the
-    /// caller must drop its rows and the turn, and wait for [`Self::drained`].
-    async fn offer(&self, frame: Bytes, turn: &Turn) -> Result<bool, End> {
+    /// Sends an event, unless the permit is claimed first. Returns whether it was sent. If not, the
+    /// caller must drop its rows and the permit, and wait for [`Self::drained`].
+    async fn offer(&self, frame: Bytes, permit: &RowPermit) -> Result<bool, End> {
         tokio::select! {
             biased;
             sent = self.send(frame) => sent.map(|()| true),
-            () = turn.claimed() => Ok(false),
+            () = permit.claimed(self.queue()) => Ok(false),
         }
     }
 
@@ -251,7 +257,10 @@ impl StreamSource {
     /// Returns the encoded events for the keys with a prefix, after the event ID `resume`, or from
     /// the start for 0. An error ends the stream with the event `end`.
     pub fn keys(self, prefix: Key, resume: u64) -> impl Stream<Item = Bytes> {
-        start(Default::default(), move |frames| watch_keys(self, frames, prefix, resume))
+        let account = self.backend.admission().account(Principal::Anonymous);
+        start((Reservation::default(), account), move |frames| {
+            watch_keys(self, frames, prefix, resume)
+        })
     }
 
     fn new(call: &Call<'_>) -> Result<Self, Failure> {
@@ -272,16 +281,16 @@ impl StreamSource {
         frames: &Frames,
         query: Query,
         min_index: u64,
-    ) -> Result<(ReadMeta, Rows, Turn), End> {
+    ) -> Result<(ReadMeta, Rows, RowPermit), End> {
         let (meta, rows) = self.read(query.clone(), min_index).await?;
         let bytes = usize::try_from(server::cost::weight(&rows)).unwrap_or(usize::MAX);
-        if let Some(turn) = frames.try_turn(bytes) {
-            return Ok((meta, rows, turn));
+        if let Some(permit) = frames.try_permit(bytes) {
+            return Ok((meta, rows, permit));
         }
         drop(rows);
-        let turn = frames.wait_for_turn(bytes).await;
+        let permit = frames.wait_for_permit(bytes).await;
         let (meta, rows) = self.read(query, 0).await?;
-        Ok((meta, rows, turn))
+        Ok((meta, rows, permit))
     }
 
     async fn read(&self, query: Query, min_index: u64) -> Result<(ReadMeta, Rows), End> {
@@ -343,8 +352,8 @@ struct KnownKeys {
     keys: BTreeSet<Key>,
     /// Size of the keys in memory.
     bytes: usize,
-    /// Share of the budget, with its size.
-    memory: (Share<'static>, usize),
+    /// Reservation, with its size.
+    memory: (Reservation, usize),
 }
 
 impl KnownKeys {
@@ -366,7 +375,7 @@ impl KnownKeys {
         }
     }
 
-    /// Adjusts the share to the keys. It has some slack, so that this is rare.
+    /// Adjusts the reservation to the keys. It has some slack, so that this is rare.
     fn charge(&mut self, frames: &Frames) -> Result<(), End> {
         within_limit(self.keys.len())?;
         if !(self.memory.1 / 2..=self.memory.1).contains(&self.bytes) {
@@ -402,7 +411,7 @@ struct KeyPage {
     changes: KvSince,
     /// Start of the next page.
     next: KvPosition,
-    turn: Turn,
+    permit: RowPermit,
 }
 
 async fn watch_keys(
@@ -438,7 +447,7 @@ impl KeyStream {
     async fn read(&self, min_index: u64) -> Result<KeyPage, End> {
         let (prefix, from) = (self.prefix.clone(), Some(self.from.clone()));
         let query = Query::KvSince { prefix, since: self.deleted, from };
-        let (meta, Rows::KvSince(mut changes), turn) =
+        let (meta, Rows::KvSince(mut changes), permit) =
             self.source.next(&self.frames, query, min_index).await?
         else {
             return Err(End::Because(
@@ -449,7 +458,7 @@ impl KeyStream {
         changes.is_complete &=
             changes.next.is_some() || self.from == KvPosition::after(self.deleted);
         let next = changes.next.take().unwrap_or(KvPosition::after(changes.index));
-        Ok(KeyPage { wait_for: meta.index, changes, next, turn })
+        Ok(KeyPage { wait_for: meta.index, changes, next, permit })
     }
 
     /// Returns the first page: of the changes after the event ID `resume`, or of all entries.
@@ -502,20 +511,20 @@ impl KeyStream {
         }
     }
 
-    /// Sends as much of a page as its turn allows. Returns the index for the next query: 0 if more
+    /// Sends as much of a page as its permit allows. Returns the index for the next query: 0 if more
     /// changes are already there.
     async fn send(&mut self, page: KeyPage) -> Result<u64, End> {
-        let KeyPage { wait_for, changes, next, turn } = page;
+        let KeyPage { wait_for, changes, next, permit } = page;
         let index = changes.index;
         (self.seen, self.restored_at) = (index, changes.restored_at);
         let is_empty = changes.entries.is_empty() && changes.deleted.is_empty();
         let events = self.events(changes).await?;
-        let unsent = &events[self.send_events(&events, &next, &turn).await?..];
+        let unsent = &events[self.send_events(&events, &next, &permit).await?..];
         let (is_cut, is_last) = (!unsent.is_empty(), next == KvPosition::after(index));
         let deletion = unsent.iter().find(|event| event.entry().is_none());
         self.deleted = deletion.map_or(index, |event| event.index().saturating_sub(1));
         self.from = unsent.iter().find_map(KeyEvent::entry).map_or(next, KvPosition::of);
-        drop((events, turn));
+        drop((events, permit));
         if is_cut {
             self.frames.drained().await?;
         }
@@ -558,20 +567,20 @@ impl KeyStream {
         Ok(events)
     }
 
-    /// Sends events until the turn is claimed, and returns their number. The last event of each
+    /// Sends events until the permit is claimed, and returns their number. The last event of each
     /// index has an ID, unless the next page has entries up to that index.
     async fn send_events(
         &mut self,
         events: &[KeyEvent],
         next: &KvPosition,
-        turn: &Turn,
+        permit: &RowPermit,
     ) -> Result<usize, End> {
         for (number, event) in events.iter().enumerate() {
             let at = event.index();
             let is_last_of_index = events.get(number + 1).is_none_or(|it| it.index() != at);
             let id = (is_last_of_index && at < next.index).then_some(at);
             let name = if event.entry().is_some() { "put" } else { "delete" };
-            if !self.frames.offer(frame(name, id, event), turn).await? {
+            if !self.frames.offer(frame(name, id, event), permit).await? {
                 return self.known.charge(&self.frames).map(|()| number);
             }
             self.known.apply(event);
@@ -650,13 +659,13 @@ async fn watch_health(
     query: Query,
     resume: u64,
 ) -> Result<(), End> {
-    let (mut known, mut memory) = (KnownInstances::new(), Share::default());
+    let (mut known, mut memory) = (KnownInstances::new(), Reservation::default());
     let (mut index, mut seen, mut resume) = (0, resume, Some(resume));
     // True if the leader has confirmed that the state is older than the last result.
     let mut is_replaced = false;
     let (mut start, mut awaited) = (0, None);
     loop {
-        let (turn, bytes_max) = awaited.take().unzip();
+        let (permit, bytes_max) = awaited.take().unzip();
         let (meta, rows) = source.read(query.clone(), index).await?;
         let Rows::Health(rows) = rows else {
             return Err(End::Because(
@@ -664,9 +673,9 @@ async fn watch_health(
             ));
         };
         within_limit(rows.len())?;
-        // The rows must be gone before any wait, because the turn may only cover a part of them.
+        // The rows must be gone before any wait, because the permit may only cover a part of them.
         if meta.index == index || (meta.index < seen && !is_replaced) {
-            drop((rows, turn));
+            drop((rows, permit));
             is_replaced = meta.index != index && !source.is_behind(&query, seen).await;
             index = if is_replaced { 0 } else { seen };
             frames.send(Bytes::from_static(NOTHING_NEW)).await?;
@@ -686,23 +695,23 @@ async fn watch_health(
         if last == Some(meta.index) {
             known = rows.iter().map(|row| (name_of(row), Fingerprint::of(row))).collect();
         }
-        let bytes_max = bytes_max.unwrap_or(Transit::get().streamed.share_bytes_max());
+        let bytes_max = bytes_max.unwrap_or(frames.queue().weight_max());
         let mut next_start = start;
         let batch = Batch::of(&mut known, &rows, &mut next_start, bytes_max);
         let (bytes, pause) = (batch.bytes, STREAM_PAUSE_PER_ROW * rows.len() as u32);
         drop(rows);
-        let Some(turn) = turn.or_else(|| frames.try_turn(bytes)) else {
+        let Some(permit) = permit.or_else(|| frames.try_permit(bytes)) else {
             drop(batch);
             // The rows are read again, and more of them may have changed by then.
             let bytes = bytes.saturating_mul(2).min(bytes_max);
-            (awaited, index) = (Some((frames.wait_for_turn(bytes).await, bytes)), 0);
+            (awaited, index) = (Some((frames.wait_for_permit(bytes).await, bytes)), 0);
             continue;
         };
         (start, resume) = (next_start, None);
         if last.is_some_and(|last| last != meta.index) {
             frames.event("reset", None, &json!({"Index": meta.index})).await?;
         }
-        let Some(gone) = batch.send(&frames, &mut known, turn).await? else {
+        let Some(gone) = batch.send(&frames, &mut known, permit).await? else {
             // The old instances are only removed after all new ones are sent.
             within_limit(known.len() / 2)?;
             frames.drained().await?;
@@ -782,10 +791,10 @@ impl Batch {
         self,
         frames: &Frames,
         known: &mut KnownInstances,
-        turn: Turn,
+        permit: RowPermit,
     ) -> Result<Option<Vec<InstanceName>>, End> {
         for (fingerprint, row) in self.changed {
-            if !frames.offer(frame("put", None, &row), &turn).await? {
+            if !frames.offer(frame("put", None, &row), &permit).await? {
                 return Ok(None);
             }
             known.insert(name_of(&row), fingerprint);

@@ -91,6 +91,7 @@ impl Ui {
         method: &Method,
         path: &[u8],
         headers: &HeaderMap,
+        account: &budget::Account,
     ) -> Option<Response> {
         let tail =
             path.strip_prefix(self.base.as_bytes()).filter(|_| !path.starts_with(b"/v1/"))?;
@@ -108,7 +109,7 @@ impl Ui {
             Ok(content) => content,
             Err(error) => return Some(failed(&error)),
         };
-        Some(file(&name, content, headers).await)
+        Some(file(&name, content, headers, account).await)
     }
 
     /// Returns the file with a name, or the main page. File names cannot contain directories.
@@ -154,12 +155,20 @@ fn failed(error: &std::io::Error) -> Response {
     response
 }
 
-async fn file(name: &str, content: Bytes, asked: &HeaderMap) -> Response {
+async fn file(
+    name: &str,
+    content: Bytes,
+    asked: &HeaderMap,
+    account: &budget::Account,
+) -> Response {
     let tag = format!("\"{}\"", hex(&sha256(&content).as_ref()[..12]));
     let mut response = Response::new(Body::empty());
     let same = asked.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
-    let compressed =
-        if !same && gzip::is_accepted(asked) { gzip::compress(&content).await } else { None };
+    let compressed = if !same && gzip::is_accepted(asked) {
+        gzip::compress(&content, &|| Some(account.clone())).await
+    } else {
+        None
+    };
     let headers = response.headers_mut();
     let mut set = |name: HeaderName, value: HeaderValue| headers.insert(name, value);
     set(CONTENT_TYPE, HeaderValue::from_static(content_type(name)));
@@ -222,8 +231,12 @@ mod tests {
         })
     }
 
+    fn account() -> budget::Account {
+        budget::AdmissionController::default().account(budget::Flow::default())
+    }
+
     async fn send_request(ui: &Ui, method: Method, path: &str) -> Option<(u16, HeaderMap, String)> {
-        let response = ui.handle(&method, path.as_bytes(), &HeaderMap::new()).await?;
+        let response = ui.handle(&method, path.as_bytes(), &HeaderMap::new(), &account()).await?;
         let (head, body) = response.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.expect("a body in memory");
         Some((head.status.as_u16(), head.headers, String::from_utf8_lossy(&body).into_owned()))
@@ -263,7 +276,7 @@ mod tests {
             assert!(headers[CONTENT_TYPE].to_str().expect("text").starts_with(kind), "{name}");
             let known = HeaderMap::from_iter([(IF_NONE_MATCH, headers[ETAG].clone())]);
             let again = ui
-                .handle(&Method::GET, format!("/ui/{name}").as_bytes(), &known)
+                .handle(&Method::GET, format!("/ui/{name}").as_bytes(), &known, &account())
                 .await
                 .expect("a file");
             assert_eq!(again.status(), StatusCode::NOT_MODIFIED);

@@ -18,8 +18,11 @@ pub const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent check programs; others are queued.
 pub const CONCURRENT_PROGRAMS_MAX: usize = 64;
 /// Maximum number of concurrent network checks; others are queued. It is higher than the limit for
-/// programs, so that many unresponsive targets do not delay other checks. One token can use half.
+/// programs, so that many unresponsive targets do not delay other checks.
 pub const CONCURRENT_PROBES_MAX: usize = 1024;
+
+/// Number of reserves for network checks, into which tokens are hashed.
+pub const PROBE_RESERVES: usize = 256;
 /// Further network checks that each token can run while others use all of those.
 pub const RESERVED_PROBES: usize = 8;
 /// Maximum number of header values of an HTTP check.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use budget::limits::MESSAGE_FREE_BYTES;
-use budget::{Exhausted, Pool, Transit};
+use budget::{Account, FairQueue, Overloaded, Queue, SizeLimits};
 use bytes::Bytes;
 use client::fetch::encoded;
 use client::tls::TlsSettings;
@@ -99,7 +99,7 @@ pub enum ForwardError {
     TooLarge(usize),
     /// Consul has handled the request, but there is no memory for its response.
     #[error(transparent)]
-    Exhausted(#[from] Exhausted),
+    Overloaded(#[from] Overloaded),
 }
 
 /// Servers of the Consul cluster whose state is copied.
@@ -114,7 +114,7 @@ pub struct Source {
     protection: Protection,
     watches: Semaphore,
     polls: Semaphore,
-    requests: Pool,
+    requests: FairQueue,
 }
 
 impl Source {
@@ -154,7 +154,7 @@ impl Source {
             protection: Protection::of(config),
             watches: Semaphore::new(limits::WATCHES_MAX),
             polls: Semaphore::new(limits::POLLS_MAX),
-            requests: Pool::of_slots(limits::REQUESTS_MAX),
+            requests: FairQueue::new(limits::REQUESTS_MAX),
         }))
     }
 
@@ -257,23 +257,28 @@ impl Source {
     ///
     /// # Errors
     /// See [`ForwardError`].
-    pub async fn forward(&self, token: &Token, request: &Forwarded) -> Result<Reply, ForwardError> {
+    pub async fn forward(
+        &self,
+        account: &Account,
+        token: &Token,
+        request: &Forwarded,
+    ) -> Result<Reply, ForwardError> {
         // Without a token, Consul would use the default token of its server.
         let token =
             &if token.secret().is_empty() { Token::new(ANONYMOUS_SECRET) } else { token.clone() };
         if request.min_index == 0 || !request.is_read() {
-            let _slot = self.requests.wait_for(1, || Some(token)).await;
-            return self.send(token, request, None).await;
+            let _slot = self.requests.acquire(account.flow(), 1).await;
+            return self.send(account, token, request, None).await;
         }
         let end = Instant::now() + server::blocking::wait_time(request.wait_ms, 0);
         loop {
             let remaining = end.saturating_duration_since(Instant::now());
             if let Ok(_permit) = self.watches.try_acquire() {
-                return self.send(token, request, Some(remaining)).await;
+                return self.send(account, token, request, Some(remaining)).await;
             }
             let reply = {
                 let _permit = self.polls.acquire().await;
-                self.send(token, request, None).await?
+                self.send(account, token, request, None).await?
             };
             if remaining.is_zero()
                 || !matches!(reply.status, 200 | 404)
@@ -287,6 +292,7 @@ impl Source {
 
     async fn send(
         &self,
+        account: &Account,
         token: &Token,
         request: &Forwarded,
         wait: Option<Duration>,
@@ -307,7 +313,7 @@ impl Source {
         let attempt = |server: Client| async move {
             let server = server.with_token(token).map_err(|_| ForwardError::Invalid)?;
             let exchange = async {
-                receive(server.start(method, target, request.body.clone()).await?, token).await
+                receive(server.start(method, target, request.body.clone()).await?, account).await
             };
             match timeout(limits::REQUEST_TIMEOUT + wait + wait / 16, exchange).await {
                 Ok(Ok(received)) => Ok(received),
@@ -326,28 +332,26 @@ impl Source {
 /// Reads a response into memory that is counted. The inner error is no fault of Consul's server.
 async fn receive(
     mut response: Receiving<'_>,
-    caller: &Token,
+    account: &Account,
 ) -> Result<Result<Reply, ForwardError>, Error> {
-    let transit = Transit::get();
-    let size_max = transit.responses.single_bytes_max();
-    let (mut body, mut share) = (Vec::new(), None);
+    let size_max = SizeLimits::get().response_bytes_max;
+    let (mut body, mut permit) = (Vec::new(), None);
     while let Some(chunk) = response.chunk().await? {
         let size = body.len() + chunk.len();
         if size > size_max {
             return Ok(Err(ForwardError::TooLarge(size_max)));
         }
-        if size > MESSAGE_FREE_BYTES && share.is_none() {
+        if size > MESSAGE_FREE_BYTES && permit.is_none() {
             // Consul does not announce the size.
-            let wanted = transit.imported.wait_for(size_max, || Some(caller));
-            let Ok(taken) = timeout(limits::MEMORY_WAIT, wanted).await else {
-                return Ok(Err(Exhausted.into()));
-            };
-            share = Some(taken);
+            match account.enqueue_within(limits::MEMORY_WAIT, Queue::Imports, size_max).await {
+                Ok(granted) => permit = Some(granted),
+                Err(error) => return Ok(Err(error.into())),
+            }
         }
         body.extend_from_slice(&chunk);
     }
     body.shrink_to_fit();
-    let body = transit.responses.pin(body.into());
+    let body = account.pin_response(body.into());
     Ok(body.map(|body| Reply { body, ..response.head }).map_err(ForwardError::from))
 }
 

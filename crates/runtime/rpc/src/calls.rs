@@ -1,8 +1,7 @@
 //! Server side of a connection after its handshake: reads calls and passes them to a [`Handler`].
 //!
 //! The credentials are at the start of each call, and are checked before the rest is stored or
-//! decoded. A call without valid ones must be small, and its memory is charged to the caller's
-//! address until the response is written.
+//! decoded. A call without valid ones must be small.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -10,11 +9,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use budget::limits::{MESSAGE_FREE_BYTES, REQUEST_BYTES_MAX};
-use budget::{Charge, Exhausted, MemoryBudget, Share, Transit};
+use budget::{Account, Class, Overloaded, RequestContext, Reservation, Source};
 use bytes::{Buf as _, Bytes, BytesMut};
-use model::Token;
 use parking_lot::Mutex;
-use server::request::{ErrorKind, RequestError};
+use server::request::RequestError;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -31,12 +29,12 @@ pub struct Reply {
     pub payload: Bytes,
     /// Memory of the call, which grows with the response and is kept until that is sent. Without
     /// it, the response must be short or static, or be for a Raft connection.
-    pub memory: Share<'static>,
+    pub memory: Reservation,
 }
 
 impl From<Bytes> for Reply {
     fn from(payload: Bytes) -> Self {
-        Self { payload, memory: Share::default() }
+        Self { payload, memory: Reservation::default() }
     }
 }
 
@@ -55,8 +53,8 @@ pub enum Verdict {
 
 /// Handler for calls: the RPC service of a server, or that for peered clusters.
 pub trait Handler: Send + Sync + 'static {
-    /// Field at the start of a call that identifies an authenticated caller.
-    const CALLER_FIELD: &str = "token";
+    /// Returns the account for the credentials at the start of a call.
+    fn account(&self, head: &[u8], source: Source) -> Account;
 
     /// Returns whether only servers can call a method.
     fn is_for_servers(&self, method: u8) -> bool;
@@ -85,25 +83,25 @@ pub struct Client {
     pub may_serve: bool,
     /// Remote address.
     pub peer: SocketAddr,
-    /// Memory for the unauthenticated calls to this port.
-    pub memory: Arc<MemoryBudget>,
-    /// Address whose share of the memory applies, if any.
-    pub charged: Option<IpAddr>,
+    /// True if it is a server of this datacenter.
+    pub is_server: bool,
 }
 
-/// Returns the memory budget for the unauthenticated calls to one port.
-#[must_use]
-pub fn memory_budget() -> Arc<MemoryBudget> {
-    MemoryBudget::new(
-        limits::UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX,
-        limits::UNAUTHENTICATED_BYTES_MAX,
-    )
+impl Client {
+    /// Returns the context of a call. Only a server can name another agent, so the claims of a client
+    /// agent only divide its own share.
+    fn context(&self, payload: &[u8]) -> RequestContext {
+        let mut context = message::claimed_context(payload).unwrap_or_default();
+        let claimed = context.source.agent.filter(|_| self.is_server);
+        context.source.agent = claimed.or(Some(self.peer.ip()));
+        context
+    }
 }
 
 /// Next step for a frame.
 enum Received {
-    /// Handle the frame. An unauthenticated call has a charge.
-    Admitted(Frame, Option<Charge>),
+    /// Handle the frame.
+    Admitted(Frame),
     /// Send this response instead.
     Rejected(Frame),
 }
@@ -139,7 +137,7 @@ impl<H: Handler> Incoming<'_, H> {
     async fn next_of_any_size(&mut self) -> Result<Option<Received>, ReadError> {
         let frame =
             read_frame(&mut self.reader, &mut self.buffer, limits::FRAME_TO_SERVER_MAX).await?;
-        Ok(frame.map(|frame| Received::Admitted(frame, None)))
+        Ok(frame.map(Received::Admitted))
     }
 
     fn is_authenticated(&self, head: &[u8]) -> bool {
@@ -149,24 +147,32 @@ impl<H: Handler> Incoming<'_, H> {
     /// Decides about a frame that is small enough for any caller.
     async fn admit(&self, frame: Frame) -> Received {
         if frame.kind != Kind::Call {
-            return Received::Admitted(frame, None);
+            return Received::Admitted(frame);
         }
         // The payload would otherwise keep the whole read buffer, which is not charged.
         let frame = Frame { payload: Bytes::copy_from_slice(&frame.payload), ..frame };
-        if self.is_authenticated(&frame.payload) {
-            return admit_authenticated::<H>(frame);
+        let is_authenticated = self.is_authenticated(&frame.payload);
+        if is_authenticated && frame.payload.len() <= MESSAGE_FREE_BYTES {
+            return Received::Admitted(frame);
         }
-        let Some(bytes) = decoded_size::of_call(&frame.payload) else {
-            return match Box::pin(self.rejection(frame.method, frame.call, &frame.payload)).await {
-                Some(response) => Received::Rejected(response),
-                None => admit_authenticated::<H>(frame),
-            };
+        if !is_authenticated
+            && decoded_size::of_call(&frame.payload).is_none()
+            && let Some(response) =
+                Box::pin(self.rejection(frame.method, frame.call, &frame.payload)).await
+        {
+            return Received::Rejected(response);
+        }
+        let account =
+            self.handler.account(&frame.payload, self.client.context(&frame.payload).source);
+        let class = if frame.method == message::Method::Ping as u8 {
+            Class::System
+        } else {
+            Class::Request
         };
-        let mut charge = self.client.memory.open(self.client.charged);
-        if !charge.add(bytes) {
-            return Received::Rejected(refusal(frame.method, frame.call));
+        match account.try_reserve(class, frame.payload.len() + limits::FRAME_OVERHEAD_BYTES) {
+            Ok(memory) => admit_with(frame, memory),
+            Err(_) => Received::Rejected(refusal(frame.method, frame.call)),
         }
-        Received::Admitted(frame, Some(charge))
     }
 
     /// Returns the response to a large call whose credentials this server does not know; `None` if
@@ -196,14 +202,16 @@ impl<H: Handler> Incoming<'_, H> {
         } else {
             self.rejection(method, call, head).await
         };
-        let response = match rejection
-            .map_or_else(|| reserve::<H>(length, head).ok_or_else(|| refusal(method, call)), Err)
-        {
-            Ok(share) => {
+        // The address of the caller is at the end of the frame.
+        let account = self.handler.account(head, self.client.context(&[]).source);
+        let reserve =
+            || account.try_reserve(Class::Request, length).map_err(|_| refusal(method, call));
+        let response = match rejection.map_or_else(reserve, Err) {
+            Ok(memory) => {
                 let frame =
                     read_frame(&mut self.reader, &mut self.buffer, limits::FRAME_TO_SERVER_MAX)
                         .await?;
-                return Ok(frame.map(|frame| admit_with(frame, share)));
+                return Ok(frame.map(|frame| admit_with(frame, memory)));
             }
             Err(response) => response,
         };
@@ -212,49 +220,20 @@ impl<H: Handler> Incoming<'_, H> {
     }
 }
 
-/// Takes the memory for an authenticated call from the part of its token or its peer.
-fn reserve<H: Handler>(bytes: usize, head: &[u8]) -> Option<Share<'static>> {
-    let caller = || {
-        backend::authentication::account(&message::leading_field::<Token>(head, H::CALLER_FIELD)?)
-    };
-    Transit::get().received.try_take(bytes, caller).ok()
-}
-
-fn admit_authenticated<H: Handler>(frame: Frame) -> Received {
-    match reserve::<H>(frame.payload.len(), &frame.payload) {
-        Some(share) => admit_with(frame, share),
-        None => Received::Rejected(refusal(frame.method, frame.call)),
-    }
-}
-
-fn admit_with(mut frame: Frame, share: Share<'static>) -> Received {
-    frame.payload = share.attach(frame.payload);
-    Received::Admitted(frame, None)
+fn admit_with(mut frame: Frame, memory: Reservation) -> Received {
+    frame.payload = memory.attach(frame.payload);
+    Received::Admitted(frame)
 }
 
 fn refusal(method: u8, call: u64) -> Frame {
     Frame { kind: Kind::Refused, method, call, payload: Bytes::new() }
 }
 
-/// Payload that keeps its part of a budget until it is dropped.
-struct Charged {
-    bytes: Bytes,
-    _charge: Charge,
-}
-
-impl AsRef<[u8]> for Charged {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
 /// Counts the memory of an encoded response.
-fn count(payload: Bytes, memory: &mut Share<'static>) -> Result<Bytes, Exhausted> {
+fn count(payload: Bytes, memory: &Reservation) -> Result<Bytes, Overloaded> {
+    let Some(account) = memory.account() else { return Ok(payload) };
     if payload.len() > MESSAGE_FREE_BYTES {
-        return Transit::get().responses.pin(payload);
-    }
-    if memory.is_empty() {
-        return Ok(payload);
+        return account.pin_response(payload);
     }
     if payload.len() > limits::CALL_BYTES {
         memory.grow(payload.len())?;
@@ -265,28 +244,12 @@ fn count(payload: Bytes, memory: &mut Share<'static>) -> Result<Bytes, Exhausted
 
 /// Returns the frame for a response, which keeps the memory of its call. If there is none for the
 /// response, the caller repeats a read.
-fn reply(
-    request: &Frame,
-    Reply { payload, mut memory }: Reply,
-    mut charge: Option<Charge>,
-) -> Frame {
+fn reply(request: &Frame, Reply { payload, memory }: Reply) -> Frame {
     let (method, call) = (request.method, request.call);
-    let mut is_charged = |length| {
-        length <= limits::FREE_RESPONSE_BYTES || charge.as_mut().is_none_or(|it| it.add(length))
-    };
-    let failure = |error: RequestError| (Kind::Reply, message::encode(&Err::<(), _>(error)));
-    let (kind, payload) = match count(payload, &mut memory) {
-        Ok(payload) if is_charged(payload.len()) => (Kind::Reply, payload),
-        _ if !message::is_write(method, &request.payload) => (Kind::Refused, Bytes::new()),
-        Ok(_) => failure(RequestError::new(
-            ErrorKind::Unknown,
-            "the write was handled, but the server has no memory for its response: use a token",
-        )),
-        Err(Exhausted) => failure(RequestError::lost_response()),
-    };
-    let payload = match charge {
-        Some(charge) => Bytes::from_owner(Charged { bytes: payload, _charge: charge }),
-        None => payload,
+    let (kind, payload) = match count(payload, &memory) {
+        Ok(payload) => (Kind::Reply, payload),
+        Err(_) if !message::is_write(method, &request.payload) => (Kind::Refused, Bytes::new()),
+        Err(_) => (Kind::Reply, message::encode(&Err::<(), _>(RequestError::lost_response()))),
     };
     Frame { kind, method, call, payload: memory.attach(payload) }
 }
@@ -354,14 +317,8 @@ impl Running {
         tokio::time::sleep(limits::CLOSE_TIMEOUT).await;
     }
 
-    async fn begin<H: Handler>(
-        &self,
-        handler: &H,
-        kind: ConnectionKind,
-        frame: Frame,
-        charge: Option<Charge>,
-    ) {
-        let (method, call) = (frame.method, frame.call);
+    async fn begin<H: Handler>(&self, handler: &H, client: &Client, frame: Frame) {
+        let (kind, method, call) = (client.kind, frame.method, frame.call);
         let Ok(permit) = self.permits.clone().try_acquire_owned() else {
             return self.send(refusal(method, call)).await;
         };
@@ -369,16 +326,17 @@ impl Running {
         if kind.is_of_raft()
             && let std::task::Poll::Ready(payload) = futures::poll!(&mut response)
         {
-            return self.send(reply(&frame, payload, charge)).await;
+            return self.send(reply(&frame, payload)).await;
         }
         let request = frame.clone();
+        let response = client.context(&frame.payload).scope(response);
         let (replies, on_list) = (self.replies.clone(), self.tasks.clone());
         // The lock is held until the task is in the list. Otherwise a short task could try to
         // remove itself before it is added.
         let mut list = self.tasks.lock();
         let task = tokio::spawn(async move {
             let _permit = permit;
-            let reply = reply(&frame, response.await, charge);
+            let reply = reply(&frame, response.await);
             drop(frame);
             forget(&on_list, call);
             let _ = replies.send(reply).await;
@@ -445,7 +403,7 @@ async fn receive_calls<H: Handler>(
         }
         match incoming.next().await {
             Ok(Some(Received::Rejected(response))) => running.send(response).await,
-            Ok(Some(Received::Admitted(frame, charge))) => match frame.kind {
+            Ok(Some(Received::Admitted(frame))) => match frame.kind {
                 Kind::Call if !client.may_serve && handler.is_for_servers(frame.method) => {
                     let method = frame.method;
                     tracing::warn!(%peer, method, "closed a server RPC connection: the method needs a server certificate");
@@ -454,7 +412,7 @@ async fn receive_calls<H: Handler>(
                 Kind::Call if draining.is_cancelled() => {
                     running.send(refusal(frame.method, frame.call)).await;
                 }
-                Kind::Call => running.begin(handler, client.kind, frame, charge).await,
+                Kind::Call => running.begin(handler, client, frame).await,
                 Kind::Cancel => running.cancel(frame.call),
                 Kind::Reply | Kind::Refused => {
                     tracing::info!(%peer, "closed a server RPC connection: unexpected frame from the client");
@@ -489,11 +447,36 @@ mod tests {
                 Request { datacenter: String::new(), token: model::Token::default(), action };
             let (method, payload) = (message::Method::Request as u8, message::encode(&request));
             let call = Frame { kind: Kind::Call, method, call: 1, payload };
-            let large = Bytes::from(vec![0; limits::FREE_RESPONSE_BYTES + 1]).into();
-            let memory = MemoryBudget::new(1, 1);
-            let mut other = memory.open(None);
-            assert!(other.add(1));
-            assert_eq!(reply(&call, large, Some(memory.open(None))).kind, kind);
+            let payload = Bytes::from(vec![0; MESSAGE_FREE_BYTES + 1]);
+            let account = budget::AdmissionController::isolated(0).account(budget::Flow::default());
+            assert_eq!(
+                reply(&call, Reply { payload, memory: account.open(Class::Request) }).kind,
+                kind
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_server_can_name_another_agent() {
+        let [peer, agent, address] =
+            ["10.0.0.1", "10.0.0.2", "fd00::3"].map(|it| it.parse::<IpAddr>().unwrap());
+        let context = |agent| RequestContext {
+            source: Source { agent: Some(agent), address: Some(address) },
+            is_background: true,
+        };
+        let payload = context(agent).scope(async { message::with_context(b"request") }).await;
+        for (is_server, expected) in [(true, agent), (false, peer)] {
+            let client = Client {
+                kind: ConnectionKind::Requests,
+                may_serve: true,
+                peer: (peer, 1).into(),
+                is_server,
+            };
+            assert_eq!(client.context(&payload), context(expected));
+            assert_eq!(
+                client.context(b"earlier version").source,
+                Source { agent: Some(peer), address: None }
+            );
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use budget::limits::MESSAGE_FREE_BYTES;
-use budget::{Share, Transit};
+use budget::{Account, AdmissionController, Permit, Principal, Queue, SizeLimits};
 use bytes::{Buf as _, Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -35,7 +35,9 @@ pub enum CallError {
     #[error("{0}")]
     NotSent(String),
     /// The server rejected the call because too many are in flight, or because it is stopping.
-    #[error("too many requests in flight to this server")]
+    #[error(
+        "too many requests in flight to this server; retry later, or raise its memory or limits.request_memory_max_bytes"
+    )]
     Refused,
     /// The connection broke, or the response timed out. The call may or may not have been executed.
     #[error("{0}")]
@@ -58,16 +60,15 @@ impl CallError {
 pub(super) const ALL_CALLS: u64 = 0;
 
 /// Response to a call, with the memory for decoding it.
-type Outcome = Result<(Bytes, Share<'static>), CallError>;
+type Outcome = Result<(Bytes, Permit), CallError>;
 
 type PendingCalls = HashMap<u64, oneshot::Sender<Outcome>>;
 
 /// Limits for the replies on a connection.
-#[derive(Clone, Copy)]
 enum Replies {
     /// Replies of a server, which can need this many bytes when they are decoded. A larger one only
     /// fails its call.
-    OfServer(usize),
+    OfServer(usize, Account),
     /// Replies up to this length. The caller limits their decoding.
     UpTo(usize),
 }
@@ -141,6 +142,7 @@ impl Connection {
         address: SocketAddr,
         hello: HandshakeRequest,
         dial: Dial,
+        admission: &AdmissionController,
     ) -> Result<Self, CallError> {
         let not_sent = |cause: String| {
             CallError::NotSent(format!("cannot reach the server at {address}: {cause}"))
@@ -175,8 +177,9 @@ impl Connection {
             Ok(HandshakeResponse::Accepted) => {
                 // A client agent has no state.
                 let factor = if hello.is_from_server { 1 } else { 2 };
-                let bytes_max = Transit::get().decoded_reply_bytes_max.saturating_mul(factor);
-                Ok(Self::run(wire, Replies::OfServer(bytes_max)))
+                let bytes_max = SizeLimits::get().decoded_reply_bytes_max.saturating_mul(factor);
+                let account = admission.account(Principal::Internal("replies of servers"));
+                Ok(Self::run(wire, Replies::OfServer(bytes_max, account)))
             }
             Ok(HandshakeResponse::WrongServer) => {
                 Err(not_sent("another server has this address now".to_owned()))
@@ -429,13 +432,13 @@ pub(super) async fn skip_frame(
 impl Replies {
     /// Reads the next frame. Returns the number of its call in place of one that is too large.
     async fn read(
-        self,
+        &self,
         reader: &mut Reader,
         buffer: &mut BytesMut,
     ) -> Result<Option<Result<Frame, u64>>, ReadError> {
-        let (kept_max, skipped_max) = match self {
-            Self::OfServer(_) => {
-                (Transit::get().reply_bytes_max.min(limits::FRAME_TO_CLIENT_MAX), usize::MAX)
+        let (kept_max, skipped_max) = match *self {
+            Self::OfServer(..) => {
+                (SizeLimits::get().reply_bytes_max.min(limits::FRAME_TO_CLIENT_MAX), usize::MAX)
             }
             Self::UpTo(max) => (max, max),
         };
@@ -454,16 +457,17 @@ impl Replies {
 
     /// Waits for the memory to decode a reply. Nothing is read meanwhile, so replies do not pile up;
     /// the wait is short, because no holder of that memory waits for anything.
-    async fn admit(self, payload: Bytes) -> Outcome {
-        let (Self::OfServer(bytes_max), true) = (self, payload.len() > MESSAGE_FREE_BYTES) else {
-            return Ok((payload, Share::default()));
+    async fn admit(&self, payload: Bytes) -> Outcome {
+        let (Self::OfServer(bytes_max, account), true) = (self, payload.len() > MESSAGE_FREE_BYTES)
+        else {
+            return Ok((payload, Permit::default()));
         };
         let bytes = decoded_size::of_reply(&payload);
-        if bytes > bytes_max {
+        if bytes > *bytes_max {
             return Err(CallError::TooLarge);
         }
-        let taken = Transit::get().replies.take(bytes + payload.len(), || None::<()>).await;
-        taken.map(|share| (payload, share)).map_err(|error| CallError::Lost(error.to_string()))
+        let taken = account.enqueue(Queue::Replies, bytes + payload.len()).await;
+        taken.map(|permit| (payload, permit)).map_err(|error| CallError::Lost(error.to_string()))
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn of_call(payload: &[u8]) -> Option<usize> {
 /// messages can be larger, because one that never fits would stop all replication.
 #[must_use]
 pub fn call_limit() -> Limit {
-    let max = budget::Transit::get().call_bytes_max as u64;
+    let max = budget::SizeLimits::get().call_bytes_max as u64;
     Limit { max, unit: "bytes", fix: "send a smaller one, or add memory to the servers" }
 }
 

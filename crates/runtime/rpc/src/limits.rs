@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use budget::NewcomerLimits;
+use budget::PendingLimits;
 
 /// Maximum size of a frame that a server accepts, in bytes. A transaction with 64 values of 512 KiB
 /// does not fit, but Consul's Raft has the same practical limit. Memory is allocated for received
@@ -29,8 +29,8 @@ pub const SERVER_CONNECTIONS_MAX: usize = 1024;
 pub const SERVER_CONNECTIONS_PER_ADDRESS_MAX: usize = 64;
 
 /// Handshakes beyond the limits of client agents, which only servers can complete.
-pub const SERVER_HANDSHAKES: NewcomerLimits =
-    NewcomerLimits { per_address: 32, total: 256, time: HANDSHAKE_TIMEOUT };
+pub const SERVER_HANDSHAKES: PendingLimits =
+    PendingLimits { per_address: 32, total: 256, time: HANDSHAKE_TIMEOUT };
 
 /// Maximum lifetime of a connection without a client certificate for `auto_encrypt` and
 /// `auto_config`.
@@ -41,12 +41,6 @@ pub const HEAD_BYTES: usize = 1024;
 
 /// Timeout for checking credentials that this server does not know.
 pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Maximum memory for the unauthenticated calls from one address and their responses, in bytes.
-pub const UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX: usize = 32 << 20;
-
-/// The same limit for all addresses.
-pub const UNAUTHENTICATED_BYTES_MAX: usize = 512 << 20;
 
 /// Memory that is charged for a call, in addition to its content, in bytes.
 pub const CALL_BYTES: usize = 4096;
@@ -81,11 +75,12 @@ pub const MAP_BYTES: usize = 640;
 /// retries and caches.
 pub const CONTENT_COPIES: usize = 6;
 
-/// Maximum size of a response that is never refused, in bytes. The token of a login usually fits.
-pub const FREE_RESPONSE_BYTES: usize = 2 * CALL_BYTES;
+/// Maximum number of calls in flight per connection. A follower forwards all watches of its clients
+/// on one connection, so this is above what the admission controller usually admits.
+pub const CALLS_PER_CONNECTION_MAX: usize = 1 << 20;
 
-/// Maximum number of calls in flight per connection. Further calls are rejected.
-pub const CALLS_PER_CONNECTION_MAX: usize = 16_384;
+/// Memory of a call before its handler runs, without its payload, in bytes.
+pub const FRAME_OVERHEAD_BYTES: usize = 512;
 
 /// Maximum number of queued frames per connection. Senders wait while the queue is full.
 pub const WRITE_QUEUE_FRAMES: usize = 256;

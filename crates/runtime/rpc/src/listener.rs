@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use backend::connection_limit::{ConnectionLimiter, ConnectionPermit};
 use backend::listen::Callers;
+use budget::PendingConnections;
 use budget::threads::Protocol;
-use budget::{MemoryBudget, Newcomers};
 use telemetry::Counter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use uuid::Uuid;
 
-use super::calls::{self, Client, Handler, serve_calls, serve_until_drained};
+use super::calls::{Client, Handler, serve_calls, serve_until_drained};
 use super::connection::tune;
 use super::frame::{
     ConnectionKind, HANDSHAKE_REQUEST_BYTES, HandshakeRequest, HandshakeResponse, PROTOCOL_BYTE,
@@ -84,8 +84,7 @@ struct Shared<H> {
     drain: Drain,
     clients: Capacity,
     servers: Capacity,
-    server_handshakes: Arc<Newcomers>,
-    memory: Arc<MemoryBudget>,
+    server_handshakes: Arc<PendingConnections>,
 }
 
 /// Limits on a group of connections.
@@ -170,8 +169,7 @@ impl Listener {
                 limits::SERVER_CONNECTIONS_PER_ADDRESS_MAX,
                 limits::SERVER_CONNECTIONS_MAX,
             ),
-            server_handshakes: Newcomers::new(limits::SERVER_HANDSHAKES),
-            memory: calls::memory_budget(),
+            server_handshakes: PendingConnections::new(limits::SERVER_HANDSHAKES),
             admission,
         });
         tokio::spawn(accept(listener, shared));
@@ -218,10 +216,10 @@ async fn serve<H: Handler>(
         warn_of_limit(peer);
         return refuse(stream, &shared).await;
     }
-    let newcomer = permit.is_none().then(|| shared.server_handshakes.admit(peer.ip()));
+    let pending = permit.is_none().then(|| shared.server_handshakes.admit(peer.ip()));
     let dismissed = async move {
-        match newcomer {
-            Some(newcomer) => newcomer.dismissed().await,
+        match pending {
+            Some(pending) => pending.dismissed().await,
             None => std::future::pending().await,
         }
     };
@@ -374,7 +372,5 @@ fn admit<H: Handler>(
         warn_of_limit(peer);
         return None;
     };
-    // A follower forwards the calls of many addresses, and has applied their limits.
-    let charged = (!is_server).then_some(peer.ip());
-    Some((Client { kind, may_serve, peer, memory: shared.memory.clone(), charged }, permit))
+    Some((Client { kind, may_serve, peer, is_server }, permit))
 }

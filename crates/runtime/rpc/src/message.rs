@@ -2,9 +2,10 @@
 //! encodes.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use budget::Transit;
+use budget::{RequestContext, SizeLimits, Source};
 use bytes::Bytes;
 use model::agentless::{self, SharedChange};
 use parking_lot::Mutex;
@@ -129,7 +130,7 @@ pub fn encode<T: Serialize>(value: &T) -> Bytes {
 #[must_use]
 pub fn encode_response(is_read: bool, response: &Result<Response, RequestError>) -> Bytes {
     // The largest JSON must fit with its metadata.
-    let max = Transit::get().responses.single_bytes_max() + limits::HEAD_BYTES;
+    let max = SizeLimits::get().response_bytes_max + limits::HEAD_BYTES;
     Output::collect(max, |output| rmp_serde::encode::write_named(output, response)).unwrap_or_else(
         |error| encode(&Err::<(), _>(if is_read { error } else { RequestError::lost_response() })),
     )
@@ -200,18 +201,43 @@ pub fn leading_field<T: DeserializeOwned>(payload: &[u8], name: &str) -> Option<
 /// Marker at the end of a request with a trace context. The trace ID and the span ID precede it.
 const TRACED: [u8; 8] = *b"\0traced\0";
 
-/// Encodes a request, followed by its trace context if tracing is enabled. Decoders without support
-/// for tracing ignore the trailing bytes.
+/// Marker after a [`RequestContext`]: the addresses of the agent and the caller, and one byte of flags.
+const CONTEXT: [u8; 4] = *b"\0ctx";
+
+/// Encodes a request, followed by its contexts. Decoders of earlier versions ignore the trailing bytes.
 #[must_use]
 pub fn encode_request(request: &Request) -> Bytes {
-    with_trace(encode(request))
+    with_context(&encode(request))
 }
 
-/// Appends the current trace context, if any, to an encoded request.
+/// Appends the current request context, and the trace context if there is one, to an encoded request.
+/// The former is never omitted, because a caller could otherwise forge it with the end of a value.
 #[must_use]
-pub fn with_trace(payload: Bytes) -> Bytes {
-    let Some(TraceContext { trace, span }) = traces::current() else { return payload };
-    [&payload[..], &trace.to_le_bytes(), &span.to_le_bytes(), &TRACED].concat().into()
+pub fn with_context(payload: &[u8]) -> Bytes {
+    let RequestContext { source, is_background } = RequestContext::current();
+    let [agent, address] = [source.agent, source.address].map(|address| match address {
+        Some(IpAddr::V4(address)) => address.to_ipv6_mapped().octets(),
+        Some(IpAddr::V6(address)) => address.octets(),
+        None => [0; 16],
+    });
+    let trace = traces::current().map_or_else(Vec::new, |TraceContext { trace, span }| {
+        [&trace.to_le_bytes()[..], &span.to_le_bytes(), &TRACED].concat()
+    });
+    [payload, &agent, &address, &[u8::from(is_background)], &CONTEXT, &trace].concat().into()
+}
+
+/// Returns the request context that the sender of a payload claims; `None` for earlier versions.
+pub(crate) fn claimed_context(payload: &[u8]) -> Option<RequestContext> {
+    let untraced = match payload.strip_suffix(&TRACED) {
+        Some(rest) => rest.split_last_chunk::<24>()?.0,
+        None => payload,
+    };
+    let (flags, rest) = untraced.strip_suffix(&CONTEXT)?.split_last()?;
+    let (rest, address) = rest.split_last_chunk::<16>()?;
+    let [agent, address] = [rest.last_chunk()?, address].map(|octets| {
+        Some(Ipv6Addr::from(*octets).to_canonical()).filter(|it| !it.is_unspecified())
+    });
+    Some(RequestContext { source: Source { agent, address }, is_background: flags & 1 == 1 })
 }
 
 /// Decodes a request and its trace context. A request that ends with the marker by chance is at

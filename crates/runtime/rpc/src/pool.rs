@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use budget::AdmissionController;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use server::request::Availability;
@@ -67,6 +68,7 @@ pub struct ConnectionPool {
     take_tls: Arc<Mutex<HashSet<SocketAddr>>>,
     transport: Option<Transport>,
     origin: Origin,
+    admission: AdmissionController,
 }
 
 impl Default for ConnectionPool {
@@ -92,7 +94,20 @@ impl ConnectionPool {
             take_tls: Arc::default(),
             transport: None,
             origin: Origin::default(),
+            admission: AdmissionController::default(),
         }
+    }
+
+    /// Sets the admission controller of the agent, which servers and routers on this pool use too.
+    #[must_use]
+    pub fn with_admission(self, admission: AdmissionController) -> Self {
+        Self { admission, ..self }
+    }
+
+    /// Returns the admission controller of the agent.
+    #[must_use]
+    pub fn admission(&self) -> &AdmissionController {
+        &self.admission
     }
 
     /// Sets the origin of new connections.
@@ -140,7 +155,8 @@ impl ConnectionPool {
                     server,
                     is_from_server: self.origin.is_server,
                 };
-                Connection::open(self.origin.address, target.address, hello, dial).await
+                Connection::open(self.origin.address, target.address, hello, dial, &self.admission)
+                    .await
             }
             Err(cause) => Err(CallError::NotSent(cause.to_string())),
         };

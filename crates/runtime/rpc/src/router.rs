@@ -131,7 +131,12 @@ impl Router {
             self.selection.doubt(&server.id);
             let may_try_again = error.is_not_done() || may_repeat;
             if !may_try_again || Instant::now() >= give_up {
-                return Err(to_request_error(&error));
+                let mut failure = to_request_error(&error);
+                if matches!(error, CallError::Refused) {
+                    failure.message =
+                        format!("{} (server {:?})", failure.message, server.name.as_str());
+                }
+                return Err(failure);
             }
             failed.push(server.id);
         }
@@ -197,6 +202,10 @@ impl Router {
 }
 
 impl RequestHandler for Router {
+    fn admission(&self) -> budget::AdmissionController {
+        self.pool.admission().clone()
+    }
+
     fn respond_immediately(&self, _: &Request) -> Option<Result<Response, RequestError>> {
         None
     }

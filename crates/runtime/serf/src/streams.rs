@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::listen::Callers;
-use budget::{Charge, MemoryBudget, NewcomerLimits, Newcomers};
+use budget::{AdmissionController, Class, Flow, PendingConnections, PendingLimits, Reservation};
 use gossip::WireError;
 use gossip::wire::stream::{Frame, FrameReader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,12 +19,10 @@ use super::metrics;
 use super::shared::Shared;
 
 /// Limits of incoming streams. A regular stream takes milliseconds.
-const STREAMS: NewcomerLimits =
-    NewcomerLimits { per_address: 128, total: 128, time: Duration::from_secs(10) };
+const STREAMS: PendingLimits =
+    PendingLimits { per_address: 128, total: 128, time: Duration::from_secs(10) };
 /// Maximum number of bytes in the frames of all incoming streams.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The same limit for one address: one frame of the maximum size.
-const FRAME_BYTES_PER_ADDRESS_MAX: usize = 20 * 1024 * 1024;
 /// Maximum size of an encrypted frame that is decrypted while the pool waits, before its key is
 /// known to be valid.
 const UNVERIFIED_BYTES_MAX: usize = 64 * 1024;
@@ -35,7 +33,7 @@ const READ_BYTES: usize = 8 * 1024;
 pub(super) async fn accept(shared: Arc<Shared>, tcp: TcpListener) {
     let mut tasks = JoinSet::new();
     let (open, memory) =
-        (Newcomers::new(STREAMS), MemoryBudget::new(FRAME_BYTES_PER_ADDRESS_MAX, FRAME_BYTES_MAX));
+        (PendingConnections::new(STREAMS), AdmissionController::isolated(FRAME_BYTES_MAX));
     loop {
         let (stream, from) = tokio::select! {
             Some(_) = tasks.join_next() => continue,
@@ -46,20 +44,23 @@ pub(super) async fn accept(shared: Arc<Shared>, tcp: TcpListener) {
             continue;
         }
         metrics::TCP_ACCEPT.count();
-        let (shared, newcomer, charge) =
-            (shared.clone(), open.admit(from.ip()), memory.open(Some(from.ip())));
+        let (shared, pending, reservation) = (
+            shared.clone(),
+            open.admit(from.ip()),
+            memory.account(Flow::unverified(Some(from.ip()))).open(Class::Request),
+        );
         tasks.spawn(async move {
             tokio::select! {
-                served = serve(&shared, stream, charge) => if let Err(error) = served {
+                served = serve(&shared, stream, reservation) => if let Err(error) = served {
                     tracing::debug!(%from, %error, "gossip stream failed");
                 },
-                () = newcomer.dismissed() => tracing::debug!(%from, "gossip stream took too long"),
+                () = pending.dismissed() => tracing::debug!(%from, "gossip stream took too long"),
             }
         });
     }
 }
 
-async fn serve(shared: &Shared, mut stream: TcpStream, mut charge: Charge) -> io::Result<()> {
+async fn serve(shared: &Shared, mut stream: TcpStream, reservation: Reservation) -> io::Result<()> {
     let mut first = [0];
     if stream.peek(&mut first).await? == 0 {
         return Ok(());
@@ -67,24 +68,24 @@ async fn serve(shared: &Shared, mut stream: TcpStream, mut charge: Charge) -> io
     if let Err(error) = shared.read(|core| core.check_stream_start(first[0])) {
         return refuse(shared, stream, &error).await;
     }
-    let frame = read_frame(&mut stream, Some(&mut charge)).await?;
+    let frame = read_frame(&mut stream, Some(&reservation)).await?;
     let is_large = matches!(&frame, Frame::Sealed(bytes) if bytes.len() > UNVERIFIED_BYTES_MAX);
     let verifier = is_large.then(|| shared.read(gossip::GossipCore::frame_verifier)).flatten();
-    let (verified, charge) = match (frame, verifier) {
+    let (verified, reservation) = match (frame, verifier) {
         (Frame::Sealed(bytes), Some(verifier)) => {
             tokio::task::spawn_blocking(move || {
-                (verifier.verify(&bytes).map(|()| Frame::Sealed(bytes)), charge)
+                (verifier.verify(&bytes).map(|()| Frame::Sealed(bytes)), reservation)
             })
             .await?
         }
-        (frame, _) => (Ok(frame), charge),
+        (frame, _) => (Ok(frame), reservation),
     };
     let frame = match verified {
         Ok(frame) => frame,
         Err(error) => return refuse(shared, stream, &error).await,
     };
     let response = shared.write(|inner, now| inner.core.on_frame(now, frame));
-    drop(charge);
+    drop(reservation);
     if let Some(response) = response {
         stream.write_all(&response).await?;
         metrics::TCP_SENT.add(response.len() as u64);
@@ -102,7 +103,10 @@ async fn refuse(shared: &Shared, mut stream: TcpStream, error: &WireError) -> io
     tokio::io::copy(&mut stream.take(DISCARDED_BYTES_MAX), &mut tokio::io::sink()).await.map(drop)
 }
 
-async fn read_frame(stream: &mut TcpStream, mut charge: Option<&mut Charge>) -> io::Result<Frame> {
+async fn read_frame(
+    stream: &mut TcpStream,
+    reservation: Option<&Reservation>,
+) -> io::Result<Frame> {
     let mut reader = FrameReader::new();
     let mut buffer = vec![0; READ_BYTES];
     loop {
@@ -113,7 +117,7 @@ async fn read_frame(stream: &mut TcpStream, mut charge: Option<&mut Charge>) -> 
                 "closed before a whole frame came",
             ));
         }
-        if charge.as_mut().is_some_and(|charge| !charge.add(len)) {
+        if reservation.is_some_and(|it| it.grow(len).is_err()) {
             return Err(io::Error::other("too many bytes of unfinished gossip frames"));
         }
         let frame = reader.push(&buffer[..len]);

@@ -58,7 +58,10 @@ impl Server {
         let prepared = match write {
             AclWrite::Login(login) => {
                 // This verifies signatures and compiles selectors for callers without a token.
-                budget::run_in_turns("logins", Box::pin(self.prepare_login(login, &context))).await
+                self.pool
+                    .admission()
+                    .run_throttled("logins", Box::pin(self.prepare_login(login, &context)))
+                    .await
             }
             AclWrite::DryRun(write) => self.rehearse(token, write, &context).await,
             _ => self.prepare_acl_write(token, write, &context).await,
@@ -142,9 +145,7 @@ impl Server {
                         &command,
                     )
                 };
-                Box::pin(budget::run_expensive(self.trust(token), token, work))
-                    .await
-                    .map(Ready::Respond)
+                Box::pin(self.account(token).run_expensive(work)).await.map(Ready::Respond)
             }
             Ready::Propose(None, _) => Ok(Ready::Respond(Json::Array(Vec::new()))),
             response @ Ready::Respond(_) => Ok(response),

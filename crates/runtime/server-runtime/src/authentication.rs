@@ -1,9 +1,9 @@
-//! Standing of a caller, which decides its budgets. Requests are authorized separately.
+//! Standing of a caller, which decides its admission. Requests are authorized separately.
 
 use backend::authentication;
 use backend::tokens::now;
 use backend::transfer::RemoteTarget;
-use budget::Trust;
+use budget::{Account, Flow, Principal, RequestContext, Source};
 use model::Token;
 use rpc::calls::Verdict;
 use rpc::message::{self, leading_field};
@@ -13,20 +13,41 @@ use server::request::{ErrorKind, RequestError, Response};
 use crate::server::Server;
 
 impl Server {
-    /// Returns the standing of a token, as known to this server.
-    pub(super) fn trust(&self, token: &Token) -> Trust {
-        match self.guard.caller(&self.raft.reader().load(), token, now()) {
-            Ok(caller) if caller.is_authenticated() => Trust::Authenticated,
-            Ok(_) | Err(_) => Trust::Unauthenticated,
+    /// Returns the identity of a token, as known to this server.
+    fn principal(&self, token: &Token) -> Principal {
+        let caller = self.guard.caller(&self.raft.reader().load(), token, now());
+        caller.as_ref().map(authentication::principal).unwrap_or_default()
+    }
+
+    /// Returns the identity of the token at the start of a call.
+    fn principal_of_call(&self, head: &[u8]) -> Principal {
+        if !self.guard.settings().enabled {
+            return Principal::Anonymous;
         }
+        leading_field(head, "token")
+            .map(|token| server_secret::accept_forwarded(&self.raft.reader().load(), token))
+            .map_or(Principal::Unverified, |token| self.principal(&token))
+    }
+
+    /// Returns the account for the request that this task handles.
+    pub(crate) fn account(&self, token: &Token) -> Account {
+        let source = RequestContext::current().source;
+        self.pool.admission().account(Flow { principal: self.principal(token), source })
+    }
+
+    /// Returns the account for a call that is not decoded yet.
+    pub(crate) fn account_of_call(&self, head: &[u8], source: Source) -> Account {
+        self.pool.admission().account(Flow { principal: self.principal_of_call(head), source })
+    }
+
+    /// Returns the account for the peering with this ID.
+    pub(crate) fn account_of_peer(&self, id: &str) -> Account {
+        self.pool.admission().account(Principal::Peer(id.into()))
     }
 
     /// Returns whether this server knows the token at the start of a call.
     pub(super) fn is_call_authenticated(&self, head: &[u8]) -> bool {
-        !self.guard.settings().enabled
-            || leading_field(head, "token")
-                .map(|token| server_secret::accept_forwarded(&self.raft.reader().load(), token))
-                .is_some_and(|token| self.trust(&token) == Trust::Authenticated)
+        self.principal_of_call(head) != Principal::Unverified
     }
 
     /// Asks the leader or the destination datacenter about the token at the start of a call.

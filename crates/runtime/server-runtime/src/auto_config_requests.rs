@@ -57,7 +57,10 @@ impl Server {
                 Err(denied("auto_encrypt.allow_tls is not enabled on this server"))
             }
             AutoConfigRequest::Certificate { token, request } => {
-                budget::run_in_turns(NEW_AGENTS, async { agent_of(&request) }).await?;
+                self.pool
+                    .admission()
+                    .run_throttled(NEW_AGENTS, async { agent_of(&request) })
+                    .await?;
                 let action = Action::Cluster(Cluster::SignCertificate { request });
                 let response =
                     self.call(Request { datacenter: String::new(), token, action }).await;
@@ -73,12 +76,16 @@ impl Server {
                         "invalid datacenter {datacenter:?} - agent auto configuration cannot target a remote datacenter"
                     )));
                 }
-                let agent = budget::run_in_turns(NEW_AGENTS, async { agent_of(&request) }).await?;
+                let agent = self
+                    .pool
+                    .admission()
+                    .run_throttled(NEW_AGENTS, async { agent_of(&request) })
+                    .await?;
                 if agent != name.node() {
                     return Err(denied("the CSR is for another node"));
                 }
                 let check = Box::pin(self.check_jwt(auto_config, jwt, &name));
-                budget::run_in_turns(NEW_AGENTS, check).await?;
+                self.pool.admission().run_throttled(NEW_AGENTS, check).await?;
                 let action = Action::Cluster(Cluster::SignCertificate { request });
                 let response = self.call_trusted(request_of(action)).await;
                 let issued = certificate(response?)?;

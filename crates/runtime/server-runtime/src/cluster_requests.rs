@@ -66,7 +66,11 @@ impl Server {
                 }
                 Cluster::Usage { stale: true } => {
                     let checked = self.check_cluster(&request.token, cluster);
-                    let _turn = budget::take_turn(checked.is_ok().then_some(&request.token)).await;
+                    let _permit = self
+                        .pool
+                        .admission()
+                        .throttle(checked.is_ok().then_some(&request.token))
+                        .await;
                     Some(checked.map(|()| self.usage(Consistency::Stale)))
                 }
                 Cluster::FireEvent { .. } | Cluster::Keys { .. } => {
@@ -154,9 +158,10 @@ impl Server {
         }
         // No rate limit applies yet to reading a CSR, which verifies its signature.
         let has_csr = matches!(cluster, Cluster::SignCertificate { .. });
-        let turn = if has_csr { Some(budget::take_turn(("CSR", token)).await) } else { None };
+        let permit =
+            if has_csr { Some(self.pool.admission().throttle(("CSR", token)).await) } else { None };
         self.check_cluster(token, cluster).map_err(ProposeError::Failed)?;
-        drop(turn);
+        drop(permit);
         match cluster {
             Cluster::RaftConfiguration { .. } => {
                 Ok(Response::RaftConfiguration(self.raft.configuration()))
@@ -194,7 +199,7 @@ impl Server {
             | Cluster::AutopilotState
             | Cluster::Usage { .. } => {
                 self.raft.ready_to_read(Consistency::Default).await?;
-                let _turn = budget::take_turn(Some(token)).await;
+                let _permit = self.pool.admission().throttle(Some(token)).await;
                 Ok(self.autopilot_response(cluster))
             }
             Cluster::SaveSnapshot { .. } => {

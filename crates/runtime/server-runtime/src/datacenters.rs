@@ -54,6 +54,7 @@ pub struct Datacenters {
     hold: Duration,
     /// Source address of connections.
     source: Option<std::net::IpAddr>,
+    admission: budget::AdmissionController,
     remotes: Mutex<BTreeMap<String, Arc<RemoteDatacenter>>>,
     wan: OnceLock<Pool>,
 }
@@ -210,13 +211,26 @@ impl Datacenters {
         hold: Duration,
     ) -> Self {
         let (remotes, wan) = (Mutex::default(), OnceLock::new());
-        Self { datacenter: datacenter.into(), node, tls, hold, source: None, remotes, wan }
+        Self {
+            datacenter: datacenter.into(),
+            node,
+            tls,
+            hold,
+            source: None,
+            admission: budget::AdmissionController::default(),
+            remotes,
+            wan,
+        }
     }
 
     /// Sets the source address of connections.
     #[must_use]
     pub fn with_source(self, source: std::net::IpAddr) -> Self {
         Self { source: Some(source), ..self }
+    }
+
+    pub(crate) fn with_admission(self, admission: budget::AdmissionController) -> Self {
+        Self { admission, ..self }
     }
 
     fn with_remotes<R>(
@@ -271,6 +285,7 @@ impl Datacenters {
             let remote = self.with_remotes(|remotes| remotes.get(name).cloned());
             let remote = remote.unwrap_or_else(|| {
                 let pool = ConnectionPool::to_datacenter(self.tls.clone(), name)
+                    .with_admission(self.admission.clone())
                     .with_origin(rpc::pool::Origin { address: self.source, is_server: false });
                 Arc::new(RemoteDatacenter {
                     datacenter: name.to_owned(),

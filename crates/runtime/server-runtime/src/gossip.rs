@@ -30,7 +30,7 @@ impl Server {
     ) -> Result<Response, RequestError> {
         let event =
             user_event::decode(event).filter(|event| event.name == name).ok_or_else(denied)?;
-        let fired = user_event::fire(self.pool_of_members()?, &event).await;
+        let fired = user_event::fire(self.pool_of_members()?, self.pool.admission(), &event).await;
         fired.map_err(|error| RequestError::failed(error.to_string()))?;
         Ok(Response::Done)
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use backend::tokens::now;
-use budget::{Trust, run_expensive};
+use budget::Account;
 use model::{MemberStatus, Peering, PeeringState, hex};
 use raft::node::ProposeError;
 use serf::member_tags::{AgentKind, kind, peering_address, status, tag};
@@ -51,7 +51,9 @@ impl Server {
                 let first = prepare(&self.raft.reader().view()).map_err(ProposeError::Failed)?;
                 let accepted = replacement(&first);
                 if let Some(peering) = accepted {
-                    confirm(peering).await.map_err(ProposeError::Failed)?;
+                    confirm(self.account_of_peer(&peering.id), peering)
+                        .await
+                        .map_err(ProposeError::Failed)?;
                 }
                 let establish = |view: &View| match prepare(view)? {
                     command
@@ -222,7 +224,8 @@ impl Server {
                 self.usable_peering(&view, &peering.id)?;
                 Ok::<_, PeerReply>(session.changes(&view))
             };
-            let compared = run_expensive(Trust::Authenticated, peering.id.clone(), compare);
+            let account = self.account_of_peer(&peering.id);
+            let compared = account.run_expensive(compare);
             let exports = match Box::pin(compared).await {
                 Ok(found) => found,
                 Err(reply) => return reply,
@@ -332,8 +335,8 @@ fn replacement(command: &Command) -> Option<&Peering> {
 
 /// Presents the secrets of a peering to the other cluster, which alone knows whether the token is
 /// still valid.
-async fn confirm(peering: &Peering) -> Result<(), RequestError> {
-    let ask = async { dial::connect(peering).await?.send(PeerMessage::Versions).await };
+async fn confirm(account: Account, peering: &Peering) -> Result<(), RequestError> {
+    let ask = async { dial::connect(account, peering).await?.send(PeerMessage::Versions).await };
     let used = || {
         (ErrorKind::Denied, "the token was already used or replaced: generate a new one".to_owned())
     };

@@ -122,23 +122,22 @@ impl Server {
     ) -> Result<Response, RequestError> {
         let compiles = endpoint::compiles_template(&self.raft.reader().load(), query);
         if compiles || blocking::is_expensive(options) {
-            return Box::pin(budget::run_expensive(
-                self.trust(token),
-                token,
-                self.read_here(token, options, query, done),
-            ))
+            return Box::pin(
+                self.account(token).run_expensive(self.read_here(token, options, query, done)),
+            )
             .await;
         }
         if options.view.as_ref().is_some_and(|view| view.summary.is_some()) {
-            // All agents share the turns, so that a storm of reconnections leaves threads for writes.
+            // All agents share one throttle, so that a storm of reconnections leaves threads for writes.
             let read = self.read_here(token, options, query, done);
-            return Box::pin(budget::run_in_turns("views", read)).await;
+            return Box::pin(self.pool.admission().run_throttled("views", read)).await;
         }
         if matches!(query, Query::Mesh(MeshQuery::Chain { .. })) {
-            return Box::pin(budget::run_in_turns(
-                token,
-                self.read_here(token, options, query, done),
-            ))
+            return Box::pin(
+                self.pool
+                    .admission()
+                    .run_throttled(token, self.read_here(token, options, query, done)),
+            )
             .await;
         }
         self.read_here(token, options, query, done).await

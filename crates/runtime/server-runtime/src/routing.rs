@@ -24,6 +24,10 @@ use crate::metrics;
 use crate::server::{Attempt, Server};
 
 impl RequestHandler for Server {
+    fn admission(&self) -> budget::AdmissionController {
+        self.pool.admission().clone()
+    }
+
     fn respond_immediately(&self, request: &Request) -> Option<Result<Response, RequestError>> {
         self.respond_immediately(request)
     }
@@ -320,7 +324,7 @@ impl Server {
         let (limit, may_repeat) = (message::time_limit(request), message::is_read(request));
         let span = Span::part("rpc", Kind::Client);
         let payload =
-            span.run(async { message::with_trace(encode_for_leader(request, encoded)) }).await;
+            span.run(async { message::with_context(&encode_for_leader(request, encoded)) }).await;
         let reply = tokio::select! {
             biased;
             reply = self.pool.call(target, method as u8, payload, limit) => reply,

@@ -2,15 +2,20 @@
 
 use std::sync::Arc;
 
-use budget::Transit;
+use budget::limits::{DECODED_FREE_BYTES, REQUEST_OVERHEAD_BYTES};
+use budget::{Account, Class, Permit, Queue, RequestContext, Reservation, Source};
 use bytes::Bytes;
-use model::Token;
+use model::KvVerb;
+use model::agentless::{self, SharedChange};
 use rpc::calls::Reply;
 use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use server::request::{ErrorKind, RequestError};
+use server::acl::{AclQuery, AclWrite};
+use server::request::{
+    Action, Cluster, Consistency, ErrorKind, Query, Request, RequestError, Write,
+};
 use telemetry::traces::Span;
 
 use crate::server::{Server, busy};
@@ -20,6 +25,10 @@ use crate::server::{Server, busy};
 pub struct RpcHandler(pub Arc<Server>);
 
 impl rpc::calls::Handler for RpcHandler {
+    fn account(&self, head: &[u8], source: Source) -> Account {
+        self.0.account_of_call(head, source)
+    }
+
     fn has_server_at(&self, address: std::net::IpAddr) -> bool {
         self.0.directory().has_server_at(address)
     }
@@ -91,11 +100,46 @@ impl rpc::calls::Handler for RpcHandler {
     }
 }
 
-/// Returns the token whose memory a call uses.
-fn account(server: &Server, payload: &[u8]) -> Option<Token> {
-    message::leading_field::<Token>(payload, "token")
-        .and_then(|token| backend::authentication::account(&token))
-        .filter(|_| server.is_call_authenticated(payload))
+/// Returns whether a request keeps a lock or a check alive, or helps an administrator to end a flood.
+fn is_system(action: &Action) -> bool {
+    match action {
+        // Clients monitor their locks and semaphores with consistent reads.
+        Action::Read(options, Query::KvGet { .. } | Query::KvList { .. }) => {
+            options.consistency == Consistency::Consistent
+        }
+        Action::Read(options, Query::Acl(query)) => {
+            options.min_index == 0
+                && matches!(query, AclQuery::CallerPermissions | AclQuery::Token { .. })
+        }
+        Action::Read(..) => false,
+        Action::Write(Write::Kv(change)) => matches!(change.verb, KvVerb::Lock | KvVerb::Unlock),
+        Action::Write(Write::Acl(write)) => matches!(**write, AclWrite::DeleteToken { .. }),
+        Action::Write(write) => matches!(write, Write::SessionCreate(_) | Write::SessionDestroy(_)),
+        Action::Cluster(Cluster::Agentless(request)) => {
+            matches!(**request, agentless::Request::Change(_, SharedChange::Heartbeat { .. }))
+        }
+        Action::Cluster(request) => matches!(
+            request,
+            Cluster::RenewSession { .. } | Cluster::Leader | Cluster::Availability | Cluster::Peers
+        ),
+    }
+}
+
+fn classify(request: &Request, account: &Account) -> Class {
+    if RequestContext::current().is_background && matches!(request.action, Action::Read(..)) {
+        return Class::Background;
+    }
+    Class::of_request(account.flow(), is_system(&request.action), message::is_blocking(request))
+}
+
+/// Waits until a call may be decoded. The reservation covers it while it waits, and later its reply.
+async fn admit_decoding(
+    account: &Account,
+    bytes: usize,
+) -> Result<(Reservation, Permit), RequestError> {
+    let reserved = REQUEST_OVERHEAD_BYTES + bytes.min(DECODED_FREE_BYTES);
+    let memory = account.reserve(Class::Request, reserved).await.map_err(busy)?;
+    Ok((memory, account.enqueue(Queue::Decoding, bytes).await.map_err(busy)?))
 }
 
 /// Estimates the memory of a call. Returns an error if this server is too small for it.
@@ -110,43 +154,69 @@ async fn answer<T: DeserializeOwned, R: Serialize, F: Future<Output = Result<R, 
     payload: &[u8],
     execute: impl FnOnce(T) -> F,
 ) -> Result<Reply, RequestError> {
-    let (bytes, caller) = (decoded_bytes(payload)?, || account(server, payload));
-    let for_reply = Transit::get().admit_reply(bytes, caller).map_err(busy)?;
-    let memory = Transit::get().admit(bytes, caller).await.map_err(busy)?;
+    let account = server.account_of_call(payload, RequestContext::current().source);
+    let (memory, _permit) = admit_decoding(&account, decoded_bytes(payload)?).await?;
     let response = match message::decode_bounded(payload) {
         Ok(call) => execute(call).await,
         Err(error) => Err(unreadable(error)),
     };
-    Ok(Reply { payload: message::encode(&response), memory: for_reply.unwrap_or(memory) })
+    Ok(Reply { payload: message::encode(&response), memory })
 }
 
 /// Executes an encoded request when there is memory for it.
 async fn respond(server: &Server, method: Method, payload: &Bytes) -> Result<Reply, RequestError> {
-    let (bytes, caller) = (decoded_bytes(payload)?, || account(server, payload));
-    let for_reply = Transit::get().admit_reply(bytes, caller).map_err(busy)?;
-    let mut memory = Transit::get().admit(bytes, caller).await.map_err(busy)?;
+    let account = server.account_of_call(payload, RequestContext::current().source);
+    let bytes = decoded_bytes(payload)?;
+    // A small request is decoded first, because its class decides its admission.
+    let large = if bytes > DECODED_FREE_BYTES {
+        Some(Box::pin(admit_decoding(&account, bytes)).await?)
+    } else {
+        None
+    };
     let (request, trace) = match message::decode_request(payload) {
         Ok(decoded) => decoded,
         Err(error) => {
-            return Ok(Reply { memory: for_reply.unwrap_or(memory), ..failure(unreadable(error)) });
+            let memory =
+                account.try_reserve(Class::Response, REQUEST_OVERHEAD_BYTES).map_err(busy)?;
+            return Ok(Reply { memory, ..failure(unreadable(error)) });
         }
     };
-    if message::is_blocking(&request) {
-        memory = Transit::get().admit_blocking(bytes, caller).map_err(busy)?;
-    }
+    let (class, bytes) = (classify(&request, &account), bytes + REQUEST_OVERHEAD_BYTES);
+    let (memory, _permit) = match large {
+        // Others wait for the permit, so a blocking query must not keep it.
+        Some(admitted) if message::is_blocking(&request) => {
+            drop(admitted);
+            (account.try_reserve(class, bytes).map_err(busy)?, Permit::default())
+        }
+        Some(admitted) => admitted,
+        None => (account.reserve(class, bytes).await.map_err(busy)?, Permit::default()),
+    };
     // A traced payload ends with the caller's span, which must not reach the leader.
     let encoded = trace.is_none().then_some(payload);
     let (span, is_read) = (Span::of_call(trace, "rpc"), message::is_read(&request));
-    let response = match method {
-        Method::Relayed => span.run(Box::pin(server.call_relayed(request))).await,
-        Method::Forwarded => span.run(server.call_forwarded(request)).await,
-        Method::Across | Method::ToPrimary => {
-            span.run(server.call_across(request, method == Method::ToPrimary)).await
+    let response = {
+        let work = std::pin::pin!(async {
+            match method {
+                Method::Relayed => Box::pin(server.call_relayed(request)).await,
+                Method::Forwarded => server.call_forwarded(request).await,
+                Method::Across | Method::ToPrimary => {
+                    server.call_across(request, method == Method::ToPrimary).await
+                }
+                _ => server.call_encoded(request, encoded).await,
+            }
+        });
+        tokio::select! {
+            biased;
+            response = span.run(work) => response,
+            error = memory.shed() => Err(busy(error)),
         }
-        _ => span.run(server.call_encoded(request, encoded)).await,
     };
+    if class <= Class::Watch {
+        // A queued reply can no longer be shed.
+        memory.reassign(account.flow(), Class::Response);
+    }
     let payload = message::encode_response(is_read, &span.end_with(response));
-    Ok(Reply { payload, memory: for_reply.unwrap_or(memory) })
+    Ok(Reply { payload, memory })
 }
 
 fn unreadable(cause: impl std::fmt::Display) -> RequestError {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use backend::rate_limit::Rates;
 use backend::tokens::now;
 use backend::transfer::Transfers;
-use budget::{Exhausted, Transit};
+use budget::{Overloaded, SizeLimits};
 use model::{NodeName, Token};
 use parking_lot::Mutex;
 use raft::node::{ProposeError, RaftNode};
@@ -92,8 +92,8 @@ impl From<ProposeError> for Attempt {
 }
 
 /// Returns the error for a request that was not started for lack of memory.
-pub(super) fn busy(error: Exhausted) -> RequestError {
-    RequestError::new(ErrorKind::Busy, error.to_string())
+pub(super) fn busy(error: Overloaded) -> RequestError {
+    RequestError::new(ErrorKind::Busy, String::from(error))
 }
 
 /// Settings and configured parts of a server. It has no default, so that none can be forgotten.
@@ -163,9 +163,9 @@ impl Server {
     ) -> Self {
         Self {
             shared: Shared::new(config.datacenter.clone())
-                .with_result_bytes_max(Transit::get().responses.single_bytes_max()),
+                .with_result_bytes_max(SizeLimits::get().response_bytes_max),
             datacenter: config.datacenter,
-            datacenters: Arc::new(config.datacenters),
+            datacenters: Arc::new(config.datacenters.with_admission(pool.admission().clone())),
             replicator: config.replicator,
             lan: OnceLock::new(),
             raft,

@@ -89,9 +89,7 @@ impl Server {
                     let json = model::to_json(&all?);
                     json.map_err(|error| RequestError::failed(error.to_string()))
                 };
-                Reply::Runs(
-                    failed(budget::run_expensive(self.trust(token), token, list).await)?.into(),
-                )
+                Reply::Runs(failed(self.account(token).run_expensive(list).await)?.into())
             }
         };
         Ok(Response::Agentless(Box::new(reply)))

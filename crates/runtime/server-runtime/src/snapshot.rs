@@ -128,7 +128,7 @@ async fn restore(
 fn free_memory(raft: &raft::RaftNode) -> u64 {
     let held = own_number("status", "RssAnon:").map_or(0, |kilobytes| kilobytes << 10);
     let used = raft.reader().load().size().max(held);
-    let free = budget::Transit::get().restore_bytes_max.saturating_sub(used);
+    let free = budget::SizeLimits::get().restore_bytes_max.saturating_sub(used);
     // This limit also counts memory that is only reserved, such as stacks.
     match own_number("limits", "Max data size").zip(own_number("status", "VmData:")) {
         Some((max, kilobytes)) => {

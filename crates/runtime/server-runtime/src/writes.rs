@@ -1,8 +1,6 @@
 //! Writes on the leader: validates them, proposes their commands, and converts the outcomes.
 
-use std::sync::LazyLock;
-
-use budget::{Pool, Transit};
+use budget::Queue;
 use model::entry::Permission;
 use model::{EntryKind, KvVerb, Token, TxnOp, TxnRead};
 use raft::node::ProposeError;
@@ -15,10 +13,6 @@ use state::{Cost, Outcome, View};
 
 use crate::metrics;
 use crate::server::{Attempt, Server, busy};
-
-/// Places of the writes that follow a slow one, half of them for each token. The slow one can add
-/// the rows that they visit, so their own costs may be too low.
-static BEHIND_SLOW_WRITES: LazyLock<Pool> = LazyLock::new(|| Pool::of_slots(32));
 
 impl Server {
     /// Returns the commands for the coordinates received since the last call.
@@ -51,7 +45,7 @@ impl Server {
             .map_err(ProposeError::Failed)
     }
 
-    /// Proposes a command when there is memory for it and its result, and room for its `steps` in the
+    /// Proposes a command when there is memory for it and its result, and capacity for its `steps` in the
     /// queue. A canceled request does not withdraw its command, so a task keeps both.
     pub(super) async fn propose_counted(
         &self,
@@ -61,15 +55,16 @@ impl Server {
         steps: u64,
         depends_on_state: bool,
     ) -> Result<Outcome, ProposeError> {
-        let take = async |pool: &'static Pool, amount: u64| {
-            let amount = usize::try_from(amount).unwrap_or(usize::MAX);
-            let taken = pool.take(amount, || backend::authentication::account(token)).await;
+        let account = self.account(token);
+        let take = async |queue: Queue, amount: u64| {
+            let taken = account.enqueue(queue, usize::try_from(amount).unwrap_or(usize::MAX)).await;
             taken.map_err(|error| ProposeError::Failed(busy(error)))
         };
-        let is_behind = depends_on_state && Transit::get().queued_steps.is_in_use();
-        let place = take(&BEHIND_SLOW_WRITES, u64::from(is_behind)).await?;
-        let work = take(&Transit::get().queued_steps, steps).await?;
-        let memory = take(&Transit::get().proposed, result_bytes + command.len() as u64).await?;
+        let is_behind =
+            depends_on_state && account.controller().queue(Queue::SlowWrites).is_in_use();
+        let place = take(Queue::DependentWrites, u64::from(is_behind)).await?;
+        let work = take(Queue::SlowWrites, steps).await?;
+        let memory = take(Queue::Proposals, result_bytes + command.len() as u64).await?;
         if place.is_empty() && work.is_empty() && memory.is_empty() {
             return self.raft.propose(command.into()).await;
         }
@@ -131,11 +126,11 @@ impl Server {
             // Only the results of a transaction need it after the wait.
             Ok::<_, RequestError>((matches!(write, Write::Txn(_)).then_some(caller), prepared))
         };
-        // An unknown token is refused without waiting for a turn.
+        // An unknown token is refused without waiting for a permit.
         let is_slow = is_expensive(&self.raft.reader().load(), write);
         let prepared = if is_slow && self.caller(token).is_ok() {
             let work = async { prepare(&self.raft.reader().view()) };
-            Box::pin(budget::run_expensive(self.trust(token), token, work)).await
+            Box::pin(self.account(token).run_expensive(work)).await
         } else {
             prepare(&self.raft.reader().load())
         };

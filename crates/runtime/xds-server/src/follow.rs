@@ -7,15 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use backend::authentication::account;
 use backend::cache::{CachedBody, Key};
 use backend::retry;
-use budget::{Exhausted, Pool, Share, Transit, Trust, run_expensive};
+use budget::{Account, Class, Overloaded, Reservation, SizeLimits};
 use bytes::Bytes;
 use model::{EntryKind, IntentionSide, QueryExecution, Token};
 use parking_lot::{Mutex, MutexGuard};
 use server::request::{
-    Action, Body, Cluster, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource,
+    Action, Body, Cluster, ErrorKind, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource,
     ReadOptions, Request, RequestError, Response, Rows,
 };
 use tokio::sync::Notify;
@@ -55,20 +54,21 @@ impl FollowedInputs {
         &self,
         shared: &Arc<Shared>,
         source: &Source,
-        pool: &'static Pool,
-    ) -> Result<Arc<Input>, Exhausted> {
+        account: &Account,
+        class: Class,
+    ) -> Result<Arc<Input>, Overloaded> {
         let mut inputs = self.by_source.lock();
         if let Some(input) = inputs.get(source).and_then(Weak::upgrade) {
             return Ok(input);
         }
-        let memory = pool.try_take(source.key.bytes(), || account(&source.token))?;
+        let memory = account.try_reserve(class, source.key.bytes())?;
         let state = Arc::default();
         let query = InputQuery {
             shared: Arc::clone(shared),
             source: source.clone(),
             state: Arc::clone(&state),
             item: Item {
-                account: self.hasher.hash_one(account(&source.token)),
+                account: self.hasher.hash_one(&account.flow().principal),
                 destination: self.hasher.hash_one(source.key.destination().ok_or(&source.key)),
                 bytes: 0,
                 number: self.started.fetch_add(1, Ordering::Relaxed),
@@ -77,7 +77,7 @@ impl FollowedInputs {
         let input = Arc::new(Input {
             key: Arc::new(source.key.clone()),
             state,
-            _query: AbortOnDropHandle::new(tokio::spawn(query.run())),
+            _query: AbortOnDropHandle::new(tokio::spawn(query.run(account.clone()))),
             _memory: memory,
         });
         // Each proxy in the catalog has an input, so a scan for each would take quadratic time.
@@ -116,7 +116,7 @@ struct Input {
     key: Arc<InputKey>,
     state: Arc<Mutex<InputState>>,
     _query: AbortOnDropHandle<()>,
-    _memory: Share<'static>,
+    _memory: Reservation,
 }
 
 #[derive(Default)]
@@ -169,58 +169,59 @@ pub(crate) struct Followers {
     shared: Arc<Shared>,
     service: Arc<str>,
     token: Token,
+    account: Account,
     /// Inputs with the version that the stream has seen.
     inputs: BTreeMap<Arc<InputKey>, (Arc<Input>, u64)>,
     changed: Arc<Notify>,
-    /// Memory for the basic inputs, and for the further ones.
-    memory: [Share<'static>; 2],
+    /// Memory for the basic inputs.
+    basic_memory: Reservation,
+    /// Memory for the further inputs.
+    further_memory: Reservation,
 }
 
 impl Followers {
-    pub(crate) fn new(shared: Arc<Shared>, service: &str, token: Token) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, service: &str, token: Token, account: Account) -> Self {
         Self {
             shared,
             service: service.into(),
             token,
             inputs: BTreeMap::new(),
             changed: Arc::default(),
-            memory: Default::default(),
+            basic_memory: account.open(Class::Stream),
+            further_memory: account.open(Class::Optional),
+            account,
         }
     }
 
     /// Follows exactly the basic inputs, and the further ones while there is memory. `other_bytes` is
     /// the memory of the stream for inputs that it does not follow.
-    pub(crate) fn follow(&mut self, wanted: Wanted, other_bytes: usize) -> Result<(), Exhausted> {
-        let (Wanted { basic, mut further }, transit) = (wanted, Transit::get());
-        let take = |pool: &'static Pool, bytes| pool.try_take(bytes, || account(&self.token));
-        self.memory = Default::default();
-        self.memory[0] = take(&transit.waiting, basic.len() * FOLLOWER_BYTES + other_bytes)?;
-        // A part is better than none.
-        loop {
-            if let Ok(memory) = take(&transit.further_queries, further.len() * FOLLOWER_BYTES) {
-                self.memory[1] = memory;
-                break;
-            }
-            further.truncate(further.len() / 2);
+    pub(crate) fn follow(&mut self, wanted: Wanted, other_bytes: usize) -> Result<(), Overloaded> {
+        let Wanted { basic, mut further } = wanted;
+        self.basic_memory.resize(basic.len() * FOLLOWER_BYTES + other_bytes)?;
+        // A part is better than none. The current inputs come first, so that overload takes none away.
+        further.sort_by_cached_key(|key| !self.has(key));
+        let covered = self.further_memory.bytes() / FOLLOWER_BYTES;
+        while self.further_memory.resize(further.len() * FOLLOWER_BYTES).is_err() {
+            further.truncate(covered.max(further.len() / 2));
         }
         let others = BTreeSet::from_iter(&further);
         self.inputs.retain(|key, _| basic.contains(key) || others.contains(&**key));
-        basic.into_iter().try_for_each(|key| self.add(key, &transit.waiting))?;
+        basic.into_iter().try_for_each(|key| self.add(key, Class::Stream))?;
         for key in further {
             // Later ones may be shared with another stream, and need no memory.
-            let _ = self.add(key, &transit.further_queries);
+            let _ = self.add(key, Class::Optional);
         }
         Ok(())
     }
 
-    fn add(&mut self, key: InputKey, pool: &'static Pool) -> Result<(), Exhausted> {
+    fn add(&mut self, key: InputKey, class: Class) -> Result<(), Overloaded> {
         if self.has(&key) {
             return Ok(());
         }
         let service =
             if key.depends_on_proxy() { Arc::clone(&self.service) } else { Arc::default() };
         let source = Source { service, token: self.token.clone(), key };
-        let input = self.shared.inputs.get(&self.shared, &source, pool)?;
+        let input = self.shared.inputs.get(&self.shared, &source, &self.account, class)?;
         input.state().notify(&self.changed);
         // Another stream may have read it already.
         self.changed.notify_one();
@@ -291,12 +292,12 @@ impl Drop for InputQuery {
 
 impl InputQuery {
     /// Stores each new document. Never ends.
-    async fn run(mut self) {
-        let (mut last, mut failures, token) = (Last::default(), 0, self.source.token.clone());
+    async fn run(mut self, account: Account) {
+        let (mut last, mut failures) = (Last::default(), 0);
         loop {
             // Many large results would otherwise occupy all threads that serve requests.
             let read = if last.is_large {
-                Box::pin(run_expensive(Trust::Authenticated, &token, self.refresh(&mut last))).await
+                Box::pin(account.run_expensive(self.refresh(&mut last))).await
             } else {
                 self.refresh(&mut last).await
             };
@@ -310,7 +311,10 @@ impl InputQuery {
                         let Source { service, key, .. } = &self.source;
                         tracing::warn!(target: "agent::xds", %service, input = ?key, %error, "cannot read a part of a proxy's configuration, will retry");
                     }
-                    if retry::is_refusal(&error) || !self.source.key.is_essential() {
+                    // During an overload, a proxy that has reconnected must keep its configuration.
+                    let is_overload = error.kind == ErrorKind::Busy && !self.has_remote_instances();
+                    if retry::is_refusal(&error) || !(self.source.key.is_essential() || is_overload)
+                    {
                         last.is_old = self.has_remote_instances();
                         let streams = self.state.lock().fail(last.is_old);
                         self.shared.inputs.wake(&streams).await;
@@ -362,7 +366,7 @@ impl InputQuery {
         self.item.bytes = bytes;
         let mut displaced = Vec::new();
         if bytes > DOCUMENT_FREE_BYTES {
-            let bytes_max = Transit::get().proxy_inputs_bytes_max;
+            let bytes_max = SizeLimits::get().proxy_inputs_bytes_max;
             displaced = ledger.insert(self.item, Arc::clone(&self.state), bytes_max);
         }
         let mut streams = Vec::new();

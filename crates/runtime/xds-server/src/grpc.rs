@@ -3,14 +3,12 @@
 //! The messages are framed here, because the buffers of `tonic` cannot count toward a budget.
 //! See <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
 
-use backend::authentication::account;
-use budget::{Exhausted, Share, Transit};
+use budget::{Account, Class, Overloaded, Reservation};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::SendStream;
 use h2::server::SendResponse;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Response};
-use model::Token;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use tonic::metadata::GRPC_CONTENT_TYPE;
@@ -24,8 +22,8 @@ use crate::inbox::Inbox;
 const PREFIX_BYTES: usize = 5;
 
 /// Returns the status of a call that exceeds a budget.
-pub(crate) fn exhausted(error: Exhausted) -> Status {
-    Status::resource_exhausted(error.to_string())
+pub(crate) fn exhausted(error: Overloaded) -> Status {
+    Status::resource_exhausted(error)
 }
 
 /// Refuses a call before it has begun.
@@ -47,9 +45,9 @@ pub(crate) struct Responses(SendStream<Bytes>);
 impl Responses {
     /// Sends a message. It waits in memory until the client reads it, and counts for the token until
     /// then.
-    pub(crate) fn send(&mut self, message: &impl Message, token: &Token) -> Result<(), Status> {
+    pub(crate) fn send(&mut self, message: &impl Message, account: &Account) -> Result<(), Status> {
         let bytes = encode(message);
-        let memory = Transit::get().waiting.try_take(bytes.len(), || account(token));
+        let memory = account.try_reserve(Class::Response, bytes.len());
         let bytes = memory.map_err(exhausted)?.attach(bytes);
         self.0.send_data(bytes, false).map_err(|it| Status::new(Code::Unavailable, it.to_string()))
     }
@@ -68,14 +66,13 @@ impl Responses {
 pub(crate) struct Requests {
     inbox: Inbox,
     buffer: BytesMut,
-    token: Token,
     /// Memory for an incomplete request.
-    memory: Share<'static>,
+    memory: Reservation,
 }
 
 impl Requests {
-    pub(crate) fn new(inbox: Inbox, token: Token) -> Self {
-        Self { inbox, buffer: BytesMut::new(), token, memory: Share::default() }
+    pub(crate) fn new(inbox: Inbox, account: &Account) -> Self {
+        Self { inbox, buffer: BytesMut::new(), memory: account.open(Class::Request) }
     }
 
     /// Returns the next message; `None` after the last one. Nothing is lost if the future is
@@ -90,11 +87,7 @@ impl Requests {
                 }
                 return decode(message).map(Some);
             }
-            self.memory = Share::default();
-            self.memory = Transit::get()
-                .received
-                .try_take(self.buffer.capacity(), || account(&self.token))
-                .map_err(exhausted)?;
+            self.memory.resize(self.buffer.capacity()).map_err(exhausted)?;
             let Some(data) = self.inbox.take().await? else { return Ok(None) };
             self.buffer.extend_from_slice(&data);
         }

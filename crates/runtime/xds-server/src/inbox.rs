@@ -4,9 +4,8 @@
 
 use std::sync::Arc;
 
-use budget::{Share, Transit};
+use budget::{Account, Class, Reservation};
 use h2::{FlowControl, RecvStream};
-use model::Token;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
@@ -31,15 +30,15 @@ struct Queue {
 #[derive(Default)]
 struct Unread {
     bytes: Vec<u8>,
-    memory: Share<'static>,
+    memory: Reservation,
     end: Option<Result<(), Status>>,
 }
 
 impl Inbox {
-    /// Starts to receive. `account` returns the token for which the data counts.
+    /// Starts to receive. `account` returns the caller for which the data counts.
     pub(crate) fn open(
         mut stream: RecvStream,
-        account: impl Fn() -> Option<Token> + Send + 'static,
+        account: impl Fn() -> Account + Send + 'static,
     ) -> Self {
         let (queue, window) = (Arc::new(Queue::default()), stream.flow_control().clone());
         let filled = Arc::clone(&queue);
@@ -63,7 +62,7 @@ impl Inbox {
         loop {
             let (bytes, end) = {
                 let mut unread = self.queue.unread.lock();
-                unread.memory = Share::default();
+                unread.memory = Reservation::default();
                 (std::mem::take(&mut unread.bytes), unread.end.clone())
             };
             if !bytes.is_empty() {
@@ -81,13 +80,15 @@ impl Inbox {
 
 impl Queue {
     /// Appends data. Without memory for it, all unread data is dropped.
-    fn push(&self, data: &[u8], account: impl FnOnce() -> Option<Token>) -> Result<(), Status> {
+    fn push(&self, data: &[u8], account: impl FnOnce() -> Account) -> Result<(), Status> {
         let mut unread = self.unread.lock();
         let mut bytes = std::mem::take(&mut unread.bytes);
         bytes.extend_from_slice(data);
         let counted = bytes.capacity().saturating_sub(UNREAD_FREE_BYTES);
-        unread.memory = Share::default();
-        unread.memory = Transit::get().running.try_take(counted, account).map_err(exhausted)?;
+        unread.memory = Reservation::default();
+        if counted > 0 {
+            unread.memory = account().try_reserve(Class::Request, counted).map_err(exhausted)?;
+        }
         unread.bytes = bytes;
         self.changed.notify_one();
         Ok(())
@@ -110,14 +111,16 @@ mod tests {
         let mut server = h2::server::handshake(far).await.unwrap();
         let (request, _respond) = server.accept().await.unwrap().unwrap();
         tokio::spawn(async move { server.accept().await.is_some() });
-        let mut inbox = Inbox::open(request.into_body(), || None);
+        let mut inbox = Inbox::open(request.into_body(), || {
+            budget::AdmissionController::default().account(budget::Flow::default())
+        });
         for number in 1..=50 {
             body.send_data(Bytes::from(vec![7_u8; 300]), number == 50).unwrap();
         }
         while inbox.queue.unread.lock().end.is_none() {
             inbox.queue.changed.notified().await;
         }
-        assert!(!inbox.queue.unread.lock().memory.is_empty());
+        assert!(inbox.queue.unread.lock().memory.bytes() > 0);
         assert_eq!(inbox.take().await.unwrap(), Some(vec![7_u8; 15_000]));
         assert_eq!(inbox.take().await.unwrap(), None);
     }

@@ -7,9 +7,8 @@ use std::os::unix::net::UnixListener as StdUnixListener;
 use std::sync::Arc;
 
 use acl::{Level, Resource};
-use backend::authentication::account;
 use backend::listen::{Callers, SocketFile};
-use budget::{Newcomer, Newcomers, Share, Transit};
+use budget::{Class, Flow, PendingConnection, PendingConnections, Reservation, SizeLimits, Source};
 use bytes::Bytes;
 use h2::server::SendResponse;
 use http::{HeaderMap, Request};
@@ -56,7 +55,7 @@ pub struct Listeners<S> {
 /// State that all connections share.
 struct Port {
     shared: Arc<Shared>,
-    newcomers: Arc<Newcomers>,
+    pending_connections: Arc<PendingConnections>,
     connections: Semaphore,
     streams: Semaphore,
     stop: CancellationToken,
@@ -78,7 +77,7 @@ where
     let (connections, streams) = (Semaphore::new(CONNECTIONS_MAX), Semaphore::new(STREAMS_MAX));
     let port = Arc::new(Port {
         shared,
-        newcomers: Newcomers::new(Transit::get().grpc_newcomers),
+        pending_connections: PendingConnections::new(SizeLimits::get().grpc_pending),
         connections,
         streams,
         stop,
@@ -93,8 +92,8 @@ where
     }
     while let Some(Some((stream, address))) = port.stop.run_until_cancelled(accepted.recv()).await {
         spawn_connection(
-            guarded(stream, address),
-            port.newcomers.admit(address),
+            guarded(&port, stream, address),
+            port.pending_connections.admit(address),
             Arc::clone(&port),
         );
     }
@@ -107,7 +106,11 @@ async fn accept_unix(socket: UnixListener, port: Arc<Port>) {
     let next = || Callers::Clients.accept("gRPC", || socket.accept());
     let client = IpAddr::V4(Ipv4Addr::LOCALHOST);
     while let Some((stream, _)) = port.stop.run_until_cancelled(next()).await {
-        spawn_connection(guarded(stream, client), port.newcomers.admit(client), Arc::clone(&port));
+        spawn_connection(
+            guarded(&port, stream, client),
+            port.pending_connections.admit(client),
+            Arc::clone(&port),
+        );
     }
 }
 
@@ -116,20 +119,20 @@ async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>
     while let Some((stream, peer)) = port.stop.run_until_cancelled(next()).await {
         // Options of a socket that is closed already do not matter.
         let _ = rpc::connection::tune(&stream);
-        let (newcomer, port) = (port.newcomers.admit(peer.ip()), Arc::clone(&port));
+        let (pending, port) = (port.pending_connections.admit(peer.ip()), Arc::clone(&port));
         let Some(tls) = tls.clone() else {
-            spawn_connection(guarded(stream, peer.ip()), newcomer, port);
+            spawn_connection(guarded(&port, stream, peer.ip()), pending, port);
             continue;
         };
         // The handshake has a separate task, so that its memory is released afterwards.
         tokio::spawn(async move {
             let handshake = tokio::select! {
                 handshake = tls.accept_grpc(stream) => handshake,
-                () = newcomer.dismissed() => return,
+                () = pending.dismissed() => return,
                 () = port.stop.cancelled() => return,
             };
             match handshake {
-                Ok(stream) => spawn_connection(guarded(stream, peer.ip()), newcomer, port),
+                Ok(stream) => spawn_connection(guarded(&port, stream, peer.ip()), pending, port),
                 Err(cause) => {
                     tracing::info!(target: "agent::xds", %peer, %cause, "the TLS handshake of a proxy failed");
                 }
@@ -145,10 +148,15 @@ trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for S {}
 
 /// Limits the memory that the heads of a connection can keep.
-fn guarded(stream: impl Transport + 'static, client: IpAddr) -> Box<dyn Transport> {
+fn guarded(port: &Port, stream: impl Transport + 'static, client: IpAddr) -> Box<dyn Transport> {
     let guard = http2_guard::Guard {
         head_bytes_max: HEADER_BYTES_MAX as usize,
-        memory: Transit::get().heads.open(Some(client)),
+        memory: port
+            .shared
+            .backend
+            .admission()
+            .account(Flow::unverified(Some(client)))
+            .open(Class::Request),
         is_escaped: |_| false,
         // The inbox of its stream takes each frame at once.
         admit_data: Box::new(|| true),
@@ -157,45 +165,49 @@ fn guarded(stream: impl Transport + 'static, client: IpAddr) -> Box<dyn Transpor
 }
 
 /// Serves a connection in a new task, until it ends or the agent stops.
-fn spawn_connection(stream: Box<dyn Transport>, newcomer: Newcomer, port: Arc<Port>) {
+fn spawn_connection(stream: Box<dyn Transport>, pending: PendingConnection, port: Arc<Port>) {
     tokio::spawn(async move {
         let Ok(_permit) = port.connections.try_acquire() else { return };
-        let newcomer = Arc::new(newcomer);
+        let pending = Arc::new(pending);
         // `run_until_cancelled` would store the large future twice.
         tokio::select! {
-            () = serve_connection(stream, &newcomer, &port) => {}
-            () = newcomer.dismissed() => {}
+            () = serve_connection(stream, &pending, &port) => {}
+            () = pending.dismissed() => {}
             () = port.stop.cancelled() => {}
         }
     });
 }
 
 /// Serves the streams of a connection until it ends.
-async fn serve_connection(stream: Box<dyn Transport>, newcomer: &Arc<Newcomer>, port: &Arc<Port>) {
+async fn serve_connection(
+    stream: Box<dyn Transport>,
+    pending: &Arc<PendingConnection>,
+    port: &Arc<Port>,
+) {
     let mut builder = h2::server::Builder::new();
     builder
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
         .max_header_list_size(HEADER_BYTES_MAX);
     // Anything but HTTP/2 ends here.
     let Ok(mut connection) = builder.handshake(stream).await else { return };
-    let (mut streams, mut started) = (JoinSet::<Option<Share<'static>>>::new(), 0);
-    // The share of an ended stream stays, for the buffers of the connection.
-    let mut memory: Option<Share<'static>> = None;
+    let (mut streams, mut started) = (JoinSet::<Option<Reservation>>::new(), 0);
+    // The memory of an ended stream stays, for the buffers of the connection.
+    let mut memory: Option<Reservation> = None;
     loop {
         tokio::select! {
             accepted = connection.accept() => {
                 let Some(Ok((request, respond))) = accepted else { return };
                 started += 1;
-                if started > UNAUTHENTICATED_STREAMS_MAX && !newcomer.is_authenticated() {
+                if started > UNAUTHENTICATED_STREAMS_MAX && !pending.is_authenticated() {
                     return;
                 }
-                streams.spawn(serve_stream(request, respond, Arc::clone(newcomer), Arc::clone(port)));
+                streams.spawn(serve_stream(request, respond, Arc::clone(pending), Arc::clone(port)));
             }
             // A refused proxy retries on the same connection, and ended tasks hold their memory
             // until they are joined.
             Some(ended) = streams.join_next() => {
-                if let Ok(Some(share)) = ended {
-                    memory.replace(share);
+                if let Ok(Some(reservation)) = ended {
+                    memory.replace(reservation);
                 }
             }
             () = sleep(IDLE_TIMEOUT), if streams.is_empty() => return,
@@ -224,26 +236,29 @@ async fn authenticate(shared: &Shared, path: &str, token: Token) -> Result<Token
 fn serve_stream(
     request: Request<h2::RecvStream>,
     respond: SendResponse<Bytes>,
-    newcomer: Arc<Newcomer>,
+    pending: Arc<PendingConnection>,
     port: Arc<Port>,
-) -> impl Future<Output = Option<Share<'static>>> {
+) -> impl Future<Output = Option<Reservation>> {
     let (head, body) = request.into_parts();
     let shared = Arc::clone(&port.shared);
     let token =
         token(&head.headers).unwrap_or_else(|| shared.acl_resolver.tokens().default_token());
+    let source = Source::direct(Some(pending.address()));
     let inbox = {
         let (shared, token) = (Arc::clone(&shared), token.clone());
-        Inbox::open(body, move || shared.acl_resolver.account(&token))
+        Inbox::open(body, move || shared.acl_resolver.account(&token, source))
     };
     // Boxed, so that the stream does not keep the headers.
     let authenticated =
         Box::pin(async move { authenticate(&shared, head.uri.path(), token).await });
     async move {
         let admitted = authenticated.await.and_then(|token| {
-            let memory = Transit::get().waiting.try_take(STREAM_BYTES, || account(&token));
-            Ok((token, memory.map_err(grpc::exhausted)?))
+            let account = port.shared.acl_resolver.account(&token, source);
+            let memory =
+                account.try_reserve(Class::Stream, STREAM_BYTES).map_err(grpc::exhausted)?;
+            Ok((token, account, memory))
         });
-        let (token, memory) = match admitted {
+        let (token, account, memory) = match admitted {
             Ok(admitted) => admitted,
             Err(status) => {
                 tracing::info!(target: "agent::xds", cause = status.message(), "refused the stream of a proxy");
@@ -251,15 +266,15 @@ fn serve_stream(
                 return None;
             }
         };
-        newcomer.authenticate();
+        pending.authenticate();
         let Ok(_permit) = port.streams.try_acquire() else {
             let text = format!("this agent already serves {STREAMS_MAX} proxies");
             grpc::refuse(respond, Status::new(Code::ResourceExhausted, text));
             return Some(memory);
         };
         if let Some(responses) = grpc::accept(respond) {
-            stream::serve(&port.shared, token.clone(), Requests::new(inbox, token), responses)
-                .await;
+            let requests = Requests::new(inbox, &account);
+            stream::serve(&port.shared, token, account, requests, responses).await;
         }
         Some(memory)
     }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use budget::Exhausted;
+use budget::Account;
 use model::{CheckServiceNode, NodeService, Token};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -38,6 +38,7 @@ impl Registration {
     pub(crate) async fn new(
         shared: &Arc<Shared>,
         token: &Token,
+        account: &Account,
         proxy: &Node,
     ) -> Result<Self, Status> {
         let source = match proxy.metadata.as_ref().and_then(|metadata| metadata.text(NODE_NAME)) {
@@ -48,8 +49,12 @@ impl Registration {
             }
             Some(node) => {
                 shared.authorize(token, &proxy.cluster).await?;
-                let mut followers =
-                    Followers::new(Arc::clone(shared), &proxy.cluster, token.clone());
+                let mut followers = Followers::new(
+                    Arc::clone(shared),
+                    &proxy.cluster,
+                    token.clone(),
+                    account.clone(),
+                );
                 let filter = format!("Node.Node == {node:?} and Service.ID == {:?}", proxy.id);
                 let basic = [InputKey::Registration { filter }].into();
                 followers.follow(Wanted { basic, further: Vec::new() }, 0).map_err(exhausted)?;
@@ -94,7 +99,9 @@ impl Registration {
                         let service = read(&document).ok_or_else(|| self.missing())?;
                         return self.shared.proxy(service, Vec::new());
                     }
-                    Some((_, Value::TooLarge)) => return Err(exhausted(Exhausted)),
+                    Some((_, Value::TooLarge)) => {
+                        return Err(exhausted(self.shared.backend.admission().memory_error()));
+                    }
                     Some((_, Value::Old(_) | Value::Unreadable)) | None => {}
                 }
             },

@@ -7,16 +7,14 @@ use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use backend::authentication::account;
-use budget::{Exhausted, Share, Transit, Trust, run_expensive, take_turn};
+use budget::{Account, Class, Overloaded, Queue, Reservation, SizeLimits};
 use model::Token;
-use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::{Code, Status};
 use xds::discovery::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
 use xds::limits::{
     AUTHORIZE_INTERVAL, HANDSHAKE_TIMEOUT, NAME_BYTES_MAX, REPORTS_MAX, REQUESTS_TIME_MAX,
-    RESEND_INTERVAL, TURN_LANES,
+    RESEND_INTERVAL,
 };
 use xds::{
     InputKey, Inputs, Kind, Limit, Proxy, Resource, Session, Snapshot, TooLarge, Value, Wanted,
@@ -29,21 +27,20 @@ use crate::grpc::{Requests, Responses, exhausted};
 use crate::registration::{NODE_NAME, Registration};
 use crate::status::{Connected, View, configuration};
 
-/// Held while a large configuration is computed. Only one is at a time, because of its memory.
-static TURN: Mutex<()> = Mutex::const_new(());
-/// Places in the queue for it, by the hashes of tokens, so that they take turns.
-static LANES: [Mutex<()>; TURN_LANES] = [const { Mutex::const_new(()) }; TURN_LANES];
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// Serves a stream until the proxy or an error ends it.
 pub(crate) async fn serve(
     shared: &Arc<Shared>,
     token: Token,
+    account: Account,
     requests: Requests,
     mut responses: Responses,
 ) {
-    let ended =
-        run(shared, token, requests, &mut responses).await.err().unwrap_or_else(|| Status::ok(""));
+    let ended = run(shared, token, account, requests, &mut responses)
+        .await
+        .err()
+        .unwrap_or_else(|| Status::ok(""));
     if ended.code() != Code::Ok {
         tracing::info!(target: "agent::xds", cause = ended.message(), "ended the stream of a proxy");
     }
@@ -54,12 +51,13 @@ pub(crate) async fn serve(
 struct Stream {
     shared: Arc<Shared>,
     token: Token,
+    account: Account,
     proxy: Proxy,
     inputs: Inputs,
-    session: ChargedSession,
+    session: CountedSession,
     followers: Followers,
     /// Memory for the registration.
-    memory: Share<'static>,
+    memory: Reservation,
     /// The inputs that it needs may have changed.
     must_follow: bool,
     /// All of them have a value.
@@ -134,6 +132,7 @@ impl Log {
 async fn run(
     shared: &Arc<Shared>,
     token: Token,
+    account: Account,
     mut requests: Requests,
     responses: &mut Responses,
 ) -> Result<(), Status> {
@@ -143,11 +142,12 @@ async fn run(
     })?;
     let Some(mut first) = first? else { return Ok(()) };
     let node = essentials(first.node.take())?;
-    let mut session = ChargedSession::default();
-    session.handle(first, &token, &node.id)?;
-    let mut registration = Registration::new(shared, &token, &node).await?;
+    let mut session =
+        CountedSession { state: Session::default(), memory: account.open(Class::Stream) };
+    session.handle(first, &node.id)?;
+    let mut registration = Registration::new(shared, &token, &account, &node).await?;
     let proxy = registration.first().await?;
-    let mut stream = Stream::new(Arc::clone(shared), token, proxy, session)?;
+    let mut stream = Stream::new(Arc::clone(shared), token, account, proxy, session)?;
     stream.authorize().await?;
     let (connected, mut views) =
         Connected::new(&shared.proxies, &node.id, &stream.proxy.identity(), version(&node));
@@ -163,7 +163,7 @@ async fn run(
         tokio::select! {
             request = requests.next() => {
                 let Some(request) = request? else { return Ok(()) };
-                stream.session.handle(request, &stream.token, &node.id)?;
+                stream.session.handle(request, &node.id)?;
                 stream.answer(responses).await?;
                 connected.set_rejections(&stream.session.state);
                 // A thousand further requests may be ready.
@@ -202,24 +202,17 @@ fn essentials(node: Option<Node>) -> Result<Node, Status> {
 }
 
 /// A session with the memory for it.
-#[derive(Default)]
-struct ChargedSession {
+struct CountedSession {
     state: Session,
-    /// Shares of the budget, and their total size in bytes.
-    memory: (Vec<Share<'static>>, usize),
+    memory: Reservation,
 }
 
-impl ChargedSession {
-    fn handle(
-        &mut self,
-        request: DeltaDiscoveryRequest,
-        token: &Token,
-        proxy: &str,
-    ) -> Result<(), Status> {
+impl CountedSession {
+    fn handle(&mut self, request: DeltaDiscoveryRequest, proxy: &str) -> Result<(), Status> {
         let rejections = self.state.handle(request);
         let rejections =
             rejections.map_err(|error| Status::new(Code::ResourceExhausted, error.to_string()))?;
-        self.charge(token)?;
+        self.reserve()?;
         for (kind, name, rejection) in rejections {
             let (kind, reason) = (kind.name(), &rejection.reason);
             tracing::error!(target: "agent::xds", %proxy, kind, name, reason, "a proxy rejected a part of its configuration");
@@ -227,28 +220,16 @@ impl ChargedSession {
         Ok(())
     }
 
-    /// Takes the memory by which the session has grown.
-    fn charge(&mut self, token: &Token) -> Result<(), Status> {
-        let (shares, charged) = &mut self.memory;
-        if self.state.bytes() > *charged {
-            // Each share adds a quarter, so that there are few.
-            let added = (self.state.bytes() - *charged).max(*charged / 4);
-            shares.push(
-                Transit::get().waiting.try_take(added, || account(token)).map_err(exhausted)?,
-            );
-            *charged += added;
-        }
-        Ok(())
+    /// Adjusts the reservation to the size of the session.
+    fn reserve(&self) -> Result<(), Status> {
+        self.memory.resize(self.state.bytes()).map_err(exhausted)
     }
 }
 
-/// Takes the memory for the registration of a proxy, of which a stream may have its own copy.
-fn registration_memory(proxy: &Proxy, token: &Token) -> Result<Share<'static>, Status> {
+/// Returns the memory for the registration of a proxy, of which a stream may have its own copy.
+fn registration_bytes(proxy: &Proxy) -> usize {
     let weight = server::cost::weight(&(&*proxy.service, &proxy.exposed_checks));
-    Transit::get()
-        .waiting
-        .try_take(usize::try_from(weight).unwrap_or(usize::MAX), || account(token))
-        .map_err(exhausted)
+    usize::try_from(weight).unwrap_or(usize::MAX)
 }
 
 /// Returns the version of Envoy that a proxy reports; empty if it does not.
@@ -263,12 +244,17 @@ impl Stream {
     fn new(
         shared: Arc<Shared>,
         token: Token,
+        account: Account,
         proxy: Proxy,
-        session: ChargedSession,
+        session: CountedSession,
     ) -> Result<Self, Status> {
-        let followers = Followers::new(Arc::clone(&shared), &proxy.identity(), token.clone());
+        let followers =
+            Followers::new(Arc::clone(&shared), &proxy.identity(), token.clone(), account.clone());
         Ok(Self {
-            memory: registration_memory(&proxy, &token)?,
+            memory: account
+                .try_reserve(Class::Stream, registration_bytes(&proxy))
+                .map_err(exhausted)?,
+            account,
             shared,
             token,
             proxy,
@@ -310,8 +296,7 @@ impl Stream {
         if proxy.identity() != self.proxy.identity() {
             return Err(Status::new(Code::Unavailable, "the proxy now represents another service"));
         }
-        self.memory = Share::default();
-        self.memory = registration_memory(&proxy, &self.token)?;
+        self.memory.resize(registration_bytes(&proxy)).map_err(exhausted)?;
         self.proxy = proxy;
         self.session.state.outdate(&Kind::ALL);
         self.must_follow = true;
@@ -319,20 +304,21 @@ impl Stream {
     }
 
     /// Follows the current inputs, and sends the responses that are due. Small configurations are
-    /// computed in a turn of the token, and large ones one at a time. Returns the time of the former.
+    /// throttled by token, and large ones computed one at a time. Returns the time of the former.
     async fn update(&mut self, to: &mut Responses) -> Result<Duration, Status> {
         let is_due = self.must_follow || (self.is_complete && self.session.state.is_outdated());
         if !is_due {
             return Ok(Duration::ZERO);
         }
-        let turn = take_turn(self.token.clone());
-        let turn = Box::pin(self.wait_for(turn)).await;
+        let admission = self.account.controller().clone();
+        let permit = admission.throttle(self.token.clone());
+        let permit = Box::pin(self.wait_for(permit)).await;
         let started = Instant::now();
-        let is_done = self.advance(Limit::Quick(Transit::get().proxy_bytes_max), to)?;
+        let is_done = self.advance(Limit::Quick(SizeLimits::get().proxy_bytes_max), to)?;
         let time = started.elapsed();
-        drop(turn);
+        drop(permit);
         if !is_done {
-            self.update_in_turn(to).await?;
+            self.update_large(to).await?;
         }
         Ok(time)
     }
@@ -341,7 +327,7 @@ impl Stream {
     /// ones count as a large one.
     async fn answer(&mut self, to: &mut Responses) -> Result<(), Status> {
         if self.requests_time > REQUESTS_TIME_MAX && self.session.state.is_outdated() {
-            return self.update_in_turn(to).await;
+            return self.update_large(to).await;
         }
         let time = self.update(to).await?;
         self.requests_time += time;
@@ -349,26 +335,27 @@ impl Stream {
     }
 
     /// Like [`Self::update`], for a large configuration.
-    async fn update_in_turn(&mut self, to: &mut Responses) -> Result<(), Status> {
-        let bytes_max = Transit::get().proxy_bytes_max;
-        Box::pin(self.in_turn(|stream| stream.advance(Limit::Full(bytes_max), to))).await.map(drop)
+    async fn update_large(&mut self, to: &mut Responses) -> Result<(), Status> {
+        let bytes_max = SizeLimits::get().proxy_bytes_max;
+        Box::pin(self.compute_large(|stream| stream.advance(Limit::Full(bytes_max), to)))
+            .await
+            .map(drop)
     }
 
     /// Waits until the stream may compute a large configuration, and does that on its own thread.
-    async fn in_turn<T>(&mut self, compute: impl FnOnce(&mut Self) -> T) -> T {
-        let token = self.token.clone();
-        let lane = &LANES[HASHER.hash_one(&token) as usize % TURN_LANES];
-        let _turn = self.wait_for(async { (lane.lock().await, TURN.lock().await) }).await;
-        run_expensive(Trust::Authenticated, &token, async { compute(self) }).await
+    async fn compute_large<T>(&mut self, compute: impl FnOnce(&mut Self) -> T) -> T {
+        let account = self.account.clone();
+        let _permit = self.wait_for(account.acquire(Queue::ProxyConfig, 1)).await;
+        account.run_expensive(async { compute(self) }).await
     }
 
-    /// Waits for a turn, and takes the changes of inputs until then.
-    async fn wait_for<F: Future>(&mut self, turn: F) -> F::Output {
-        let mut turn = pin!(turn);
+    /// Waits for a permit, and takes the changes of inputs until then.
+    async fn wait_for<F: Future>(&mut self, permit: F) -> F::Output {
+        let mut permit = pin!(permit);
         // Otherwise it would keep documents that no longer count toward any budget.
         loop {
             tokio::select! {
-                turn = &mut turn => break turn,
+                permit = &mut permit => break permit,
                 changes = self.followers.changes() => self.take_changes(changes),
             }
         }
@@ -387,19 +374,19 @@ impl Stream {
             return Ok(true);
         }
         let (responses, is_done) = self.responses(limit);
-        self.session.charge(&self.token)?;
-        responses.into_iter().try_for_each(|response| to.send(&response, &self.token))?;
+        self.session.reserve()?;
+        responses.into_iter().try_for_each(|response| to.send(&response, &self.account))?;
         Ok(is_done)
     }
 
     /// Subscribes to inputs. Without any, it keeps the current ones, whose change may help.
-    fn follow(&mut self, wanted: Option<Wanted>) -> Result<(), Exhausted> {
+    fn follow(&mut self, wanted: Option<Wanted>) -> Result<(), Overloaded> {
         if std::mem::replace(&mut self.is_too_large, wanted.is_none()) != wanted.is_none() {
             self.session.state.outdate(&Kind::ALL);
         }
         (self.must_follow, self.is_complete) = (false, true);
         let Some(Wanted { basic, further }) = wanted else { return Ok(()) };
-        let (basic, refused) = self.inputs.select(basic, Transit::get().proxy_queries_bytes_max);
+        let (basic, refused) = self.inputs.select(basic, SizeLimits::get().proxy_queries_bytes_max);
         let count = basic.len() + further.len();
         let refused_bytes = refused.iter().map(InputKey::key_bytes).sum();
         self.followers.follow(Wanted { basic, further }, refused_bytes)?;
@@ -475,7 +462,7 @@ impl Stream {
     async fn show(&mut self, view: View) {
         let show = |stream: &mut Self| {
             let compute = || configuration(&Snapshot::new(&stream.proxy, &stream.inputs));
-            let shown = Limit::Full(Transit::get().proxy_bytes_max).run(compute);
+            let shown = Limit::Full(SizeLimits::get().proxy_bytes_max).run(compute);
             // The requester may have disconnected.
             let _ = view.send(shown.map(|(mut shown, omitted)| {
                 if !omitted.is_empty() {
@@ -484,6 +471,6 @@ impl Stream {
                 shown
             }));
         };
-        Box::pin(self.in_turn(show)).await;
+        Box::pin(self.compute_large(show)).await;
     }
 }

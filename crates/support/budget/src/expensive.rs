@@ -2,82 +2,63 @@
 //! serve other requests, and only few at a time.
 
 use std::future::poll_fn;
-use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::pin::pin;
-use std::sync::LazyLock;
 use std::task::Poll;
 
-use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
-use crate::limits::{EXPENSIVE_AT_ONCE_MAX, EXPENSIVE_BURST, EXPENSIVE_CORE_PART, EXPENSIVE_LANES};
-
-/// Standing of a caller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trust {
-    /// The caller has a valid token, or the cluster allows changes without one.
-    Authenticated,
-    /// The caller has proved nothing.
-    Unauthenticated,
-}
-
-static AUTHENTICATED: Semaphore = Semaphore::const_new(EXPENSIVE_AT_ONCE_MAX);
-/// Places in the queue of the authenticated callers, by their hashes.
-static LANES: [Semaphore; EXPENSIVE_LANES] =
-    [const { Semaphore::const_new(EXPENSIVE_AT_ONCE_MAX) }; EXPENSIVE_LANES];
-static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-static UNAUTHENTICATED: Semaphore = Semaphore::const_new(1);
-/// Time at which the unauthenticated callers are within their share of the CPU again.
-static PAID_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
+use crate::controller::Account;
+use crate::limits::{EXPENSIVE_BURST, EXPENSIVE_CORE_PART};
+use crate::queue::Queue;
 
 tokio::task_local! {
     /// Set during a step.
-    static HAS_TURN: ();
+    static IN_STEP: ();
 }
 
-/// Runs a future whose steps can take long. Each step waits for its turn; between steps, the future
-/// holds no turn, so it can wait for minutes. A nested call is part of the outer step.
-///
-/// A `caller` has only few steps in the queue, so that its flood does not starve the others.
-pub async fn run_expensive<F: Future>(trust: Trust, caller: impl Hash, work: F) -> F::Output {
-    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread || is_in_step() {
-        // Simulations have one thread and a simulated clock.
-        return work.await;
-    }
-    let is_limited = trust == Trust::Unauthenticated;
-    let lane = &LANES[HASHER.hash_one(caller) as usize % EXPENSIVE_LANES];
-    let mut work = pin!(HAS_TURN.scope((), work));
-    loop {
-        // The semaphores are never closed.
-        let place = if is_limited { None } else { Some(lane.acquire().await) };
-        let turn = if is_limited { &UNAUTHENTICATED } else { &AUTHENTICATED }.acquire().await;
-        if is_limited && let Some(next) = next_start() {
-            sleep_until(next).await;
+impl Account {
+    /// Runs a future whose steps can take long. Each step waits for its permit; between steps, the future
+    /// holds no permit, so it can wait for minutes. A nested call is part of the outer step.
+    pub async fn run_expensive<F: Future>(&self, work: F) -> F::Output {
+        if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread || is_in_step() {
+            // With one thread, steps cannot overlap, and no other thread can take over.
+            return work.await;
         }
-        let started = Instant::now();
-        let step =
-            poll_fn(|cx| Poll::Ready(tokio::task::block_in_place(|| work.as_mut().poll(cx)))).await;
-        if is_limited {
-            let mut paid = PAID_UNTIL.lock();
-            *paid = Some(
-                paid.map_or(started, |paid| paid.max(started))
-                    + started.elapsed() * EXPENSIVE_CORE_PART,
-            );
+        let is_limited = !self.flow.is_verified();
+        let queue = if is_limited { Queue::ExpensiveUnverified } else { Queue::Expensive };
+        let paid_until = &self.controller.0.unverified_paid_until;
+        let mut work = pin!(IN_STEP.scope((), work));
+        loop {
+            let permit = self.acquire(queue, 1).await;
+            let next = next_start(*paid_until.lock());
+            if is_limited && let Some(next) = next {
+                sleep_until(next).await;
+            }
+            let started = Instant::now();
+            let step =
+                poll_fn(|cx| Poll::Ready(tokio::task::block_in_place(|| work.as_mut().poll(cx))))
+                    .await;
+            if is_limited {
+                let mut paid = paid_until.lock();
+                *paid = Some(
+                    paid.map_or(started, |paid| paid.max(started))
+                        + started.elapsed() * EXPENSIVE_CORE_PART,
+                );
+            }
+            drop(permit);
+            if let Poll::Ready(output) = step {
+                return output;
+            }
+            // The work has registered the waker of this task.
+            next_wake().await;
         }
-        drop((turn, place));
-        if let Poll::Ready(output) = step {
-            return output;
-        }
-        // The work has registered the waker of this task.
-        next_wake().await;
     }
 }
 
-/// Returns whether the caller runs in a step of [`run_expensive`].
+/// Returns whether the caller runs in a step of [`Account::run_expensive`].
 pub(crate) fn is_in_step() -> bool {
-    HAS_TURN.try_with(|()| ()).is_ok()
+    IN_STEP.try_with(|()| ()).is_ok()
 }
 
 /// Waits until something wakes the current task.
@@ -92,29 +73,38 @@ pub(crate) async fn next_wake() {
 }
 
 /// Returns the time at which the next unauthenticated step can start; `None` if it can start now.
-fn next_start() -> Option<Instant> {
-    let paid = (*PAID_UNTIL.lock())?;
-    paid.checked_sub(EXPENSIVE_BURST).filter(|next| *next > Instant::now())
+fn next_start(paid_until: Option<Instant>) -> Option<Instant> {
+    paid_until?.checked_sub(EXPENSIVE_BURST).filter(|next| *next > Instant::now())
 }
 
 #[cfg(test)]
 mod tests {
     use tokio::sync::oneshot;
 
-    use super::*;
+    use crate::{AdmissionController, Principal};
+
+    fn run<F: Future>(
+        controller: &AdmissionController,
+        principal: Principal,
+        work: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        let account = controller.account(principal);
+        async move { account.run_expensive(work).await }
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_long_step_delays_neither_other_tasks_nor_authenticated_callers() {
+        let controller = AdmissionController::default();
         let (entered, is_running) = oneshot::channel();
         let (release, blocked) = std::sync::mpsc::channel();
-        let long = tokio::spawn(run_expensive(Trust::Unauthenticated, (), async move {
+        let long = tokio::spawn(run(&controller, Principal::Unverified, async move {
             entered.send(()).unwrap();
             blocked.recv().unwrap()
         }));
         is_running.await.unwrap();
-        tokio::spawn(run_expensive(
-            Trust::Authenticated,
-            (),
+        tokio::spawn(run(
+            &controller,
+            Principal::Anonymous,
             async move { release.send(7).unwrap() },
         ))
         .await
@@ -123,18 +113,19 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_waiting_request_holds_no_turn() {
+    async fn a_waiting_request_holds_no_permit() {
+        let controller = AdmissionController::default();
         let (entered, is_running) = oneshot::channel();
         let (wake, woken) = oneshot::channel();
-        let waiting = tokio::spawn(run_expensive(Trust::Unauthenticated, (), async move {
+        let waiting = tokio::spawn(run(&controller, Principal::Unverified, async move {
             entered.send(()).unwrap();
             woken.await.unwrap()
         }));
         is_running.await.unwrap();
-        tokio::spawn(run_expensive(
-            Trust::Unauthenticated,
-            (),
-            run_expensive(Trust::Unauthenticated, (), async move { wake.send(7).unwrap() }),
+        tokio::spawn(run(
+            &controller,
+            Principal::Unverified,
+            run(&controller, Principal::Unverified, async move { wake.send(7).unwrap() }),
         ))
         .await
         .unwrap();

@@ -1,27 +1,39 @@
-//! Budgets for callers that have not authenticated, and the threads that no caller can occupy.
+//! Admission control: shares the memory and CPU time of an agent between its callers.
 //!
-//! - [`Newcomers`] limits connections until they authenticate.
-//! - [`MemoryBudget`] limits the bytes that are held for them.
-//! - [`run_expensive`] limits the CPU time of expensive requests.
-//! - [`take_turn`] keeps many short computations of one caller from delaying others.
-//! - [`Transit`] limits the memory of requests and of large responses, also of callers with tokens.
-//! - [`threads`] separates Raft and gossip from all requests.
+//! Each agent has one [`AdmissionController`]. An entry point identifies the caller as a [`Flow`],
+//! opens its [`Account`], and selects a [`Class`] for the request. The account offers:
+//!
+//! - A [`Reservation`] for memory that the caller can keep as long as it likes. Free memory is
+//!   available to everybody. Under pressure, background work is shed, then the heaviest flow waits,
+//!   and then it is refused. Start reading at `ledger`, which has this policy as a pure state machine.
+//! - A [`Permit`] of a [`Queue`] for work that ends by itself. Flows are served round robin. Each stage
+//!   of a request has a separate queue, so that no request waits for a permit that it holds.
+//!
+//! Each refusal is an [`Overloaded`] error, which the controller counts and logs.
+//!
+//! Beside the controller, [`SizeLimits`] bounds single items, [`PendingConnections`] bounds
+//! handshakes, and [`threads`] separates Raft and gossip from all requests.
 
-mod ceiling;
+mod controller;
 mod expensive;
+mod flow;
+mod ledger;
 pub mod limits;
-mod memory;
-mod newcomers;
-mod pool;
+mod pending;
+mod queue;
 mod responses;
+mod sizes;
+#[cfg(test)]
+mod tests;
 pub mod threads;
-mod transit;
-mod turns;
+mod throttle;
 
-pub use expensive::{Trust, run_expensive};
-pub use memory::{Charge, MemoryBudget};
-pub use newcomers::{Newcomer, NewcomerLimits, Newcomers};
-pub use pool::{Exhausted, Pool, Share};
-pub use responses::{Lease, Responses, Unsent};
-pub use transit::Transit;
-pub use turns::{Turn, run_in_turns, take_turn};
+pub use controller::{
+    Account, AdmissionController, AdmissionSettings, MemoryUsage, Overloaded, Reservation,
+};
+pub use flow::{Class, Flow, Principal, RequestContext, Source, Trust};
+pub use pending::{PendingConnection, PendingConnections, PendingLimits};
+pub use queue::{FairQueue, Permit, Queue};
+pub use responses::{RevocableResponse, Unsent};
+pub use sizes::SizeLimits;
+pub use throttle::CpuPermit;

@@ -12,7 +12,7 @@ mod tests;
 
 use std::io::{self, ErrorKind};
 
-use budget::Charge;
+use budget::Reservation;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::StreamExt as _;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -49,8 +49,8 @@ pub struct Guard {
     /// The library's `max_header_list_size`. A larger head gets status 431, and one that is twice as
     /// large in its compressed form ends the connection.
     pub head_bytes_max: usize,
-    /// Charged while a head of several frames is received or passed on.
-    pub memory: Charge,
+    /// Reserved while a head of several frames is received or passed on.
+    pub memory: Reservation,
     /// Selects the bytes of `:path` that are percent-encoded.
     pub is_escaped: fn(u8) -> bool,
     /// Called for each `DATA` frame that is not empty. Returns false to end the connection.
@@ -78,9 +78,8 @@ impl Guard {
         stalled::Counted::new(tokio::io::join(reader, writer), admit_queued)
     }
 
-    fn charge_head(&mut self) -> io::Result<()> {
-        self.memory.release();
-        let fits = self.memory.add(HEAD_COPIES * self.head_bytes_max);
+    fn reserve_head(&self) -> io::Result<()> {
+        let fits = self.memory.resize(HEAD_COPIES * self.head_bytes_max).is_ok();
         fits.then_some(()).ok_or_else(|| ErrorKind::OutOfMemory.into())
     }
 }
@@ -170,7 +169,7 @@ impl Frames {
         }
         if !frame.has(FLAG_END_HEADERS) {
             self.unfinished = Some((first, block));
-            return self.guard.charge_head().map(|()| None);
+            return self.guard.reserve_head().map(|()| None);
         }
         let expanded = self.table.expand(&block, head_bytes_max, is_escaped);
         let mut block = expanded.ok_or(ErrorKind::InvalidData)?;
@@ -182,7 +181,7 @@ impl Frames {
         self.follows_large_head = block.len() > BUFFER_BYTES;
         self.guard.memory.release();
         if block.len() > PAYLOAD_BYTES_MAX {
-            self.guard.charge_head()?;
+            self.guard.reserve_head()?;
         }
         Ok(Some(frames_of(first, &block)))
     }

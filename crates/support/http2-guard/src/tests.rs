@@ -10,7 +10,9 @@ const HEAD_BYTES_MAX: usize = 128 << 10;
 fn guard(budget: usize) -> Guard {
     Guard {
         head_bytes_max: HEAD_BYTES_MAX,
-        memory: budget::MemoryBudget::new(budget, budget).open(None),
+        memory: budget::AdmissionController::isolated(budget)
+            .account(budget::Flow::default())
+            .open(budget::Class::Request),
         is_escaped: |_| false,
         admit_data: Box::new(|| true),
     }

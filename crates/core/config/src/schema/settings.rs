@@ -387,6 +387,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         .flag("max-query-time"),
     row("limits.http_max_conns_per_client", Int, "200", "Maximum number of HTTP connections per client address.").reloadable(),
     row("limits.rpc_max_conns_per_client", Int, "100", "Maximum number of RPC connections per client address."),
+    row("limits.request_memory_max_bytes", Int, "0", "Memory for requests, connections and unsent responses, in bytes; at least 8 MiB. 0 is two thirds of the memory of the agent, minus the data of a server."),
     row("limits.rpc_rate", Float, "-1", "Maximum requests per second from this agent to the servers; -1 means no limit.").reloadable(),
     row("limits.rpc_max_burst", Int, "1000", "Burst size for rpc_rate, in requests.").reloadable(),
     row("limits.rpc_handshake_timeout", Duration, "\"5s\"", "Timeout of handshakes on RPC connections."),

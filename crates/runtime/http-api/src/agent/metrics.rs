@@ -85,8 +85,7 @@ pub async fn monitor(call: &Call<'_>) -> HttpResult {
         "" => "INFO",
         level => level,
     };
-    let (_, account) = call.admit_blocking(0).await?;
-    let memory = budget::Transit::get().waiting.try_take(log::Monitor::BYTES_MAX, || account)?;
+    let (memory, _) = call.admit_stream(log::Monitor::BYTES_MAX).await?;
     let watched = log::monitor(level, call.query.has("logjson"));
     let watched = watched.map_err(|error| Failure::bad_request(format!("Bad request: {error}")))?;
     let monitor = watched.ok_or_else(no_log)?;

@@ -8,18 +8,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::body::HttpBody as _;
 use axum::extract::{Request, State};
 use axum::handler::Handler as _;
 use axum::middleware::{map_request, map_request_with_state};
 use axum::response::Response;
 use axum::{Extension, Router};
-use budget::limits::{REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
-use budget::{Charge, Exhausted, Share, Transit};
+use budget::{Account, Flow, RequestContext};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{HeaderName, HeaderValue};
-use http::{HeaderMap, Method, StatusCode, Version};
+use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use telemetry::Timer;
 use telemetry::audit::precedes_secret;
@@ -33,15 +31,16 @@ use super::authorize::Access;
 use super::escape::encode_path;
 use super::extract::{Call, Client};
 use super::forwarding::Forwarding;
-use super::limits::UNVERIFIED_FREE_BYTES;
 use super::migration::forward;
 use super::path::is_clean;
 use super::query::Query;
 use super::redirect::redirect;
-use super::reply::{Failure, HttpResult, RenderOptions, Reply, render, render_plain};
+use super::reply::{
+    Failure, HttpResult, RenderOptions, Reply, render, render_failure, render_plain,
+};
 use super::routes::{Endpoint, ROUTES, Route};
 use super::ui::Ui;
-use super::{HttpState, authorize, budgets, gzip};
+use super::{HttpState, admission, authorize, budgets, gzip};
 
 /// Router of the HTTP API with its layers.
 pub struct Api(BoxCloneSyncService<Request, Response, Infallible>);
@@ -112,10 +111,16 @@ async fn serve_other(
         return redirect(&head.method, target, head.uri.query().unwrap_or_default());
     }
     match &state.ui {
-        Some(ui) if is_clean(path) => page(ui, &head, path).await,
+        Some(ui) if is_clean(path) => page(ui, &head, path, &unverified(&state, &head)).await,
         _ if path == b"/" => render_plain(Ok(Reply::text(StatusCode::OK, "Consul Agent"))).await,
         _ => render_plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
     }
+}
+
+/// Returns the account for a request whose token is not read.
+fn unverified(state: &HttpState, head: &http::request::Parts) -> Account {
+    let client = head.extensions.get::<Client>().map(|client| client.0);
+    state.backend.admission().account(Flow::unverified(client))
 }
 
 /// Handles a request for a route. The router does not select the method, because it would pass
@@ -129,7 +134,8 @@ async fn serve_route(
     let query = match Query::parse(head.uri.query().unwrap_or_default()) {
         Ok(query) => query,
         Err(error) => {
-            return render_plain(Err(Failure::bad_request(format!("Bad request: {error}")))).await;
+            let failure = Failure::bad_request(format!("Bad request: {error}"));
+            return render_failure(failure, &|| Some(unverified(&state, &head)));
         }
     };
     let render_options = render_options(&state, &head, &query);
@@ -141,7 +147,7 @@ async fn serve_route(
             }
             _ => Err(Failure::method_not_allowed(&head.method, route.allowed())),
         };
-        return render(reply, render_options).await;
+        return render(reply, render_options, &|| Some(unverified(&state, &head))).await;
     };
     let client = head.extensions.get::<Client>().map(|client| client.0);
     let is_discovery =
@@ -177,7 +183,7 @@ async fn serve_route(
     if let Err(failure) = &reply {
         tracing::debug!(method = %head.method, path = logged_path, ?failure, "request failed");
     }
-    let response = render(reply, render_options).await;
+    let response = render(reply, render_options, &|| Some(call.account())).await;
     trace(span, &head.method, route.pattern, response.status());
     if let Some(record) = record {
         record.end(response.status());
@@ -203,17 +209,21 @@ async fn answer(
     call: &mut Call<'_>,
     head: &http::request::Parts,
 ) -> HttpResult {
-    let blocks = ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"));
-    let mut unverified = Transit::get().unverified.open(call.client);
-    call.memory[1] = if blocks && head.method == Method::GET {
-        call.admit_blocking(budgets::waiting_bytes(head) + small_body_bytes(call)).await?.0
-    } else if let Ok(share) = admit_head(call, head, &mut unverified) {
-        share
-    } else {
-        // A client agent may not know the token yet.
-        drop(Box::pin(call.caller()).await);
-        admit_head(call, head, &mut unverified)?
-    };
+    let watch = admission::admit(call, head).await?;
+    let context = RequestContext { source: call.source(), is_background: false };
+    let work = std::pin::pin!(handle_or_forward(endpoint, call, head));
+    tokio::select! {
+        biased;
+        reply = context.scope(work) => reply,
+        failure = admission::shed(watch.as_ref()) => Err(failure),
+    }
+}
+
+async fn handle_or_forward(
+    endpoint: &Endpoint,
+    call: &mut Call<'_>,
+    head: &http::request::Parts,
+) -> HttpResult {
     loop {
         let reply = permitted(call.state, endpoint, call).await;
         if !call.must_forward() {
@@ -226,44 +236,14 @@ async fn answer(
     }
 }
 
-/// Takes the memory for a request until its body is read, from `unverified` if it has no valid token.
-/// The limits of connections restrict requests without a body in HTTP/1.1.
-fn admit_head(
-    call: &Call<'_>,
-    head: &http::request::Parts,
-    unverified: &mut Charge,
-) -> Result<Share<'static>, Exhausted> {
-    let body = small_body_bytes(call);
-    if head.method == Method::GET && body == 0 && head.version != Version::HTTP_2 {
-        return Ok(Share::default());
-    }
-    let bytes = REQUEST_OVERHEAD_BYTES + call.head_bytes + body;
-    if let Some(account) = call.state.acl_resolver.account(&call.token()) {
-        return Transit::get().running.try_take(bytes, || Some(account));
-    }
-    let is_free = head.version != Version::HTTP_2 && bytes <= UNVERIFIED_FREE_BYTES;
-    (is_free || unverified.add(bytes)).then(Share::default).ok_or(Exhausted)
-}
-
-/// Returns the size of the body, up to that from which it has its own budget.
-fn small_body_bytes(call: &Call<'_>) -> usize {
-    if call.body.lock().is_end_stream() {
-        return 0;
-    }
-    let length = call.headers.get(http::header::CONTENT_LENGTH);
-    let length = length.and_then(|it| it.to_str().ok()?.parse::<usize>().ok());
-    length.unwrap_or(usize::MAX).min(REQUEST_BYTES_MAX)
-}
-
 /// Handles the request if it meets the conditions of its endpoint.
 async fn permitted(state: &HttpState, endpoint: &Endpoint, call: &mut Call<'_>) -> HttpResult {
     state.policy.check_writer(&endpoint.method, call.client)?;
     authorize::check(call, endpoint.access).await?;
     // The servers limit the filters that they evaluate.
     if endpoint.access == Access::Objects && filter::is_expensive(call.query.text("filter")) {
-        let trust = Box::pin(budgets::trust(&state.acl_resolver, &call.token())).await;
-        return Box::pin(budget::run_expensive(trust, call.token(), (endpoint.handler)(call)))
-            .await;
+        Box::pin(state.acl_resolver.identify(&call.token())).await;
+        return Box::pin(call.account().run_expensive((endpoint.handler)(call))).await;
     }
     (endpoint.handler)(call).await
 }
@@ -316,13 +296,13 @@ fn series_of(endpoint: &'static Endpoint, pattern: &'static str) -> &'static Tim
 }
 
 /// Serves the web UI, and redirects `/` to it.
-async fn page(ui: &Ui, head: &http::request::Parts, path: &[u8]) -> Response {
+async fn page(ui: &Ui, head: &http::request::Parts, path: &[u8], account: &Account) -> Response {
     let is_ui_root =
         path == b"/" || ui.base().strip_suffix('/').is_some_and(|base| base.as_bytes() == path);
     if is_ui_root && ui.base() != "/" {
         return redirect(&head.method, ui.base().to_owned(), "");
     }
-    match ui.handle(&head.method, path, &head.headers).await {
+    match ui.handle(&head.method, path, &head.headers, account).await {
         Some(response) => response,
         None => render_plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
     }

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
-use budget::{Newcomer, Transit};
+use budget::Class;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use http::header::CONNECTION;
@@ -21,7 +21,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout};
 
 use super::raw_target::{EndDelay, Escaping, Progress};
-use super::{NO_MEMORY, Server, close, is_blocking};
+use super::{Server, close, is_blocking, refusal};
+use crate::admission::ConnectionMemory;
 use crate::limits::{HALF_CLOSED_WATCH_WAIT, REFUSAL_WAIT};
 use crate::sockets::Wire;
 
@@ -52,14 +53,18 @@ impl Server {
         mut stream: S,
         received: Bytes,
         peer: Option<SocketAddr>,
-        newcomer: Option<&Newcomer>,
+        memory: Option<&Arc<ConnectionMemory>>,
     ) {
-        if let Err(error) = self.serve_requests(&mut stream, received, peer, newcomer).await {
+        if let Err(error) = self.serve_requests(&mut stream, received, peer, memory).await {
             tracing::debug!(%error, ?peer, "HTTP connection ended");
             let cause = error.source().and_then(|it| it.downcast_ref::<io::Error>());
             if cause.is_some_and(|it| it.kind() == io::ErrorKind::OutOfMemory) {
                 // The client may have disconnected.
-                let _ = timeout(REFUSAL_WAIT, stream.write_all(NO_MEMORY)).await;
+                let _ = timeout(
+                    REFUSAL_WAIT,
+                    stream.write_all(&refusal(&self.admission.memory_error())),
+                )
+                .await;
             }
         }
         close(stream).await;
@@ -71,15 +76,15 @@ impl Server {
         stream: &mut S,
         received: Bytes,
         peer: Option<SocketAddr>,
-        newcomer: Option<&Newcomer>,
+        memory: Option<&Arc<ConnectionMemory>>,
     ) -> hyper::Result<()> {
-        let memory = Transit::get().heads.open(peer.map(|it| it.ip()));
-        let (stream, progress) = Escaping::new(stream, received, memory);
+        let heads = self.unverified(peer).open(Class::Request);
+        let (stream, progress) = Escaping::new(stream, received, heads);
         let progress = &progress;
         // Each poll locks the token, so each connection has its own.
         let stop = &self.stop.child_token();
-        let service = service_fn(move |request: Request<Incoming>| {
-            self.recognize(&request, newcomer);
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            ConnectionMemory::attach(memory, &mut request);
             progress.report_body(request.body().size_hint().exact());
             let blocks = is_blocking(&request);
             progress.delay_end(if !blocks {

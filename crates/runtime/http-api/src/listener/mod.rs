@@ -13,7 +13,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::Response;
 use backend::connection_limit::ConnectionLimiter;
-use budget::{Charge, MemoryBudget, Newcomer, NewcomerLimits, Newcomers, Transit, Trust};
+use budget::{Account, AdmissionController, Class, Flow, Overloaded, Source, Trust};
 use bytes::BytesMut;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either, Map, select};
@@ -29,11 +29,12 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::extract::{Client, has_own_token, token_of};
+use super::admission::ConnectionMemory;
+use super::extract::{Client, token_of};
 use super::limits::{
     ARRIVALS_MAX, CONNECTION_BYTES, CONNECTIONS_MAX, HALF_CLOSED_WAIT, HEAD_BYTES_BOUNDS,
     HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT, REFUSAL_WAIT, REFUSALS_MAX,
-    REPLACEMENTS_MAX, STOP_WAIT, TLS_CONNECTION_BYTES,
+    STOP_WAIT, TLS_CONNECTION_BYTES,
 };
 use super::query::Query;
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
@@ -55,13 +56,10 @@ pub fn serve(
         let api = Api::new(&state);
         let handler: Handler = Box::new(move |request| api.handle(request));
         let shared = Arc::clone(&state);
-        let account: AccountOf = Box::new(move |uri, headers| {
+        let admission = state.backend.admission().clone();
+        let account: AccountOf = Box::new(move |uri, headers, source| {
             let query = Query::parse(uri.query().unwrap_or_default()).unwrap_or_default();
-            shared.acl_resolver.account(&token_of(&shared, &query, headers))
-        });
-        let shared = Arc::clone(&state);
-        let has_token: HasToken = Box::new(move |uri, headers| {
-            has_own_token(&shared, uri.query().unwrap_or_default(), headers)
+            shared.acl_resolver.account(&token_of(&shared, &query, headers), source)
         });
         let trust: TrustOf = Box::new(move |uri, headers| {
             let query = Query::parse(uri.query().unwrap_or_default()).unwrap_or_default();
@@ -76,7 +74,7 @@ pub fn serve(
         let server = Server {
             configured,
             account,
-            has_token,
+            admission,
             ..Server::new(handler, trust, limiter, waits, stop)
         };
         Arc::new(server).run(listeners).await
@@ -109,25 +107,18 @@ type Answer = Either<
 /// Function that returns the standing of a request's caller.
 type TrustOf = Box<dyn Fn(&Uri, &HeaderMap) -> BoxFuture<'static, Trust> + Send + Sync>;
 
-/// Function that returns the [account](backend::authentication::account) of a request's caller.
-type AccountOf = Box<dyn Fn(&Uri, &HeaderMap) -> Option<model::Token> + Send + Sync>;
-
-/// Function that returns whether a request has a valid token of its own.
-type HasToken = Box<dyn Fn(&Uri, &HeaderMap) -> bool + Send + Sync>;
+/// Function that returns the account of a request's caller.
+type AccountOf = Box<dyn Fn(&Uri, &HeaderMap, Source) -> Account + Send + Sync>;
 
 struct Server {
     handler: Handler,
     trust: TrustOf,
     account: AccountOf,
-    has_token: HasToken,
+    admission: AdmissionController,
     /// Limit of all accepted connections.
     connections: Arc<Semaphore>,
     /// Limit of the TCP connections that are served.
-    places: Semaphore,
-    /// Budget for the buffers of connections.
-    memory: Arc<MemoryBudget>,
-    /// TCP connections that have never had a valid token. Only a lack of room closes them.
-    newcomers: Arc<Newcomers>,
+    slots: Semaphore,
     /// Limit of the refused connections that are still open.
     refusals: Semaphore,
     limiter: Arc<ConnectionLimiter>,
@@ -145,19 +136,16 @@ impl Server {
         waits: Timeouts,
         stop: CancellationToken,
     ) -> Self {
+        let admission = AdmissionController::default();
         Self {
             handler,
             trust,
-            account: Box::new(|_, _| None),
-            has_token: Box::new(|_, _| false),
-            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX + ARRIVALS_MAX)),
-            places: Semaphore::new(CONNECTIONS_MAX),
-            memory: Arc::clone(&Transit::get().connections),
-            newcomers: Newcomers::new(NewcomerLimits {
-                per_address: usize::MAX,
-                total: usize::MAX,
-                time: Duration::MAX,
+            admission: admission.clone(),
+            account: Box::new(move |_, _, source| {
+                admission.account(Flow::unverified(source.address))
             }),
+            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX + ARRIVALS_MAX)),
+            slots: Semaphore::new(CONNECTIONS_MAX),
             refusals: Semaphore::new(REFUSALS_MAX),
             limiter,
             waits,
@@ -210,86 +198,64 @@ impl Server {
             Accepted::Unix(stream) => self.serve_connection(stream, None, None).await,
             Accepted::Tcp(stream, peer, tls) => {
                 let Some(_permit) = self.limiter.take(peer.ip()) else {
+                    self.report_client_limit(Some(peer));
                     // The rejection is not encrypted even if TLS is enabled, because a handshake
                     // would be too expensive.
                     Box::pin(refuse(stream, &self.refusals, TOO_MANY)).await;
                     return;
                 };
                 let bytes = CONNECTION_BYTES + tls.as_ref().map_or(0, |_| TLS_CONNECTION_BYTES);
-                let Some(room) = self.take_room(bytes).await else {
-                    Box::pin(refuse(stream, &self.refusals, NO_MEMORY)).await;
-                    return;
+                let (_slot, memory) = match Box::pin(self.admit(peer, bytes)).await {
+                    Ok(admitted) => admitted,
+                    Err(error) => {
+                        return Box::pin(refuse(stream, &self.refusals, &refusal(&error))).await;
+                    }
                 };
                 if let Err(error) = stream.set_nodelay(true) {
                     tracing::debug!(%error, %peer, "cannot set TCP_NODELAY");
                 }
-                let newcomer = self.newcomers.admit(peer.ip());
-                // Dropped before `newcomer`, whose end tells a new connection that there is room.
-                let _room = room;
                 let served = pin!(async {
                     match tls {
-                        None => self.serve_connection(stream, Some(peer), Some(&newcomer)).await,
+                        None => self.serve_connection(stream, Some(peer), Some(&memory)).await,
                         // Boxed, because a TLS connection needs five times the memory, which would
                         // otherwise be reserved for all connections.
-                        Some(tls) => Box::pin(self.serve_tls(stream, peer, &tls, &newcomer)).await,
+                        Some(tls) => Box::pin(self.serve_tls(stream, peer, &tls, &memory)).await,
                     }
                 });
-                if let Either::Left(_) = select(pin!(newcomer.dismissed()), served).await {
-                    tracing::debug!(%peer, "closed an HTTP connection without a token to make room");
-                }
+                // The controller reports what it sheds.
+                select(pin!(memory.reservation.shed()), served).await;
             }
         }
     }
 
-    fn take_memory(&self, bytes: usize) -> Option<Charge> {
-        let mut memory = self.memory.open(None);
-        memory.add(bytes).then_some(memory)
+    /// Returns the account for a client whose token is not known.
+    fn unverified(&self, peer: Option<SocketAddr>) -> Account {
+        self.admission.account(Flow::unverified(peer.map(|it| it.ip())))
     }
 
-    /// Takes a place and the memory for a new connection.
-    async fn take_room(&self, bytes: usize) -> Option<(SemaphorePermit<'_>, Charge)> {
-        let place = self.make_room(|| self.places.try_acquire().ok()).await?;
-        Some((place, self.claim_memory(bytes).await?))
+    fn report_client_limit(&self, peer: Option<SocketAddr>) {
+        self.admission.report(
+            self.unverified(peer).flow(),
+            Class::Connection.name(),
+            "http_max_conns_per_client",
+        );
     }
 
-    /// Takes free memory, or else that of connections that have never had a valid token.
-    async fn claim_memory(&self, bytes: usize) -> Option<Charge> {
-        if let Some(memory) = self.take_memory(bytes) {
-            return Some(memory);
+    /// Takes a slot and the memory for a new connection, if necessary from another one.
+    async fn admit(
+        &self,
+        peer: SocketAddr,
+        bytes: usize,
+    ) -> Result<(SemaphorePermit<'_>, Arc<ConnectionMemory>), Overloaded> {
+        let account = self.unverified(Some(peer));
+        if self.slots.available_permits() == 0 {
+            self.admission.shed_one();
         }
-        // Charged first, so that nothing else takes what becomes free.
-        let memory = self.memory.overdraw(bytes);
-        for _ in 0..bytes.div_ceil(CONNECTION_BYTES) {
-            if !self.newcomers.dismiss_one().await {
-                drop(memory);
-                return self.take_memory(bytes);
-            }
-        }
-        Some(memory)
-    }
-
-    /// Closes connections that have never had a valid token until `take` succeeds. It waits for the
-    /// end of each, so the limits hold at all times.
-    async fn make_room<T>(&self, take: impl Fn() -> Option<T>) -> Option<T> {
-        for _ in 0..REPLACEMENTS_MAX {
-            if let Some(room) = take() {
-                return Some(room);
-            }
-            if !self.newcomers.dismiss_one().await {
-                break;
-            }
-        }
-        take()
-    }
-
-    /// Protects a connection from being replaced if this request has a valid token.
-    fn recognize<T>(&self, request: &Request<T>, newcomer: Option<&Newcomer>) {
-        if let Some(newcomer) = newcomer
-            && !newcomer.is_authenticated()
-            && (self.has_token)(request.uri(), request.headers())
-        {
-            newcomer.authenticate();
-        }
+        let Ok(Ok(slot)) = timeout(2 * LINGER_WAIT, self.slots.acquire()).await else {
+            self.admission.report(account.flow(), Class::Connection.name(), "timeout");
+            return Err(self.admission.memory_error());
+        };
+        Ok((slot, ConnectionMemory::new(account.try_reserve(Class::Connection, bytes)?)))
     }
 
     async fn serve_tls(
@@ -297,10 +263,10 @@ impl Server {
         stream: TcpStream,
         peer: SocketAddr,
         tls: &AgentTls,
-        newcomer: &Newcomer,
+        memory: &Arc<ConnectionMemory>,
     ) {
         match tls.accept_https(stream).await {
-            Ok(stream) => self.serve_connection(stream, Some(peer), Some(newcomer)).await,
+            Ok(stream) => self.serve_connection(stream, Some(peer), Some(memory)).await,
             Err(reason) => tracing::debug!(%reason, %peer, "TLS handshake failed"),
         }
     }
@@ -309,7 +275,7 @@ impl Server {
         self: &Arc<Self>,
         mut stream: S,
         peer: Option<SocketAddr>,
-        newcomer: Option<&Newcomer>,
+        memory: Option<&Arc<ConnectionMemory>>,
     ) {
         let mut received = BytesMut::new();
         if !self.read_start(&mut stream, &mut received).await {
@@ -317,9 +283,9 @@ impl Server {
         }
         if received.starts_with(http2::PREFACE) {
             // Boxed, to keep the memory use of other connections small.
-            Box::pin(self.serve_http2(stream, &received, peer, newcomer)).await;
+            Box::pin(self.serve_http2(stream, &received, peer, memory)).await;
         } else {
-            self.serve_http1(stream, received.freeze(), peer, newcomer).await;
+            self.serve_http1(stream, received.freeze(), peer, memory).await;
         }
     }
 
@@ -418,9 +384,11 @@ async fn close<S: Wire>(mut stream: S) {
 const TOO_MANY: &[u8] =
     b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
     Your IP is issuing too many concurrent connections, please rate limit your calls\n";
-const NO_MEMORY: &[u8] =
-    b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
-    Connections or large request headers use up their part of the memory: try again later\n";
+/// Returns the response to a connection for which there is no memory.
+fn refusal(error: &Overloaded) -> Vec<u8> {
+    let headers = "Content-Type: text/plain\r\nRetry-After: 1\r\nConnection: close";
+    format!("HTTP/1.1 429 Too Many Requests\r\n{headers}\r\n\r\n{error}\n").into_bytes()
+}
 
 /// Answers a connection above a limit. Without a permit of `refusals`, it is closed at once, and the
 /// client may see a reset instead.

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use budget::Charge;
+use budget::Reservation;
 use bytes::{Buf as _, Bytes};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -174,7 +174,7 @@ pub(super) struct Escaping<S> {
     held: Bytes,
     /// Bytes of the current head that were passed on.
     head_bytes: usize,
-    memory: Charge,
+    memory: Reservation,
     /// True from a write that had to wait until the next complete flush.
     is_congested: bool,
     /// Delay of the end of the input with its timer, once the input has ended.
@@ -184,7 +184,7 @@ pub(super) struct Escaping<S> {
 impl<S> Escaping<S> {
     /// Wraps a connection from which `received` was already read. The server must report each
     /// request to the [`Progress`].
-    pub(super) fn new(stream: S, received: Bytes, memory: Charge) -> (Self, Arc<Progress>) {
+    pub(super) fn new(stream: S, received: Bytes, memory: Reservation) -> (Self, Arc<Progress>) {
         let shared = Arc::new(Progress {
             body_length: UNKNOWN.into(),
             is_waiting: false.into(),
@@ -233,7 +233,7 @@ impl<S> Escaping<S> {
         if self.head_bytes > READ_BYTES_MAX {
             self.progress.has_large_head.store(true, Ordering::Relaxed);
             // The buffer grows by doubling.
-            if !self.memory.add(2 * length) {
+            if self.memory.grow(2 * length).is_err() {
                 return Err(io::ErrorKind::OutOfMemory.into());
             }
         }

@@ -99,53 +99,21 @@ async fn too_many_connections_of_one_client_are_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn a_connection_that_does_not_fit_replaces_the_oldest_without_a_token() {
-    const WITH_TOKEN: &[u8] = b"GET /ok HTTP/1.1\r\nHost: x\r\nTrusted: yes\r\n\r\n";
-    let three = 3 * CONNECTION_BYTES + crate::limits::HTTP2_CONNECTION_BYTES;
-    for (places, bytes) in [(3, usize::MAX), (CONNECTIONS_MAX, three)] {
-        let server = server(ok_router(), 0, WAITS, CancellationToken::new());
-        let mut server = Arc::into_inner(server).expect("the only reference");
-        server.has_token = Box::new(|_, headers| headers.contains_key("trusted"));
-        server.places = Semaphore::new(places);
-        server.memory = MemoryBudget::new(usize::MAX, bytes);
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let listeners = bind(&[any], None).expect("a free port");
-        let address = listeners[0].local_addr().expect("bound");
-        tokio::spawn(Arc::new(server).run(listeners));
-
-        let mut trusted = connect(address, WITH_TOKEN).await;
-        read_ok(&mut trusted).await;
-        let mut oldest = connect(address, http2::PREFACE).await;
-        oldest.read_u8().await.expect("the settings of the server");
-        let mut younger = connect(address, OK).await;
-        read_ok(&mut younger).await;
-
-        read_ok(&mut connect(address, OK).await).await;
-        let end = timeout(WAITS.head / 2, oldest.read_to_end(&mut Vec::new())).await;
-        assert!(end.is_ok(), "the oldest connection without a token is still open");
-        for mut stream in [trusted, younger] {
-            stream.write_all(OK).await.expect("connected");
-            read_ok(&mut stream).await;
-        }
-    }
-}
-
-#[tokio::test]
-async fn a_connection_replaces_only_one_while_the_memory_is_exceeded() {
+async fn a_connection_above_the_limit_replaces_the_oldest() {
     let server = server(ok_router(), 0, WAITS, CancellationToken::new());
     let mut server = Arc::into_inner(server).expect("the only reference");
-    server.memory = MemoryBudget::new(usize::MAX, 3 * CONNECTION_BYTES);
-    let mut other = server.memory.open(None);
+    server.slots = Semaphore::new(2);
     let listeners = bind(&[SocketAddr::from(([127, 0, 0, 1], 0))], None).expect("a free port");
     let address = listeners[0].local_addr().expect("bound");
     tokio::spawn(Arc::new(server).run(listeners));
-    let mut oldest = connect(address, OK).await;
-    read_ok(&mut oldest).await;
+    let mut oldest = connect(address, http2::PREFACE).await;
+    oldest.read_u8().await.expect("the settings of the server");
     let mut younger = connect(address, OK).await;
     read_ok(&mut younger).await;
-    assert!(other.add(100 * CONNECTION_BYTES));
 
     read_ok(&mut connect(address, OK).await).await;
+    let end = timeout(WAITS.head / 2, oldest.read_to_end(&mut Vec::new())).await;
+    assert!(end.is_ok(), "the oldest connection is still open");
     younger.write_all(OK).await.expect("connected");
     read_ok(&mut younger).await;
 }

@@ -16,15 +16,16 @@ mod udp;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
-use budget::Pool;
-use budget::limits::POOL_LANES;
+use budget::{FairQueue, Flow, Principal};
 use client::dial::{CheckTls, Reach};
 use client::tls::TlsSettings;
 use model::{Status, Token, format_duration};
 use tokio::sync::Semaphore;
 
 use crate::Action;
-use crate::limits::{CONCURRENT_PROBES_MAX, CONCURRENT_PROGRAMS_MAX, RESERVED_PROBES};
+use crate::limits::{
+    CONCURRENT_PROBES_MAX, CONCURRENT_PROGRAMS_MAX, PROBE_RESERVES, RESERVED_PROBES,
+};
 pub use http::run as http_request;
 pub use outcome::Outcome;
 pub use output::Tail;
@@ -34,7 +35,7 @@ pub struct CheckContext {
     /// Limits the number of concurrent programs.
     programs: Semaphore,
     /// Limits the number of concurrent network checks.
-    probes: Pool,
+    probes: FairQueue,
     /// Reserves of the tokens, by their hashes.
     reserves: Vec<Semaphore>,
     hasher: RandomState,
@@ -52,8 +53,8 @@ impl CheckContext {
         let docker = std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty());
         Self {
             programs: Semaphore::new(CONCURRENT_PROGRAMS_MAX),
-            probes: Pool::of_slots(CONCURRENT_PROBES_MAX),
-            reserves: (0..POOL_LANES).map(|_| Semaphore::new(RESERVED_PROBES)).collect(),
+            probes: FairQueue::new(CONCURRENT_PROBES_MAX),
+            reserves: (0..PROBE_RESERVES).map(|_| Semaphore::new(RESERVED_PROBES)).collect(),
             hasher: RandomState::new(),
             restricted: CheckTls::restricted(tls.clone(), restricted),
             tls: CheckTls::new(tls),
@@ -77,13 +78,15 @@ impl CheckContext {
         let own = if is_program {
             &self.programs
         } else {
-            &self.reserves[self.hasher.hash_one(token) as usize % POOL_LANES]
+            &self.reserves[self.hasher.hash_one(token) as usize % PROBE_RESERVES]
         };
+        // The accessor of the token is not known here, so a hash takes its place.
+        let flow = Flow::from(Principal::Token(self.hasher.hash_one(token).to_string().into()));
         // The semaphores are never closed, so this always returns a permit.
-        let _turn = tokio::select! {
+        let _permit = tokio::select! {
             biased;
             permit = own.acquire() => (permit.ok(), None),
-            slot = self.probes.wait_for(1, || Some(token)), if !is_program => (None, Some(slot)),
+            slot = self.probes.acquire(&flow, 1), if !is_program => (None, Some(slot)),
         };
         match action {
             // Script checks handle the timeout themselves, with a more detailed message.

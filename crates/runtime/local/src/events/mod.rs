@@ -19,6 +19,7 @@ const REMEMBERED_MAX: usize = 256;
 /// User events of this agent.
 pub struct Events {
     lan: Pool,
+    admission: budget::AdmissionController,
     local: Arc<LocalAgent>,
     recent: Mutex<VecDeque<Arc<UserEvent>>>,
     count: watch::Sender<u64>,
@@ -27,8 +28,18 @@ pub struct Events {
 impl Events {
     /// Creates an empty buffer.
     #[must_use]
-    pub fn new(lan: Pool, local: Arc<LocalAgent>) -> Arc<Self> {
-        Arc::new(Self { lan, local, recent: Mutex::default(), count: watch::Sender::new(0) })
+    pub fn new(
+        lan: Pool,
+        local: Arc<LocalAgent>,
+        admission: budget::AdmissionController,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            lan,
+            admission,
+            local,
+            recent: Mutex::default(),
+            count: watch::Sender::new(0),
+        })
     }
 
     /// Sends an event to all agents of the datacenter.
@@ -36,7 +47,7 @@ impl Events {
     /// # Errors
     /// If its filters are invalid or it is too large.
     pub async fn fire(&self, event: &UserEvent) -> Result<(), FireError> {
-        fire(&self.lan, event).await
+        fire(&self.lan, &self.admission, event).await
     }
 
     /// Returns the buffered events, oldest first, optionally filtered by name.
@@ -79,7 +90,8 @@ impl Events {
             let services = services.iter().map(|it| (it.service.as_str(), it.tags.as_slice()));
             event.filters.accept(&self.local.node().node, services)
         };
-        let accepted = budget::run_expensive(budget::Trust::Authenticated, "events", accept).await;
+        let account = self.admission.account(budget::Principal::Internal("received events"));
+        let accepted = account.run_expensive(accept).await;
         accepted.unwrap_or_else(|error| {
             tracing::warn!(target: "agent::events", name = event.name, id = %event.id, %error, "ignored a user event");
             false

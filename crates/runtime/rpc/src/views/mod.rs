@@ -14,6 +14,7 @@ use backend::acl_resolver::ResolverSettings;
 use backend::retry::{self, is_refusal};
 use backend::transfer::{Piece, Pull, Push};
 use backend::{Pending, RequestHandler};
+use budget::{AdmissionController, RequestContext};
 use config::DownPolicy;
 use model::{ServerId, Token};
 use parking_lot::Mutex;
@@ -348,7 +349,8 @@ impl Views {
         }
         let (this, view) = (self.clone(), Arc::clone(view));
         tokio::spawn(async move {
-            view.removed.run_until_cancelled(this.follow(&view)).await;
+            let context = RequestContext { is_background: true, ..RequestContext::default() };
+            view.removed.run_until_cancelled(context.scope(this.follow(&view))).await;
             view.usage.lock().is_followed = false;
             drop(permit);
         });
@@ -384,7 +386,7 @@ impl Views {
                 () = watched => {}
                 response = self.refresh(view, options, |_| ()) => match response {
                     Ok(_) => failures = 0,
-                    // Callers need the remaining rate more.
+                    // Callers need the remaining rate or memory more. The view keeps its rows.
                     Err(error) if error.kind == ErrorKind::Busy => return,
                     Err(_) => failures += 1,
                 },
@@ -394,6 +396,10 @@ impl Views {
 }
 
 impl RequestHandler for Views {
+    fn admission(&self) -> AdmissionController {
+        self.router.admission()
+    }
+
     fn respond_immediately(&self, _: &Request) -> Option<Result<Response, RequestError>> {
         None
     }

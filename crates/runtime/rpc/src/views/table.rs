@@ -102,7 +102,7 @@ impl Drop for Contents {
 }
 
 fn bytes_max() -> usize {
-    budget::Transit::get().cache_bytes_max
+    budget::SizeLimits::get().cache_bytes_max
 }
 
 impl Contents {

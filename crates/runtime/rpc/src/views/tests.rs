@@ -86,7 +86,7 @@ async fn an_outage_does_not_revive_a_token_that_another_request_found_revoked() 
 #[tokio::test]
 async fn a_result_without_room_is_returned_but_not_kept() {
     let agent = agent();
-    reply_with(budget::Transit::get().cache_bytes_max / 2, NEVER);
+    reply_with(budget::SizeLimits::get().cache_bytes_max / 2, NEVER);
     for node in ["a", "b"] {
         read(&agent, node, 0).await.expect("a result");
     }

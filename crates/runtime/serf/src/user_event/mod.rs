@@ -155,10 +155,14 @@ impl Filters {
 ///
 /// # Errors
 /// See [`Events::fire`].
-pub async fn fire(lan: &Pool, event: &UserEvent) -> Result<(), FireError> {
+pub async fn fire(
+    lan: &Pool,
+    admission: &budget::AdmissionController,
+    event: &UserEvent,
+) -> Result<(), FireError> {
     if event.filters != Filters::default() {
         let check = async { event.filters.check() };
-        budget::run_expensive(budget::Trust::Authenticated, "fired events", check).await?;
+        admission.account(budget::Principal::Internal("fired events")).run_expensive(check).await?;
     }
     let refused = |error: &dyn std::fmt::Display| FireError::Refused(error.to_string());
     let payload = encode(event).map_err(|error| refused(&error))?;

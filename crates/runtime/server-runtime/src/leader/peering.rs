@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use budget::{Trust, run_expensive};
 use model::{Peering, PeeringState};
 use raft::node::ProposeError;
 use server::limits::PEERING_SILENCE_MAX;
@@ -107,7 +106,8 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
     loop {
         let Some(peering) = current(&context, &peering.id) else { return };
         let (name, before) = (&peering.name, last_contact);
-        let ended = match dial::connect(&peering).await {
+        let ended = match dial::connect(context.local.account_of_peer(&peering.id), &peering).await
+        {
             Ok(connection) => replicate(&context, &peering, &connection, &mut last_contact).await,
             Err(cause) => DisconnectReason::Lost(cause.to_string()),
         };
@@ -230,7 +230,8 @@ async fn push(
             session.sends_differences = knows_differences.load(Ordering::Relaxed);
             // This compiles the filters of default subsets.
             let compare = async { session.changes(&context.raft.reader().load()) };
-            let compare = run_expensive(Trust::Authenticated, peering.id.clone(), compare);
+            let account = context.local.account_of_peer(&peering.id);
+            let compare = account.run_expensive(compare);
             let exports = Box::pin(compare).await;
             if exports.is_empty() && exports.roots == roots {
                 // Continue on a change and on a timeout.
@@ -299,7 +300,8 @@ async fn delete(context: &LeaderContext, peering: &Peering) {
             return context.local.peer_contacts().until_notified(&peering.id).await;
         }
         loop {
-            if let Ok(connection) = dial::connect(peering).await
+            if let Ok(connection) =
+                dial::connect(context.local.account_of_peer(&peering.id), peering).await
                 && let Ok(PeerReply::Done | PeerReply::Terminated | PeerReply::Unknown) =
                     connection.send(PeerMessage::Terminate).await
             {

@@ -64,7 +64,7 @@ impl Server {
         let source = self.migrator.source().map_err(ProposeError::Failed)?;
         let mut leadership = self.raft.leadership();
         let reply = tokio::select! {
-            reply = source.forward(token, request) => reply,
+            reply = async { source.forward(&self.account(token), token, request).await } => reply,
             () = switched => return Ok(None),
             _ = leadership.wait_for(|state| !state.is_local) => return Err(ProposeError::NotLeader),
         };
@@ -83,7 +83,7 @@ impl Server {
         reply.map(Some).map_err(|error| {
             let kind = match error {
                 ForwardError::TooLarge(_) => ErrorKind::BadRequest,
-                ForwardError::Exhausted(_) => ErrorKind::Busy,
+                ForwardError::Overloaded(_) => ErrorKind::Busy,
                 _ => ErrorKind::Failed,
             };
             ProposeError::Failed(RequestError::new(kind, error.to_string()))
@@ -100,20 +100,21 @@ impl Server {
             return Ok(None);
         }
         let source = self.migrator.source().map_err(ProposeError::Failed)?;
-        let reply = source.forward(token, request).await.map_err(|error| {
-            let kind = match error {
-                ForwardError::Invalid => ErrorKind::BadRequest,
-                ForwardError::Unreachable(_) => ErrorKind::Failed,
-                ForwardError::Lost(_) | ForwardError::Stalled(_) | ForwardError::TimedOut => {
-                    ErrorKind::Unknown
-                }
-                ForwardError::TooLarge(_) | ForwardError::Exhausted(_) => {
-                    let text = format!("Consul has handled the request, but {error}");
-                    return ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text));
-                }
-            };
-            ProposeError::Failed(RequestError::new(kind, error.to_string()))
-        })?;
+        let reply =
+            source.forward(&self.account(token), token, request).await.map_err(|error| {
+                let kind = match error {
+                    ForwardError::Invalid => ErrorKind::BadRequest,
+                    ForwardError::Unreachable(_) => ErrorKind::Failed,
+                    ForwardError::Lost(_) | ForwardError::Stalled(_) | ForwardError::TimedOut => {
+                        ErrorKind::Unknown
+                    }
+                    ForwardError::TooLarge(_) | ForwardError::Overloaded(_) => {
+                        let text = format!("Consul has handled the request, but {error}");
+                        return ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text));
+                    }
+                };
+                ProposeError::Failed(RequestError::new(kind, error.to_string()))
+            })?;
         if self.raft.ready_to_read(Consistency::Consistent).await.is_err() || self.owns_data() {
             let text =
                 "leadership was lost while Consul executed the request; its outcome is unknown";

@@ -112,7 +112,11 @@ impl Server {
         let path = "/v1/acl/token/self".to_owned();
         let request = Forwarded { method: "GET".to_owned(), path, ..Forwarded::default() };
         let arrival = async {
-            if !source.forward(token, &request).await.is_ok_and(|reply| reply.status == 200) {
+            if !source
+                .forward(&self.account(token), token, &request)
+                .await
+                .is_ok_and(|reply| reply.status == 200)
+            {
                 return;
             }
             self.migrator.outdated.notify_one();

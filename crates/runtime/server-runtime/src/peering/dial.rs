@@ -40,7 +40,7 @@ pub enum DialError {
     Call(#[from] CallError),
     /// The response does not fit into the memory for imports.
     #[error(transparent)]
-    Memory(#[from] budget::Exhausted),
+    Memory(#[from] budget::Overloaded),
     /// The response is invalid.
     #[error("failed to decode the other cluster's response: {0}")]
     Decode(String),
@@ -50,13 +50,17 @@ pub enum DialError {
 pub struct PeerConnection {
     connection: Connection,
     call: PeerCall,
+    account: budget::Account,
 }
 
 /// Connects to a random reachable server of the other cluster.
 ///
 /// # Errors
 /// Returns the reason why no server is reachable.
-pub async fn connect(peering: &Peering) -> Result<PeerConnection, DialError> {
+pub async fn connect(
+    account: budget::Account,
+    peering: &Peering,
+) -> Result<PeerConnection, DialError> {
     let config = tls_config(peering)?;
     let name = ServerName::try_from(peering.peer_server_name.clone())
         .map_err(|_| DialError::ServerName(peering.peer_server_name.clone()))?;
@@ -66,7 +70,9 @@ pub async fn connect(peering: &Peering) -> Result<PeerConnection, DialError> {
     for address in addresses {
         let dialed = dial(&address, Dial::Tls(Arc::clone(&config), name.clone()));
         match timeout(limits::CONNECT_TIMEOUT, Box::pin(dialed)).await {
-            Ok(Ok(connection)) => return Ok(PeerConnection { connection, call: call_of(peering) }),
+            Ok(Ok(connection)) => {
+                return Ok(PeerConnection { connection, call: call_of(peering), account });
+            }
             Ok(Err(cause)) => failures.push(format!("{address}: {cause}")),
             Err(_) => failures.push(format!("{address}: timed out")),
         }
@@ -127,7 +133,7 @@ impl PeerConnection {
     pub async fn exchange(
         &self,
         message: PeerMessage,
-    ) -> Result<(PeerReply, budget::Share<'static>), DialError> {
+    ) -> Result<(PeerReply, budget::Permit), DialError> {
         let wait = if matches!(
             message,
             PeerMessage::Pull(_) | PeerMessage::PullDifferences(_) | PeerMessage::PullNext(_)
@@ -140,10 +146,8 @@ impl PeerConnection {
         let response =
             timeout(wait + limits::RESPONSE_TIMEOUT, self.connection.call(CALL, payload)).await;
         let response = response.map_err(|_| DialError::Timeout)??;
-        let memory = budget::Transit::get()
-            .imported
-            .take(message::decoded_bytes(&response), || Some(&self.call.peering));
-        let memory = memory.await?;
+        let memory =
+            self.account.enqueue(budget::Queue::Imports, message::decoded_bytes(&response)).await?;
         message::decode_bounded(&response)
             .map(|reply| (reply, memory))
             // This cuts the text, which can repeat the response.

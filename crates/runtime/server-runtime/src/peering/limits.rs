@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Maximum number of connections from peers to a server. Unauthenticated ones cannot take the last
 /// 1,024.
-pub const CONNECTIONS_MAX: usize = 1024 + budget::limits::GRPC_NEWCOMERS.total;
+pub const CONNECTIONS_MAX: usize = 1024 + budget::limits::GRPC_PENDING.total;
 
 /// Number of messages of one peer that the leader handles at once. A dialer sends two, and two more
 /// may remain from a lost connection.

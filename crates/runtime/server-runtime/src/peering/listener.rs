@@ -7,10 +7,14 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use backend::listen::Callers;
-use budget::{MemoryBudget, Newcomer, Newcomers, Transit};
+use budget::limits::{DECODED_FREE_BYTES, REQUEST_OVERHEAD_BYTES};
+use budget::{
+    Account, Class, Flow, PendingConnection, PendingConnections, Principal, Queue, SizeLimits,
+    Source,
+};
 use bytes::Bytes;
 use config::Config;
-use rpc::calls::{self, Client, Handler, Reply, ResponseFuture, Verdict, serve_calls};
+use rpc::calls::{Client, Handler, Reply, ResponseFuture, Verdict, serve_calls};
 use rpc::connection::tune;
 use rpc::frame::ConnectionKind;
 use rpc::message::{self, leading_field};
@@ -46,8 +50,7 @@ pub type ProxyConnection = TlsStream<TcpStream>;
 struct Shared {
     server: Arc<Server>,
     tls: Arc<AgentTls>,
-    newcomers: Arc<Newcomers>,
-    memory: Arc<MemoryBudget>,
+    pending_connections: Arc<PendingConnections>,
     proxies: mpsc::Sender<(ProxyConnection, IpAddr)>,
     certificate: Certificate,
     permits: Arc<Semaphore>,
@@ -95,8 +98,7 @@ impl PeerListener {
         let shared = Arc::new(Shared {
             server: Arc::clone(local),
             tls: Arc::clone(tls),
-            newcomers: Newcomers::new(Transit::get().grpc_newcomers),
-            memory: calls::memory_budget(),
+            pending_connections: PendingConnections::new(SizeLimits::get().grpc_pending),
             proxies,
             certificate: Certificate::default(),
             permits: Arc::new(Semaphore::new(limits::CONNECTIONS_MAX)),
@@ -121,15 +123,16 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
             continue;
         };
         let handler = PeerHandler {
+            address: peer.ip(),
             server: Arc::clone(&shared.server),
-            newcomer: shared.newcomers.admit(peer.ip()),
+            pending: shared.pending_connections.admit(peer.ip()),
         };
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
             let _permit = permit;
             let served = tokio::select! {
                 served = serve(stream, peer, &handler, &shared) => served,
-                () = handler.newcomer.dismissed() => Err("it did not authenticate in time".to_owned()),
+                () = handler.pending.dismissed() => Err("it did not authenticate in time".to_owned()),
             };
             if let Err(cause) = served {
                 tracing::info!(target: "agent::peering", %peer, %cause, "rejected a peering connection");
@@ -190,16 +193,17 @@ async fn serve(
             );
         }
     }
-    let (memory, charged) = (Arc::clone(&shared.memory), Some(peer.ip()));
-    let client = Client { kind: ConnectionKind::Requests, may_serve: false, peer, memory, charged };
+    let client =
+        Client { kind: ConnectionKind::Requests, may_serve: false, peer, is_server: false };
     serve_calls(Wire::tls(stream), &client, handler, &shared.closed).await;
     Ok(())
 }
 
 /// Handler for the messages on one connection.
 struct PeerHandler {
+    address: IpAddr,
     server: Arc<Server>,
-    newcomer: Newcomer,
+    pending: PendingConnection,
 }
 
 /// Returns a call with the credentials at the start of a payload, and a message that changes
@@ -214,7 +218,14 @@ fn credentials(head: &[u8]) -> Option<PeerCall> {
 }
 
 impl Handler for PeerHandler {
-    const CALLER_FIELD: &str = "peering";
+    fn account(&self, head: &[u8], _: Source) -> Account {
+        let id = leading_field::<String>(head, "peering").filter(|_| self.is_authenticated(head));
+        let principal = id.map_or(Principal::Unverified, |id| Principal::Peer(id.into()));
+        self.server
+            .pool()
+            .admission()
+            .account(Flow { principal, source: Source::direct(Some(self.address)) })
+    }
 
     fn is_for_servers(&self, _: u8) -> bool {
         false
@@ -231,7 +242,7 @@ impl Handler for PeerHandler {
         let is_valid =
             known.is_some_and(|known| peering::admit(known, &call) != Admission::Refused);
         if is_valid {
-            self.newcomer.authenticate();
+            self.pending.authenticate();
         }
         is_valid
     }
@@ -252,19 +263,16 @@ impl Handler for PeerHandler {
 
     fn handle(&self, _: ConnectionKind, method: u8, payload: Bytes) -> ResponseFuture {
         let local = Arc::clone(&self.server);
-        let caller = leading_field::<String>(&payload, Self::CALLER_FIELD)
-            .filter(|_| self.is_authenticated(&payload));
+        let account = self.account(&payload, Source::default());
         Box::pin(async move {
-            let (transit, bytes) = (Transit::get(), message::decoded_bytes(&payload));
+            let bytes = message::decoded_bytes(&payload);
             let admit = async {
-                let for_reply = transit.admit(0, || caller.as_ref()).await?;
-                Ok::<_, budget::Exhausted>((
-                    for_reply,
-                    transit.imported.take(bytes, || caller.as_ref()).await?,
-                ))
+                let reserved = REQUEST_OVERHEAD_BYTES + bytes.min(DECODED_FREE_BYTES);
+                let memory = account.reserve(Class::Request, reserved).await?;
+                account.enqueue(Queue::Imports, bytes).await.map(|permit| (memory, permit))
             };
-            let (memory, _decoded) = match admit.await {
-                Ok(shares) => shares,
+            let (memory, _permit) = match admit.await {
+                Ok(admitted) => admitted,
                 Err(error) => return message::encode(&PeerReply::Failed(error.to_string())).into(),
             };
             let reply = match message::decode_bounded::<PeerCall>(&payload) {

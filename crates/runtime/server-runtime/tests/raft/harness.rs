@@ -56,6 +56,10 @@ pub type Loses = Arc<dyn Fn(u8) -> bool + Send + Sync>;
 struct LossyHandler(RpcHandler, Option<Loses>);
 
 impl Handler for LossyHandler {
+    fn account(&self, head: &[u8], source: budget::Source) -> budget::Account {
+        self.0.account(head, source)
+    }
+
     fn is_for_servers(&self, method: u8) -> bool {
         self.0.is_for_servers(method)
     }

@@ -3,15 +3,13 @@
 //! Flow control only counts their payload, but each one keeps a whole read buffer. The library also
 //! keeps a slot for each frame and request that it has held at once, until the connection ends.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
-use budget::{Charge, Exhausted, Share, Transit};
+use budget::{Account, Class, Overloaded, Reservation};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Frame, Incoming};
-use model::Token;
 use parking_lot::Mutex;
 
 use crate::limits::{
@@ -23,40 +21,38 @@ use crate::limits::{
 pub(super) struct Backlog(Arc<Mutex<Unread>>);
 
 struct Unread {
-    client: Option<IpAddr>,
-    frames: Vec<(Charge, Share<'static>)>,
+    frames: Vec<Reservation>,
     /// Number of bodies that can have such frames.
     bodies: usize,
-    /// Last valid token.
-    account: Option<Token>,
-    /// One share for each further [`HTTP2_SLOTS_STEP`].
-    slots: Vec<Share<'static>>,
+    /// Last verified caller, or else the address of the connection.
+    account: Account,
+    /// One reservation for each further [`HTTP2_SLOTS_STEP`].
+    slots: Vec<Reservation>,
 }
 
 impl Unread {
     /// Takes the memory for this many slots, unless the connection has it.
-    fn reserve(&mut self, count: usize) -> Result<(), Exhausted> {
+    fn reserve(&mut self, count: usize) -> Result<(), Overloaded> {
         while self.slots.len() < count / HTTP2_SLOTS_STEP {
             let bytes = HTTP2_SLOTS_STEP * HTTP2_SLOT_BYTES;
-            let share = Transit::get().waiting.try_take(bytes, || self.account.as_ref())?;
-            self.slots.push(share);
+            self.slots.push(self.account.try_reserve(Class::Request, bytes)?);
         }
         Ok(())
     }
 }
 
 impl Backlog {
-    /// Creates an empty backlog that counts for this address.
-    pub(super) fn new(client: Option<IpAddr>) -> Self {
+    /// Creates an empty backlog that counts for this account.
+    pub(super) fn new(account: Account) -> Self {
         let (frames, slots) = (Vec::new(), Vec::new());
-        Self(Arc::new(Mutex::new(Unread { client, frames, bodies: 0, account: None, slots })))
+        Self(Arc::new(Mutex::new(Unread { frames, bodies: 0, account, slots })))
     }
 
     /// Takes the slot for a request, with which the connection has `requests` in progress.
-    pub(super) fn admit(&self, requests: usize, account: Option<&Token>) -> Result<(), Exhausted> {
+    pub(super) fn admit(&self, requests: usize, account: &Account) -> Result<(), Overloaded> {
         let mut unread = self.0.lock();
-        if account.is_some() {
-            unread.account = account.cloned();
+        if account.flow().is_verified() {
+            unread.account = account.clone();
         }
         // The body of a refused upload outlasts its response.
         let count = requests.max(unread.bodies);
@@ -71,16 +67,13 @@ impl Backlog {
     /// Counts a frame that is not empty. Returns whether there is memory for it.
     pub(super) fn add(&self) -> bool {
         let mut unread = self.0.lock();
-        let mut charge = Transit::get().unverified.open(unread.client);
-        let fits = unread.frames.len() < HTTP2_FREE_FRAMES || charge.add(HTTP2_FRAME_BYTES);
-        let share = match &unread.account {
-            _ if fits => Ok(Share::default()),
-            // Otherwise callers without a token could close the connections of all others.
-            Some(account) => Transit::get().running.try_take(HTTP2_FRAME_BYTES, || Some(account)),
-            None => Err(Exhausted),
+        let memory = if unread.frames.len() < HTTP2_FREE_FRAMES {
+            Ok(Reservation::default())
+        } else {
+            unread.account.try_reserve(Class::Request, HTTP2_FRAME_BYTES)
         };
-        let Ok(share) = share else { return false };
-        unread.frames.push((charge, share));
+        let Ok(memory) = memory else { return false };
+        unread.frames.push(memory);
         let count = unread.frames.len();
         unread.reserve(count).is_ok()
     }

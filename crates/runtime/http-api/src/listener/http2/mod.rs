@@ -16,10 +16,10 @@ use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use backend::connection_limit::{ConnectionPermit, PARTS_PER_CONNECTION};
 use budget::limits::{REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
-use budget::{Exhausted, Newcomer, Share, Transit, Trust};
+use budget::{Account, Class, Overloaded, Reservation, Source, Trust};
 use bytes::Bytes;
 use futures::FutureExt as _;
-use http::header::{HeaderValue, VARY};
+use http::header::{HeaderValue, RETRY_AFTER, VARY};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use http2_guard::Guard;
@@ -28,7 +28,6 @@ use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use model::Token;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
@@ -36,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::backlog::Backlog;
 use super::Server;
+use crate::admission::{ConnectionMemory, is_system};
 use crate::limits::{
     HEAD_BYTES_MAX, HTTP2_CONNECTION_BYTES, HTTP2_CONNECTION_WINDOW, HTTP2_DROP_BYTES,
     HTTP2_REFUSALS_MAX, HTTP2_REQUEST_BYTES, HTTP2_SMALL_BODY_BYTES, HTTP2_STREAMS_MAX,
@@ -49,7 +49,6 @@ const PART_BYTES: usize = (HEAD_BYTES_MAX + REQUEST_BYTES_MAX) / PARTS_PER_CONNE
 const UNAUTHENTICATED: &str = "Your IP is issuing too many concurrent requests without a valid token, \
                                please rate limit your calls\n";
 const UNREAD: &str = "This connection has too many unread responses: read or cancel them\n";
-const CROWDED: &str = "Too many requests are in progress: try again, or add memory\n";
 
 impl Server {
     /// Serves a connection from which `received` was already read.
@@ -58,17 +57,17 @@ impl Server {
         stream: S,
         received: &[u8],
         peer: Option<SocketAddr>,
-        newcomer: Option<&Newcomer>,
+        memory: Option<&Arc<ConnectionMemory>>,
     ) {
-        let Some(_memory) = self.claim_memory(HTTP2_CONNECTION_BYTES).await else {
-            return tracing::debug!(?peer, "no memory for an HTTP/2 connection");
-        };
+        if memory.is_some_and(|it| it.reservation.grow(HTTP2_CONNECTION_BYTES).is_err()) {
+            return;
+        }
         // Each request holds a receiver, and changes the value when it starts.
         let activity = watch::Sender::new(());
         let (server, requests) = (Arc::clone(self), activity.clone());
         let refusals = Arc::new(Semaphore::new(HTTP2_REFUSALS_MAX));
         let flooded = CancellationToken::new();
-        let backlog = Backlog::new(peer.map(|it| it.ip()));
+        let backlog = Backlog::new(self.unverified(peer));
         let shared = Arc::new(Connection {
             peer,
             backlog: backlog.clone(),
@@ -76,8 +75,8 @@ impl Server {
             flooded: flooded.clone(),
             unsent: watch::Sender::new(0),
         });
-        let service = service_fn(move |request: Request<Incoming>| {
-            server.recognize(&request, newcomer);
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            ConnectionMemory::attach(memory, &mut request);
             let (server, active) = (Arc::clone(&server), requests.subscribe());
             requests.send_replace(());
             let shared = Arc::clone(&shared);
@@ -97,7 +96,7 @@ impl Server {
         let slots = backlog.clone();
         let guard = Guard {
             head_bytes_max: self.head_bytes(),
-            memory: Transit::get().heads.open(peer.map(|it| it.ip())),
+            memory: self.unverified(peer).open(Class::Request),
             // curl selects HTTP/2 for HTTPS, and sends `?filter=Node=="n1"` as it is.
             is_escaped: super::raw_target::is_refused,
             admit_data: Box::new(move || backlog.add()),
@@ -147,19 +146,21 @@ impl Server {
         request: Request<Incoming>,
         connection: &Connection,
         requests: usize,
-    ) -> Result<Arrival, Exhausted> {
-        let account = (self.account)(request.uri(), request.headers());
+    ) -> Result<Arrival, Overloaded> {
+        let source = Source::direct(connection.peer.map(|it| it.ip()));
+        let account = (self.account)(request.uri(), request.headers(), source);
         let (head, body) = request.into_parts();
         let body = connection.backlog.track(body);
-        connection.backlog.admit(requests, account.as_ref())?;
+        connection.backlog.admit(requests, &account)?;
         let bytes = REQUEST_OVERHEAD_BYTES + crate::budgets::head_bytes(&head);
-        let memory = Transit::get().running.try_take(bytes, || account.as_ref())?;
-        Ok(Arrival { request: Request::from_parts(head, body), account, memory })
+        let class = Class::of_request(account.flow(), is_system(&head), false);
+        let memory = account.try_reserve(class, bytes)?;
+        Ok(Arrival { request: Request::from_parts(head, body), account, class, memory })
     }
 
     async fn handle_stream(
         &self,
-        arrival: Result<Arrival, Exhausted>,
+        arrival: Result<Arrival, Overloaded>,
         connection: &Connection,
         active: watch::Receiver<()>,
     ) -> Result<Response<Holding>, Elapsed> {
@@ -168,10 +169,11 @@ impl Server {
             permits: Vec::new(),
             _refusal: None,
             _unsent: None,
-            memory: Share::default(),
+            memory: Reservation::default(),
         };
-        let Ok(Arrival { request, account, memory }) = arrival else {
-            return Ok(connection.refuse(held, CROWDED));
+        let Arrival { request, account, class, memory } = match arrival {
+            Ok(arrival) => arrival,
+            Err(error) => return Ok(connection.refuse(held, &error.to_string())),
         };
         let peer = connection.peer;
         let trust = (self.trust)(request.uri(), request.headers());
@@ -183,12 +185,16 @@ impl Server {
         match take(parts) {
             Some(permit) => held.permits.push(permit),
             None if is_trusted().await => {}
-            None => return Ok(connection.refuse(held, UNAUTHENTICATED)),
+            None => {
+                self.report_client_limit(peer);
+                return Ok(connection.refuse(held, UNAUTHENTICATED));
+            }
         }
         drop(memory);
         // Writes have small responses, and may renew a session.
         let is_read = request.method() == Method::GET;
-        if is_read && !Box::pin(connection.has_room(parts * PART_BYTES, account.as_ref())).await {
+        if is_read && !Box::pin(connection.wait_for_reader(parts * PART_BYTES, &account)).await {
+            self.admission.report(account.flow(), Class::Response.name(), "unread");
             return Ok(connection.refuse(held, UNREAD));
         }
         let request = request.map(|body| Body::new(Complete(body)));
@@ -204,6 +210,7 @@ impl Server {
         let parts = response_parts(&response);
         // Blocking queries pass the check above long before they have a response.
         if parts > 0 && is_read && *connection.unsent.borrow() >= HTTP2_DROP_BYTES {
+            self.admission.report(account.flow(), Class::Response.name(), "unread");
             return Ok(held.until_sent((StatusCode::TOO_MANY_REQUESTS, UNREAD).into_response()));
         }
         if parts > 0 && !held.permits.is_empty() {
@@ -211,13 +218,16 @@ impl Server {
                 Some(permit) => held.permits.push(permit),
                 None if is_trusted().await => {}
                 // Such a caller can only read and log in, so the response can be dropped.
-                None => return Ok(connection.refuse(held, UNAUTHENTICATED)),
+                None => {
+                    self.report_client_limit(peer);
+                    return Ok(connection.refuse(held, UNAUTHENTICATED));
+                }
             }
         }
         if held.permits.is_empty() {
-            match Transit::get().waiting.try_take(small_bytes(&response), || account.as_ref()) {
-                Ok(share) => held.memory = share,
-                Err(_) if is_read => return Ok(connection.refuse(held, UNREAD)),
+            match account.try_reserve(class, small_bytes(&response)) {
+                Ok(memory) => held.memory = memory,
+                Err(error) if is_read => return Ok(connection.refuse(held, &error.to_string())),
                 Err(_) => held = connection.count_refusal(held),
             }
         }
@@ -228,8 +238,9 @@ impl Server {
 /// Request that does not count toward the other limits yet.
 struct Arrival {
     request: Request<Body>,
-    account: Option<Token>,
-    memory: Share<'static>,
+    account: Account,
+    class: Class,
+    memory: Reservation,
 }
 
 /// Returns the parts of the limit that a request needs.
@@ -288,12 +299,12 @@ impl Drop for Unsent {
 impl Connection {
     /// Waits until the client has read enough of its responses. Returns false after a timeout,
     /// or if there is no memory for a waiting request of this size.
-    async fn has_room(&self, bytes: usize, account: Option<&Token>) -> bool {
+    async fn wait_for_reader(&self, bytes: usize, account: &Account) -> bool {
         let mut unsent = self.unsent.subscribe();
         if *unsent.borrow() < HTTP2_UNSENT_BYTES_MAX {
             return true;
         }
-        let Ok(_memory) = Transit::get().waiting.try_take(bytes, || account) else { return false };
+        let Ok(_memory) = account.try_reserve(Class::Request, bytes) else { return false };
         let room = unsent.wait_for(|bytes| *bytes < HTTP2_UNSENT_BYTES_MAX);
         timeout(HTTP2_UNSENT_WAIT, room).await.is_ok()
     }
@@ -308,8 +319,10 @@ impl Connection {
         Unsent { total: self.unsent.clone(), bytes }
     }
 
-    fn refuse(&self, held: Held, text: &'static str) -> Response<Holding> {
-        self.count_refusal(held).until_sent((StatusCode::TOO_MANY_REQUESTS, text).into_response())
+    fn refuse(&self, held: Held, text: &str) -> Response<Holding> {
+        self.count_refusal(held).until_sent(
+            (StatusCode::TOO_MANY_REQUESTS, [(RETRY_AFTER, "1")], text.to_owned()).into_response(),
+        )
     }
 
     /// Counts a response for which there is no memory. Too many unsent ones close the connection.
@@ -372,7 +385,7 @@ struct Held {
     _refusal: Option<OwnedSemaphorePermit>,
     _unsent: Option<Unsent>,
     /// Memory for the response to a trusted caller.
-    memory: Share<'static>,
+    memory: Reservation,
 }
 
 impl Held {

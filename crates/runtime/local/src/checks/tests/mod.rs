@@ -245,7 +245,7 @@ async fn results_reach_the_registry_and_aliases_follow() {
 
 #[tokio::test]
 async fn checks_that_never_end_leave_room_for_those_of_other_tokens() {
-    use crate::limits::CONCURRENT_PROBES_MAX;
+    const SLOTS: usize = 32;
 
     // Nobody accepts, so each request waits for its response.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -254,13 +254,13 @@ async fn checks_that_never_end_leave_room_for_those_of_other_tokens() {
     let open = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let quick =
         crate::Action::Tcp { address: open.local_addr().expect("bound").to_string(), tls: None };
-    let (context, forever) = (
+    let (mut context, forever) = (
         super::CheckContext::new(Default::default(), client::dial::Reach::Remote),
         Duration::from_secs(3600),
     );
+    context.probes = budget::FairQueue::new(SLOTS);
     let tokens = Vec::from_iter((0..8).map(|number| model::Token::new(format!("token{number}"))));
-    let flood = (0..CONCURRENT_PROBES_MAX)
-        .map(|_| context.run(&endless, Reach::Any, &tokens[0], forever, 100));
+    let flood = (0..2 * SLOTS).map(|_| context.run(&endless, Reach::Any, &tokens[0], forever, 100));
     // The hash of one of them may be that of the flood.
     let others = tokens[1..]
         .iter()
@@ -271,7 +271,7 @@ async fn checks_that_never_end_leave_room_for_those_of_other_tokens() {
         () = tokio::time::sleep(Duration::from_secs(60)) => panic!("the other checks do not run"),
         (outcome, ..) = async {
             // Each check of the flood has asked for its slot by then.
-            for _ in 0..CONCURRENT_PROBES_MAX {
+            for _ in 0..2 * SLOTS {
                 tokio::task::yield_now().await;
             }
             futures::future::select_all(others).await

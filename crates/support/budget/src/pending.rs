@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Limits of the unauthenticated connections to a port.
 #[derive(Clone, Copy, Debug)]
-pub struct NewcomerLimits {
+pub struct PendingLimits {
     /// Maximum number of connections from one address.
     pub per_address: usize,
     /// Maximum number of connections.
@@ -27,8 +27,8 @@ pub struct NewcomerLimits {
 
 /// Unauthenticated connections to a port.
 #[derive(Debug)]
-pub struct Newcomers {
-    limits: NewcomerLimits,
+pub struct PendingConnections {
+    limits: PendingLimits,
     open: Mutex<Open>,
 }
 
@@ -42,8 +42,6 @@ struct Open {
 #[derive(Clone, Debug, Default)]
 struct Signals {
     replaced: CancellationToken,
-    /// The connection has ended or authenticated.
-    left: CancellationToken,
     is_authenticated: Arc<AtomicBool>,
 }
 
@@ -59,7 +57,7 @@ impl Open {
     }
 
     /// Returns the connection that a new one from this address replaces, if a limit is reached.
-    fn replaced_by(&self, address: IpAddr, limits: NewcomerLimits) -> Option<(IpAddr, u64)> {
+    fn replaced_by(&self, address: IpAddr, limits: PendingLimits) -> Option<(IpAddr, u64)> {
         match self.by_address.get(&address) {
             Some(own) if own.len() >= limits.per_address => Some((address, *own.keys().next()?)),
             _ if self.total < limits.total => None,
@@ -79,42 +77,24 @@ impl Open {
 
 /// One connection. It counts until it authenticates or is dropped.
 #[derive(Debug)]
-pub struct Newcomer {
-    all: Arc<Newcomers>,
+pub struct PendingConnection {
+    all: Arc<PendingConnections>,
     address: IpAddr,
     number: u64,
     deadline: Option<Instant>,
     signals: Signals,
 }
 
-impl Newcomers {
+impl PendingConnections {
     /// Creates an empty set.
     #[must_use]
-    pub fn new(limits: NewcomerLimits) -> Arc<Self> {
+    pub fn new(limits: PendingLimits) -> Arc<Self> {
         Arc::new(Self { limits, open: Mutex::default() })
     }
 
-    /// Dismisses the oldest connection of the address that has the most, and waits until its
-    /// [`Newcomer`] is dropped. Returns false if there is none.
-    pub async fn dismiss_one(&self) -> bool {
-        loop {
-            let removed = {
-                let mut open = self.open.lock();
-                open.next_to_replace().and_then(|(address, number)| open.remove(address, number))
-            };
-            let Some(signals) = removed else { return false };
-            signals.replaced.cancel();
-            signals.left.cancelled().await;
-            // One that has authenticated after all stays open.
-            if !signals.is_authenticated.load(Ordering::Relaxed) {
-                return true;
-            }
-        }
-    }
-
-    /// Adds a connection. Its task must end when [`Newcomer::dismissed`] returns.
+    /// Adds a connection. Its task must end when [`PendingConnection::dismissed`] returns.
     #[must_use]
-    pub fn admit(self: &Arc<Self>, address: IpAddr) -> Newcomer {
+    pub fn admit(self: &Arc<Self>, address: IpAddr) -> PendingConnection {
         let mut open = self.open.lock();
         if let Some((address, number)) = open.replaced_by(address, self.limits)
             && let Some(signals) = open.remove(address, number)
@@ -126,11 +106,17 @@ impl Newcomers {
         let (number, signals) = (open.last_number, Signals::default());
         open.by_address.entry(address).or_default().insert(number, signals.clone());
         let (all, deadline) = (Arc::clone(self), Instant::now().checked_add(self.limits.time));
-        Newcomer { all, address, number, deadline, signals }
+        PendingConnection { all, address, number, deadline, signals }
     }
 }
 
-impl Newcomer {
+impl PendingConnection {
+    /// Returns the remote address.
+    #[must_use]
+    pub fn address(&self) -> IpAddr {
+        self.address
+    }
+
     /// Releases the connection from the limits.
     pub fn authenticate(&self) {
         if !self.signals.is_authenticated.swap(true, Ordering::Relaxed) {
@@ -160,11 +146,10 @@ impl Newcomer {
 
     fn leave(&self) {
         self.all.open.lock().remove(self.address, self.number);
-        self.signals.left.cancel();
     }
 }
 
-impl Drop for Newcomer {
+impl Drop for PendingConnection {
     fn drop(&mut self) {
         self.leave();
     }
@@ -176,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_flood_only_replaces_its_own_connections() {
-        let all = Newcomers::new(NewcomerLimits {
+        let all = PendingConnections::new(PendingLimits {
             per_address: 3,
             total: 5,
             time: Duration::from_secs(60),
@@ -184,14 +169,14 @@ mod tests {
         let from = |last: u8| all.admit([10, 0, 0, last].into());
         let (honest, authenticated) = (from(1), from(2));
         authenticated.authenticate();
-        let flood: Vec<Newcomer> = (0..100).map(|number| from(2 + number % 2)).collect();
+        let flood: Vec<PendingConnection> = (0..100).map(|number| from(2 + number % 2)).collect();
         assert!(
             !honest.signals.replaced.is_cancelled()
                 && !authenticated.signals.replaced.is_cancelled()
         );
         assert_eq!(flood.iter().filter(|it| !it.signals.replaced.is_cancelled()).count(), 4);
         drop((honest, flood));
-        let flood: Vec<Newcomer> = (0..100).map(|_| from(2)).collect();
+        let flood: Vec<PendingConnection> = (0..100).map(|_| from(2)).collect();
         assert_eq!(flood.iter().position(|it| !it.signals.replaced.is_cancelled()), Some(97));
         drop(flood);
         assert!(all.open.lock().by_address.is_empty());
@@ -199,7 +184,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_must_authenticate_in_time() {
-        let all = Newcomers::new(NewcomerLimits { per_address: 3, total: 5, time: Duration::ZERO });
+        let all = PendingConnections::new(PendingLimits {
+            per_address: 3,
+            total: 5,
+            time: Duration::ZERO,
+        });
         let (late, early) = (all.admit([10, 0, 0, 1].into()), all.admit([10, 0, 0, 1].into()));
         early.authenticate();
         tokio::select! {

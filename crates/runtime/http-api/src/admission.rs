@@ -1,0 +1,215 @@
+//! Admission of HTTP requests: identifies the caller, selects the class, and reserves the memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::body::HttpBody as _;
+use backend::acl_resolver::AclResolver;
+use budget::limits::{DECODED_FREE_BYTES, REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
+use budget::{Account, Class, Flow, Permit, Queue, Reservation, Source};
+use http::request::Parts;
+use http::{Method, Request, Version};
+use model::Token;
+
+use crate::budgets::{decoded_bytes, waiting_bytes};
+use crate::extract::Call;
+use crate::limits::{IDENTIFY_DELAY, IDENTIFY_PART};
+use crate::reply::Failure;
+
+/// Memory of a TCP connection. It counts for its address until a request identifies the caller.
+pub(crate) struct ConnectionMemory {
+    pub reservation: Reservation,
+    is_assigned: AtomicBool,
+}
+
+impl ConnectionMemory {
+    pub fn new(reservation: Reservation) -> Arc<Self> {
+        Arc::new(Self { reservation, is_assigned: AtomicBool::new(false) })
+    }
+
+    /// Makes the connection known to the admission of one of its requests.
+    pub fn attach<T>(memory: Option<&Arc<Self>>, request: &mut Request<T>) {
+        if let Some(memory) = memory {
+            request.extensions_mut().insert(Arc::clone(memory));
+        }
+    }
+
+    /// Counts the connection of a request for its first verified caller. After a system request, the
+    /// connection is no longer shed.
+    fn assign(head: &Parts, is_system: bool, flow: impl FnOnce() -> Flow) {
+        let Some(this) = head.extensions.get::<Arc<Self>>() else { return };
+        if is_system || !this.is_assigned.load(Ordering::Relaxed) {
+            let (flow, class) = (flow(), if is_system { Class::System } else { Class::Connection });
+            if flow.is_verified() && this.reservation.reassign(&flow, class) {
+                this.is_assigned.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+}
+
+/// Memory of a request that is not a blocking `GET`.
+#[derive(Default)]
+pub(crate) struct RequestMemory {
+    /// The head, and a small body with its decoded form.
+    request: Reservation,
+    large_body: Reservation,
+    decoding: Permit,
+}
+
+/// Returns whether a request keeps a lock or a check alive, or helps an administrator to end a flood.
+pub(crate) fn is_system(head: &Parts) -> bool {
+    let Some(path) = head.uri.path().strip_prefix("/v1/") else { return false };
+    let has = |name: &str| {
+        let mut pairs = head.uri.query().unwrap_or_default().split('&');
+        pairs.any(|pair| pair.split('=').next() == Some(name))
+    };
+    let is_below = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
+    match head.method {
+        // Clients monitor their locks and semaphores with consistent reads.
+        Method::GET if path.starts_with("kv/") => has("consistent"),
+        Method::GET => is_below(&["status/", "agent/metrics", "acl/token/"]) && !has("index"),
+        Method::PUT if path.starts_with("kv/") => has("acquire") || has("release"),
+        Method::PUT => is_below(&[
+            "session/",
+            "agent/check/pass/",
+            "agent/check/warn/",
+            "agent/check/fail/",
+            "agent/check/update/",
+        ]),
+        Method::DELETE => path.starts_with("acl/token/"),
+        _ => false,
+    }
+}
+
+/// Admitted blocking query.
+pub(crate) struct Watch<'a> {
+    memory: Reservation,
+    head: &'a Parts,
+    /// Set if this agent has not verified the token.
+    unverified: Option<(&'a AclResolver, Token, Source)>,
+}
+
+/// Admits a request, or fails with 429. The caller must await [`shed`] with the result.
+pub(crate) async fn admit<'a, 'c: 'a>(
+    call: &mut Call<'c>,
+    head: &'a Parts,
+) -> Result<Option<Watch<'a>>, Failure> {
+    let (is_read, is_system, body) =
+        (head.method == Method::GET, is_system(head), call.small_body_bytes());
+    let blocks =
+        is_read && ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"));
+    if is_read && !blocks && body == 0 && head.version != Version::HTTP_2 {
+        // The memory of the connection covers one such request.
+        ConnectionMemory::assign(head, is_system, || call.account().flow().clone());
+        return Ok(None);
+    }
+    let account = call.identified_account().await;
+    ConnectionMemory::assign(head, is_system, || account.flow().clone());
+    let class = Class::of_request(account.flow(), is_system, blocks);
+    let bytes = REQUEST_OVERHEAD_BYTES
+        + call.head_bytes
+        + body
+        + if blocks { waiting_bytes(head) } else { 0 };
+    let memory = account.reserve(class, bytes).await.map_err(|it| Failure::from(it).closing())?;
+    if !blocks {
+        call.memory.request = memory;
+        return Ok(None);
+    }
+    let resolver = &call.state.acl_resolver;
+    let unverified =
+        (!account.flow().is_verified()).then(|| (resolver, call.token(), call.source()));
+    Ok(Some(Watch { memory, head, unverified }))
+}
+
+/// Waits until a blocking query is shed. Never returns for other requests.
+pub(crate) async fn shed(watch: Option<&Watch<'_>>) -> Failure {
+    let Some(Watch { memory, head, unverified }) = watch else {
+        return std::future::pending().await;
+    };
+    // Unverified queries are shed first, so a lasting one is worth a request to the servers.
+    let identify = async {
+        if let Some((resolver, token, source)) = unverified {
+            tokio::time::sleep(IDENTIFY_DELAY).await;
+            Box::pin(resolver.identify(token)).await;
+            let (account, is_system) = (resolver.account(token, *source), is_system(head));
+            memory.reassign(account.flow(), Class::of_request(account.flow(), is_system, true));
+            ConnectionMemory::assign(head, is_system, || account.flow().clone());
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        error = memory.shed() => Failure::from(error).closing(),
+        never = identify => never,
+    }
+}
+
+impl Call<'_> {
+    pub(crate) fn source(&self) -> Source {
+        Source::direct(self.client)
+    }
+
+    /// Returns the account of the caller, as far as this agent knows its token.
+    pub(crate) fn account(&self) -> Account {
+        self.state.acl_resolver.account(&self.token(), self.source())
+    }
+
+    /// Like [`Self::account`], but a busy agent first asks the servers about an unknown token.
+    async fn identified_account(&self) -> Account {
+        let account = self.account();
+        let is_idle = || {
+            let usage = account.controller().usage();
+            usage.by_class.iter().sum::<usize>() < usage.limit / IDENTIFY_PART
+        };
+        if account.flow().is_verified() || is_idle() {
+            return account;
+        }
+        Box::pin(self.state.acl_resolver.identify(&self.token())).await;
+        self.account()
+    }
+
+    /// Returns the size of the body, up to the size from which [`Self::admit_large_body`] counts it.
+    fn small_body_bytes(&self) -> usize {
+        if self.body.lock().is_end_stream() {
+            return 0;
+        }
+        let length = self.headers.get(http::header::CONTENT_LENGTH);
+        let length = length.and_then(|it| it.to_str().ok()?.parse::<usize>().ok());
+        length.unwrap_or(usize::MAX).min(REQUEST_BYTES_MAX)
+    }
+
+    /// Reserves the memory of a stream, with `bytes` in addition to its head, or fails with 429.
+    pub(crate) async fn admit_stream(
+        &self,
+        bytes: usize,
+    ) -> Result<(Reservation, Account), Failure> {
+        // A stream keeps its account, and can grow far beyond the cap for unverified callers.
+        Box::pin(self.state.acl_resolver.identify(&self.token())).await;
+        let (account, bytes) = (self.account(), REQUEST_OVERHEAD_BYTES + self.head_bytes + bytes);
+        Ok((account.reserve(Class::Stream, bytes).await?, account))
+    }
+
+    /// Waits for the memory to receive a large body, or fails with 429.
+    pub(crate) async fn admit_large_body(&mut self, bytes: usize) -> Result<(), Failure> {
+        let reserved = self.account().reserve(Class::Request, bytes).await;
+        self.memory.large_body = reserved.map_err(|error| Failure::from(error).closing())?;
+        Ok(())
+    }
+
+    /// Waits until the received body may be decoded, or fails with 429.
+    pub(crate) async fn admit_decoding(&mut self) -> Result<(), Failure> {
+        let bytes = decoded_bytes(&self.forwarding.body);
+        if self.blocking().is_ok_and(|(index, _)| index > 0) {
+            // Others wait for a permit, so a blocking query must not keep one.
+            self.memory.request = Box::pin(self.admit_stream(bytes)).await?.0;
+        } else if bytes <= DECODED_FREE_BYTES {
+            self.memory
+                .request
+                .resize_or_wait(REQUEST_OVERHEAD_BYTES + self.head_bytes + bytes)
+                .await?;
+        } else {
+            self.memory.decoding = self.account().enqueue(Queue::Decoding, bytes).await?;
+        }
+        Ok(())
+    }
+}

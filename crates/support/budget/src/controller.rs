@@ -1,0 +1,441 @@
+//! The admission controller: adds locks, timers and reports to the ledger and the queues.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::flow::{Class, Flow};
+use crate::ledger::Ledger;
+use crate::limits::{
+    CAPPED_PART, LIMIT_PER_WAITER, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MEMORY_RETRY,
+    MEMORY_RETRY_MAX, MEMORY_WAIT, QUEUE_WAIT, WARNING_INTERVAL, WORKING_PART,
+};
+use crate::queue::{FairQueue, Permit, Queue};
+use crate::responses::Responses;
+use crate::throttle::Throttle;
+
+/// Settings of an [`AdmissionController`].
+#[derive(Clone, Debug)]
+pub struct AdmissionSettings {
+    /// Node name of the agent, for errors.
+    pub agent: String,
+    /// Memory that the process can use, in bytes.
+    pub memory_bytes: u64,
+    /// Limit for all reservations, in bytes. `None` is two thirds of the memory, minus the state.
+    pub limit_bytes: Option<usize>,
+    /// Number of processor cores.
+    pub cores: usize,
+    /// Counts a refusal, by its class or queue and its reason.
+    pub count_rejection: fn(&'static str, &'static str),
+    /// Records the time for which a request has waited, by its class or queue.
+    pub record_wait: fn(&'static str, Duration),
+}
+
+impl Default for AdmissionSettings {
+    fn default() -> Self {
+        Self {
+            agent: String::new(),
+            memory_bytes: MEMORY_BYTES_DEFAULT,
+            limit_bytes: None,
+            cores: 2,
+            count_rejection: |_, _| {},
+            record_wait: |_, _| {},
+        }
+    }
+}
+
+/// Refusal of a request. Its text names the agent, the limit and the remedy.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Overloaded(Box<str>);
+
+impl From<Overloaded> for String {
+    fn from(error: Overloaded) -> Self {
+        error.0.into()
+    }
+}
+
+/// Reserved memory of an agent, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryUsage {
+    /// Current limit.
+    pub limit: usize,
+    /// Use by each of [`Class::ALL`].
+    pub by_class: [usize; Class::ALL.len()],
+}
+
+/// Notification for the holder of a reservation that can be shed.
+type Signal = Option<Arc<Notify>>;
+
+/// Admission controller of one agent. Clones share it.
+#[derive(Clone)]
+pub struct AdmissionController(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    settings: AdmissionSettings,
+    /// Limit without a state, in bytes.
+    limit: usize,
+    state_bytes: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
+    ledger: Mutex<Ledger<Signal>>,
+    /// Bounds the requests that wait for memory, because they already use some.
+    waiters: Semaphore,
+    queues: [FairQueue; Queue::ALL.len()],
+    /// Time of the last warning, and the number of refusals since then.
+    warned: Mutex<(Option<Instant>, u64)>,
+    pub responses: Responses,
+    pub throttle: Throttle,
+    /// Time at which the expensive work of unverified callers is within its share of the CPU again.
+    pub unverified_paid_until: Mutex<Option<Instant>>,
+}
+
+impl Default for AdmissionController {
+    fn default() -> Self {
+        Self::new(AdmissionSettings::default())
+    }
+}
+
+impl AdmissionController {
+    /// Creates a controller without reservations.
+    #[must_use]
+    pub fn new(settings: AdmissionSettings) -> Self {
+        let memory =
+            usize::try_from(settings.memory_bytes.max(MEMORY_BYTES_MIN)).unwrap_or(usize::MAX);
+        let limit = settings.limit_bytes.unwrap_or(memory - memory / WORKING_PART);
+        Self(Arc::new(Shared {
+            limit,
+            state_bytes: OnceLock::new(),
+            ledger: Mutex::default(),
+            waiters: Semaphore::new(limit / LIMIT_PER_WAITER),
+            queues: Queue::ALL.map(|queue| queue.build(memory, settings.cores)),
+            warned: Mutex::default(),
+            responses: Responses::default(),
+            throttle: Throttle::new(settings.cores),
+            unverified_paid_until: Mutex::default(),
+            settings,
+        }))
+    }
+
+    /// Creates a separate controller for a port that the load on other ports must not affect. The
+    /// requests of its unverified callers can hold `bytes`.
+    #[must_use]
+    pub fn isolated(bytes: usize) -> Self {
+        let limit_bytes = Some(bytes.saturating_mul(CAPPED_PART));
+        Self::new(AdmissionSettings { limit_bytes, ..AdmissionSettings::default() })
+    }
+
+    /// Lets the default limit shrink as the state of a server grows. `bytes` returns the memory of
+    /// the state, and must be fast. Only the first call has an effect.
+    pub fn count_state(&self, bytes: impl Fn() -> usize + Send + Sync + 'static) {
+        if self.0.settings.limit_bytes.is_none() {
+            self.0.state_bytes.get_or_init(|| Box::new(bytes));
+        }
+    }
+
+    /// Returns the handle with which a flow reserves memory and waits in queues.
+    #[must_use]
+    pub fn account(&self, flow: impl Into<Flow>) -> Account {
+        Account { controller: self.clone(), flow: flow.into() }
+    }
+
+    /// Returns one of the queues.
+    #[must_use]
+    pub fn queue(&self, queue: Queue) -> &FairQueue {
+        &self.0.queues[queue as usize]
+    }
+
+    /// Returns the reserved memory and its limit.
+    #[must_use]
+    pub fn usage(&self) -> MemoryUsage {
+        MemoryUsage { limit: self.limit(), by_class: self.0.ledger.lock().by_class }
+    }
+
+    /// Sheds one watch or connection, for a listener that has reached its number of connections.
+    pub fn shed_one(&self) {
+        self.update(Ledger::shed_one);
+    }
+
+    /// Returns the error for a lack of memory, without counting a refusal.
+    #[must_use]
+    pub fn memory_error(&self) -> Overloaded {
+        self.error(format_args!(
+            "this caller has used its share of the {} MiB for requests and connections; retry later, \
+             send fewer at once, or raise the agent's memory or limits.request_memory_max_bytes",
+            self.limit() >> 20
+        ))
+    }
+
+    fn error(&self, cause: std::fmt::Arguments<'_>) -> Overloaded {
+        Overloaded(format!("agent {:?} is overloaded: {cause}", self.0.settings.agent).into())
+    }
+
+    /// Counts a refusal, and logs it unless another one was logged recently. Limits outside of the
+    /// controller report their refusals here too.
+    pub fn report(&self, flow: &Flow, class: &'static str, reason: &'static str) {
+        (self.0.settings.count_rejection)(class, reason);
+        if class == Class::Background.name() {
+            return;
+        }
+        let refused = {
+            let (last, count) = &mut *self.0.warned.lock();
+            *count += 1;
+            if last.is_some_and(|last| last.elapsed() < WARNING_INTERVAL) {
+                return;
+            }
+            *last = Some(Instant::now());
+            std::mem::take(count)
+        };
+        let heaviest = self.0.ledger.lock().heaviest().map(|flow| flow.to_string());
+        tracing::warn!(
+            target: "agent::admission", caller = %flow, class, reason, refused, heaviest,
+            "refused requests because of overload; reduce the load of the caller, or raise the limit"
+        );
+    }
+
+    pub(crate) fn limit(&self) -> usize {
+        // A quota that is too large for the memory must not stop all requests.
+        self.0.limit - self.0.state_bytes.get().map_or(0, |bytes| bytes()).min(self.0.limit / 2)
+    }
+
+    /// Changes the ledger, and notifies the holders of what it has shed.
+    fn update<R>(&self, change: impl FnOnce(&mut Ledger<Signal>) -> R) -> R {
+        let limit = self.limit();
+        let mut ledger = self.0.ledger.lock();
+        ledger.limit = limit;
+        let (result, shed) = (change(&mut ledger), std::mem::take(&mut ledger.shed));
+        drop(ledger);
+        for entry in shed {
+            entry.signal.inspect(|signal| signal.notify_one());
+            self.report(&entry.flow, entry.class.name(), "shed");
+        }
+        result
+    }
+}
+
+/// Access of one flow to an [`AdmissionController`].
+#[derive(Clone)]
+pub struct Account {
+    pub(crate) controller: AdmissionController,
+    pub(crate) flow: Flow,
+}
+
+impl Account {
+    /// Returns the caller.
+    #[must_use]
+    pub fn flow(&self) -> &Flow {
+        &self.flow
+    }
+
+    /// Returns the controller.
+    #[must_use]
+    pub fn controller(&self) -> &AdmissionController {
+        &self.controller
+    }
+
+    /// Returns an empty reservation that can grow.
+    #[must_use]
+    pub fn open(&self, class: Class) -> Reservation {
+        let signal = class.is_sheddable().then(Arc::default);
+        let id = self.controller.0.ledger.lock().open(self.flow.clone(), class, signal);
+        Reservation(Some((self.controller.clone(), id)))
+    }
+
+    /// Reserves memory without waiting.
+    ///
+    /// # Errors
+    /// Fails if memory is under pressure and the flow has used its share.
+    pub fn try_reserve(&self, class: Class, bytes: usize) -> Result<Reservation, Overloaded> {
+        let reservation = self.open(class);
+        reservation.resize(bytes).map(|()| reservation)
+    }
+
+    /// Reserves memory, and waits up to [`MEMORY_WAIT`] for it. Background work never waits.
+    ///
+    /// # Errors
+    /// Fails after that time, or at once if too many requests wait.
+    pub async fn reserve(&self, class: Class, bytes: usize) -> Result<Reservation, Overloaded> {
+        let reservation = self.open(class);
+        reservation.resize_or_wait(bytes).await.map(|()| reservation)
+    }
+
+    /// Waits for a permit without a deadline. `weight` has the unit of the queue.
+    pub async fn acquire(&self, queue: Queue, weight: usize) -> Permit {
+        let fair = self.controller.queue(queue);
+        if let Some(permit) = fair.try_acquire(weight) {
+            return permit;
+        }
+        let started = Instant::now();
+        let permit = Box::pin(fair.acquire(&self.flow, weight)).await;
+        (self.controller.0.settings.record_wait)(queue.name(), started.elapsed());
+        permit
+    }
+
+    /// Waits up to [`QUEUE_WAIT`] for a permit.
+    ///
+    /// # Errors
+    /// Fails after that time.
+    pub async fn enqueue(&self, queue: Queue, weight: usize) -> Result<Permit, Overloaded> {
+        match self.controller.queue(queue).try_acquire(weight) {
+            Some(permit) => Ok(permit),
+            None => Box::pin(self.enqueue_within(QUEUE_WAIT, queue, weight)).await,
+        }
+    }
+
+    /// Waits up to `wait` for a permit.
+    ///
+    /// # Errors
+    /// Fails after that time.
+    pub async fn enqueue_within(
+        &self,
+        wait: Duration,
+        queue: Queue,
+        weight: usize,
+    ) -> Result<Permit, Overloaded> {
+        timeout(wait, self.acquire(queue, weight)).await.map_err(|_| {
+            self.controller.report(&self.flow, queue.name(), "timeout");
+            self.controller.error(format_args!(
+                "the request has waited {wait:?} in the queue {:?}; retry later, or send fewer large \
+                 requests at once",
+                queue.name()
+            ))
+        })
+    }
+}
+
+/// Memory of one flow, released when dropped. The default belongs to no controller and counts nothing.
+#[derive(Default)]
+pub struct Reservation(Option<(AdmissionController, u64)>);
+
+impl Reservation {
+    /// Returns the reserved bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let Some((controller, id)) = &self.0 else { return 0 };
+        controller.0.ledger.lock().get(*id).map_or(0, |entry| entry.bytes)
+    }
+
+    /// Returns the account that holds the memory.
+    #[must_use]
+    pub fn account(&self) -> Option<Account> {
+        let (controller, id) = self.0.as_ref()?;
+        Some(controller.account(controller.0.ledger.lock().get(*id)?.flow.clone()))
+    }
+
+    /// Changes the size, if necessary at the cost of unread responses. Reports no refusal.
+    fn attempt(&self, bytes: usize) -> Result<(), (Flow, Class)> {
+        let Some((controller, id)) = &self.0 else { return Ok(()) };
+        loop {
+            let refused = controller.update(|ledger| {
+                let is_resized = ledger.resize(*id, bytes);
+                ledger.get(*id).filter(|_| !is_resized).map(|it| (it.flow.clone(), it.class))
+            });
+            let Some((flow, class)) = refused else { return Ok(()) };
+            if !controller.revoke_response_for(&flow, class, bytes) {
+                return Err((flow, class));
+            }
+        }
+    }
+
+    /// Changes the size without waiting. Shrinking always succeeds.
+    ///
+    /// # Errors
+    /// Fails like [`Account::try_reserve`], and then keeps the previous size.
+    pub fn resize(&self, bytes: usize) -> Result<(), Overloaded> {
+        let Some((controller, _)) = &self.0 else { return Ok(()) };
+        self.attempt(bytes).map_err(|(flow, class)| {
+            controller.report(&flow, class.name(), "memory");
+            controller.memory_error()
+        })
+    }
+
+    /// Changes the size, and waits like [`Account::reserve`].
+    ///
+    /// # Errors
+    /// Fails like [`Account::reserve`], and then keeps the previous size.
+    pub async fn resize_or_wait(&self, bytes: usize) -> Result<(), Overloaded> {
+        let Err((_, class)) = self.attempt(bytes) else { return Ok(()) };
+        if class != Class::Background {
+            Box::pin(self.retry(class, bytes)).await;
+        }
+        self.resize(bytes)
+    }
+
+    /// Retries with backoff. A notification for each release would wake all waiters for each request.
+    async fn retry(&self, class: Class, bytes: usize) {
+        let Some((AdmissionController(shared), _)) = &self.0 else { return };
+        let Ok(_permit) = shared.waiters.try_acquire() else { return };
+        let (started, mut backoff) = (Instant::now(), MEMORY_RETRY);
+        while started.elapsed() < MEMORY_WAIT {
+            sleep(backoff).await;
+            if self.attempt(bytes).is_ok() {
+                break;
+            }
+            backoff = (2 * backoff).min(MEMORY_RETRY_MAX);
+        }
+        (shared.settings.record_wait)(class.name(), started.elapsed());
+    }
+
+    /// Adds bytes without waiting.
+    ///
+    /// # Errors
+    /// See [`Self::resize`].
+    pub fn grow(&self, bytes: usize) -> Result<(), Overloaded> {
+        self.resize(self.bytes().saturating_add(bytes))
+    }
+
+    /// Releases all bytes. The reservation can grow again.
+    pub fn release(&self) {
+        if let Some((controller, id)) = &self.0 {
+            controller.0.ledger.lock().resize(*id, 0);
+        }
+    }
+
+    /// Moves the memory to a caller that has been identified. Returns false, and changes nothing,
+    /// if that caller has used its share.
+    pub fn reassign(&self, flow: &Flow, class: Class) -> bool {
+        self.0.as_ref().is_none_or(|(controller, id)| {
+            controller.update(|ledger| ledger.reassign(*id, flow, class))
+        })
+    }
+
+    /// Waits until the controller sheds this reservation. The holder must then drop it. Never returns
+    /// for a class that cannot be shed.
+    pub async fn shed(&self) -> Overloaded {
+        let Some((controller, id)) = &self.0 else { return std::future::pending().await };
+        let signal = controller.0.ledger.lock().get(*id).and_then(|entry| entry.signal.clone());
+        let Some(signal) = signal else { return std::future::pending().await };
+        signal.notified().await;
+        controller.memory_error()
+    }
+
+    /// Returns bytes that keep this reservation until they are dropped.
+    #[must_use]
+    pub fn attach(self, bytes: Bytes) -> Bytes {
+        if self.0.is_none() { bytes } else { attach(bytes, self) }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        if let Some((controller, id)) = &self.0 {
+            controller.0.ledger.lock().remove(*id);
+        }
+    }
+}
+
+/// Returns bytes that keep a guard until they are dropped.
+pub(crate) fn attach<G: Send + 'static>(bytes: Bytes, guard: G) -> Bytes {
+    struct Guarded<G> {
+        bytes: Bytes,
+        _guard: G,
+    }
+    impl<G> AsRef<[u8]> for Guarded<G> {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    Bytes::from_owner(Guarded { bytes, _guard: guard })
+}

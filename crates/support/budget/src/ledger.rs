@@ -1,0 +1,387 @@
+//! Policy for memory, as a state machine without clocks, locks or randomness.
+//!
+//! | use of the limit | admitted |
+//! |---|---|
+//! | up to 8/16 | everything |
+//! | up to 12/16 | everything except background work |
+//! | up to 13/16 | requests that do not block, and responses |
+//! | up to 14/16 | a light source of any principal |
+//! | up to 16/16 | a light principal |
+//!
+//! A principal or source is light if it holds at most half as much as its heaviest sibling. Above
+//! 12/16, each admission sheds as much as it adds: background work, then watches and connections of
+//! unverified callers, then those of a flow that is at least twice as heavy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use crate::flow::{Class, Flow, Principal};
+use crate::limits::DECODED_FREE_BYTES;
+
+/// Rows of the table above, in sixteenths of a limit.
+const BACKGROUND: usize = 8;
+const PRESSURE: usize = 12;
+const SHORT: usize = 13;
+const LIGHT_SOURCE: usize = 14;
+const WHOLE: usize = 16;
+/// Divisor of a limit that gives the use up to which any flow is light.
+const LIGHT_PART: usize = 512;
+/// The same for all unverified callers together, which include each new connection.
+const UNVERIFIED_LIGHT_PART: usize = 16;
+
+/// Part of the memory within which flows are compared. The same policy applies to each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Partition {
+    /// All memory that the other partitions do not use.
+    Main,
+    /// Cap on the heads, bodies and streams of unverified callers.
+    Unverified,
+    /// Cap on [`Class::Optional`].
+    Optional,
+    /// Reserve for system requests and their connections, beyond the limit.
+    Reserve,
+}
+
+/// Step on the path from the root of a partition to a flow.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Principal(Principal),
+    Address(Option<IpAddr>),
+}
+
+const UNVERIFIED: Key = Key::Principal(Principal::Unverified);
+
+/// Returns the principal, the observed address, and the address that an agent claims.
+fn path(Flow { principal, source }: &Flow) -> [Key; 3] {
+    [
+        Key::Principal(principal.clone()),
+        Key::Address(source.agent.or(source.address)),
+        Key::Address(source.agent.and(source.address)),
+    ]
+}
+
+/// Memory of a flow, or of a group of flows.
+#[derive(Default)]
+struct Node {
+    bytes: usize,
+    sheddable_bytes: usize,
+    children: BTreeMap<Key, Node>,
+    /// Entries of a leaf that can be shed, in that order.
+    sheddable: BTreeSet<(Class, u64)>,
+}
+
+impl Node {
+    fn add(&mut self, path: &[Key], bytes: usize, sheddable: Option<(Class, u64)>) {
+        self.bytes += bytes;
+        self.sheddable_bytes += sheddable.map_or(0, |_| bytes);
+        match path {
+            [key, rest @ ..] => {
+                self.children.entry(key.clone()).or_default().add(rest, bytes, sheddable);
+            }
+            [] => self.sheddable.extend(sheddable),
+        }
+    }
+
+    fn subtract(&mut self, path: &[Key], bytes: usize, sheddable: Option<(Class, u64)>) {
+        self.bytes -= bytes;
+        self.sheddable_bytes -= sheddable.map_or(0, |_| bytes);
+        if let [key, rest @ ..] = path
+            && let Some(child) = self.children.get_mut(key)
+        {
+            child.subtract(rest, bytes, sheddable);
+            if child.bytes == 0 {
+                self.children.remove(key);
+            }
+        } else if let Some(entry) = sheddable {
+            self.sheddable.remove(&entry);
+        }
+    }
+
+    fn bytes_of(&self, key: &Key) -> usize {
+        self.children.get(key).map_or(0, |child| child.bytes)
+    }
+
+    fn heaviest(&self) -> Option<(&Key, &Self)> {
+        self.children.iter().max_by_key(|(_, child)| child.bytes)
+    }
+
+    /// Returns whether a child is still light with further bytes.
+    fn is_light(&self, key: &Key, bytes: usize, floor: usize) -> bool {
+        let own = self.bytes_of(key) + bytes;
+        own <= floor || self.children.values().any(|other| other.bytes / 2 >= own)
+    }
+
+    /// Returns the first entry to shed below the heaviest child that meets a condition.
+    fn victim_among(&self, is_eligible: impl Fn(&Key, &Self) -> bool) -> Option<u64> {
+        let eligible =
+            self.children.iter().filter(|(key, it)| it.sheddable_bytes > 0 && is_eligible(key, it));
+        eligible.max_by_key(|(_, child)| child.bytes)?.1.victim()
+    }
+
+    fn victim(&self) -> Option<u64> {
+        self.sheddable.first().map(|(_, id)| *id).or_else(|| self.victim_among(|_, _| true))
+    }
+
+    /// Returns an entry of a flow that is twice as heavy where its path leaves this one.
+    fn heavier_victim(&self, path: &[Key], bytes: usize) -> Option<u64> {
+        let (key, rest) = path.split_first()?;
+        let own = self.bytes_of(key) + bytes;
+        // A flow must not pay for a much heavier one that has nothing to shed.
+        let least = (2 * own).max(self.heaviest()?.1.bytes / 2);
+        self.victim_among(|other, child| *other != UNVERIFIED && child.bytes >= least)
+            .or_else(|| self.children.get(key)?.heavier_victim(rest, bytes))
+    }
+}
+
+/// One reservation. `T` notifies its holder.
+#[derive(Clone)]
+pub(crate) struct Entry<T> {
+    pub flow: Flow,
+    pub class: Class,
+    pub bytes: usize,
+    pub signal: T,
+    /// `None` once it is shed.
+    partition: Option<Partition>,
+}
+
+/// Reservations of an agent.
+#[derive(Default)]
+pub(crate) struct Ledger<T> {
+    /// Limit in bytes. It can change at any time.
+    pub limit: usize,
+    /// Reserved bytes for each of [`Class::ALL`].
+    pub by_class: [usize; Class::ALL.len()],
+    /// Entries that were shed, and whose holders must be notified.
+    pub shed: Vec<Entry<T>>,
+    entries: BTreeMap<u64, Entry<T>>,
+    partitions: [Node; 4],
+    background: BTreeSet<u64>,
+    /// Bytes of shed entries that their holders have not released yet.
+    releasing: usize,
+    last_id: u64,
+}
+
+impl<T: Clone> Ledger<T> {
+    /// Adds an empty entry, and returns its ID.
+    pub fn open(&mut self, flow: Flow, class: Class, signal: T) -> u64 {
+        self.last_id += 1;
+        let partition = Some(Partition::Main);
+        self.entries.insert(self.last_id, Entry { flow, class, bytes: 0, signal, partition });
+        self.last_id
+    }
+
+    pub fn get(&self, id: u64) -> Option<&Entry<T>> {
+        self.entries.get(&id)
+    }
+
+    pub fn remove(&mut self, id: u64) -> Option<Entry<T>> {
+        let entry = self.entries.remove(&id)?;
+        self.by_class[entry.class as usize] -= entry.bytes;
+        self.background.remove(&id);
+        match entry.partition {
+            _ if entry.bytes == 0 => {}
+            None => self.releasing -= entry.bytes,
+            Some(partition) => {
+                let sheddable = entry.class.is_sheddable().then_some((entry.class, id));
+                self.partitions[partition as usize].subtract(
+                    &path(&entry.flow),
+                    entry.bytes,
+                    sheddable,
+                );
+            }
+        }
+        Some(entry)
+    }
+
+    fn insert(&mut self, id: u64, entry: Entry<T>) {
+        self.by_class[entry.class as usize] += entry.bytes;
+        match entry.partition {
+            _ if entry.bytes == 0 => {}
+            None => self.releasing += entry.bytes,
+            Some(partition) => {
+                let sheddable = entry.class.is_sheddable().then_some((entry.class, id));
+                self.partitions[partition as usize].add(&path(&entry.flow), entry.bytes, sheddable);
+                self.background.extend((entry.class == Class::Background).then_some(id));
+            }
+        }
+        self.entries.insert(id, entry);
+    }
+
+    /// Changes the size of an entry. Returns false, and keeps the size, if its growth is refused.
+    pub fn resize(&mut self, id: u64, bytes: usize) -> bool {
+        let Some(mut entry) = self.remove(id) else { return false };
+        if bytes <= entry.bytes {
+            entry.bytes = bytes;
+        } else if entry.partition.is_some()
+            && bytes <= self.limit
+            && let Some(partition) = self.admit(&entry, bytes)
+        {
+            (entry.bytes, entry.partition) = (bytes, Some(partition));
+        }
+        let is_resized = entry.bytes == bytes;
+        self.insert(id, entry);
+        is_resized
+    }
+
+    /// Moves an entry to another flow and class, if they have the capacity. A system entry stays one.
+    pub fn reassign(&mut self, id: u64, flow: &Flow, class: Class) -> bool {
+        let Some(mut entry) = self.remove(id) else { return false };
+        let class = if entry.class == Class::System { Class::System } else { class };
+        // The memory is already in use, so the threshold for short requests applies.
+        let partition = [Partition::Main, Partition::Reserve]
+            .into_iter()
+            .filter(|it| {
+                entry.partition.is_some() && (*it == Partition::Main || class == Class::System)
+            })
+            .find(|it| self.fits(*it, flow, Class::Request, entry.bytes));
+        if partition.is_some() {
+            entry = Entry { flow: flow.clone(), class, partition, ..entry };
+        }
+        self.insert(id, entry);
+        partition.is_some()
+    }
+
+    /// Selects the partition for the new size of a removed entry, and sheds others for it.
+    fn admit(&mut self, entry: &Entry<T>, bytes: usize) -> Option<Partition> {
+        let (flow, class, added) = (&entry.flow, entry.class, bytes - entry.bytes);
+        let partition = match class {
+            Class::Optional => Partition::Optional,
+            Class::Stream | Class::Request | Class::System if !flow.is_verified() => {
+                Partition::Unverified
+            }
+            _ => Partition::Main,
+        };
+        if partition == Partition::Main && class != Class::Background {
+            let excess =
+                (self.used(partition) + bytes).saturating_sub(self.threshold(partition, PRESSURE));
+            self.shed_bytes(excess.min(2 * added), |ledger| ledger.victim_for(flow, bytes));
+        }
+        if self.fits(partition, flow, class, bytes) {
+            return Some(partition);
+        }
+        // A new connection may be the administrator's, so it replaces an older unverified one.
+        let replaces = |ledger: &mut Self, partition| {
+            class == Class::Connection
+                && ledger.releasing <= ledger.limit / WHOLE
+                && ledger.shed_bytes(bytes, |ledger| ledger.unverified(partition)?.victim())
+        };
+        if self.has_heavy_unverified() && replaces(self, partition) {
+            return Some(partition);
+        }
+        let may_use_reserve =
+            matches!(class, Class::System | Class::Connection) && bytes <= DECODED_FREE_BYTES;
+        let reserve = Partition::Reserve;
+        (may_use_reserve && (self.fits(reserve, flow, class, bytes) || replaces(self, reserve)))
+            .then_some(reserve)
+    }
+
+    fn used(&self, partition: Partition) -> usize {
+        match partition {
+            Partition::Main => {
+                self.partitions[..Partition::Reserve as usize].iter().map(|it| it.bytes).sum()
+            }
+            other => self.partitions[other as usize].bytes,
+        }
+    }
+
+    fn threshold(&self, partition: Partition, sixteenths: usize) -> usize {
+        let limit = match partition {
+            Partition::Main => self.limit,
+            Partition::Unverified | Partition::Optional => self.limit / crate::limits::CAPPED_PART,
+            Partition::Reserve => self.limit / crate::limits::RESERVE_PART,
+        };
+        limit / WHOLE * sixteenths
+    }
+
+    /// Applies the table in the documentation of this module.
+    fn fits(&self, partition: Partition, flow: &Flow, class: Class, bytes: usize) -> bool {
+        let (total, limit) = (self.used(partition) + bytes, self.threshold(partition, WHOLE));
+        let is_within = |sixteenths| total <= self.threshold(partition, sixteenths);
+        // Capped partitions count toward the limit, and must leave its last part to light principals.
+        let is_full = match partition {
+            Partition::Main => total + self.releasing > limit,
+            Partition::Unverified | Partition::Optional => {
+                total > limit / WHOLE
+                    && self.used(Partition::Main) + bytes
+                        > self.threshold(Partition::Main, LIGHT_SOURCE)
+            }
+            Partition::Reserve => false,
+        };
+        if is_full || total > limit {
+            return false;
+        }
+        let for_everybody = match class {
+            Class::Background => return is_within(BACKGROUND),
+            Class::Watch | Class::Connection | Class::Optional | Class::Stream => PRESSURE,
+            Class::Request | Class::Response | Class::System => SHORT,
+        };
+        if is_within(for_everybody) {
+            return true;
+        }
+        let (root, floor) = (&self.partitions[partition as usize], limit / LIGHT_PART);
+        let [principal, observed, claimed] = &path(flow);
+        let is_light_principal = if flow.is_verified() {
+            root.is_light(principal, bytes, floor)
+        } else {
+            root.bytes_of(principal) + bytes <= limit / UNVERIFIED_LIGHT_PART
+        };
+        let has_light_source = |sources: &Node| {
+            sources.is_light(observed, bytes, floor)
+                || sources.children.get(observed).is_some_and(|it| it.is_light(claimed, bytes, 0))
+        };
+        is_light_principal
+            || (is_within(LIGHT_SOURCE)
+                && root.children.get(principal).is_some_and(has_light_source))
+    }
+
+    fn unverified(&self, partition: Partition) -> Option<&Node> {
+        self.partitions[partition as usize].children.get(&UNVERIFIED)
+    }
+
+    fn has_heavy_unverified(&self) -> bool {
+        self.unverified(Partition::Main)
+            .is_some_and(|it| it.bytes > self.limit / UNVERIFIED_LIGHT_PART)
+    }
+
+    fn victim_for(&self, flow: &Flow, bytes: usize) -> Option<u64> {
+        if let Some(id) = self.background.first() {
+            return Some(*id);
+        }
+        let unverified = self.unverified(Partition::Main).filter(|_| self.has_heavy_unverified());
+        if !flow.is_verified() {
+            return unverified?.heavier_victim(&path(flow)[1..], bytes);
+        }
+        let root = &self.partitions[Partition::Main as usize];
+        unverified.and_then(Node::victim).or_else(|| root.heavier_victim(&path(flow), bytes))
+    }
+
+    /// Sheds the selected entries until they add up to `bytes`. Returns false if there are too few.
+    fn shed_bytes(&mut self, mut bytes: usize, select: impl Fn(&Self) -> Option<u64>) -> bool {
+        while bytes > 0 {
+            let Some((id, entry)) = select(self).and_then(|id| Some((id, self.remove(id)?))) else {
+                return false;
+            };
+            bytes = bytes.saturating_sub(entry.bytes);
+            self.shed.push(entry.clone());
+            self.insert(id, Entry { partition: None, ..entry });
+        }
+        true
+    }
+
+    /// Sheds one watch or connection, of an unverified caller if possible.
+    pub fn shed_one(&mut self) {
+        self.shed_bytes(1, |ledger| {
+            let unverified = ledger.unverified(Partition::Main).and_then(Node::victim);
+            unverified.or_else(|| ledger.partitions[Partition::Main as usize].victim())
+        });
+    }
+
+    /// Returns the heaviest source of the heaviest principal.
+    pub fn heaviest(&self) -> Option<Flow> {
+        let principals = self.partitions.iter().filter_map(Node::heaviest);
+        let (principal, sources) = principals.max_by_key(|(_, node)| node.bytes)?;
+        let (observed, claims) = sources.heaviest()?;
+        let wanted = [principal, observed, claims.heaviest()?.0].map(Key::clone);
+        self.entries.values().map(|entry| &entry.flow).find(|flow| path(flow) == wanted).cloned()
+    }
+}
