@@ -9,6 +9,7 @@ tests:
       - {series: 'consul_autopilot_healthy{job="consul-servers",instance="a"}', values: 1+0x240}
       - {series: 'consul_agent_tls_cert_expiry{job="consul-servers",instance="a"}', values: 700000+0x240}
       - {series: 'consul_state_bytes{job="consul-servers",instance="a"}', values: 79+0x240}
+      - {series: 'consul_admission_rejected{job="consul-servers",instance="a",class="background"}', values: 0+1x240}
       - {series: 'consul_state_quota_bytes{job="consul-servers",instance="a"}', values: 100+0x240}
       - {series: 'consul_raft_storage_full{job="consul-servers",instance="a"}', values: 0+0x240}
       - {series: 'consul_raft_storage_damaged{job="consul-servers",instance="a"}', values: 1+0x240}
@@ -22,6 +23,7 @@ tests:
       - {series: 'consul_autopilot_healthy{job="consul-servers",instance="a"}', values: 0+0x240}
       - {series: 'consul_agent_tls_cert_expiry{job="consul-servers",instance="a"}', values: 600000+0x240}
       - {series: 'consul_state_bytes{job="consul-servers",instance="a"}', values: 81+0x240}
+      - {series: 'consul_admission_rejected{job="consul-servers",instance="a",class="watch"}', values: 0+1x240}
       - {series: 'consul_state_quota_bytes{job="consul-servers",instance="a"}', values: 100+0x240}
       - {series: 'consul_raft_storage_full{job="consul-servers",instance="a"}', values: 1+0x240}
       - {series: 'consul_raft_storage_damaged{job="consul-servers",instance="a"}', values: _x200 1+0x40}
@@ -38,3 +40,4 @@ tests:
           - {labels: '{alertname="ConsulDiskFull"}', value: 1}
           - {labels: '{alertname="ConsulStorageDamaged"}', value: 1}
           - {labels: '{alertname="ConsulStateQuota"}', value: 1}
+          - {labels: '{alertname="ConsulOverloaded"}', value: 1}

@@ -169,6 +169,21 @@ fn a_full_disk_raises_an_alert() {
 }
 
 #[test]
+fn refusals_raise_an_alert() {
+    let limit = "-hcl=limits { request_memory_max_bytes = 8388608 }";
+    let cluster = Cluster::start(&Program::ours(), 1, &[TELEMETRY, limit]);
+    let (prometheus, server) = (Prometheus::watch(&cluster), &cluster.servers[0]);
+    // Each of these blocking queries would need more than the limit.
+    let (path, body) = ("/v1/discovery-chain/web?index=1", "[".repeat(10_000));
+    std::thread::scope(|scope| {
+        let alert = scope.spawn(|| prometheus.expect(&["ConsulOverloaded"]));
+        while !alert.is_finished() {
+            assert_eq!(server.request("POST", path, body.as_bytes()).unwrap().status, 429);
+        }
+    });
+}
+
+#[test]
 fn data_near_the_quota_raises_an_alert() {
     let quota = "-hcl=limits { state_max_bytes = 33554432 }";
     let cluster = Cluster::start(&Program::ours(), 1, &[TELEMETRY, quota]);

@@ -1575,5 +1575,14 @@ spec:
       annotations:
         summary: The data uses more than 80% of its quota. At the quota, writes that add data fail.
         runbook: docs/operations/runbook.md#the-data-nears-its-quota
+    - alert: ConsulOverloaded
+      expr: sum(rate(consul_admission_rejected{namespace="prod",service="consul-server",class!="background"}[2m])) > 0
+      for: 5m
+      labels:
+        severity: warning
+        cluster: consul
+      annotations:
+        summary: A server refuses requests because of overload. Its log names the callers.
+        runbook: docs/operations/runbook.md#an-agent-refuses-requests
 # must not exist: v1 Service consul-restore
 # must not exist: v1 ConfigMap consul-coredns-snippet
