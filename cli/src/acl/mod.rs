@@ -350,6 +350,20 @@ fn join<T>(all: &mut Vec<T>, more: Vec<T>, same: fn(&T, &T) -> bool) {
     }
 }
 
+/// Adds service identities. As in Consul, they replace the existing ones of the same services, so
+/// that `web:dc2` restricts an identity `web`.
+fn merge_service_identities(all: &mut Vec<ServiceIdentity>, mut given: Vec<ServiceIdentity>) {
+    let names: Vec<String> = given.iter().map(|it| it.service_name.clone()).collect();
+    all.retain_mut(|old| match given.iter().position(|it| it.service_name == old.service_name) {
+        Some(at) => {
+            *old = given.remove(at);
+            true
+        }
+        None => !names.contains(&old.service_name),
+    });
+    join(all, given, PartialEq::eq);
+}
+
 /// Returns whether two links have the same ID or the same name.
 fn same_link(one: &AclLink, other: &AclLink) -> bool {
     (!one.id.is_empty() && one.id == other.id) || (!one.name.is_empty() && one.name == other.name)

@@ -7,8 +7,8 @@ use model::AclRole;
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, NODE_IDENTITY, ObjectKind, POLICY_ID,
     POLICY_NAME, SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expand_links,
-    group, id_of, join, links, node_identities, policy, put, render, render_list, same_link,
-    service_identities, set, show, templated_policies,
+    group, id_of, join, links, merge_service_identities, node_identities, policy, put, render,
+    render_list, same_link, service_identities, set, show, templated_policies,
 };
 use crate::command::{Command, Outcome, Run, Shared, usage_error};
 use crate::connect::{query_options, with_agent};
@@ -34,7 +34,7 @@ commands! { "acl role";
 
 fn add_links(role: &mut AclRole, parsed: &Parsed) -> Result<()> {
     join(&mut role.policies, links(parsed, POLICY_ID, POLICY_NAME), same_link);
-    join(&mut role.service_identities, service_identities(parsed), PartialEq::eq);
+    merge_service_identities(&mut role.service_identities, service_identities(parsed));
     join(&mut role.node_identities, node_identities(parsed)?, PartialEq::eq);
     join(&mut role.templated_policies, templated_policies(parsed)?, PartialEq::eq);
     Ok(())

@@ -7,8 +7,8 @@ use model::{AclToken, List, Token};
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NODE_IDENTITY, ObjectKind, POLICY_ID, POLICY_NAME,
     SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expand_links, expanded,
-    full_id, group, join, links, node_identities, policy, put, render, report, role, same_link,
-    service_identities, set, show, templated_policies,
+    full_id, group, join, links, merge_service_identities, node_identities, policy, put, render,
+    report, role, same_link, service_identities, set, show, templated_policies,
 };
 use crate::command::{Command, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -88,7 +88,7 @@ const MERGE: [Flag; 5] = [
 const UPGRADE: Flag = Flag::new(
     "upgrade-legacy",
     ValueKind::Bool,
-    "Upgrade a legacy token. Not supported: there are no legacy tokens.",
+    "Remove the rules of a legacy token, so that only its policies, roles and identities apply.",
 );
 
 /// The row of the group.
@@ -215,15 +215,17 @@ fn update(parsed: &Parsed) -> Outcome {
         let old = client.acl_read(&["token", &id], &[], &query_options(parsed)).await;
         let mut body: Document<AclToken> = old.context("Error when retrieving current token")?;
         set(&mut body.description, parsed.value(DESCRIPTION));
+        if parsed.is_set(UPGRADE) {
+            body.rules.clear();
+        }
         let merges = |flag| parsed.is_set(flag);
         change(&mut body.policies, given.policies, merges(MERGE_POLICIES), same_link);
         change(&mut body.roles, given.roles, merges(MERGE_ROLES), same_link);
-        change(
-            &mut body.service_identities,
-            given.service_identities,
-            merges(MERGE_SERVICE_IDENTITIES),
-            PartialEq::eq,
-        );
+        if merges(MERGE_SERVICE_IDENTITIES) {
+            merge_service_identities(&mut body.service_identities, given.service_identities);
+        } else if !given.service_identities.is_empty() {
+            body.service_identities = given.service_identities;
+        }
         change(
             &mut body.node_identities,
             given.node_identities,

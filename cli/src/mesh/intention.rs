@@ -232,7 +232,9 @@ fn create(parsed: &Parsed) -> Outcome {
             let text = describe(intention);
             let failed = |verb: &str| format!("Error {verb} intention {text:?}");
             let old = if parsed.is_set(REPLACE) {
-                find(&client, parsed, &end(intention, Source), &end(intention, Destination)).await
+                let (source, destination) = (end(intention, Source), end(intention, Destination));
+                let cluster = (&*intention.source_peer, &*intention.source_sameness_group);
+                find_from(&client, parsed, cluster, &source, &destination).await
             } else {
                 Ok(None)
             };
@@ -252,16 +254,29 @@ fn create(parsed: &Parsed) -> Outcome {
     })
 }
 
-/// Returns the intention with exactly this source and destination.
+/// Returns the intention with exactly this source in the local cluster and this destination.
 pub(super) async fn find(
     client: &Client,
     parsed: &Parsed,
     source: &str,
     destination: &str,
 ) -> Result<Option<Document<Intention>>, Error> {
+    find_from(client, parsed, ("", ""), source, destination).await
+}
+
+/// Like [`find`], for a source with the peer and the sameness group in `cluster`.
+async fn find_from(
+    client: &Client,
+    parsed: &Parsed,
+    cluster: (&str, &str),
+    source: &str,
+    destination: &str,
+) -> Result<Option<Document<Intention>>, Error> {
     let all: List<Document<Intention>> = client.document(&ALL, &[], &query_options(parsed)).await?;
+    let mut of_cluster =
+        all.iter().filter(|it| (&*it.source_peer, &*it.source_sameness_group) == cluster);
     let ends = (split(source), split(destination));
-    Ok(all.iter().find(|it| (it.end(Source), it.end(Destination)) == ends).cloned())
+    Ok(of_cluster.find(|it| (it.end(Source), it.end(Destination)) == ends).cloned())
 }
 
 /// Returns the intention between the two services that the arguments name.

@@ -462,6 +462,7 @@ fn read_token(body: &[u8], is_new: bool) -> Result<(AclToken, i64), Failure> {
     if is_new && model::protection::is_set(&rules) {
         return Err(wrong("Rules cannot be specified for a token; put them in a policy"));
     }
+    rules.as_str().unwrap_or_default().clone_into(&mut token.rules);
     // Old clients may send any type here.
     name.as_str().unwrap_or_default().clone_into(&mut token.name);
     Ok((token, ttl))

@@ -341,6 +341,10 @@ fn update_token(view: &View, given: &AclToken, ttl: i64) -> Result<Prepared, Req
             old.accessor_id
         )));
     }
+    // A legacy token keeps its rules if the update repeats them, and is upgraded if it omits them.
+    if !given.rules.is_empty() && given.rules != old.rules {
+        return Err(RequestError::failed("Rules cannot be specified for this token"));
+    }
     let token = AclToken {
         accessor_id: old.accessor_id.clone(),
         secret_id: old.secret_id.clone(),
