@@ -116,6 +116,9 @@ pub(crate) fn check_query(query: &Query) -> Result<(), Excess> {
         Query::Ui(UiQuery::GatewayServices { domain, .. }) => {
             NAME.check("the domain", domain.len())
         }
+        Query::Ui(UiQuery::Topology { service, .. } | UiQuery::Access { source: service, .. }) => {
+            NAME.check("the service name", service.len())
+        }
         Query::ServeQuery(served) => check_lookup(&served.service),
         Query::Imported { query, .. } => check_query(query),
         _ => Ok(()),

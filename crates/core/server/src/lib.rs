@@ -24,6 +24,7 @@ pub mod replication;
 pub mod request;
 mod result_cache;
 pub mod validity;
+pub mod verdicts;
 pub mod views;
 
 pub use result_cache::Shared;

@@ -2,9 +2,9 @@
 
 use http::StatusCode;
 use model::{NodeName, ServiceName};
-use server::request::{Query, UiQuery};
+use server::request::{Cluster, Query, Response, UiQuery};
 
-use super::extract::Call;
+use super::extract::{Call, unexpected};
 use super::reply::{Failure, HttpResult, Reply};
 
 /// Returns the services with their summaries.
@@ -15,6 +15,43 @@ pub async fn services(call: &mut Call<'_>) -> HttpResult {
 /// Returns the nodes with their services and checks.
 pub async fn nodes(call: &mut Call<'_>) -> HttpResult {
     list(call, UiQuery::Nodes).await
+}
+
+/// Returns the health of all services, or of the service in `?name`.
+pub async fn service_health(call: &mut Call<'_>) -> HttpResult {
+    list(call, UiQuery::ServiceHealth(call.query.get("name").map(ServiceName::new))).await
+}
+
+/// Returns the health of all nodes, or of the node in `?name`.
+pub async fn node_health(call: &mut Call<'_>) -> HttpResult {
+    list(call, UiQuery::NodeHealth(call.query.get("name").map(NodeName::new))).await
+}
+
+/// Returns the callers and upstreams of a service, with their health and access.
+pub async fn topology(call: &mut Call<'_>) -> HttpResult {
+    let service = ServiceName::new(call.name("Missing service name")?);
+    let default_allows = call.state.default_intention_allow;
+    list(call, UiQuery::Topology { service, default_allows }).await
+}
+
+/// Returns the access from the service in `?source` to the service in `?destination`.
+pub async fn access(call: &mut Call<'_>) -> HttpResult {
+    let [source, destination] =
+        ["source", "destination"].map(|name| ServiceName::new(call.query.text(name)));
+    if source.is_empty() || destination.is_empty() {
+        return Err(Failure::bad_request("the parameters source and destination are required"));
+    }
+    let default_allows = call.state.default_intention_allow;
+    list(call, UiQuery::Access { source, destination, default_allows }).await
+}
+
+/// Returns the datacenter that executes writes of config entries and global ACL objects. A
+/// check-and-set needs the index of that datacenter, because replicas have their own indexes.
+pub async fn primary_datacenter(call: &mut Call<'_>) -> HttpResult {
+    match call.cluster(Cluster::Replication { is_of_acls: true }).await? {
+        Response::Replication(found) => Reply::json_of(&found.primary_datacenter),
+        other => Err(unexpected(&other)),
+    }
 }
 
 async fn list(call: &Call<'_>, query: UiQuery) -> HttpResult {

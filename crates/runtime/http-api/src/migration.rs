@@ -34,7 +34,14 @@ const OWN_PARAMETERS: &[&str] = &[
 ];
 
 /// Endpoints of Concord that Consul lacks.
-const OWN_ENDPOINTS: &[&str] = &["/v1/acl/explain", "/v1/health/services"];
+const OWN_ENDPOINTS: &[&str] = &[
+    "/v1/acl/explain",
+    "/v1/health/services",
+    "/v1/internal/ui/access",
+    "/v1/internal/ui/node-health",
+    "/v1/internal/ui/service-health",
+    "/v1/internal/ui/topology/",
+];
 
 impl Call<'_> {
     fn can_forward(&self) -> bool {

@@ -260,6 +260,11 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/ui/nodes" => { GET Servers => internal::nodes }
     "/v1/internal/ui/node/" => { GET Servers => internal::node }
     "/v1/internal/ui/gateway-services-nodes/" => { GET Servers => internal::gateway }
+    "/v1/internal/ui/service-health" => { GET Servers => internal::service_health }
+    "/v1/internal/ui/node-health" => { GET Servers => internal::node_health }
+    "/v1/internal/ui/topology/" => { GET Servers => internal::topology }
+    "/v1/internal/ui/access" => { GET Servers => internal::access }
+    "/v1/internal/ui/primary-datacenter" => { GET Servers => internal::primary_datacenter }
     "/v1/internal/ui/metrics-proxy/" => { GET Objects => metrics_proxy::handle }
 
     "/v1/exported-services" => { GET Servers => mesh::exports::list(MeshQuery::ExportedServices) }

@@ -37,9 +37,11 @@ pub fn check_query(caller: &Caller, query: &Query) -> Result<(), RequestError> {
         Query::Acl(query) => check_acl_query(caller, query),
         Query::Mesh(query) => mesh::check_query(caller, query),
         Query::Peering(_) => caller.require(Peering, "", Read),
-        Query::Ui(UiQuery::GatewayServices { gateway, .. }) => {
-            caller.require(Service, &**gateway, Read)
-        }
+        Query::Ui(
+            UiQuery::GatewayServices { gateway: service, .. }
+            | UiQuery::Topology { service, .. }
+            | UiQuery::Access { destination: service, .. },
+        ) => caller.require(Service, &**service, Read),
         // The results are filtered instead.
         Query::KvList { .. }
         | Query::KvKeys { .. }

@@ -83,7 +83,8 @@ pub fn source(query: &Query, is_filtered: bool) -> Dependency<'_> {
         Query::NodeChecks { .. } | Query::ServiceChecks { .. } | Query::ChecksInState { .. } => {
             Source::Tables(&[Checks])
         }
-        Query::Ui(UiQuery::GatewayServices { .. }) => {
+        Query::Ui(UiQuery::Access { .. }) => Source::Tables(&[Table::ConfigEntries]),
+        Query::Ui(UiQuery::GatewayServices { .. } | UiQuery::Topology { .. }) => {
             Source::Tables(&[Nodes, Services, Checks, Table::ConfigEntries])
         }
         Query::AllHealth { .. } | Query::NodeDump { .. } | Query::Ui(_) => {
@@ -193,9 +194,7 @@ pub fn parse_filter(query: &Query, text: &str) -> Result<Option<Filter>, Request
         Query::Mesh(MeshQuery::ImportedServices) => &filter::IMPORTED_SERVICE,
         Query::Ui(UiQuery::Services) => &filter::HEALTH,
         Query::Ui(UiQuery::Nodes) => &filter::NODE,
-        Query::Mesh(_) | Query::Ui(UiQuery::Node { .. } | UiQuery::GatewayServices { .. }) => {
-            return Ok(None);
-        }
+        Query::Mesh(_) | Query::Ui(_) => return Ok(None),
         Query::NodeChecks { .. } | Query::ServiceChecks { .. } | Query::ChecksInState { .. } => {
             &filter::CHECK
         }

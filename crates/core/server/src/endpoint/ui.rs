@@ -14,6 +14,8 @@ use crate::acl::rows::can_read;
 use crate::filter_rows::{HealthRow, NodeRow};
 use crate::output::Document;
 use crate::request::{RequestError, UiQuery};
+use crate::verdicts::access::Evaluator;
+use crate::verdicts::{health, topology};
 
 /// Metadata key with the name of the tool that synchronized a service from an external source.
 const EXTERNAL_SOURCE: &str = "external-source";
@@ -38,6 +40,29 @@ pub(super) fn evaluate(
             let (links, zone) =
                 (view.gateway_links(gateway)?, format!("ingress.{datacenter}.{domain}."));
             Document::encode(bytes_max, &gateway_services(view, caller, &links, &zone))
+        }
+        UiQuery::ServiceHealth(None) => {
+            Document::encode(bytes_max, &health::services(view, caller))
+        }
+        UiQuery::ServiceHealth(Some(name)) => {
+            Document::encode(bytes_max, &health::service(view, caller, name).as_slice())
+        }
+        UiQuery::NodeHealth(None) => {
+            let all: Vec<_> =
+                view.nodes().filter_map(|it| health::node(view, caller, it)).collect();
+            Document::encode(bytes_max, &all)
+        }
+        UiQuery::NodeHealth(Some(name)) => {
+            let found = view.node(name).and_then(|it| health::node(view, caller, it));
+            Document::encode(bytes_max, &found.as_slice())
+        }
+        UiQuery::Topology { service, default_allows } => {
+            let evaluator = Evaluator::new(view, caller, datacenter, *default_allows);
+            Document::encode(bytes_max, &topology::of(evaluator, service)?)
+        }
+        UiQuery::Access { source, destination, default_allows } => {
+            let mut evaluator = Evaluator::new(view, caller, datacenter, *default_allows);
+            Document::encode(bytes_max, &evaluator.routed(source, destination)?)
         }
     }
 }

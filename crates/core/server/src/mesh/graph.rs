@@ -30,6 +30,11 @@ impl<'a> Entries<'a> {
         Self { view, change: None, spent: Cell::new(0), spent_max: Cell::new(u64::MAX) }
     }
 
+    /// Like [`Self::of`], with a limit for the total size of the chains that are compiled from them.
+    pub(super) fn bounded(view: &'a View) -> Self {
+        Self { spent_max: Cell::new(AFFECTED_CHAINS.max), ..Self::of(view) }
+    }
+
     /// Counts bytes that are copied for a discovery chain.
     pub(super) fn spend(&self, bytes: u64) -> Result<(), RequestError> {
         self.spent.set(self.spent.get() + bytes);

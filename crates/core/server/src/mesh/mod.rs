@@ -156,6 +156,46 @@ pub(crate) fn protocol(view: &View, service: &str) -> Open<Protocol> {
     graph::Entries::of(view).protocol(service)
 }
 
+/// Service that receives traffic in a discovery chain.
+#[derive(Clone, Debug)]
+pub(crate) struct RouteTarget {
+    pub(crate) service: String,
+    pub(crate) datacenter: String,
+    pub(crate) peer: String,
+    /// True if it only receives traffic when another target fails.
+    pub(crate) is_failover: bool,
+}
+
+/// Compiler for several discovery chains, which share one limit for their cost.
+pub(crate) struct Chains<'a>(graph::Entries<'a>);
+
+impl<'a> Chains<'a> {
+    pub(crate) fn of(view: &'a View) -> Self {
+        Self(graph::Entries::bounded(view))
+    }
+
+    /// Returns the targets in the discovery chain of a service.
+    pub(crate) fn targets(
+        &self,
+        service: &str,
+        datacenter: &str,
+    ) -> Result<Vec<RouteTarget>, RequestError> {
+        let service = model::ServiceName::new(service);
+        let chain::Chain { nodes, targets, .. } =
+            chain::compile(&self.0, &service, datacenter, datacenter, &Overrides::default())?;
+        let primary = nodes.into_values().filter_map(|node| match node {
+            chain::Node::Resolver(resolver) => Some(resolver.target),
+            chain::Node::Router(_) | chain::Node::Splitter(_) => None,
+        });
+        let primary: BTreeSet<String> = primary.collect();
+        let targets =
+            targets.into_iter().map(|(id, chain::Target { service, datacenter, peer, .. })| {
+                RouteTarget { service, datacenter, peer, is_failover: !primary.contains(&id) }
+            });
+        Ok(targets.collect())
+    }
+}
+
 fn visible_intention(
     caller: &Caller,
     found: Option<Intention>,

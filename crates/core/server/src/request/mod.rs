@@ -257,6 +257,26 @@ pub enum UiQuery {
         /// DNS domain of the gateways, without a trailing dot.
         domain: String,
     },
+    /// Health of the service with this name, or of all services.
+    ServiceHealth(Option<ServiceName>),
+    /// Health of the node with this name, or of all nodes.
+    NodeHealth(Option<NodeName>),
+    /// Callers and upstreams of a service.
+    Topology {
+        /// Service name.
+        service: ServiceName,
+        /// The agent's `default_intention_policy`, if it is set.
+        default_allows: Option<bool>,
+    },
+    /// Access from one service to another.
+    Access {
+        /// Calling service.
+        source: ServiceName,
+        /// Called service.
+        destination: ServiceName,
+        /// The agent's `default_intention_policy`, if it is set.
+        default_allows: Option<bool>,
+    },
 }
 
 /// Execution of a prepared query.

@@ -16,6 +16,7 @@ use model::{
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, json};
+use server::verdicts::{AccessVerdict, NodeHealth, ServiceHealth, Topology};
 
 use crate::agent::CheckUpdate;
 use crate::mesh::chain::ChainOverrides;
@@ -511,6 +512,16 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Summarizes a node for the web UI.";
     GET "/v1/internal/ui/gateway-services-nodes/{gateway}" [READ] Nothing => json::<Rows<Object>>(),
         "Summarizes the services behind a gateway for the web UI.";
+    GET "/v1/internal/ui/service-health" [READ, "name"] Nothing => json::<Vec<ServiceHealth<'static>>>(),
+        "Lists services with the health of their instances and sidecars.";
+    GET "/v1/internal/ui/node-health" [READ, "name"] Nothing => json::<Vec<NodeHealth<'static>>>(),
+        "Lists nodes with the health of their own checks.";
+    GET "/v1/internal/ui/topology/{service}" [READ] Nothing => json::<Topology>(),
+        "Lists the callers and upstreams of a service, with their health and access.";
+    GET "/v1/internal/ui/access" [READ, "source destination"] Nothing => json::<AccessVerdict>(),
+        "Evaluates the intentions between two services, including HTTP rules and routes.";
+    GET "/v1/internal/ui/primary-datacenter" ["dc"] Nothing => json::<String>(),
+        "Returns the name of the primary datacenter.";
     GET "/v1/internal/ui/metrics-proxy/{path}" [] Nothing => Other("*/*"),
         "Passes a query of the web UI on to Prometheus.";
     GET "/v1/exported-services" [LIST] Nothing => json::<Vec<Object>>(),

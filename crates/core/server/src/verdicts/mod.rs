@@ -1,0 +1,12 @@
+//! Verdicts that the web UI displays: the health of services and nodes, and the access between
+//! services. The UI derives none of them, so all its pages agree.
+//!
+//! A verdict only depends on objects that the caller can read.
+
+pub(crate) mod access;
+pub(crate) mod health;
+pub(crate) mod topology;
+
+pub use access::{Access, AccessVerdict, IntentionKey};
+pub use health::{Health, InstanceKey, NodeHealth, ServiceHealth};
+pub use topology::{Connection, ConnectionOrigin, Topology};

@@ -1,0 +1,210 @@
+//! Callers and upstreams of a service, from proxies, gateways, routes and intentions.
+
+use std::collections::BTreeMap;
+
+use acl::{Level, Resource};
+use model::{EntryKind, IntentionAction, ServiceKind, WILDCARD, same_name};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::access::{AccessVerdict, Evaluator};
+use super::health::{self, Health};
+use crate::acl::mesh::can_read_service;
+use crate::acl::rows::can_read;
+use crate::request::RequestError;
+
+/// Maximum number of callers, and of upstreams, in a topology.
+const CONNECTIONS_MAX: usize = 1_000;
+
+/// Configuration from which a connection is known, the most specific first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConnectionOrigin {
+    /// Upstream of a proxy.
+    Upstream,
+    /// Listener of an ingress gateway.
+    IngressGateway,
+    /// Service behind a terminating gateway.
+    TerminatingGateway,
+    /// Route, split or redirect.
+    Route,
+    /// Failover of a resolver.
+    Failover,
+    /// Intention that names both services.
+    Intention,
+}
+
+/// Service at the other end of a connection.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Connection {
+    name: String,
+    /// Empty for this datacenter.
+    datacenter: String,
+    /// Empty for this cluster.
+    peer: String,
+    origin: ConnectionOrigin,
+    /// `null` if the service is remote, or the token can read no instance of it.
+    health: Option<Health>,
+    /// `null` for routes, failover and terminating gateways, which forward the traffic of others.
+    verdict: Option<AccessVerdict>,
+}
+
+/// Callers and upstreams of a service.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Topology {
+    /// `null` if the token can read no instance of the service.
+    health: Option<Health>,
+    callers: Vec<Connection>,
+    upstreams: Vec<Connection>,
+    /// Number of connections beyond the first 1,000 callers and 1,000 upstreams.
+    omitted: usize,
+}
+
+/// Connections in one direction, by lowercase name, datacenter and peer.
+#[derive(Default)]
+struct Connections(BTreeMap<[String; 3], Connection>);
+
+impl Connections {
+    fn add(&mut self, name: &str, datacenter: &str, peer: &str, origin: ConnectionOrigin) {
+        if name == WILDCARD {
+            return;
+        }
+        let key = [name, datacenter, peer];
+        let known = self.0.entry(key.map(str::to_lowercase)).or_insert_with(|| {
+            let [name, datacenter, peer] = key.map(str::to_owned);
+            Connection { name, datacenter, peer, origin, health: None, verdict: None }
+        });
+        known.origin = known.origin.min(origin);
+    }
+
+    fn omitted(&self) -> usize {
+        self.0.len().saturating_sub(CONNECTIONS_MAX)
+    }
+}
+
+struct Builder<'a> {
+    service: &'a str,
+    evaluator: Evaluator<'a>,
+    callers: Connections,
+    upstreams: Connections,
+}
+
+/// Returns the topology of a service that the caller can read.
+pub(crate) fn of<'a>(evaluator: Evaluator<'a>, service: &'a str) -> Result<Topology, RequestError> {
+    let (callers, upstreams) = Default::default();
+    let mut builder = Builder { service, evaluator, callers, upstreams };
+    builder.add_proxies();
+    builder.add_gateways()?;
+    builder.add_routes()?;
+    builder.add_intentions();
+    builder.finish()
+}
+
+impl Builder<'_> {
+    /// Returns the name of a datacenter, or an empty one for this datacenter.
+    fn remote<'d>(&self, datacenter: &'d str) -> &'d str {
+        if datacenter == self.evaluator.datacenter { "" } else { datacenter }
+    }
+
+    fn add_proxies(&mut self) {
+        let Evaluator { view, caller, .. } = self.evaluator;
+        let proxies = view.instances().filter(|it| it.service.kind == ServiceKind::ConnectProxy);
+        for proxy in proxies.filter(|it| can_read(caller, &it.node.node, &it.service.service)) {
+            let settings = &proxy.service.proxy;
+            let source = &settings.destination_service_name;
+            let is_own = same_name(source, self.service);
+            for to in settings.upstreams.iter().filter(|it| it.destination_type != "prepared_query")
+            {
+                let (name, peer) = (&to.destination_name, &to.destination_peer);
+                let datacenter = self.remote(&to.datacenter);
+                if is_own {
+                    self.upstreams.add(name, datacenter, peer, ConnectionOrigin::Upstream);
+                } else if same_name(name, self.service) && datacenter.is_empty() && peer.is_empty()
+                {
+                    self.callers.add(source, "", "", ConnectionOrigin::Upstream);
+                }
+            }
+        }
+    }
+
+    fn add_gateways(&mut self) -> Result<(), RequestError> {
+        use ConnectionOrigin::{IngressGateway, TerminatingGateway};
+        let Evaluator { view, caller, .. } = self.evaluator;
+        for (kind, origin) in [
+            (EntryKind::IngressGateway, IngressGateway),
+            (EntryKind::TerminatingGateway, TerminatingGateway),
+        ] {
+            let gateways = view.gateways_to(kind, self.service);
+            for gateway in gateways.iter().filter(|it| can_read_service(caller, it)) {
+                self.callers.add(gateway, "", "", origin);
+            }
+        }
+        let links = view.gateway_links(self.service)?;
+        for link in links.iter().filter(|it| can_read_service(caller, &it.service.name)) {
+            let is_ingress = link.gateway_kind == ServiceKind::IngressGateway;
+            let origin = if is_ingress { IngressGateway } else { TerminatingGateway };
+            self.upstreams.add(&link.service.name, "", "", origin);
+        }
+        Ok(())
+    }
+
+    fn add_routes(&mut self) -> Result<(), RequestError> {
+        for to in self.evaluator.targets(self.service)? {
+            let datacenter = self.remote(&to.datacenter);
+            if same_name(&to.service, self.service) && datacenter.is_empty() && to.peer.is_empty() {
+                continue;
+            }
+            let origin =
+                if to.is_failover { ConnectionOrigin::Failover } else { ConnectionOrigin::Route };
+            self.upstreams.add(&to.service, datacenter, &to.peer, origin);
+        }
+        Ok(())
+    }
+
+    fn add_intentions(&mut self) {
+        let Evaluator { view, caller, .. } = self.evaluator;
+        if !caller.allows(Resource::Intention, self.service, Level::Read) {
+            return;
+        }
+        for entry in view.config_entries_of(EntryKind::ServiceIntentions) {
+            let enforced = entry.sources().iter().filter(|it| !it.dry_run);
+            for source in enforced.filter(|it| it.action != IntentionAction::Deny) {
+                if same_name(&entry.name, self.service) {
+                    self.callers.add(&source.name, "", &source.peer, ConnectionOrigin::Intention);
+                } else if same_name(&source.name, self.service) && source.peer.is_empty() {
+                    self.upstreams.add(&entry.name, "", "", ConnectionOrigin::Intention);
+                }
+            }
+        }
+    }
+
+    fn finish(self) -> Result<Topology, RequestError> {
+        use ConnectionOrigin::{Failover, Route, TerminatingGateway};
+        let Self { service, mut evaluator, callers, upstreams } = self;
+        let Evaluator { view, caller, .. } = evaluator;
+        let health_of = |name: &str| health::service(view, caller, name).map(|it| it.health);
+        let omitted = callers.omitted() + upstreams.omitted();
+        let mut evaluate = |connections: Connections, is_inbound: bool| {
+            let mut all: Vec<_> = connections.0.into_values().take(CONNECTIONS_MAX).collect();
+            for Connection { name, datacenter, peer, origin, health, verdict } in &mut all {
+                if datacenter.is_empty() && peer.is_empty() {
+                    *health = health_of(name);
+                }
+                if matches!(origin, Route | Failover | TerminatingGateway) {
+                    continue;
+                }
+                *verdict = Some(match (is_inbound, peer.is_empty()) {
+                    (true, true) => evaluator.routed(name, service)?,
+                    (true, false) => evaluator.direct(name, peer, service)?,
+                    (false, true) => evaluator.routed(service, name)?,
+                    (false, false) => AccessVerdict::UNKNOWN,
+                });
+            }
+            Ok::<_, RequestError>(all)
+        };
+        let (callers, upstreams) = (evaluate(callers, true)?, evaluate(upstreams, false)?);
+        Ok(Topology { health: health_of(service), callers, upstreams, omitted })
+    }
+}
