@@ -6,6 +6,7 @@ import { go, link, Link, type Route, useRoute } from "./core/router";
 import { settings } from "./core/settings";
 import { keep, kept } from "./core/storage";
 import { Icon, type Sign } from "./components/icons";
+import { LeaderWatch } from "./components/leader";
 import { Notes } from "./components/notifications";
 import { Empty, Select } from "./components/common";
 import { Access } from "./pages/access";
@@ -63,8 +64,8 @@ function Shown({ route }: { route: Route }) {
     case "sessions":
       return <Sessions route={route} />;
     case "intentions":
-      if (a === "proxies" && b !== undefined) return <ProxyPage key={b} route={route} id={b} />;
-      return a === undefined ? <Intentions route={route} /> : <IntentionPage key={`${a}/${b}`} route={route} source={a} destination={b} />;
+      if (a === "proxies" && b !== undefined && !route.query.has("peer")) return <ProxyPage key={b} route={route} id={b} />;
+      return a === undefined ? <Intentions route={route} /> : <IntentionPage key={`${a}/${b}?${route.query}`} route={route} source={a} destination={b} />;
     case "config":
       return a === undefined ? <Entries route={route} /> : <EntryPage key={`${a}/${b}`} route={route} kind={a} name={b} />;
     case "acls":
@@ -153,7 +154,9 @@ export function App() {
         </div>
       </header>
       <main id="main" ref={main} tabIndex={-1}>
-        <Shown route={route} />
+        <LeaderWatch key={route.datacenter} dc={route.datacenter}>
+          <Shown route={route} />
+        </LeaderWatch>
       </main>
       <Notes />
     </>

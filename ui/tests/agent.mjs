@@ -123,9 +123,9 @@ export async function startBrowser() {
 }
 
 /** Opens a page that fails the test on script errors, refused content and requests to other hosts (except `allowedHosts`). */
-export async function openPage(browser, agent, { base = "/ui/", allowedHosts = [], ...options } = {}) {
+export async function openPage(browser, agent, { base = "/ui/", allowedHosts = [], token = acls ? SECRET : "", ...options } = {}) {
   const context = await browser.newContext({ viewport: DESKTOP, ...options });
-  if (acls) await context.addInitScript((secret) => localStorage.setItem("concord:token", secret), SECRET);
+  if (token) await context.addInitScript((secret) => localStorage.setItem("concord:token", secret), token);
   const page = await context.newPage();
   page.setDefaultTimeout(TIMEOUT);
   const problems = [];

@@ -64,23 +64,31 @@ it("lays keys out as a tree", async () => {
   assert.deepEqual(seen("b/y/"), ["1b/", "1c/", "1a"]);
 });
 
-it("lists each call between services once, with the best reason", async () => {
-  const { decision, edges } = await load("topology");
-  const rule = (SourceName, DestinationName, Action, Precedence) => ({ ID: `${SourceName}${DestinationName}`, SourceName, DestinationName, Action, Precedence });
-  const rules = [rule("*", "db", "deny", 8), rule("web", "db", "allow", 9), rule("old", "db", "allow", 9), rule("*", "*", "deny", 5)];
-  const proxy = (name, upstreams) => ({ Service: `${name}-proxy`, Proxy: { DestinationServiceName: name, Upstreams: upstreams } });
-  const known = {
-    proxies: [proxy("web", [{ DestinationName: "db" }, { DestinationName: "q", DestinationType: "prepared_query" }]), proxy("web", [{ DestinationName: "db" }]), proxy("db", [{ DestinationName: "store", Datacenter: "dc2" }]), { Service: "plain" }],
-    ingress: [{ Name: "edge", Listeners: [{ Port: 80, Services: [{ Name: "db" }, { Name: "*" }] }, { Port: 81, Services: null }] }],
-    terminating: [{ Name: "out", Services: [{ Name: "other" }] }],
-    routes: [{ from: "db", to: "db-next", datacenter: "" }],
-    rules,
-  };
-  const seen = edges(known, "db").map((edge) => `${edge.from}>${edge.to}${edge.maybe ? "?" : ""}`);
-  assert.deepEqual(seen, ["web>db", "db>store", "edge>db", "db>db-next", "old>db?"]);
-  assert.equal(decision(rules, "web", "db").Action, "allow");
-  assert.equal(decision(rules, "else", "db").Action, "deny");
-  assert.equal(decision([], "a", "b"), undefined);
+it("merges concurrent changes field by field", async () => {
+  const { merge } = await load("merge");
+  const base = { mine: 1, theirs: 1, both: 1, same: 1, cleared: [1], ModifyIndex: 1 };
+  const mine = { ...base, mine: 2, both: 2, same: 2, cleared: [], untouched: [] };
+  const theirs = { ...base, theirs: 3, both: 3, same: 2, untouched: [3], ModifyIndex: 3 };
+  const merged = { mine: 2, theirs: 3, both: 2, same: 2, cleared: [], untouched: [3], ModifyIndex: 3 };
+  assert.deepEqual(merge(base, mine, theirs), { merged, conflicts: ["both"] });
+});
+
+it("translates the paths of Consul's UI, and keeps its own", async () => {
+  const { fromConsul } = await load("consul-links");
+  for (const [given, path = given, query = {}] of [
+    ["kv/a/edit/edit", "kv", { key: "a/edit" }],
+    ["kv/a/edit/", "kv", { prefix: "a/edit/" }],
+    ["kv/a/create", "kv", { prefix: "a/", new: "" }],
+    ["services/web/instances", "services/web"],
+    ["services/web/instances/n1/web-1", "services/web/n1/web-1"],
+    ["nodes/n1/lock-sessions", "nodes/n1", { tab: "sessions" }],
+    ["acls/tokens/create", "acls/tokens/new"],
+    ["services/web/instances/web-1"],
+    ["intentions/create/db"],
+  ]) {
+    const [found, implied = {}] = fromConsul(given.split("/").filter(Boolean), given.endsWith("/"));
+    assert.deepEqual([found.join("/"), implied], [path, query], given);
+  }
 });
 
 it("sends no request for a name that leads to another endpoint", async (t) => {

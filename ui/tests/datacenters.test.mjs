@@ -10,7 +10,7 @@ let view;
 
 before(async () => {
   [browser, near] = await Promise.all([startBrowser(), Agent.start({ performance: { rpc_hold_timeout: "1s" } })]);
-  far = await Agent.start({ node_name: "n2", datacenter: "dc2", retry_join_wan: [near.wan] });
+  far = await Agent.start({ node_name: "n2", datacenter: "dc2", primary_datacenter: "dc1", retry_join_wan: [near.wan] });
   await far.put("/v1/agent/service/register", { Name: "far-away", Port: 80 });
   view = await openPage(browser, near);
 });
@@ -37,6 +37,21 @@ it("shows and changes what another datacenter has", async () => {
   await page.getByRole("dialog").getByRole("button", { name: "Delete" }).click();
   await page.getByText("greeting was deleted.").waitFor();
   assert.equal((await far.request("GET", "/v1/kv/greeting")).status, 404);
+});
+
+it("edits a replicated entry, which has another index in the primary datacenter", async () => {
+  const { page } = view;
+  for (let i = 0; i < 50; i++) await near.put("/v1/kv/counter", String(i));
+  await near.put("/v1/config", { Kind: "service-intentions", Name: "db", Sources: [{ Name: "web", Action: "allow" }] });
+  await view.goto("dc2/intentions/web/db");
+  await page.getByLabel("Action").selectOption("deny");
+  await page.getByRole("button", { name: "Save" }).click();
+  await view.row("web → db").getByText("deny").waitFor();
+  await view.goto("dc2/config/service-intentions/db");
+  const editor = page.getByLabel("Entry as JSON");
+  await editor.fill((await editor.inputValue()).replace("deny", "allow"));
+  await page.getByRole("button", { name: "Save" }).click();
+  await page.getByText("The entry was saved.").waitFor();
 });
 
 it("says what to do when the other datacenter is gone", async () => {

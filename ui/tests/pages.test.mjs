@@ -47,10 +47,10 @@ describe("services", () => {
   it("lists services with their health, and follows changes", async () => {
     const { page, row } = view;
     await view.goto("");
-    await row("2 instances").getByText("1 critical, 3 passing").waitFor();
+    await row("2 instances").getByText("degraded: 1 of 2 healthy").waitFor();
     await checkPage(view, "services", { all: true });
     await agent.put("/v1/agent/check/pass/web2-ttl");
-    await row("2 instances").getByText("4 passing").waitFor();
+    await row("2 instances").getByText("passing").waitFor();
     await page.getByLabel("Search by name or tag").fill("rust");
     await page.getByText("1 of 8 services").waitFor();
   });
@@ -98,8 +98,8 @@ describe("services", () => {
     const called = page.getByRole("list", { name: "Services that api calls" });
     const of = (list, name) => list.getByRole("listitem").filter({ has: page.getByRole("link", { name, exact: true }) });
     await of(callers, "web").getByText("upstream of its proxy allowed").waitFor();
-    await of(callers, "edge").getByText("listens on port 8443").waitFor();
-    await of(callers, "mailer").getByText("allowed by an intention").waitFor();
+    await of(callers, "edge").getByText("ingress gateway").waitFor();
+    await of(callers, "mailer").getByText("named in an intention").waitFor();
     await of(called, "orders").getByText("upstream of its proxy").waitFor();
     await of(called, "postgres").getByText("denied").waitFor();
     await of(called, "api-next").getByText("routed by a config entry").waitFor();
@@ -221,7 +221,7 @@ describe("cluster", () => {
     await page.getByText("all servers are healthy").waitFor();
     await page.getByLabel("Server stabilization time").fill("12s");
     await page.getByRole("button", { name: "Save" }).click();
-    await page.getByText("The settings were saved.").waitFor();
+    await page.getByText("The configuration was saved.").waitFor();
     assert.equal((await agent.request("GET", "/v1/operator/autopilot/configuration")).json().ServerStabilizationTime, "12s");
     await page.getByRole("link", { name: "Gossip keys" }).click();
     await page.getByText("Gossip is not encrypted").waitFor();
@@ -254,6 +254,19 @@ describe("the page itself", () => {
     await view.goto("other/services");
     await page.getByText("Choose another datacenter").waitFor();
     await checkPage(view, "no-datacenter");
+  });
+
+  it("opens the links of Consul's UI", async () => {
+    await agent.put("/v1/kv/linked/app.json", "value behind a link");
+    for (const [path, text] of [
+      ["kv/linked/app.json/edit", "value behind a link"],
+      ["services/web/instances/n1/web/health-checks", "By the clock"],
+      ["services/api/topology", "routed by a config entry"],
+      ["nodes/n1/service-instances", "port 5432"],
+    ]) {
+      await view.goto(`dc1/${path}`);
+      await view.page.getByText(text).waitFor();
+    }
   });
 
   it("runs no script of hostile names, keys, values and outputs", async () => {
@@ -300,10 +313,10 @@ describe("the page itself", () => {
     const { page, row } = view;
     await view.goto("dc1/services");
     await row("web").first().waitFor();
-    await page.route("**/v1/internal/ui/services*", (route) => route.abort());
+    await page.route("**/v1/internal/ui/service-health*", (route) => route.abort());
     await agent.put("/v1/agent/service/register", { Name: "late", Port: 1 });
     await page.getByText("Not up to date").waitFor();
-    await page.unroute("**/v1/internal/ui/services*");
+    await page.unroute("**/v1/internal/ui/service-health*");
     await row("late").waitFor();
   });
 });

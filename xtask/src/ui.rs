@@ -23,8 +23,16 @@ const PROGRAMS: &[(&str, &str)] = &[
 const FONT: &[(&str, &str)] =
     &[("/usr/share/fonts/opentype/inter/Inter-Regular.otf", "fonts-inter")];
 /// Source files of the page, relative to `ui`.
-const SOURCES: &[&str] =
-    &["package.json", "package-lock.json", ".npmrc", "tsconfig.json", "build.mjs", "src", "tests"];
+const SOURCES: &[&str] = &[
+    "package.json",
+    "package-lock.json",
+    ".npmrc",
+    "tsconfig.json",
+    "build.mjs",
+    "types.mjs",
+    "src",
+    "tests",
+];
 
 /// Programs of the stage.
 pub const NEEDS: Needs = Needs {
@@ -39,7 +47,7 @@ pub const NEEDS: Needs = Needs {
 /// Fails when a program is not available, the built page is outdated, or a test fails.
 pub fn stage(log: &Log) -> Result<()> {
     let work = prepare(log)?;
-    log.run(node(&work, "node_modules/.bin/tsc").arg("--noEmit"))?;
+    check_types(log, &work)?;
     log.run(node(&work, "build.mjs").arg("dist"))?;
     compare(&work.join("dist"), &source().join("dist"))?;
     log.run(&mut tools::build_agent())?;
@@ -58,7 +66,7 @@ pub fn stage(log: &Log) -> Result<()> {
 pub fn build() -> Result<()> {
     let log = Log::create("ui-build")?;
     let work = prepare(&log)?;
-    log.run(node(&work, "node_modules/.bin/tsc").arg("--noEmit"))?;
+    check_types(&log, &work)?;
     log.run(node(&work, "build.mjs").arg(source().join("dist")))?;
     log.run(&mut tools::build_agent())?;
     debian::install(FONT)?;
@@ -69,6 +77,13 @@ pub fn build() -> Result<()> {
     log.run(test.args(["--test", "--test-reporter=spec"]).args(tests(&work)?))?;
     println!("the web UI is in ui/dist, the screenshots in docs/ui");
     Ok(())
+}
+
+/// Generates the types of the API from the OpenAPI description, and checks the sources against them.
+fn check_types(log: &Log, work: &Path) -> Result<()> {
+    let description = tools::root().join("crates/runtime/http-api/openapi.json");
+    log.run(node(work, "types.mjs").arg(description))?;
+    log.run(node(work, "node_modules/.bin/tsc").arg("--noEmit"))
 }
 
 fn source() -> PathBuf {

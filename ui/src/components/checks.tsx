@@ -2,22 +2,10 @@
 
 import { useLive } from "../core/live";
 import { span } from "../core/time";
+import type { Check } from "../core/types";
 import type { Status } from "./status";
 import { Health } from "./status";
 import { Empty } from "./common";
-
-export interface Check {
-  Node: string;
-  CheckID: string;
-  Name: string;
-  Status: string;
-  Notes: string;
-  Output: string;
-  ServiceID: string;
-  ServiceName: string;
-  Type?: string;
-  Definition?: object;
-}
 
 /** Last run of a check that the cluster runs. */
 interface Run {

@@ -37,6 +37,8 @@ function mistake(text: string, language: Language): string | undefined {
 export function Editor({ id, value, onInput, language = "text", rows = 16 }: EditorProps) {
   const wrong = mistake(value, language);
   const isPlain = value.length > LARGEST;
+  // A text area reports all line breaks as LF.
+  const lineBreak = /\r?\n/.exec(value)?.[0] ?? "\n";
   return (
     <>
       <div class={isPlain ? "editor plain" : "editor"} style={{ minHeight: `${rows * 1.5 * 13 + 24}px` }}>
@@ -46,7 +48,7 @@ export function Editor({ id, value, onInput, language = "text", rows = 16 }: Edi
             {"\n"}
           </pre>
         )}
-        <textarea id={id} spellcheck={false} autocomplete="off" value={value} onInput={(event) => onInput(event.currentTarget.value)} />
+        <textarea id={id} spellcheck={false} autocomplete="off" value={value.replaceAll("\r\n", "\n")} onInput={(event) => onInput(event.currentTarget.value.replaceAll("\n", lineBreak))} />
       </div>
       {wrong && <small class="wrong" role="status">{`Not valid JSON: ${wrong}`}</small>}
     </>

@@ -1,13 +1,15 @@
 // Health status, shown by color, icon and text, so that none of them is needed alone.
 
 import type { ComponentChildren } from "preact";
+import type { Health as Status, ServiceHealth } from "../core/schema";
 
-export type Status = "passing" | "warning" | "critical" | "maintenance" | "none";
+export type { Status };
 
-const SIGNS: Record<Status, string> = { passing: "✓", warning: "!", critical: "✕", maintenance: "‖", none: "–" };
+const SIGNS: Record<Status, string> = { passing: "✓", warning: "!", degraded: "◐", critical: "✕", maintenance: "‖", none: "–" };
 const WORDS: Record<Status, string> = {
   passing: "passing",
   warning: "warning",
+  degraded: "degraded",
   critical: "critical",
   maintenance: "in maintenance",
   none: "no checks",
@@ -16,12 +18,6 @@ const WORDS: Record<Status, string> = {
 export interface CheckLike {
   CheckID: string;
   Status: string;
-}
-
-export interface Counts {
-  ChecksPassing: number;
-  ChecksWarning: number;
-  ChecksCritical: number;
 }
 
 /** Returns the worst status of the checks. */
@@ -33,14 +29,16 @@ export function worst(checks: CheckLike[]): Status {
   return "none";
 }
 
-/** Returns the worst status with a nonzero count. */
-export function worstOf(counts: Counts): Status {
-  if (counts.ChecksCritical > 0) return "critical";
-  if (counts.ChecksWarning > 0) return "warning";
-  return counts.ChecksPassing > 0 ? "passing" : "none";
+/** Explains the health of a service: `down: 0 of 3 healthy, 3 with a failing sidecar`. */
+export function describe(service: ServiceHealth): string {
+  if (service.Healthy === service.Instances || service.Health === "maintenance") return WORDS[service.Health];
+  const parts = [`${service.Healthy} of ${service.Instances} healthy`];
+  if (service.FailingSidecars.length > 0) parts.push(`${service.FailingSidecars.length} with a failing sidecar`);
+  if (service.InMaintenance > 0) parts.push(`${service.InMaintenance} in maintenance`);
+  return `${service.Health === "critical" ? "down" : "degraded"}: ${parts.join(", ")}`;
 }
 
-export const RANK: Record<Status, number> = { critical: 0, maintenance: 1, warning: 2, none: 3, passing: 4 };
+export const RANK: Record<Status, number> = { critical: 0, maintenance: 1, degraded: 2, warning: 3, none: 4, passing: 5 };
 
 export const HEALTH_CHOICES = [
   { value: "", text: "Any health" },

@@ -1,16 +1,16 @@
 // Tree of folders next to the page of a key. Folders are loaded when they are opened.
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, get } from "../core/api";
 import { kvPath } from "../core/kv";
-import { useLive } from "../core/live";
+import { StaleReads, useLive } from "../core/live";
 import { link, Link, type Route } from "../core/router";
 import { above, parent, treeNodes } from "../core/tree";
 import { Icon } from "./icons";
 
-async function folder(dc: string, prefix: string, signal: AbortSignal): Promise<string[]> {
+async function folder(dc: string, prefix: string, stale: boolean, signal: AbortSignal): Promise<string[]> {
   try {
-    const { data } = await get<string[]>(kvPath(prefix), { dc, keys: true, separator: "/" }, signal);
+    const { data } = await get<string[]>(kvPath(prefix), { dc, keys: true, separator: "/", stale }, signal);
     return (data ?? []).filter((name) => name !== prefix);
   } catch (error) {
     if (error instanceof ApiError) return [];
@@ -22,11 +22,12 @@ async function folder(dc: string, prefix: string, signal: AbortSignal): Promise<
 function useNames(dc: string, open: Set<string>): Map<string, string[]> {
   const top = useLive<string[]>("/v1/kv/", { dc, keys: true, separator: "/" });
   const [names, setNames] = useState(new Map<string, string[]>());
+  const stale = Boolean(useContext(StaleReads));
   const wanted = [...open].sort().join("\n");
   useEffect(() => {
     const stop = new AbortController();
     const read = async () => {
-      const found = await Promise.all([...open].map(async (prefix) => [prefix, await folder(dc, prefix, stop.signal)] as const));
+      const found = await Promise.all([...open].map(async (prefix) => [prefix, await folder(dc, prefix, stale, stop.signal)] as const));
       if (!stop.signal.aborted) setNames(new Map([["", top.data ?? []], ...found]));
     };
     read().catch(() => {});

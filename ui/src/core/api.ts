@@ -1,5 +1,6 @@
 // Requests to the HTTP API.
 
+import { parseExact, requireExact, stringify } from "./json";
 import { token } from "./token";
 
 /** An error response. */
@@ -24,6 +25,7 @@ export class ApiError extends Error {
 export interface ApiResponse<T> {
   data: T;
   index: number;
+  headers?: Headers;
 }
 
 export type Params = Record<string, string | number | boolean | undefined>;
@@ -76,12 +78,36 @@ function indexOf(response: Response): number {
 export async function get<T>(path: string, params?: Params, signal?: AbortSignal, secret?: string): Promise<ApiResponse<T>> {
   const response = await send("GET", address(path, params), { signal, secret });
   const text = await response.text();
-  return { data: (text ? JSON.parse(text) : null) as T, index: indexOf(response) };
+  // Keys and config entries can contain any 64-bit integer, and are written back.
+  const parse = /^\/v1\/(kv|config)\//.test(path) ? parseExact : JSON.parse;
+  return { data: (text ? parse(text) : null) as T, index: indexOf(response), headers: response.headers };
+}
+
+/** Returns the current version of an object with a consistent read; `null` if it does not exist. */
+export async function latest<T>(path: string, dc: string, params?: Params): Promise<T | null> {
+  try {
+    return (await get<T>(path, { ...params, dc, consistent: true })).data;
+  } catch (error) {
+    if (error instanceof ApiError && error.missing) return null;
+    throw error;
+  }
+}
+
+/** Like `latest`, for objects that `dc` replicates from its primary datacenter. A replica can lag, and has other indexes. */
+export async function latestInPrimary<T>(path: string, dc: string): Promise<T | null> {
+  return latest<T>(path, (await get<string>("/v1/internal/ui/primary-datacenter", { dc })).data);
+}
+
+/** Returns the time of the agent in milliseconds, accurate to a second. The clock of the browser may be wrong. */
+export async function agentTime(): Promise<number> {
+  const { headers } = await get("/v1/status/leader");
+  return Date.parse(headers?.get("Date") ?? "") || Date.now();
 }
 
 /** Sends a write with a JSON body. Returns the JSON response, or `undefined` if it is empty. */
 export async function write<T>(method: "PUT" | "POST" | "DELETE", path: string, params?: Params, body?: unknown): Promise<T> {
-  const response = await send(method, address(path, params), { body: body === undefined ? undefined : JSON.stringify(body) });
+  requireExact(body);
+  const response = await send(method, address(path, params), { body: body === undefined ? undefined : stringify(body) });
   const text = await response.text();
   return (text ? JSON.parse(text) : undefined) as T;
 }

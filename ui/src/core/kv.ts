@@ -1,20 +1,14 @@
 // KV operations over the HTTP API. Every write checks the index, so that concurrent changes are not overwritten.
 
-import { type ApiResponse, ApiError, bytes, get, write } from "./api";
+import { agentTime, ApiError, bytes, get, latest, write } from "./api";
 import { fromBase64 } from "./bytes";
+import { parseExact, requireExact } from "./json";
+import type { KvEntry } from "./schema";
+import type { Having } from "./types";
 
-export interface Entry {
-  Key: string;
-  Value: string | null;
-  Flags: number;
-  Session?: string;
-  LockIndex: number;
-  CreateIndex: number;
-  ModifyIndex: number;
-  CreateTime?: string;
-  ModifyTime?: string;
-  ExpireTime?: string;
-}
+type Flags = number | bigint;
+
+export type Entry = Having<Omit<KvEntry, "Flags">, "Key" | "LockIndex" | "ModifyIndex"> & { Flags: Flags };
 
 /** Returns the path of a key. Browsers remove segments of one or two dots from URLs, so keys with such segments are not accessible. */
 export function kvPath(key: string): string {
@@ -26,18 +20,17 @@ export function kvPath(key: string): string {
 }
 
 export async function read(dc: string, key: string): Promise<Entry | undefined> {
-  try {
-    const answer: ApiResponse<Entry[] | null> = await get(kvPath(key), { dc, consistent: true });
-    return answer.data?.[0];
-  } catch (error) {
-    if (error instanceof ApiError && error.missing) return undefined;
-    throw error;
-  }
+  return (await latest<Entry[]>(kvPath(key), dc, { times: true }))?.[0];
 }
 
-/** Writes the key if its index is still `index` (0: if it does not exist). Returns whether it was written. */
-export async function putIf(dc: string, key: string, value: Uint8Array, flags: number, index: number): Promise<boolean> {
-  const answer = await bytes("PUT", kvPath(key), { dc, cas: index, flags }, new Blob([value as Uint8Array<ArrayBuffer>]));
+/**
+ * Writes the key if its index is still `index` (0: if it does not exist). Returns whether it was written.
+ * Without `expireTime`, the key becomes permanent.
+ */
+export async function putIf(dc: string, key: string, value: Uint8Array, flags: Flags, index: number, expireTime?: string): Promise<boolean> {
+  requireExact(flags);
+  const ttl = expireTime && `${Math.max(1, Math.floor((Date.parse(expireTime) - (await agentTime())) / 1000))}s`;
+  const answer = await bytes("PUT", kvPath(key), { dc, cas: index, flags: String(flags), ttl }, new Blob([value as Uint8Array<ArrayBuffer>]));
   return (await answer.text()).trim() === "true";
 }
 
@@ -85,13 +78,14 @@ export async function removeTree(dc: string, prefix: string): Promise<void> {
 /** A key in the format of `consul kv export`. */
 export interface Exported {
   key: string;
-  flags: number;
+  flags: Flags;
   value: string;
 }
 
 export async function exportTree(dc: string, prefix: string): Promise<Exported[]> {
   try {
     const { data } = await get<Entry[]>(kvPath(prefix), { dc, recurse: true });
+    requireExact(data);
     return data.map((entry) => ({ key: entry.Key, flags: entry.Flags, value: entry.Value ?? "" }));
   } catch (error) {
     if (error instanceof ApiError && error.missing) return [];
@@ -103,7 +97,7 @@ export async function exportTree(dc: string, prefix: string): Promise<Exported[]
 export function parseExport(text: string): Exported[] {
   let data: unknown;
   try {
-    data = JSON.parse(text);
+    data = parseExact(text);
   } catch (error) {
     throw new Error(`Invalid JSON: ${(error as Error).message}`);
   }
@@ -117,7 +111,7 @@ export function parseExport(text: string): Exported[] {
     } catch {
       throw new Error(`The value of ${key} is not base64.`);
     }
-    return { key, flags: typeof flags === "number" ? flags : 0, value: value ?? "" };
+    return { key, flags: typeof flags === "number" || typeof flags === "bigint" ? flags : 0, value: value ?? "" };
   });
 }
 

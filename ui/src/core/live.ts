@@ -1,6 +1,7 @@
 // Live data through consecutive blocking queries.
 
-import { useEffect, useState } from "preact/hooks";
+import { createContext } from "preact";
+import { useContext, useEffect, useState } from "preact/hooks";
 import { type ApiResponse, ApiError, get, type Params } from "./api";
 import { onToken } from "./token";
 
@@ -9,7 +10,12 @@ export interface Live<T> {
   data?: T | null;
   /** Error that prevents an update. */
   error?: unknown;
+  /** Time until which the data is known to be current, in milliseconds since 1970. */
+  asOf?: number;
 }
+
+/** Set while the datacenter has no leader. Reads are then stale, and report the time of their data to this function. */
+export const StaleReads = createContext<((asOf: number) => void) | undefined>(undefined);
 
 const WAIT = "55s";
 const FIRST_PAUSE = 500;
@@ -96,7 +102,8 @@ export async function follow<T>(
       const blocks = answer.index > 0;
       if (answer.index !== index || !blocks) {
         data = answer.data;
-        tell({ data });
+        const age = answer.headers?.get("X-Consul-LastContact");
+        tell(Number(age) > 0 ? { data, asOf: Date.now() - Number(age) } : { data });
       }
       // If the index decreases, the state was replaced, so start again.
       index = answer.index < index ? 0 : answer.index;
@@ -124,13 +131,19 @@ export function useLive<T>(path: string | undefined, params: Params = {}, every 
   const [live, setLive] = useState<Live<T>>({});
   const tokenVersion = useTokenVersion();
   const key = JSON.stringify([path, params]);
+  const reportStale = useContext(StaleReads);
+  useEffect(() => setLive({}), [key, tokenVersion]);
   useEffect(() => {
-    setLive({});
     if (path === undefined) return undefined;
     const stop = new AbortController();
-    void follow<T>(path, params, stop.signal, setLive, every);
+    const update = (next: Live<T>) => {
+      if (next.asOf !== undefined) reportStale?.(next.asOf);
+      // The data outlives the loss of the leader, so that open forms stay.
+      setLive((last) => (last.data === undefined ? next : { data: last.data, ...next }));
+    };
+    void follow<T>(path, { ...params, stale: Boolean(reportStale) }, stop.signal, update, every);
     return () => stop.abort();
-  }, [key, tokenVersion]);
+  }, [key, tokenVersion, reportStale]);
   return live;
 }
 
@@ -138,15 +151,16 @@ export function useLive<T>(path: string | undefined, params: Params = {}, every 
 export function useOnce<T>(path: string | undefined, params: Params, again: unknown): Live<T> {
   const [live, setLive] = useState<Live<T>>({});
   const tokenVersion = useTokenVersion();
+  const stale = Boolean(useContext(StaleReads));
   useEffect(() => {
     if (path === undefined) return undefined;
     const stop = new AbortController();
-    request<T>(path, params, stop.signal).then(
+    request<T>(path, { ...params, stale }, stop.signal).then(
       ({ data }) => setLive({ data }),
       (error: unknown) => stop.signal.aborted || setLive({ error }),
     );
     return () => stop.abort();
-  }, [path, JSON.stringify(params), again, tokenVersion]);
+  }, [path, JSON.stringify(params), again, tokenVersion, stale]);
   return live;
 }
 

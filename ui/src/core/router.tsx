@@ -2,6 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { fromConsul } from "./consul-links";
 import { settings } from "./settings";
 
 export interface Route {
@@ -23,8 +24,10 @@ function decode(text: string): string {
 export function route(url: URL): Route {
   const rest = url.pathname.startsWith(settings.base) ? url.pathname.slice(settings.base.length) : "";
   const segments = rest.split("/").filter((part) => part !== "");
-  const [datacenter, ...path] = segments.map(decode);
-  return { datacenter: datacenter ?? settings.datacenter, path, query: url.searchParams };
+  const [datacenter, ...given] = segments.map(decode);
+  const [path, implied] = fromConsul(given, rest.endsWith("/"));
+  const query = new URLSearchParams({ ...implied, ...Object.fromEntries(url.searchParams) });
+  return { datacenter: datacenter ?? settings.datacenter, path, query };
 }
 
 /** Returns the URL of a route. */

@@ -4,53 +4,12 @@ import { useLive } from "../core/live";
 import { link, Link, type Route } from "../core/router";
 import { settings } from "../core/settings";
 import { when } from "../core/time";
+import type { AuthMethod, Policy, Role, Token } from "../core/types";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { Empty, Page } from "../components/common";
 import { Explain } from "./explain";
-
-export interface Named {
-  ID: string;
-  Name: string;
-}
-
-export interface Token {
-  AccessorID: string;
-  SecretID?: string;
-  Description: string;
-  Policies?: Named[] | null;
-  Roles?: Named[] | null;
-  ServiceIdentities?: { ServiceName: string; Datacenters?: string[] }[] | null;
-  NodeIdentities?: { NodeName: string; Datacenter: string }[] | null;
-  Local: boolean;
-  AuthMethod?: string;
-  CreateTime: string;
-  ExpirationTime?: string;
-  CreateIndex?: number;
-}
-
-export interface Policy {
-  ID: string;
-  Name: string;
-  Description: string;
-  Rules: string;
-  Datacenters?: string[] | null;
-}
-
-export interface Role {
-  ID: string;
-  Name: string;
-  Description: string;
-  Policies?: Named[] | null;
-  ServiceIdentities?: { ServiceName: string }[] | null;
-  NodeIdentities?: { NodeName: string; Datacenter: string }[] | null;
-}
-
-interface Method {
-  Name: string;
-  Type: string;
-  Description: string;
-}
+import { granted } from "./permissions";
 
 const SECTIONS = [
   ["tokens", "Tokens"],
@@ -105,18 +64,10 @@ export function Access({ route }: { route: Route }) {
 }
 
 const byName = (a: { Name: string }, b: { Name: string }) => compare(a.Name, b.Name);
-const names = (list: Named[] | null | undefined) => (list ?? []).map((item) => item.Name);
 const NAME_ORDERS = [
   { name: "name", text: "Name", by: byName },
   { name: "reverse", text: "Name, descending", by: (a: { Name: string }, b: { Name: string }) => byName(b, a) },
 ];
-
-/** Summarizes the permissions of a token or role. */
-function granted(of: Token | Role): string {
-  const services = (of.ServiceIdentities ?? []).map((s) => `service ${s.ServiceName}`);
-  const nodes = (of.NodeIdentities ?? []).map((n) => `node ${n.NodeName}`);
-  return [...names(of.Policies), ...("Roles" in of ? names(of.Roles) : []), ...services, ...nodes].join(", ");
-}
 
 function Tokens({ route }: { route: Route }) {
   const live = useLive<Token[]>("/v1/acl/tokens", { dc: route.datacenter });
@@ -191,7 +142,7 @@ function Roles({ route }: { route: Route }) {
 }
 
 function Methods({ route }: { route: Route }) {
-  const live = useLive<Method[]>("/v1/acl/auth-methods", { dc: route.datacenter });
+  const live = useLive<AuthMethod[]>("/v1/acl/auth-methods", { dc: route.datacenter });
   return (
     <Browse
       nouns="auth methods"

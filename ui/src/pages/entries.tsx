@@ -1,24 +1,22 @@
 // Config entries: list, JSON editor with conflict detection, and deletion.
 
 import { useState } from "preact/hooks";
-import { ApiError, get, segment, write } from "../core/api";
+import { ApiError, latestInPrimary, segment, write } from "../core/api";
+import { parseExact, stringify } from "../core/json";
 import { useLive } from "../core/live";
 import { go, guardLeaving, link, Link, type Route } from "../core/router";
+import type { Entry } from "../core/schema";
+import type { Having } from "../core/types";
 import { Browse, compare } from "../components/browse";
 import { Editor } from "../components/code";
 import { Row } from "../components/list";
 import { notify } from "../components/notifications";
 import { Remove } from "../components/remove";
 import { ActionButton, Await, Field, Page, Select } from "../components/common";
-import { Conflict } from "./conflict";
-import { useGuard } from "./key";
+import { Conflict } from "../components/conflict";
+import { useGuard } from "../components/draft";
 
-interface ConfigEntry {
-  Kind: string;
-  Name: string;
-  CreateIndex?: number;
-  ModifyIndex?: number;
-}
+type ConfigEntry = Having<Pick<Entry, "Name" | "CreateIndex" | "ModifyIndex">, "Name"> & { Kind: string };
 
 /** Purpose of each kind, and the initial content of a new entry. */
 const KINDS: Record<string, [about: string, start: object]> = {
@@ -26,6 +24,7 @@ const KINDS: Record<string, [about: string, start: object]> = {
   "service-resolver": ["Selection of the instances that receive traffic for a service, and failover.", { Name: "", ConnectTimeout: "5s" }],
   "service-router": ["Routing of requests by path, headers and method.", { Name: "", Routes: [{ Match: { HTTP: { PathPrefix: "/" } }, Destination: { Service: "" } }] }],
   "service-splitter": ["Distribution of traffic between services.", { Name: "", Splits: [{ Weight: 100, Service: "" }] }],
+  "service-intentions": ["Services that may call a service, and their HTTP rules.", { Name: "", Sources: [{ Name: "", Action: "allow" }] }],
   "proxy-defaults": ["Defaults for all proxies.", { Name: "global", Config: { protocol: "http" } }],
   "ingress-gateway": ["Services that are accessible from outside the mesh.", { Name: "", Listeners: [{ Port: 8080, Protocol: "http", Services: [{ Name: "" }] }] }],
   "terminating-gateway": ["Services outside the mesh.", { Name: "", Services: [{ Name: "" }] }],
@@ -84,31 +83,36 @@ export function EntryPage({ route, kind, name }: { route: Route; kind: string; n
 
 /** Returns the editable fields of an entry. */
 function textOf({ CreateIndex: _, ModifyIndex: __, ...content }: ConfigEntry): string {
-  return JSON.stringify(content, null, 2);
+  return stringify(content, 2);
 }
+
+const pathOf = (entry: ConfigEntry) => `/v1/config/${segment(entry.Kind)}/${segment(entry.Name)}`;
 
 function Form({ route, found, isNew }: { route: Route; found: ConfigEntry; isNew: boolean }) {
   const dc = route.datacenter;
-  const [base, setBase] = useState({ text: textOf(found), index: found.ModifyIndex ?? 0 });
-  const [text, setText] = useState(base.text);
+  // Text of the stored version that a write may replace; `null` if the entry must not exist.
+  const [base, setBase] = useState(isNew ? null : textOf(found));
+  const [text, setText] = useState(textOf(found));
   const [theirs, setTheirs] = useState<ConfigEntry | null | undefined>();
-  useGuard(text !== base.text);
+  useGuard(text !== (base ?? textOf(found)));
+  /** Runs a check-and-set if the entry still has the text `base`, and shows the conflict otherwise. */
+  const ifUnchanged = async (entry: ConfigEntry, change: (cas: number) => Promise<boolean>) => {
+    const now = await latestInPrimary<ConfigEntry>(pathOf(entry), dc);
+    if (now && isNew) throw new ApiError(409, `The ${now.Kind} ${now.Name} already exists. Open it to edit it.`);
+    if ((now && textOf(now)) === base && (await change(now?.ModifyIndex ?? 0))) return true;
+    setTheirs(await latestInPrimary<ConfigEntry>(pathOf(entry), dc));
+    return false;
+  };
   const save = async () => {
     let body: ConfigEntry;
     try {
-      body = JSON.parse(text) as ConfigEntry;
+      body = parseExact(text) as ConfigEntry;
     } catch (error) {
       throw new ApiError(0, `Invalid JSON: ${(error as Error).message}`);
     }
-    if (!(await write<boolean>("PUT", "/v1/config", { dc, cas: base.index }, body))) {
-      const path = `/v1/config/${segment(body.Kind)}/${segment(body.Name)}`;
-      const now = await get<ConfigEntry>(path, { dc }).catch((error: unknown) => {
-        if (error instanceof ApiError && error.missing) return { data: null };
-        throw error;
-      });
-      setTheirs(now.data);
-      return;
-    }
+    if (!body.Kind || !body.Name) throw new ApiError(0, "Enter the Kind and the Name of the entry.");
+    if (!isNew && pathOf(body) !== pathOf(found)) throw new ApiError(0, "Kind and Name cannot be changed. Create a new entry instead.");
+    if (!(await ifUnchanged(body, (cas) => write("PUT", "/v1/config", { dc, cas }, body)))) return;
     guardLeaving(undefined);
     notify("The entry was saved.");
     go(link(dc, ["config"], { kind: found.Kind }));
@@ -125,7 +129,9 @@ function Form({ route, found, isNew }: { route: Route; found: ConfigEntry; isNew
             verb="Delete"
             question={`This deletes ${found.Kind} ${found.Name}.`}
             run={async () => {
-              await write("DELETE", `/v1/config/${segment(found.Kind)}/${segment(found.Name)}`, { dc });
+              if (!(await ifUnchanged(found, (cas) => write("DELETE", pathOf(found), { dc, cas })))) {
+                throw new ApiError(409, "The entry was changed in the meantime. Review it before you delete it.");
+              }
               guardLeaving(undefined);
               go(link(dc, ["config"], { kind: found.Kind }));
             }}
@@ -136,11 +142,11 @@ function Form({ route, found, isNew }: { route: Route; found: ConfigEntry; isNew
       {theirs !== undefined && (
         <Conflict
           noun="entry"
-          base={base.text}
+          base={base ?? ""}
           mine={text}
           theirs={theirs && textOf(theirs)}
           onSettle={(merged, over) => {
-            setBase({ text: over ?? "", index: theirs?.ModifyIndex ?? 0 });
+            setBase(over);
             setText(merged);
             setTheirs(undefined);
           }}

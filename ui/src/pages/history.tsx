@@ -8,7 +8,7 @@ import { useOnce } from "../core/live";
 import type { Route } from "../core/router";
 import { when } from "../core/time";
 import { ActionButton, Card } from "../components/common";
-import { Changes } from "./conflict";
+import { Changes } from "../components/conflict";
 
 interface Version extends Entry {
   Deleted?: boolean;
@@ -41,7 +41,7 @@ function Past({ route, name, now, version }: { route: Route; name: string; now: 
   const text = asText(data);
   const current = now ? asText(fromBase64(now.Value)) : "";
   const restoreVersion = async () => {
-    const done = await putIf(route.datacenter, name, data, version.Flags, now?.ModifyIndex ?? 0);
+    const done = await putIf(route.datacenter, name, data, version.Flags, now?.ModifyIndex ?? 0, now?.ExpireTime);
     if (!done) throw new ApiError(409, "The key was changed in the meantime. Review it before you try again.");
   };
   return (

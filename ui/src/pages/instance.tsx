@@ -81,7 +81,7 @@ function Details({ route, here }: { route: Route; here: Instance }) {
         <Card title="Upstreams">
           <Facts
             facts={upstreams.map((u) => [
-              u.DestinationName,
+              u.DestinationName ?? "",
               `local port ${u.LocalBindPort ?? "—"}${u.Datacenter && u.Datacenter !== dc ? `, in ${u.Datacenter}` : ""}`,
             ])}
           />

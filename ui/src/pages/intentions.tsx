@@ -1,28 +1,20 @@
 // Intentions between services.
 
 import { useState } from "preact/hooks";
-import { get, write } from "../core/api";
-import { useLive } from "../core/live";
+import { get } from "../core/api";
+import { identity, readSource, replaceSource, sourceOf } from "../core/intentions";
+import { mapped, useLive } from "../core/live";
 import { go, link, Link, type Route } from "../core/router";
-import type { Rule } from "../core/topology";
+import type { AccessVerdict } from "../core/schema";
+import type { Intention } from "../core/types";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
-import { notify } from "../components/notifications";
+import { useDraft } from "../components/draft";
+import { ActionChip, actionOf, intentionLink, intentionTitle, Verdict } from "../components/intention";
 import { Remove } from "../components/remove";
-import { Chip } from "../components/status";
 import { Tabs } from "../components/tabs";
-import { ActionButton, Await, Page, Select, TextField } from "../components/common";
+import { ActionButton, Await, Page, plural, Select, TextField } from "../components/common";
 import { Proxies } from "./proxies";
-
-interface Intention extends Rule {
-  Description?: string;
-  /** L7 permissions, which replace the action. */
-  Permissions?: unknown[];
-}
-
-const EXACT = "/v1/connect/intentions/exact";
-
-const actionOf = (i: Intention) => (i.Permissions ? `${i.Permissions.length} permissions` : i.Action);
 
 const ACTIONS = [
   { value: "allow", text: "Allow" },
@@ -61,10 +53,10 @@ function Rules({ route }: { route: Route }) {
       nouns="intentions"
       live={live}
       search="Search by service or description"
-      keyOf={(i) => `${i.SourceName}/${i.DestinationName}`}
-      texts={(i) => [i.SourceName, i.DestinationName, actionOf(i), i.Description ?? ""]}
+      keyOf={intentionTitle}
+      texts={(i) => [intentionTitle(i), actionOf(i), i.Description ?? ""]}
       orders={[
-        { name: "exact", text: "Highest precedence first", by: (a, b) => b.Precedence - a.Precedence || byNames(a, b) },
+        { name: "exact", text: "Highest precedence first", by: (a, b) => (b.Precedence ?? 0) - (a.Precedence ?? 0) || byNames(a, b) },
         { name: "to", text: "Destination", by: byNames },
         { name: "from", text: "Source", by: (a, b) => compare(a.SourceName, b.SourceName) || byNames(a, b) },
       ]}
@@ -79,10 +71,10 @@ function Rules({ route }: { route: Route }) {
       }
       row={(i) => (
         <Row
-          href={link(dc, ["intentions", i.SourceName, i.DestinationName])}
-          title={`${i.SourceName} → ${i.DestinationName}`}
+          href={intentionLink(dc, i)}
+          title={intentionTitle(i)}
           detail={i.Description || undefined}
-          end={<Chip status={i.Action === "allow" ? "passing" : "critical"}>{actionOf(i)}</Chip>}
+          end={<ActionChip intention={i} />}
         />
       )}
     />
@@ -92,14 +84,14 @@ function Rules({ route }: { route: Route }) {
 function Check({ route }: { route: Route }) {
   const [source, setSource] = useState("");
   const [destination, setDestination] = useState("");
-  const [allowed, setAllowed] = useState<boolean | undefined>();
+  const [verdict, setVerdict] = useState<AccessVerdict | undefined>();
   const request = async () => {
-    const { data } = await get<{ Allowed: boolean }>("/v1/connect/intentions/check", { dc: route.datacenter, source, destination });
-    setAllowed(data.Allowed);
+    const { data } = await get<AccessVerdict>("/v1/internal/ui/access", { dc: route.datacenter, source, destination });
+    setVerdict(data);
   };
   const change = (set: (value: string) => void) => (value: string) => {
     set(value);
-    setAllowed(undefined);
+    setVerdict(undefined);
   };
   return (
     <form class="narrow" onSubmit={(event) => event.preventDefault()}>
@@ -109,9 +101,9 @@ function Check({ route }: { route: Route }) {
         <ActionButton kind="primary" disabled={!source || !destination} run={request}>
           Check
         </ActionButton>
-        {allowed !== undefined && (
+        {verdict && (
           <span role="status">
-            <Chip status={allowed ? "passing" : "critical"}>{allowed ? "The connection is allowed" : "The connection is denied"}</Chip>
+            <Verdict dc={route.datacenter} verdict={verdict} prefix="The connection is " />
           </span>
         )}
       </div>
@@ -121,12 +113,15 @@ function Check({ route }: { route: Route }) {
 
 export function IntentionPage({ route, source, destination }: { route: Route; source: string; destination: string | undefined }) {
   const isNew = destination === undefined;
-  const live = useLive<Intention>(isNew ? undefined : EXACT, { dc: route.datacenter, source, destination });
-  const empty: Intention = { SourceName: "", DestinationName: route.query.get("to") ?? "", Action: "allow", Description: "", Precedence: 0 };
+  const all = useLive<Intention[]>(isNew ? undefined : "/v1/connect/intentions", { dc: route.datacenter });
+  const wanted = identity({ Name: source, Peer: route.query.get("peer") ?? "", SamenessGroup: route.query.get("group") ?? "" });
+  const live = mapped(all, (rows) => rows.find((i) => i.DestinationName.toLowerCase() === destination?.toLowerCase() && identity(sourceOf(i)) === wanted) ?? null);
+  const empty: Intention = { SourceName: "", DestinationName: route.query.get("to") ?? "", Action: "allow" };
   const known = live.data;
   return (
     <Page
-      title={isNew ? "New intention" : known ? `${known.SourceName} → ${known.DestinationName}` : "Intention"}
+      title={isNew ? "New intention" : known ? intentionTitle(known) : "Intention"}
+      badges={known && <ActionChip intention={known} />}
       crumbs={[["Intentions", link(route.datacenter, ["intentions"])]]}
     >
       <Await live={isNew ? { data: empty } : live}>{(found) => <Form route={route} found={found} isNew={isNew} />}</Await>
@@ -136,29 +131,29 @@ export function IntentionPage({ route, source, destination }: { route: Route; so
 
 function Form({ route, found, isNew }: { route: Route; found: Intention; isNew: boolean }) {
   const dc = route.datacenter;
-  const [value, setValue] = useState(found);
-  const set = (change: Partial<Intention>) => setValue({ ...value, ...change });
+  const [destination, setDestination] = useState(found.DestinationName);
+  const draft = useDraft("intention", sourceOf(found), isNew ? undefined : () => readSource(dc, destination, sourceOf(found)));
+  const { value, set } = draft;
   const save = async () => {
-    const rule = value.Permissions ? { Permissions: value.Permissions } : { Action: value.Action };
-    const ends = (i: Intention) => ({ dc, source: i.SourceName, destination: i.DestinationName });
-    await write("PUT", EXACT, ends(value), { ...rule, Description: value.Description ?? "" });
-    const isMoved = value.SourceName !== found.SourceName || value.DestinationName !== found.DestinationName;
-    if (!isNew && isMoved) await write("DELETE", EXACT, ends(found));
-    notify("The intention was saved.");
-    go(link(dc, ["intentions"]));
+    if (!value.Name || !destination) throw new Error("Enter a source and a destination.");
+    const saved = await draft.save((merged, replaced) => replaceSource(dc, destination, isNew ? null : replaced, merged).then(() => merged));
+    if (saved) go(link(dc, ["intentions"]));
   };
   return (
     <form class="narrow" onSubmit={(event) => event.preventDefault()}>
-      <TextField label="Source" hint="Name of a service, or * for all." value={value.SourceName} onInput={(SourceName) => set({ SourceName })} />
-      <TextField label="Destination" hint="Name of a service, or * for all." value={value.DestinationName} onInput={(DestinationName) => set({ DestinationName })} />
+      <TextField label="Source" hint="Name of a service, or * for all." value={value.Name} onInput={(Name) => set({ Name })} />
+      {!value.SamenessGroup && <TextField label="Peer" hint="Cluster of the source. Empty: this cluster." value={value.Peer} onInput={(Peer) => set({ Peer })} />}
+      {isNew && <TextField label="Destination" hint="Name of a service, or * for all." value={destination} onInput={setDestination} />}
       <div class="field">
-        {value.Permissions ? (
-          <p>It has {value.Permissions.length} rules for single requests; change them in the config entry.</p>
+        {value.Permissions.length > 0 ? (
+          <Link class="button" href={link(dc, ["config", "service-intentions", destination])}>
+            Edit {plural(value.Permissions.length, "HTTP rule")} in the config entry
+          </Link>
         ) : (
           <Select label="Action" value={value.Action} choices={ACTIONS} onChange={(Action) => set({ Action })} />
         )}
       </div>
-      <TextField label="Description" value={value.Description ?? ""} onInput={(Description) => set({ Description })} />
+      <TextField label="Description" value={value.Description} onInput={(Description) => set({ Description })} />
       <div class="actions">
         <ActionButton kind="primary" run={save}>
           Save
@@ -166,15 +161,16 @@ function Form({ route, found, isNew }: { route: Route; found: Intention; isNew: 
         {!isNew && (
           <Remove
             verb="Delete"
-            question={`This deletes the intention ${found.SourceName} → ${found.DestinationName}.`}
+            question={`This deletes the intention ${intentionTitle(found)}.`}
             run={async () => {
-              await write("DELETE", EXACT, { dc, source: found.SourceName, destination: found.DestinationName });
+              await draft.remove((deleted) => replaceSource(dc, destination, deleted, null));
               go(link(dc, ["intentions"]));
             }}
             done="The intention was deleted."
           />
         )}
       </div>
+      {draft.conflict}
     </form>
   );
 }

@@ -1,6 +1,6 @@
 // A key: view and editor. Writes check the index that was read.
 
-import { useLayoutEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { ApiError } from "../core/api";
 import { asHex, asText, download, fromBase64, fromText, size } from "../core/bytes";
 import { guess, LARGEST, type Language } from "../core/highlight";
@@ -9,10 +9,11 @@ import { useLive } from "../core/live";
 import { go, guardLeaving, link, Link, type Route } from "../core/router";
 import { when } from "../core/time";
 import { Code, Editor } from "../components/code";
+import { useGuard } from "../components/draft";
 import { notify, notifyWithUndo } from "../components/notifications";
 import { Remove } from "../components/remove";
 import { ActionButton, Await, Card, Empty, Facts, Field, Page, Problem, Select, TextField } from "../components/common";
-import { Conflict } from "./conflict";
+import { Conflict } from "../components/conflict";
 import { History } from "./history";
 import { way } from "./kv";
 
@@ -46,7 +47,7 @@ export function KeyPage({ route, name }: { route: Route; name: string }) {
     if (!(await removeIf(dc, name, entry.ModifyIndex))) throw new ApiError(409, "The key was changed in the meantime. Review it before you delete it.");
     go(link(dc, ["kv"], { prefix: parentOf(name) }));
     const back = async () => {
-      if (!(await putIf(dc, name, fromBase64(entry.Value), entry.Flags, 0))) throw new ApiError(409, `The key ${name} was created again in the meantime and was not changed.`);
+      if (!(await putIf(dc, name, fromBase64(entry.Value), entry.Flags, 0, entry.ExpireTime))) throw new ApiError(409, `The key ${name} was created again in the meantime and was not changed.`);
     };
     notifyWithUndo(`${name} was deleted.`, back, `${name} was restored.`);
   };
@@ -150,38 +151,24 @@ function View({ route, entry }: { route: Route; entry: Entry }) {
   );
 }
 
-/** Asks for confirmation before unsaved changes are lost, from the first changed letter on. */
-export function useGuard(changed: boolean): void {
-  // An ordinary effect runs only after the next frame: who leaves before it would lose the changes.
-  useLayoutEffect(() => {
-    guardLeaving(changed ? () => confirm("Leave without saving your changes?") : undefined);
-    const warn = (event: BeforeUnloadEvent) => changed && event.preventDefault();
-    addEventListener("beforeunload", warn);
-    return () => {
-      removeEventListener("beforeunload", warn);
-      guardLeaving(undefined);
-    };
-  }, [changed]);
-}
-
 function Edit({ route, entry, onDone }: { route: Route; entry: Entry; onDone: () => void }) {
   const dc = route.datacenter;
   const before = asText(fromBase64(entry.Value)) ?? "";
-  const [base, setBase] = useState({ text: before, index: entry.ModifyIndex });
+  const [base, setBase] = useState({ text: before, index: entry.ModifyIndex, flags: entry.Flags, expires: entry.ExpireTime });
   const [text, setText] = useState(before);
   const [flags, setFlags] = useState(String(entry.Flags));
   const [theirs, setTheirs] = useState<Entry | null | undefined>();
   useGuard(text !== base.text);
   const save = async () => {
     if (!/^\d*$/.test(flags)) throw new ApiError(0, "Flags must be a whole number, 0 or more.");
-    if (!(await putIf(dc, entry.Key, fromText(text), Number(flags), base.index))) {
+    if (!(await putIf(dc, entry.Key, fromText(text), BigInt(flags), base.index, base.expires))) {
       setTheirs((await read(dc, entry.Key)) ?? null);
       return;
     }
     const back = async () => {
       const now = await read(dc, entry.Key);
       const isOurs = now && asText(fromBase64(now.Value)) === text;
-      if (!isOurs || !(await putIf(dc, entry.Key, fromText(base.text), entry.Flags, now.ModifyIndex))) {
+      if (!isOurs || !(await putIf(dc, entry.Key, fromText(base.text), base.flags, now.ModifyIndex, now.ExpireTime))) {
         throw new ApiError(409, "The key was changed again in the meantime, so the change was not undone.");
       }
     };
@@ -189,7 +176,8 @@ function Edit({ route, entry, onDone }: { route: Route; entry: Entry; onDone: ()
     onDone();
   };
   const settle = (merged: string, over: string | null) => {
-    setBase({ text: over ?? "", index: theirs?.ModifyIndex ?? 0 });
+    if (theirs && flags === String(base.flags)) setFlags(String(theirs.Flags));
+    setBase({ text: over ?? "", index: theirs?.ModifyIndex ?? 0, flags: theirs?.Flags ?? base.flags, expires: theirs?.ExpireTime });
     setText(merged);
     setTheirs(undefined);
   };

@@ -3,6 +3,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { messageOf } from "../core/api";
 import { download } from "../core/bytes";
+import { stringify } from "../core/json";
 import { exportTree, importAll, kvPath, parseExport, removeTree } from "../core/kv";
 import { useLive } from "../core/live";
 import { go, link, Link, type Route } from "../core/router";
@@ -110,7 +111,7 @@ function Folder({ route, prefix }: { route: Route; prefix: string }) {
 function FolderActions({ route, prefix }: { route: Route; prefix: string }) {
   const dc = route.datacenter;
   const exportAll = async () => {
-    const text = JSON.stringify(await exportTree(dc, prefix), null, 2);
+    const text = stringify(await exportTree(dc, prefix), 2);
     download(`${prefix.replaceAll("/", "-") || "keys"}.json`, new Blob([text], { type: "application/json" }));
   };
   return (

@@ -4,25 +4,18 @@ import { segment } from "../core/api";
 import { distance } from "../core/distance";
 import { mapped, useLive } from "../core/live";
 import { link, type Route } from "../core/router";
+import type { Check, NodeHealth, NodeRow, NodeService } from "../core/types";
 import { Browse, compare } from "../components/browse";
-import { type Check, Checks } from "../components/checks";
+import { Checks } from "../components/checks";
 import { Row } from "../components/list";
 import { Health, RANK, worst } from "../components/status";
 import { Tabs } from "../components/tabs";
 import { Await, Card, Empty, Facts, Page, Tags } from "../components/common";
-import { type NodeRow, type NodeCoordinate, COORDINATES_INTERVAL } from "./nodes";
+import { COORDINATES_INTERVAL, FailingServices, type NodeCoordinate } from "./nodes";
 import { SessionList } from "./sessions";
 
-interface NodeService {
-  ID: string;
-  Service: string;
-  Tags: string[] | null;
-  Port: number;
-  Address: string;
-}
-
 interface NodeDetail {
-  Node: NodeRow & { TaggedAddresses: Record<string, string> | null };
+  Node: NodeRow;
   Services: Record<string, NodeService> | null;
 }
 
@@ -30,8 +23,15 @@ export function NodePage({ route, name }: { route: Route; name: string }) {
   const dc = route.datacenter;
   const detail = useLive<NodeDetail>(`/v1/catalog/node/${segment(name)}`, { dc });
   const checks = useLive<Check[]>(`/v1/health/node/${segment(name)}`, { dc });
+  const health = useLive<NodeHealth[]>("/v1/internal/ui/node-health", { dc, name }).data?.[0];
+  const badges = health && (
+    <>
+      <Health status={health.Health} />
+      <FailingServices node={health} />
+    </>
+  );
   return (
-    <Page title={name} crumbs={[["Nodes", link(dc, ["nodes"])]]} badges={detail.data && checks.data && <Health status={worst(checks.data)} />}>
+    <Page title={name} crumbs={[["Nodes", link(dc, ["nodes"])]]} badges={badges}>
       <Await live={detail} gone={<Empty>This node is no longer in the catalog.</Empty>}>
         {(found) => (
           <>
@@ -62,13 +62,13 @@ export function NodePage({ route, name }: { route: Route; name: string }) {
 }
 
 /** Returns the tagged addresses that differ from the node's address. */
-function others(tagged: Record<string, string> | null, known: string): [string, string][] {
+function others(tagged: Record<string, string> | null | undefined, known: string): [string, string][] {
   return Object.entries(tagged ?? {})
     .filter(([, at]) => at !== known)
     .map(([tag, at]) => [`Address ${tag}`, at]);
 }
 
-function NodeMeta({ meta }: { meta: Record<string, string> | null }) {
+function NodeMeta({ meta }: { meta: Record<string, string> | null | undefined }) {
   const rows = Object.entries(meta ?? {});
   if (!rows.length) return <Empty>The node has no metadata. Set node_meta in the configuration of its agent.</Empty>;
   return (
@@ -80,7 +80,7 @@ function NodeMeta({ meta }: { meta: Record<string, string> | null }) {
 
 function NodeServices({ route, detail, checks }: { route: Route; detail: NodeDetail; checks: Check[] }) {
   const node = detail.Node.Node;
-  const health = (s: NodeService) => worst(checks.filter((c) => c.ServiceID === s.ID));
+  const health = (s: NodeService) => worst(checks.filter((c) => !c.ServiceID || c.ServiceID === s.ID));
   const byId = (a: NodeService, b: NodeService) => compare(a.ID, b.ID);
   return (
     <Browse

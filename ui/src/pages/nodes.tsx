@@ -3,18 +3,11 @@
 import { type Coordinate, distance } from "../core/distance";
 import { mapped, useLive } from "../core/live";
 import { link, type Route } from "../core/router";
+import type { NodeHealth } from "../core/types";
 import { Browse, compare } from "../components/browse";
-import type { Check } from "../components/checks";
 import { Row } from "../components/list";
-import { HEALTH_CHOICES, Health, RANK, worst } from "../components/status";
+import { Chip, HEALTH_CHOICES, Health, RANK } from "../components/status";
 import { Page, plural } from "../components/common";
-
-export interface NodeRow {
-  ID: string;
-  Node: string;
-  Address: string;
-  Meta: Record<string, string> | null;
-}
 
 export interface NodeCoordinate {
   Node: string;
@@ -22,42 +15,31 @@ export interface NodeCoordinate {
   Coord: Coordinate;
 }
 
-interface Shown {
-  node: NodeRow;
-  checks: Check[];
-  rtt: number | undefined;
-}
+type Shown = NodeHealth & { rtt: number | undefined };
 
 /** Coordinates change constantly, so they are only refreshed occasionally. */
 export const COORDINATES_INTERVAL = 10_000;
 
-function grouped(checks: Check[]): Map<string, Check[]> {
-  const map = new Map<string, Check[]>();
-  for (const check of checks) {
-    const some = map.get(check.Node);
-    if (some) some.push(check);
-    else map.set(check.Node, [check]);
-  }
-  return map;
+/** A badge for the failing services of a node. They do not affect the health of the node itself. */
+export function FailingServices({ node }: { node: NodeHealth }) {
+  return node.FailingInstances > 0 ? <Chip status="warning">{`${node.FailingInstances} of ${plural(node.Instances, "service")} failing`}</Chip> : null;
 }
 
-const byName = (a: Shown, b: Shown) => compare(a.node.Node, b.node.Node);
+const byName = (a: Shown, b: Shown) => compare(a.Node.Node, b.Node.Node);
 
 export function Nodes({ route }: { route: Route }) {
   const dc = route.datacenter;
-  const nodes = useLive<NodeRow[]>("/v1/catalog/nodes", { dc });
-  const checks = useLive<Check[]>("/v1/health/state/any", { dc });
+  const nodes = useLive<NodeHealth[]>("/v1/internal/ui/node-health", { dc });
   const coordinates = useLive<NodeCoordinate[]>("/v1/coordinate/nodes", { dc }, COORDINATES_INTERVAL);
   const self = useLive<{ Config: { NodeName: string } }>("/v1/agent/self", {}, 60_000);
   const leader = useLive<string>("/v1/status/leader", { dc });
   const own = self.data?.Config.NodeName;
   const places = new Map((coordinates.data ?? []).map((spot) => [spot.Node, spot.Coord]));
   const from = own === undefined ? undefined : places.get(own);
-  const map = grouped(checks.data ?? []);
   const live = mapped(nodes, (all) =>
     all.map((node): Shown => {
-      const to = places.get(node.Node);
-      return { node, checks: map.get(node.Node) ?? [], rtt: from && to && node.Node !== own ? distance(from, to) : undefined };
+      const to = places.get(node.Node.Node);
+      return { ...node, rtt: from && to && node.Node.Node !== own ? distance(from, to) : undefined };
     }),
   );
   return (
@@ -66,29 +48,30 @@ export function Nodes({ route }: { route: Route }) {
         nouns="nodes"
         live={live}
         search="Search by name, address or metadata"
-        keyOf={(r) => r.node.Node}
-        texts={(r) => [r.node.Node, r.node.Address, ...Object.entries(r.node.Meta ?? {}).flat()]}
+        keyOf={(r) => r.Node.Node}
+        texts={(r) => [r.Node.Node, r.Node.Address, ...Object.entries(r.Node.Meta ?? {}).flat()]}
         orders={[
-          { name: "health", text: "Worst first", by: (a, b) => RANK[worst(a.checks)] - RANK[worst(b.checks)] || byName(a, b) },
+          { name: "health", text: "Worst first", by: (a, b) => RANK[a.Health] - RANK[b.Health] || b.FailingInstances - a.FailingInstances || byName(a, b) },
           { name: "name", text: "Name", by: byName },
           { name: "distance", text: "Nearest first", by: (a, b) => (a.rtt ?? Infinity) - (b.rtt ?? Infinity) || byName(a, b) },
         ]}
-        filters={[{ name: "health", label: "Health", choices: HEALTH_CHOICES, fits: (r, value) => worst(r.checks) === value }]}
+        filters={[{ name: "health", label: "Health", choices: HEALTH_CHOICES, fits: (r, value) => r.Health === value }]}
         empty={<p>There are no nodes, or your token cannot read them.</p>}
         row={(r) => (
           <Row
-            mark={worst(r.checks)}
-            href={link(dc, ["nodes", r.node.Node])}
-            title={r.node.Node}
+            mark={r.Health}
+            href={link(dc, ["nodes", r.Node.Node])}
+            title={r.Node.Node}
             badges={
               <>
-                {leader.data?.startsWith(`${r.node.Address}:`) && <span class="tag kind">leader</span>}
-                {r.node.Node === own && <span class="tag">this agent</span>}
+                {leader.data?.startsWith(`${r.Node.Address}:`) && <span class="tag kind">leader</span>}
+                {r.Node.Node === own && <span class="tag">this agent</span>}
+                <FailingServices node={r} />
               </>
             }
-            detail={r.node.Address}
-            end={<Health status={worst(r.checks)} />}
-            under={r.rtt === undefined ? plural(r.checks.length, "check") : `${r.rtt.toFixed(2)} ms away`}
+            detail={r.Node.Address}
+            end={<Health status={r.Health} />}
+            under={r.rtt === undefined ? plural(r.Instances, "service") : `${r.rtt.toFixed(2)} ms away`}
           />
         )}
       />

@@ -1,14 +1,14 @@
-// Editor for the permissions of a token or role: policies, roles, service identities and node identities.
+// Editor for the permissions of a token or role: policies, roles, identities and templated policies.
 
 import { useState } from "preact/hooks";
+import type { AclLink, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy, TemplateVariables } from "../core/schema";
 import { matches, Search, TextField } from "../components/common";
-import type { Named } from "./access";
 
 interface PickProps {
   label: string;
-  all: Named[];
-  chosen: Named[];
-  onChange: (chosen: Named[]) => void;
+  all: Required<AclLink>[];
+  chosen: AclLink[];
+  onChange: (chosen: AclLink[]) => void;
 }
 
 /** Number of names from which a search field is shown. */
@@ -17,7 +17,7 @@ const MANY = 12;
 /** A list of check boxes for selecting names. */
 export function Pick({ label, all, chosen, onChange }: PickProps) {
   const [words, setWords] = useState("");
-  const has = (item: Named) => chosen.some((c) => c.ID === item.ID);
+  const has = (item: AclLink) => chosen.some((c) => c.ID === item.ID);
   return (
     <fieldset class="field">
       <legend>{label}</legend>
@@ -37,44 +37,96 @@ export function Pick({ label, all, chosen, onChange }: PickProps) {
   );
 }
 
-interface IdentitiesProps {
-  services: string;
-  nodes: string;
-  onServices: (text: string) => void;
-  onNodes: (text: string) => void;
+/** Notation of an item as one word. */
+interface Notation<T> {
+  format: (item: T) => string;
+  parse: (word: string) => T;
 }
 
-export function Identities({ services, nodes, onServices, onNodes }: IdentitiesProps) {
+interface WordsProps<T> extends Notation<T> {
+  label: string;
+  hint: string;
+  items: T[] | undefined;
+  onChange: (items: T[]) => void;
+}
+
+/** An input for a list, with one word for each item. An item whose word is unchanged keeps all its fields. */
+export function WordsField<T>({ label, hint, items = [], format, parse, onChange }: WordsProps<T>) {
+  const [typed, setTyped] = useState<{ text: string; items: T[] }>();
+  const input = (text: string) => {
+    const next = text.split(/\s+/).filter(Boolean).map((word) => items.find((item) => format(item) === word) ?? parse(word));
+    setTyped({ text, items: next });
+    onChange(next);
+  };
+  return <TextField label={label} hint={hint} value={typed?.items === items ? typed.text : items.map(format).join(" ")} onInput={input} />;
+}
+
+const joined = (...parts: (string | undefined)[]) => parts.join(":").replace(/:+$/, "");
+const datacenters = (parts: string[]) => parts.join(":").split(",").filter(Boolean);
+
+const SERVICE: Notation<ServiceIdentity> = {
+  format: (identity) => joined(identity.ServiceName, identity.Datacenters?.join(",")),
+  parse(word) {
+    const [ServiceName = "", ...rest] = word.split(":");
+    return { ServiceName, Datacenters: datacenters(rest) };
+  },
+};
+
+/** Responses spell the variable in lowercase, as in Consul. */
+const variable = ({ Name, name }: TemplateVariables & { name?: string }) => Name ?? name;
+
+const TEMPLATE: Notation<TemplatedPolicy> = {
+  format: (policy) => joined(policy.TemplateName, variable(policy.TemplateVariables ?? {}), policy.Datacenters?.join(",")),
+  parse(word) {
+    const [TemplateName = "", Name, ...rest] = word.split(":");
+    return { TemplateName, TemplateVariables: Name ? { Name } : null, Datacenters: datacenters(rest) };
+  },
+};
+
+const formatNode = (identity: NodeIdentity) => joined(identity.NodeName, identity.Datacenter);
+
+type Grants = Pick<AclToken, "ServiceIdentities" | "NodeIdentities" | "TemplatedPolicies">;
+
+export function Identities({ dc, value, set }: { dc: string; value: Grants; set: (change: Grants) => void }) {
+  const parseNode = (word: string): NodeIdentity => {
+    const [NodeName = "", ...rest] = word.split(":");
+    return { NodeName, Datacenter: rest.join(":") || dc };
+  };
   return (
     <>
-      <TextField
+      <WordsField
         label="Service identities"
-        hint="Names of services, separated by spaces. The token can register and discover them."
-        value={services}
-        onInput={onServices}
+        hint="Separated by spaces: web is valid in all datacenters, web:dc1,dc2 only in these two."
+        items={value.ServiceIdentities}
+        onChange={(ServiceIdentities) => set({ ServiceIdentities })}
+        {...SERVICE}
       />
-      <TextField label="Node identities" hint="As node:datacenter, separated by spaces." value={nodes} onInput={onNodes} />
+      <WordsField
+        label="Node identities"
+        hint="As node:datacenter, separated by spaces."
+        items={value.NodeIdentities}
+        onChange={(NodeIdentities) => set({ NodeIdentities })}
+        format={formatNode}
+        parse={parseNode}
+      />
+      <WordsField
+        label="Templated policies"
+        hint="As template:name:datacenters, separated by spaces. For example: builtin/dns builtin/service:web:dc1,dc2"
+        items={value.TemplatedPolicies}
+        onChange={(TemplatedPolicies) => set({ TemplatedPolicies })}
+        {...TEMPLATE}
+      />
     </>
   );
 }
 
-const split = (text: string) => text.split(/[\s,]+/).filter(Boolean);
-
-export function serviceIdentities(text: string): { ServiceName: string }[] {
-  return split(text).map((ServiceName) => ({ ServiceName }));
-}
-
-export function nodeIdentities(text: string, datacenter: string): { NodeName: string; Datacenter: string }[] {
-  return split(text).map((word) => {
-    const at = word.lastIndexOf(":");
-    return at < 0 ? { NodeName: word, Datacenter: datacenter } : { NodeName: word.slice(0, at), Datacenter: word.slice(at + 1) };
-  });
-}
-
-export function serviceText(list: { ServiceName: string }[] | null | undefined): string {
-  return (list ?? []).map((s) => s.ServiceName).join(" ");
-}
-
-export function nodeText(list: { NodeName: string; Datacenter: string }[] | null | undefined): string {
-  return (list ?? []).map((n) => `${n.NodeName}:${n.Datacenter}`).join(" ");
+/** Summarizes the permissions of a token or role. */
+export function granted(of: AclToken): string {
+  return [
+    ...[...(of.Policies ?? []), ...(of.Roles ?? [])].map((linked) => linked.Name),
+    ...(of.ServiceIdentities ?? []).map((identity) => `service ${SERVICE.format(identity)}`),
+    ...(of.NodeIdentities ?? []).map((identity) => `node ${formatNode(identity)}`),
+    ...(of.TemplatedPolicies ?? []).map(TEMPLATE.format),
+    ...(of.Rules ? ["legacy rules"] : []),
+  ].join(", ");
 }

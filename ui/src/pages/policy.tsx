@@ -1,14 +1,14 @@
 // An ACL policy and its rules.
 
-import { useState } from "preact/hooks";
-import { segment, write } from "../core/api";
+import { latestInPrimary, segment, write } from "../core/api";
 import { useLive } from "../core/live";
 import { go, link, type Route } from "../core/router";
+import type { Policy } from "../core/types";
 import { Editor } from "../components/code";
-import { notify } from "../components/notifications";
+import { useDraft } from "../components/draft";
 import { Remove } from "../components/remove";
 import { ActionButton, Await, Field, Page, TextField } from "../components/common";
-import type { Policy } from "./access";
+import { WordsField } from "./permissions";
 
 const EMPTY: Policy = { ID: "", Name: "", Description: "", Rules: "" };
 const MANAGEMENT = "00000000-0000-0000-0000-000000000001";
@@ -25,27 +25,26 @@ export function PolicyPage({ route, id }: { route: Route; id: string }) {
 
 function Form({ route, found }: { route: Route; found: Policy }) {
   const dc = route.datacenter;
-  const [value, setValue] = useState(found);
-  const set = (change: Partial<Policy>) => setValue({ ...value, ...change });
+  const path = found.ID ? `/v1/acl/policy/${segment(found.ID)}` : "/v1/acl/policy";
+  const draft = useDraft("policy", found, found.ID ? () => latestInPrimary<Policy>(path, dc) : undefined);
+  const { value, set } = draft;
   const save = async () => {
-    const path = found.ID ? `/v1/acl/policy/${segment(found.ID)}` : "/v1/acl/policy";
-    const { Name, Description, Rules, Datacenters } = value;
-    await write("PUT", path, { dc }, { ...(found.ID ? { ID: found.ID } : {}), Name, Description, Rules, Datacenters: Datacenters?.filter(Boolean) ?? null });
-    notify("The policy was saved.");
-    go(link(dc, ["acls", "policies"]));
+    if (await draft.save((merged) => write("PUT", path, { dc }, merged))) go(link(dc, ["acls", "policies"]));
   };
   return (
     <form onSubmit={(event) => event.preventDefault()}>
       <TextField label="Name" hint="Letters, digits, - and _." value={value.Name} onInput={(Name) => set({ Name })} />
       <TextField label="Description" value={value.Description} onInput={(Description) => set({ Description })} />
       <Field label="Rules" hint='For example: key_prefix "app/" { policy = "write" }'>
-        {(id) => <Editor id={id} value={value.Rules} language="hcl" onInput={(Rules) => set({ Rules })} rows={12} />}
+        {(id) => <Editor id={id} value={value.Rules ?? ""} language="hcl" onInput={(Rules) => set({ Rules })} rows={12} />}
       </Field>
-      <TextField
+      <WordsField
         label="Datacenters"
         hint="Datacenters in which the policy is valid, separated by spaces. Empty: all."
-        value={(value.Datacenters ?? []).join(" ")}
-        onInput={(text) => set({ Datacenters: text === "" ? null : text.split(" ") })}
+        items={value.Datacenters}
+        onChange={(Datacenters) => set({ Datacenters })}
+        format={String}
+        parse={String}
       />
       <div class="actions">
         <ActionButton kind="primary" run={save}>
@@ -56,13 +55,14 @@ function Form({ route, found }: { route: Route; found: Policy }) {
             verb="Delete"
             question={`All tokens and roles with the policy ${found.Name} lose its permissions.`}
             run={async () => {
-              await write("DELETE", `/v1/acl/policy/${segment(found.ID)}`, { dc });
+              await draft.remove(() => write("DELETE", path, { dc }));
               go(link(dc, ["acls", "policies"]));
             }}
             done="The policy was deleted."
           />
         )}
       </div>
+      {draft.conflict}
     </form>
   );
 }

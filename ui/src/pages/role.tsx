@@ -1,14 +1,13 @@
 // An ACL role.
 
-import { useState } from "preact/hooks";
-import { segment, write } from "../core/api";
+import { latestInPrimary, segment, write } from "../core/api";
 import { useLive } from "../core/live";
 import { go, link, type Route } from "../core/router";
-import { notify } from "../components/notifications";
+import type { Policy, Role } from "../core/types";
+import { useDraft } from "../components/draft";
 import { Remove } from "../components/remove";
 import { ActionButton, Await, Page, TextField } from "../components/common";
-import type { Named, Policy, Role } from "./access";
-import { Identities, nodeIdentities, nodeText, Pick, serviceIdentities, serviceText } from "./permissions";
+import { Identities, Pick } from "./permissions";
 
 const EMPTY: Role = { ID: "", Name: "", Description: "" };
 
@@ -24,31 +23,19 @@ export function RolePage({ route, id }: { route: Route; id: string }) {
 
 function Form({ route, found }: { route: Route; found: Role }) {
   const dc = route.datacenter;
-  const [name, setName] = useState(found.Name);
-  const [description, setDescription] = useState(found.Description);
-  const [policies, setPolicies] = useState<Named[]>(found.Policies ?? []);
-  const [services, setServices] = useState(serviceText(found.ServiceIdentities));
-  const [nodes, setNodes] = useState(nodeText(found.NodeIdentities));
   const all = useLive<Policy[]>("/v1/acl/policies", { dc });
+  const path = found.ID ? `/v1/acl/role/${segment(found.ID)}` : "/v1/acl/role";
+  const draft = useDraft("role", found, found.ID ? () => latestInPrimary<Role>(path, dc) : undefined);
+  const { value, set } = draft;
   const save = async () => {
-    const body = {
-      ...(found.ID ? { ID: found.ID } : {}),
-      Name: name,
-      Description: description,
-      Policies: policies.map(({ ID }) => ({ ID })),
-      ServiceIdentities: serviceIdentities(services),
-      NodeIdentities: nodeIdentities(nodes, dc),
-    };
-    await write("PUT", found.ID ? `/v1/acl/role/${segment(found.ID)}` : "/v1/acl/role", { dc }, body);
-    notify("The role was saved.");
-    go(link(dc, ["acls", "roles"]));
+    if (await draft.save((merged) => write("PUT", path, { dc }, merged))) go(link(dc, ["acls", "roles"]));
   };
   return (
     <form onSubmit={(event) => event.preventDefault()}>
-      <TextField label="Name" value={name} onInput={setName} />
-      <TextField label="Description" value={description} onInput={setDescription} />
-      <Pick label="Policies" all={all.data ?? []} chosen={policies} onChange={setPolicies} />
-      <Identities services={services} nodes={nodes} onServices={setServices} onNodes={setNodes} />
+      <TextField label="Name" value={value.Name} onInput={(Name) => set({ Name })} />
+      <TextField label="Description" value={value.Description} onInput={(Description) => set({ Description })} />
+      <Pick label="Policies" all={all.data ?? []} chosen={value.Policies ?? []} onChange={(Policies) => set({ Policies })} />
+      <Identities dc={dc} value={value} set={set} />
       <div class="actions">
         <ActionButton kind="primary" run={save}>
           Save
@@ -58,13 +45,14 @@ function Form({ route, found }: { route: Route; found: Role }) {
             verb="Delete"
             question={`All tokens with the role ${found.Name} lose its permissions.`}
             run={async () => {
-              await write("DELETE", `/v1/acl/role/${segment(found.ID)}`, { dc });
+              await draft.remove(() => write("DELETE", path, { dc }));
               go(link(dc, ["acls", "roles"]));
             }}
             done="The role was deleted."
           />
         )}
       </div>
+      {draft.conflict}
     </form>
   );
 }

@@ -3,10 +3,11 @@
 import { segment } from "../core/api";
 import { type Live, mapped, useLive } from "../core/live";
 import { link, type Route } from "../core/router";
+import type { ServiceHealth } from "../core/schema";
 import { dashboardOf, settings } from "../core/settings";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
-import { HEALTH_CHOICES, Health, RANK, worst } from "../components/status";
+import { describe, HEALTH_CHOICES, Health, RANK, worst } from "../components/status";
 import { Tabs } from "../components/tabs";
 import { Page, plural, Tags } from "../components/common";
 import { ServiceMetrics } from "./service-metrics";
@@ -16,15 +17,15 @@ import { Topology } from "./topology";
 export function Service({ route, name }: { route: Route; name: string }) {
   const live = useLive<Instance[]>(`/v1/health/service/${segment(name)}`, { dc: route.datacenter });
   const dashboard = dashboardOf(name, route.datacenter);
-  const all = live.data ?? [];
-  const kind = all[0]?.Service.Kind;
+  const health = useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc: route.datacenter, name }).data?.[0];
+  const kind = health?.Kind;
   return (
     <Page
       title={name}
       crumbs={[["Services", link(route.datacenter, ["services"])]]}
       badges={
         <>
-          {all.length > 0 && <Health status={worst(all.flatMap((i) => i.Checks))} />}
+          {health && <Health status={health.Health} text={describe(health)} />}
           {kind && <span class="tag kind">{kind}</span>}
         </>
       }
@@ -39,7 +40,7 @@ export function Service({ route, name }: { route: Route; name: string }) {
       <Tabs
         route={route}
         tabs={[
-          { name: "instances", title: "Instances", show: () => <Instances route={route} name={name} live={live} /> },
+          { name: "instances", title: "Instances", show: () => <Instances route={route} name={name} live={live} health={health} /> },
           { name: "topology", title: "Topology", show: () => <Topology route={route} name={name} /> },
           ...(settings.metrics ? [{ name: "figures", title: "Metrics", show: () => <ServiceMetrics name={name} /> }] : []),
           { name: "tags", title: "Tags", show: () => <AllTags route={route} name={name} live={live} /> },
@@ -51,7 +52,10 @@ export function Service({ route, name }: { route: Route; name: string }) {
 
 const byId = (a: Instance, b: Instance) => compare(a.Service.ID, b.Service.ID) || compare(a.Node.Node, b.Node.Node);
 
-function Instances({ route, name, live }: { route: Route; name: string; live: Live<Instance[]> }) {
+function Instances({ route, name, live, health }: { route: Route; name: string; live: Live<Instance[]>; health: ServiceHealth | undefined }) {
+  const failing = new Set(health?.FailingSidecars.map(({ Node, ID }) => `${Node}/${ID}`));
+  const hasFailingSidecar = (i: Instance) => failing.has(`${i.Node.Node}/${i.Service.ID}`);
+  const statusOf = (i: Instance) => (hasFailingSidecar(i) ? "critical" : worst(i.Checks));
   return (
     <Browse
       nouns="instances"
@@ -60,21 +64,21 @@ function Instances({ route, name, live }: { route: Route; name: string; live: Li
       keyOf={(i) => `${i.Node.Node}/${i.Service.ID}`}
       texts={(i) => [i.Service.ID, i.Node.Node, reach(i), ...(i.Service.Tags ?? [])]}
       orders={[
-        { name: "health", text: "Worst first", by: (a, b) => RANK[worst(a.Checks)] - RANK[worst(b.Checks)] || byId(a, b) },
+        { name: "health", text: "Worst first", by: (a, b) => RANK[statusOf(a)] - RANK[statusOf(b)] || byId(a, b) },
         { name: "name", text: "Name", by: byId },
         { name: "node", text: "Node", by: (a, b) => compare(a.Node.Node, b.Node.Node) || byId(a, b) },
       ]}
-      filters={[{ name: "health", label: "Health", choices: HEALTH_CHOICES, fits: (i, value) => worst(i.Checks) === value }]}
+      filters={[{ name: "health", label: "Health", choices: HEALTH_CHOICES, fits: (i, value) => statusOf(i) === value }]}
       empty={<p>{`The service ${name} does not exist. It may have been deregistered.`}</p>}
       row={(i) => (
         <Row
-          mark={worst(i.Checks)}
+          mark={statusOf(i)}
           href={link(route.datacenter, ["services", name, i.Node.Node, i.Service.ID])}
           title={i.Service.ID}
           badges={<Tags tags={i.Service.Tags} />}
           detail={`${reach(i)} on ${i.Node.Node}`}
-          end={<Health status={worst(i.Checks)} />}
-          under={plural(i.Checks.length, "check")}
+          end={<Health status={statusOf(i)} />}
+          under={hasFailingSidecar(i) ? "its sidecar is failing" : plural(i.Checks.length, "check")}
         />
       )}
     />

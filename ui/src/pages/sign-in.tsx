@@ -10,7 +10,7 @@ import { Dialog } from "../components/dialog";
 import { Icon } from "../components/icons";
 import { notify } from "../components/notifications";
 import { ActionButton, Field, TextField } from "../components/common";
-import type { Token } from "./access";
+import type { Token } from "../core/types";
 
 const WAITING = "concord:oidc";
 /** Storage key for the last auth method, which is preselected. */
@@ -37,7 +37,8 @@ function Enter({ route, onClose, has }: { route: Route; onClose: () => void; has
   const [secret, setSecret] = useState("");
   const [method, setMethod] = useState(() => kept(METHOD));
   const use = async () => {
-    const self = await get<Token>("/v1/acl/token/self", { dc: route.datacenter }, undefined, secret.trim()).catch((error: unknown) => {
+    const stale = (await get<string>("/v1/status/leader", { dc: route.datacenter }, undefined, "")).data === "";
+    const self = await get<Token>("/v1/acl/token/self", { dc: route.datacenter, stale }, undefined, secret.trim()).catch((error: unknown) => {
       if (!(error instanceof ApiError) || !error.denied) throw error;
       throw new ApiError(error.status, `There is no token with this secret ID (${error.message}). Check that it is complete; the token may also have expired or been deleted.`);
     });

@@ -1,19 +1,19 @@
 // An ACL token. Its secret ID is only shown on request.
 
 import { useState } from "preact/hooks";
-import { segment, write } from "../core/api";
+import { latest, latestInPrimary, segment, write } from "../core/api";
 import { useLive } from "../core/live";
 import { go, link, type Route } from "../core/router";
 import { when } from "../core/time";
 import { setToken } from "../core/token";
-import { notify } from "../components/notifications";
+import type { Policy, Role, Token } from "../core/types";
+import { useDraft } from "../components/draft";
 import { Remove } from "../components/remove";
 import { ActionButton, Await, Card, Facts, Page, TextField } from "../components/common";
-import type { Named, Policy, Role, Token } from "./access";
 import { Explain } from "./explain";
-import { Identities, nodeIdentities, nodeText, Pick, serviceIdentities, serviceText } from "./permissions";
+import { Identities, Pick } from "./permissions";
 
-const EMPTY: Token = { AccessorID: "", Description: "", Local: false, CreateTime: "" };
+const EMPTY: Token = { AccessorID: "", Description: "", Local: false };
 
 export function TokenPage({ route, id }: { route: Route; id: string }) {
   const isNew = id === "new";
@@ -27,29 +27,15 @@ export function TokenPage({ route, id }: { route: Route; id: string }) {
 
 function Form({ route, found }: { route: Route; found: Token }) {
   const dc = route.datacenter;
-  const [description, setDescription] = useState(found.Description);
-  const [policies, setPolicies] = useState<Named[]>(found.Policies ?? []);
-  const [roles, setRoles] = useState<Named[]>(found.Roles ?? []);
-  const [services, setServices] = useState(serviceText(found.ServiceIdentities));
-  const [nodes, setNodes] = useState(nodeText(found.NodeIdentities));
-  const [local, setLocal] = useState(found.Local);
+  const path = found.AccessorID ? `/v1/acl/token/${segment(found.AccessorID)}` : "/v1/acl/token";
+  const draft = useDraft("token", found, found.AccessorID ? () => (found.Local ? latest : latestInPrimary)<Token>(path, dc) : undefined);
+  const { value, set } = draft;
   const [ttl, setTtl] = useState("");
   const allPolicies = useLive<Policy[]>("/v1/acl/policies", { dc });
   const allRoles = useLive<Role[]>("/v1/acl/roles", { dc });
   const save = async () => {
-    const body = {
-      ...(found.AccessorID ? { AccessorID: found.AccessorID } : { Local: local }),
-      Description: description,
-      Policies: policies.map(({ ID }) => ({ ID })),
-      Roles: roles.map(({ ID }) => ({ ID })),
-      ServiceIdentities: serviceIdentities(services),
-      NodeIdentities: nodeIdentities(nodes, dc),
-      ...(ttl && !found.AccessorID ? { ExpirationTTL: ttl } : {}),
-    };
-    const path = found.AccessorID ? `/v1/acl/token/${segment(found.AccessorID)}` : "/v1/acl/token";
-    const saved = await write<Token>("PUT", path, { dc }, body);
-    notify("The token was saved.");
-    go(link(dc, ["acls", "tokens", saved.AccessorID]));
+    const saved = await draft.save((merged) => write("PUT", path, { dc }, ttl ? { ...merged, ExpirationTTL: ttl } : merged));
+    if (saved && !found.AccessorID) go(link(dc, ["acls", "tokens", saved.AccessorID]));
   };
   return (
     <form onSubmit={(event) => event.preventDefault()}>
@@ -62,19 +48,20 @@ function Form({ route, found }: { route: Route; found: Token }) {
               ["Created", when(found.CreateTime)],
               ["Expires", found.ExpirationTime ? when(found.ExpirationTime) : "never"],
               ["Valid in", found.Local ? "this datacenter" : "all datacenters"],
+              ...(found.Rules ? ([["Legacy rules", found.Rules]] as [string, string][]) : []),
               ...(found.AuthMethod ? ([["Login with", found.AuthMethod]] as [string, string][]) : []),
             ]}
           />
         </Card>
       )}
-      <TextField label="Description" value={description} onInput={setDescription} />
-      <Pick label="Policies" all={allPolicies.data ?? []} chosen={policies} onChange={setPolicies} />
-      <Pick label="Roles" all={allRoles.data ?? []} chosen={roles} onChange={setRoles} />
-      <Identities services={services} nodes={nodes} onServices={setServices} onNodes={setNodes} />
+      <TextField label="Description" value={value.Description} onInput={(Description) => set({ Description })} />
+      <Pick label="Policies" all={allPolicies.data ?? []} chosen={value.Policies ?? []} onChange={(Policies) => set({ Policies })} />
+      <Pick label="Roles" all={allRoles.data ?? []} chosen={value.Roles ?? []} onChange={(Roles) => set({ Roles })} />
+      <Identities dc={dc} value={value} set={set} />
       {!found.AccessorID && (
         <>
           <label class="inline">
-            <input type="checkbox" checked={local} onChange={() => setLocal(!local)} />
+            <input type="checkbox" checked={value.Local} onChange={() => set({ Local: !value.Local })} />
             Valid only in this datacenter
           </label>
           <TextField label="TTL" hint="For example, 8h. Empty: the token does not expire." value={ttl} onInput={setTtl} />
@@ -84,14 +71,15 @@ function Form({ route, found }: { route: Route; found: Token }) {
         <ActionButton kind="primary" run={save}>
           Save
         </ActionButton>
-        {found.AccessorID && <Known route={route} found={found} />}
+        {found.AccessorID && <Known route={route} found={found} remove={() => draft.remove(() => write("DELETE", path, { dc }))} />}
       </div>
+      {draft.conflict}
       {found.SecretID && <Explain secret={found.SecretID} />}
     </form>
   );
 }
 
-function Known({ route, found }: { route: Route; found: Token }) {
+function Known({ route, found, remove }: { route: Route; found: Token; remove: () => Promise<void> }) {
   const dc = route.datacenter;
   return (
     <>
@@ -113,7 +101,7 @@ function Known({ route, found }: { route: Route; found: Token }) {
         verb="Delete"
         question="All users of this token immediately lose its permissions."
         run={async () => {
-          await write("DELETE", `/v1/acl/token/${segment(found.AccessorID)}`, { dc });
+          await remove();
           go(link(dc, ["acls", "tokens"]));
         }}
         done="The token was deleted."

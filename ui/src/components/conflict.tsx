@@ -1,7 +1,7 @@
 // Dialog for concurrent changes: shows the original text, the other change and the user's change.
 
 import { diff } from "../core/diff";
-import { Dialog } from "../components/dialog";
+import { Dialog } from "./dialog";
 
 interface Props {
   /** Type of the edited object, such as “key”. */

@@ -1,0 +1,40 @@
+// URLs of Consul's web UI, which bookmarks, alerts and other programs contain.
+
+type Target = [path: string[], query?: Record<string, string>];
+
+const SERVICE_TABS = new Map([["topology", "topology"], ["intentions", "topology"], ["routing", "topology"], ["upstreams", "topology"], ["services", "topology"], ["tags", "tags"]]);
+const NODE_TABS = new Map([["service-instances", "services"], ["services", "services"], ["round-trip-time", "rtt"], ["lock-sessions", "sessions"], ["metadata", "meta"], ["meta-data", "meta"]]);
+
+const withTab = (path: string[], tab: string | undefined): Target => [path, tab ? { tab } : {}];
+
+function kv(segments: string[], isFolder: boolean): Target {
+  const folder = (parts: string[]) => parts.map((part) => `${part}/`).join("");
+  const [parents, last] = [segments.slice(0, -1), segments.at(-1)];
+  if (!isFolder && last === "edit" && parents.length > 0) return [["kv"], { key: parents.join("/") }];
+  if (!isFolder && last === "create") return [["kv"], { prefix: folder(parents), new: "" }];
+  return [["kv"], { prefix: folder(segments) }];
+}
+
+/** Translates the segments after the datacenter. Paths of this UI are returned unchanged. */
+export function fromConsul(path: string[], endsWithSlash: boolean): Target {
+  const [page, name, section, ...rest] = path;
+  if (page === "overview") return withTab(["cluster"], "servers");
+  if (name === undefined) return [path];
+  switch (page) {
+    case "kv":
+      return kv(path.slice(1), endsWithSlash);
+    case "services":
+      if (section === "instances" && rest.length >= 2) return [[page, name, ...rest.slice(0, 2)]];
+      return section !== undefined && rest.length === 0 ? withTab([page, name], SERVICE_TABS.get(section)) : [path];
+    case "nodes":
+      return withTab([page, name], NODE_TABS.get(section ?? ""));
+    case "intentions":
+      if (section !== undefined || name === "new") return [path];
+      return [name === "create" ? [page, "new"] : [page]];
+    case "acls":
+      if (name === "auth-methods") return [[page, "methods"]];
+      return [section === "create" ? [page, name, "new"] : path];
+    default:
+      return [path];
+  }
+}
