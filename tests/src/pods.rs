@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use nix::sched::{CloneFlags, setns};
@@ -48,6 +48,20 @@ impl Pod {
         // It ends with its input.
         drop(ended.stdin.take());
         Self { uid, address, process, ended, cgroup }
+    }
+
+    /// Returns the directory of its cgroup.
+    #[must_use]
+    pub fn cgroup(&self) -> &Path {
+        &self.cgroup
+    }
+
+    /// Moves its process out of its cgroup. The process then only keeps the network namespace alive.
+    ///
+    /// # Panics
+    /// Panics when the process cannot be moved.
+    pub fn empty_cgroup(&self) {
+        fs::write(cgroups().join("cgroup.procs"), self.namespace()).expect("the process moves");
     }
 
     fn namespace(&self) -> String {

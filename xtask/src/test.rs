@@ -123,6 +123,9 @@ const SUITES: Needs = Needs {
         ("ss", "iproute2"),
         ("iptables", "iptables"),
         ("nft", "nftables"),
+        ("conmon", "conmon"),
+        ("runc", "runc"),
+        ("/bin/busybox", "busybox-static"),
         // The commands in docs/ use these.
         ("curl", "curl"),
         ("dig", "bind9-dnsutils"),

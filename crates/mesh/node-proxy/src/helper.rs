@@ -4,7 +4,6 @@
 //! It needs the process IDs of the node and the capabilities `NET_ADMIN`, `SYS_ADMIN` and
 //! `SYS_PTRACE`.
 
-use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,7 +16,6 @@ use std::sync::Arc;
 use model::mesh_pod;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{setsockopt, sockopt};
-use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, FlockOperation, Timespec, Timestamps, UTIME_NOW, flock, utimensat};
 use rustix::net::{
     AddressFamily, SocketAddrUnix, SocketFlags, SocketType, accept_with, bind, listen, socket_with,
@@ -26,6 +24,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::limits::{BACKLOG, CALLER_MARK, MARK};
 use crate::listeners;
+use crate::namespaces::{self, Namespaces};
 use crate::netfilter::{self, Family, Inbound};
 use crate::plugin::install::{Directories, Installation, remove};
 use crate::plugin::{self, PluginConfig};
@@ -108,7 +107,7 @@ pub struct Plugin {
 
 /// State of the helper.
 struct Helper {
-    namespaces: Mutex<HashMap<String, File>>,
+    namespaces: Namespaces,
     plaintext: Option<Plaintext>,
     /// Set if plain connections are refused.
     refusing: Option<NodeNetwork>,
@@ -138,12 +137,11 @@ pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) 
         let installation = Installation::new(plugin.directories.clone());
         (plugin, installation)
     };
-    let helper = Arc::new(Helper {
-        namespaces: Mutex::default(),
-        plaintext,
-        refusing,
-        plugin: plugin.map(install),
-    });
+    let namespaces = Namespaces::new(
+        plaintext.as_ref().map(|it| it.node),
+        plaintext.as_ref().and_then(|it| it.node_network.as_deref()),
+    );
+    let helper = Arc::new(Helper { namespaces, plaintext, refusing, plugin: plugin.map(install) });
     loop {
         let connection = accept_with(&socket, SocketFlags::CLOEXEC)?;
         let helper = Arc::clone(&helper);
@@ -187,18 +185,19 @@ impl Helper {
     ) -> io::Result<(String, Vec<OwnedFd>)> {
         let task = Task::parse(request).ok_or_else(|| io::Error::other("unknown request"))?;
         let sockets = match task {
-            Task::Join(pod, ports) => self.join(pod, &ports)?,
+            Task::Join(pod, address, ports) => self.join(pod, address, &ports)?,
             Task::Connect(pod, source) => {
-                self.enter(pod).and_then(|()| socket_from(source)).map(|it| vec![it])?
+                self.namespaces.enter(pod).and_then(|()| socket_from(source)).map(|it| vec![it])?
             }
             Task::Redirect(pod, rules) => {
-                self.enter(pod)?;
+                self.namespaces.enter(pod)?;
                 let port = netfilter::outgoing_port()?
                     .ok_or_else(|| io::Error::other("the rules of the pod were removed"))?;
                 netfilter::redirect(&rules, port)?;
                 Vec::new()
             }
             Task::Destinations(pod, change) => self
+                .namespaces
                 .enter(pod)
                 .and_then(|()| netfilter::change_destinations(&change))
                 .map(|()| Vec::new())?,
@@ -206,7 +205,7 @@ impl Helper {
             Task::Release(pod) => {
                 return self.release(pod).map(|runs| (pod_state(runs), Vec::new()));
             }
-            Task::Find(pod) => return Ok((pod_state(find(pod)?.is_some()), Vec::new())),
+            Task::Find(pod) => return Ok((pod_state(namespaces::has_process(pod)?), Vec::new())),
             Task::ReleaseNode => {
                 if let Some(network) = &self.refusing {
                     setns(&network.namespace, CloneFlags::CLONE_NEWNET)?;
@@ -216,7 +215,7 @@ impl Helper {
             }
             Task::Outside(pod) => {
                 self.refusing.iter().try_for_each(NodeNetwork::repair)?;
-                self.enter(pod)?;
+                self.namespaces.enter(pod)?;
                 let callers = netfilter::outside()?
                     .into_iter()
                     .map(|(address, count)| format!("{address}={count}"));
@@ -225,10 +224,9 @@ impl Helper {
             Task::Enter(pod) => {
                 let namespace =
                     received.pop().ok_or_else(|| io::Error::other("the namespace is missing"))?;
-                self.namespaces.lock().insert(pod.to_owned(), namespace.into());
+                self.namespaces.adopt(pod, namespace.into())?;
                 if self.refusing.is_some() {
                     // The pod may start before it is registered.
-                    self.enter(pod)?;
                     self.filter(&Ports::default())?;
                     return Ok((REFUSES.to_owned(), Vec::new()));
                 }
@@ -258,9 +256,9 @@ impl Helper {
     }
 
     /// Adds the rules of a pod. Returns the listeners for its outgoing and incoming connections.
-    fn join(&self, pod: &str, ports: &Ports) -> io::Result<Vec<OwnedFd>> {
+    fn join(&self, pod: &str, address: Option<IpAddr>, ports: &Ports) -> io::Result<Vec<OwnedFd>> {
         self.refusing.iter().try_for_each(NodeNetwork::repair)?;
-        self.enter(pod)?;
+        self.namespaces.enter_joining(pod, address)?;
         let open = ports.plaintext.iter().chain(&ports.excluded).copied().chain(ports.envoy);
         let ports = Ports { plaintext: open.collect(), ..ports.clone() };
         // During an update, two helpers must not choose different ports. A program of the pod can
@@ -327,7 +325,7 @@ impl Helper {
 
     /// Removes the redirection of a pod. Plain connections stay refused while no proxy runs.
     fn leave(&self, pod: &str) -> io::Result<()> {
-        self.enter(pod)?;
+        self.namespaces.enter(pod)?;
         // Another proxy may have taken over during an update. Without a listener, the pod has not
         // joined.
         if let Some(port) = netfilter::outgoing_port()?
@@ -335,17 +333,15 @@ impl Helper {
         {
             netfilter::stop_redirecting(port)?;
         }
-        self.namespaces.lock().remove(pod);
+        self.namespaces.forget(pod);
         Ok(())
     }
 
-    /// Lets a pod accept all connections again. Returns false if it does not run.
+    /// Lets a pod accept all connections again. Returns false if it does not run or has no rules.
     fn release(&self, pod: &str) -> io::Result<bool> {
-        let known = self.namespaces.lock().get(pod).map(File::try_clone).transpose()?;
-        let Some(namespace) = known.map_or_else(|| find(pod), |known| Ok(Some(known)))? else {
+        if !self.namespaces.enter_once(pod)? {
             return Ok(false);
-        };
-        setns(&namespace, CloneFlags::CLONE_NEWNET)?;
+        }
         // If the pod has never joined, a listener belongs to one of its programs.
         if netfilter::was_served()? && listeners::count(netfilter::outgoing_port()?)? > 0 {
             return Err(io::Error::other("a proxy still serves the pod"));
@@ -364,18 +360,6 @@ impl Helper {
             fs::metadata(&plugin.socket).is_ok_and(|metadata| metadata.ino() == listener)
         };
         self.plugin.as_ref().filter(|(plugin, _)| is_current(plugin))
-    }
-
-    /// Enters the network namespace of a pod with this thread.
-    fn enter(&self, pod: &str) -> io::Result<()> {
-        let mut known = self.namespaces.lock();
-        if !known.contains_key(pod) {
-            let namespace = find(pod)?
-                .ok_or_else(|| io::Error::other("no process of the pod runs on this node"))?;
-            known.insert(pod.to_owned(), namespace);
-        }
-        setns(&known[pod], CloneFlags::CLONE_NEWNET)?;
-        Ok(())
     }
 }
 
@@ -405,23 +389,6 @@ impl Plugin {
 /// Returns the text of a response about a pod.
 fn pod_state(runs: bool) -> String {
     if runs { String::new() } else { ENDED.to_owned() }
-}
-
-/// Opens the network namespace of a pod: that of a process whose cgroup has its UID. With systemd,
-/// the UID has underscores.
-fn find(pod: &str) -> io::Result<Option<File>> {
-    let names = [format!("pod{pod}"), format!("pod{}", pod.replace('-', "_"))];
-    for entry in fs::read_dir("/proc")?.flatten() {
-        let process = entry.path();
-        // Other entries have no cgroup. Zombie processes are listed but have no namespace.
-        let Ok(cgroup) = fs::read_to_string(process.join("cgroup")) else { continue };
-        if names.iter().any(|name| cgroup.contains(name))
-            && let Ok(namespace) = File::open(process.join("ns/net"))
-        {
-            return Ok(Some(namespace));
-        }
-    }
-    Ok(None)
 }
 
 /// Returns the gateways of the default routes in the namespace of this thread.
@@ -487,14 +454,9 @@ fn socket_from(source: IpAddr) -> io::Result<OwnedFd> {
     Ok(socket.into())
 }
 
-/// Returns the addresses in the namespace of this thread that other hosts can call.
+/// Returns the addresses in the namespace of this thread that other hosts can call, at least one.
 fn own_addresses() -> io::Result<Vec<IpAddr>> {
-    let all = nix::ifaddrs::getifaddrs()?.filter_map(|interface| {
-        let address = interface.address?;
-        let ipv4 = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
-        ipv4.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
-    });
-    let addresses: Vec<_> = all.filter(|address| !address.is_loopback()).collect();
+    let addresses = namespaces::addresses()?;
     if addresses.is_empty() {
         return Err(io::Error::other("the pod has no address yet"));
     }

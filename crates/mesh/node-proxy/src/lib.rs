@@ -14,6 +14,7 @@ mod destinations;
 pub mod helper;
 pub mod limits;
 mod listeners;
+mod namespaces;
 mod netfilter;
 pub mod plugin;
 mod pod;

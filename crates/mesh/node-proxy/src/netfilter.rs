@@ -473,6 +473,12 @@ pub(crate) fn was_served() -> io::Result<bool> {
     has_chain(Family::V4, REPLIES)
 }
 
+/// Returns whether the namespace of this thread has rules for a pod. Each attempt to join creates
+/// this chain, and leaving only empties it.
+pub(crate) fn has_pod_rules() -> io::Result<bool> {
+    has_chain(Family::V4, INPUT)
+}
+
 fn has_chain(family: Family, name: &str) -> io::Result<bool> {
     let socket = open()?;
     let names = [text(1, TABLE), text(3, name)].concat();

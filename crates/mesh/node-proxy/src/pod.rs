@@ -20,7 +20,7 @@ use crate::destinations::PodDestinations;
 use crate::limits::{
     AGENT_PORTS, CONNECT_TIMEOUT, EJECTION, ENDPOINT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER,
 };
-use crate::pods::{Pod, Ports, port_of};
+use crate::pods::{Pod, port_of};
 use crate::shared::NodeProxy;
 use crate::sockets::Listeners;
 
@@ -36,7 +36,7 @@ pub(crate) async fn serve(
     left: DropGuard,
 ) {
     let Pod { service, namespace, ports, .. } = pod.read().clone();
-    let Some((ipv4, ipv6)) = stop.run_until_cancelled(join(&node, &uid, &ports, joining)).await
+    let Some((ipv4, ipv6)) = stop.run_until_cancelled(join(&node, &uid, &pod, joining)).await
     else {
         // The helper may know the network namespace, which may exist no longer.
         let _ = node.sockets.leave(&uid).await;
@@ -75,12 +75,14 @@ pub(crate) async fn serve(
 async fn join(
     node: &NodeProxy,
     uid: &str,
-    ports: &Ports,
+    pod: &RwLock<Pod>,
     mut joining: Option<mpsc::Sender<()>>,
 ) -> (Listeners, Option<Listeners>) {
     let mut failures = 0;
     loop {
-        match node.sockets.join(uid, ports.clone()).await {
+        // A pod that starts gets its address between two attempts.
+        let Pod { addresses, ports, .. } = pod.read().clone();
+        match node.sockets.join(uid, addresses.first().copied(), ports).await {
             Ok(listeners) => return listeners,
             Err(error) if failures > FAILURES_LOGGED => {
                 tracing::warn!(target: "agent::proxy", pod = uid, %error, "a pod cannot join the mesh, will retry");

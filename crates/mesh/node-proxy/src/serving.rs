@@ -193,7 +193,10 @@ impl Serving {
             let _ = self.node.sockets.leave(uid).await;
         }
         self.update();
-        let is_refusing = entered?;
+        let is_refusing = entered.inspect_err(|error| {
+            // The plugin retries many times, and then reports the error in an event of the pod.
+ tracing::debug!(target: "agent::proxy", pod = uid, %error, "a pod cannot start in the mesh");
+        })?;
         if is_served {
             return Ok(());
         }

@@ -36,8 +36,8 @@ pub(crate) const REFUSES: &str = "refuses";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Task<'a> {
     /// Redirect all connections of a pod, and return the listeners for outgoing and incoming ones:
-    /// for IPv4, and for IPv6 if the pod has it.
-    Join(&'a str, Ports),
+    /// for IPv4, and for IPv6 if the pod has it. The address identifies the pod's network namespace.
+    Join(&'a str, Option<IpAddr>, Ports),
     /// Replace the rules for the outgoing connections of a pod that has joined.
     Redirect(&'a str, Redirection),
     /// Change the addresses of the mesh in a pod that has joined.
@@ -82,9 +82,10 @@ impl<'a> Task<'a> {
         let is_uid = is_uid(argument);
         let of_pod = argument.split_once(' ').filter(|(pod, _)| self::is_uid(pod));
         match name {
-            "join" => {
-                of_pod.and_then(|(pod, it)| Some(Self::Join(pod, serde_json::from_str(it).ok()?)))
-            }
+            "join" => of_pod.and_then(|(pod, it)| {
+                let (address, ports) = serde_json::from_str(it).ok()?;
+                Some(Self::Join(pod, address, ports))
+            }),
             "redirect" => of_pod
                 .and_then(|(pod, it)| Some(Self::Redirect(pod, serde_json::from_str(it).ok()?))),
             "destinations" => of_pod.and_then(|(pod, it)| {
@@ -112,7 +113,9 @@ impl<'a> Task<'a> {
 impl fmt::Display for Task<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Join(pod, ports) => write!(f, "join {pod} {}", serde_json::json!(ports)),
+            Self::Join(pod, address, ports) => {
+                write!(f, "join {pod} {}", serde_json::json!([address, ports]))
+            }
             Self::Release(pod) => write!(f, "release {pod}"),
             Self::Find(pod) => write!(f, "find {pod}"),
             Self::ReleaseNode => f.write_str("release-node "),
@@ -199,9 +202,10 @@ impl Sockets {
     pub(crate) async fn join(
         &self,
         pod: &str,
+        address: Option<IpAddr>,
         ports: Ports,
     ) -> io::Result<(Listeners, Option<Listeners>)> {
-        let sockets = self.send_request(Task::Join(pod, ports), Vec::new()).await?;
+        let sockets = self.send_request(Task::Join(pod, address, ports), Vec::new()).await?;
         let mut listeners =
             sockets.into_iter().map(listener).collect::<io::Result<Vec<_>>>()?.into_iter();
         let mut next =
@@ -243,7 +247,7 @@ impl Sockets {
         self.send_request(Task::Leave(pod), Vec::new()).await.map(drop)
     }
 
-    /// Lets a pod accept plain connections again. Returns false if it has no processes.
+    /// Lets a pod accept plain connections again. Returns false if it has no processes or no rules.
     pub(crate) async fn release(&self, pod: &str) -> io::Result<bool> {
         self.request(Task::Release(pod), Vec::new()).await.map(|(text, _)| text != ENDED)
     }
@@ -341,7 +345,11 @@ mod tests {
     fn requests_name_a_task_and_its_argument() {
         let uid = "0f1e2d3c-0000-4000-8000-000000000001";
         for task in [
-            Task::Join(uid, Ports { probes: vec![80], plaintext: vec![81], ..Ports::default() }),
+            Task::Join(
+                uid,
+                Some([10, 0, 0, 1].into()),
+                Ports { probes: vec![80], plaintext: vec![81], ..Ports::default() },
+            ),
             Task::Redirect(uid, Redirection::default()),
             Task::Destinations(uid, Change::default()),
             Task::Release(uid),

@@ -1,6 +1,7 @@
 //! The node proxy with simulated pods: connections between them go through the mesh, without a
 //! proxy in any pod.
 
+mod namespaces;
 mod transparency;
 
 use std::io::{Read as _, Write as _};
