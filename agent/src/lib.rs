@@ -5,6 +5,7 @@ mod admission;
 pub mod agent;
 mod agent_info;
 pub mod auto_config;
+mod bootstrap;
 pub mod command;
 pub mod data_dir;
 mod memory;

@@ -18,6 +18,7 @@ use rpc::listener::{Admission, Listener};
 use rpc::pool::ConnectionPool;
 use rpc::tls::AgentTls;
 use serf::Pool;
+use serf::join::Resolver;
 use server::acl::{AclSettings, Guard};
 use server_runtime::RpcHandler;
 use server_runtime::auto_config::AutoConfigServer;
@@ -222,6 +223,8 @@ impl RunningServer {
             tokens: tokens.clone(),
         };
         tasks.spawn(leader::run(Arc::new(context)));
+        let (resolver, entries) = (Resolver::new(config.ports.serf_lan), config.retry_join.clone());
+        tasks.spawn(crate::bootstrap::join_all(self.local.clone(), lan.clone(), resolver, entries));
         let expect = if config.bootstrap { 1 } else { config.bootstrap_expect };
         let membership = server_runtime::membership::MembershipManager::new(
             self.local.clone(),

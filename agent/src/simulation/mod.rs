@@ -7,6 +7,7 @@
 //! `SIMULATION_LOG=debug` the log of the servers.
 
 mod applications;
+mod bootstrapping;
 mod clients;
 mod damage;
 mod disk;

@@ -84,6 +84,8 @@ pub enum Departure {
 #[derive(Default)]
 struct Fleet {
     plan: Plan,
+    /// Servers whose flags differ from the plan.
+    flags: BTreeMap<usize, Flags>,
     /// Servers that do not start.
     retired: BTreeSet<usize>,
     departures: BTreeMap<usize, Departure>,
@@ -91,6 +93,32 @@ struct Fleet {
     moves: BTreeMap<usize, u8>,
     /// State of each server as seen by each other one, and the time since which it is unreachable.
     member_states: BTreeMap<(usize, usize), (KnownServer, Option<u64>)>,
+}
+
+impl Fleet {
+    fn expect_of(&self, server: usize) -> u32 {
+        let planned = if server <= self.plan.expect { self.plan.expect as u32 } else { 0 };
+        self.flags.get(&server).map_or(planned, |flags| flags.expect)
+    }
+
+    /// Returns whether a server with [`Flags`] has had contact with all servers that it joins.
+    fn has_joined_all(&self, server: usize) -> bool {
+        let is_known = |other: &usize| self.member_states.contains_key(&(server, *other));
+        self.flags.get(&server).is_some_and(|flags| flags.join.iter().all(is_known))
+    }
+}
+
+/// Command line of one server.
+pub struct Flags {
+    /// `-bootstrap-expect`; 0 for none.
+    pub expect: u32,
+    /// Servers in `-retry-join`.
+    pub join: Vec<usize>,
+}
+
+/// Sets the command line of a server before its first start.
+pub fn set_flags(server: usize, flags: Flags) {
+    with(|fleet| fleet.flags.insert(server, flags));
 }
 
 thread_local! {
@@ -174,7 +202,7 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
         async move { observer.sessions().observe_lock_delays(observer.raft().reader()).await },
     );
     tokio::spawn(lead(local.clone(), plan.shares_services));
-    let expect = if server <= plan.expect { plan.expect as u32 } else { 0 };
+    let expect = with(|fleet| fleet.expect_of(server));
     let manager = MembershipManager::new(local, expect, Rules::default());
     tokio::spawn(async move { manager.run().await });
     tokio::spawn(report_divergence(raft.clone()));
@@ -320,10 +348,14 @@ fn gossip() {
         let others: Vec<usize> = all().collect();
         let known: Vec<KnownServer> =
             others.into_iter().filter_map(|other| opinion(observer, other)).collect();
+        let has_joined_all = with(|fleet| fleet.has_joined_all(observer));
         world::on_machine(observer, move || {
             if let Some(RpcHandler(local)) = world::with(|world| world.service(observer)) {
                 local.directory().update_from_gossip(known);
                 local.directory().remember();
+                if has_joined_all {
+                    local.note_joined_all();
+                }
             }
         });
     }
@@ -342,7 +374,7 @@ fn opinion(observer: usize, other: usize) -> Option<KnownServer> {
         world.address(other).filter(|_| is_reachable)
     });
     with(|fleet| {
-        let expect = if other <= fleet.plan.expect { fleet.plan.expect as u32 } else { 0 };
+        let expect = fleet.expect_of(other);
         let Some(address) = address else {
             let (known, gone_since) = fleet.member_states.get_mut(&(observer, other))?;
             match fleet.departures.get(&other) {

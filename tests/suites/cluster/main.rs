@@ -43,6 +43,7 @@ mod restore;
 mod secrets;
 mod server_identity;
 mod service_manager;
+mod setups;
 mod snapshot_agent;
 mod stalls;
 mod tls;

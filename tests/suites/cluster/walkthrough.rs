@@ -344,20 +344,6 @@ fn servers_that_start_in_any_order_come_together() {
 }
 
 #[test]
-fn servers_without_bootstrap_expect_form_no_cluster_and_the_log_names_the_fix() {
-    let program = Program::ours();
-    let first = server(&program, "n1", 3, None);
-    let join = format!("-retry-join={}", first.address());
-    let _others =
-        ["-node=n2", "-node=n3"].map(|node| Agent::start(&program, &["-server", node, &join]));
-    eventually("the warning", TIMEOUT, || {
-        let log = first.log();
-        if log.contains("set it on all 3 servers") { Ok(()) } else { Err(log) }
-    });
-    assert_eq!(first.request_with_retry("GET", "/v1/status/leader", b"").json(), "");
-}
-
-#[test]
 fn development_agents_join_a_development_server() {
     let program = Program::ours();
     let patient = r#"-hcl=gossip_lan { probe_interval = "5s" probe_timeout = "3s" }"#;

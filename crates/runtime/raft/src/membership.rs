@@ -6,6 +6,10 @@
 //! Each server accepts one offer at a time, so two coordinators with different views cannot both
 //! succeed if their lists overlap.
 //!
+//! If fewer than N servers have the setting, servers without it complete the list, as in Consul.
+//! They may be meant for a cluster that they cannot reach, so this needs more evidence: all known
+//! servers are alive, have never been in a cluster, and have reached all their join addresses.
+//!
 //! Afterwards, new servers are added as learners immediately, and become voters once they are
 //! stable and have caught up. Servers that leave are removed. A failed server is kept, because on
 //! Kubernetes it returns with the same ID at another address, without a membership change. It is
@@ -264,10 +268,8 @@ fn dead_member(
 /// Bootstrap action of a server without a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapAction {
-    /// Wait for more information from gossip.
-    Wait,
-    /// Wait and log a warning about an incorrect setting.
-    Warn(String),
+    /// Wait, for a reason that the log explains to the operator.
+    Wait(String),
     /// Offer to bootstrap a cluster with these servers, which include this one.
     Offer(Vec<ServerId>),
 }
@@ -276,45 +278,63 @@ pub enum BootstrapAction {
 /// for none.
 #[must_use]
 pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) -> BootstrapAction {
+    let alive = || servers.iter().filter(|server| server.status == MemberStatus::Alive);
     if expect == 0 {
-        return BootstrapAction::Wait;
+        return BootstrapAction::Wait(match alive().find(|server| server.expect != 0) {
+            Some(other) => format!(
+                "waiting to be added to a cluster; server {} has -bootstrap-expect, see its log",
+                other.name
+            ),
+            None => {
+                "waiting to be added to a cluster: check -retry-join, or set -bootstrap-expect \
+                     to form a new cluster"
+                    .to_owned()
+            }
+        });
     }
-    let alive: Vec<&KnownServer> =
-        servers.iter().filter(|server| server.status == MemberStatus::Alive).collect();
-    if let Some(other) = alive.iter().find(|server| server.expect != 0 && server.expect != expect) {
-        return BootstrapAction::Warn(format!(
+    if let Some(other) = alive().find(|server| server.expect != 0 && server.expect != expect) {
+        return BootstrapAction::Wait(format!(
             "server {} expects {} servers and this one {expect}: set the same -bootstrap-expect on all",
             other.name, other.expect
         ));
     }
-    let mut ids: Vec<&ServerId> = alive
-        .iter()
-        .filter(|it| it.expect == expect && !it.is_non_voter)
-        .map(|server| &server.id)
-        .collect();
-    if !ids.contains(&own) {
-        // Gossip does not contain this server yet.
-        if expect > 1 {
-            return BootstrapAction::Wait;
-        }
-        ids.push(own);
+    let voters_expecting = |number| -> BTreeSet<&ServerId> {
+        alive().filter(|it| it.expect == number && !it.is_non_voter).map(|it| &it.id).collect()
+    };
+    let mut with_setting = voters_expecting(expect);
+    if with_setting.insert(own) && expect > 1 {
+        return BootstrapAction::Wait("gossip does not list this server as a voter".to_owned());
     }
-    ids.sort();
-    ids.dedup();
-    ids.truncate(expect as usize);
-    // Consul also counts servers without the setting. But these may be meant to join a cluster
-    // that they cannot reach at the moment, and would then form a second one.
-    let uncounted = alive.iter().filter(|it| it.expect == 0 && !it.is_non_voter).count();
-    if (1..=uncounted).contains(&(expect as usize - ids.len())) {
-        return BootstrapAction::Warn(format!(
-            "waiting to join an existing cluster, because servers without -bootstrap-expect do \
-             not form one: for a new cluster, set it on all {expect} servers"
+    let needs_others = with_setting.len() < expect as usize;
+    let ids: Vec<ServerId> = with_setting
+        .into_iter()
+        .chain(voters_expecting(0))
+        .take(expect as usize)
+        .cloned()
+        .collect();
+    let name = |id: &ServerId| alive().find(|it| it.id == *id).map_or("", |it| it.name.as_str());
+    if ids.len() < expect as usize {
+        return BootstrapAction::Wait(format!(
+            "found {} of the {expect} servers of -bootstrap-expect ({}): start the others, and check -retry-join",
+            ids.len(),
+            Vec::from_iter(ids.iter().map(name)).join(", ")
         ));
     }
-    if ids.len() < expect as usize || ids.first() != Some(&own) {
-        return BootstrapAction::Wait;
+    if ids[0] != *own {
+        return BootstrapAction::Wait(format!(
+            "waiting for server {} to bootstrap the cluster; see its log",
+            name(&ids[0])
+        ));
     }
-    BootstrapAction::Offer(ids.into_iter().cloned().collect())
+    if needs_others && let Some(absent) = servers.iter().find(|it| it.status != MemberStatus::Alive)
+    {
+        return BootstrapAction::Wait(format!(
+            "server {0} is down and may have the data of a cluster: start it, or run \
+             `consul force-leave -prune {0}`",
+            absent.name
+        ));
+    }
+    BootstrapAction::Offer(ids)
 }
 
 impl RaftNode {
@@ -604,29 +624,48 @@ mod tests {
     }
 
     #[test]
+    fn servers_without_the_setting_complete_the_list_unless_a_server_is_down() {
+        let now = Instant::now() + DAY;
+        let with = |id, status| known(id, status, DAY, now);
+        let without = |id| KnownServer { expect: 0, ..with(id, Alive) };
+        let action = |other| {
+            bootstrap_action(&"m".into(), 3, &[without("b"), with("m", Alive), other, without("a")])
+        };
+        let offer = |ids: [&str; 3]| BootstrapAction::Offer(ids.map(Into::into).to_vec());
+        assert_eq!(action(without("c")), offer(["m", "a", "b"]));
+        assert_eq!(action(with("z", Alive)), offer(["m", "z", "a"]));
+        let replica = KnownServer { is_non_voter: true, ..without("0") };
+        assert_eq!(action(replica), offer(["m", "a", "b"]));
+        for other in [with("c", Alive), with("z", Failed), with("z", Left)] {
+            assert!(matches!(action(other), BootstrapAction::Wait(_)));
+        }
+    }
+
+    #[test]
     fn the_server_with_the_smallest_id_bootstraps() {
         let now = Instant::now() + DAY;
         let alive =
             |ids: &[&str]| -> Vec<_> { ids.iter().map(|id| known(id, Alive, DAY, now)).collect() };
-        assert_eq!(bootstrap_action(&"a".into(), 3, &alive(&["a", "b"])), BootstrapAction::Wait);
+        assert!(matches!(
+            bootstrap_action(&"a".into(), 3, &alive(&["a", "b"])),
+            BootstrapAction::Wait(_)
+        ));
         let offer = BootstrapAction::Offer(vec!["a".into(), "b".into(), "c".into()]);
         assert_eq!(bootstrap_action(&"a".into(), 3, &alive(&["c", "b", "a", "d"])), offer);
-        assert_eq!(
+        assert!(matches!(
             bootstrap_action(&"b".into(), 3, &alive(&["a", "b", "c"])),
-            BootstrapAction::Wait
-        );
-        assert_eq!(
+            BootstrapAction::Wait(_)
+        ));
+        assert!(matches!(
             bootstrap_action(&"a".into(), 0, &alive(&["a", "b", "c"])),
-            BootstrapAction::Wait
-        );
+            BootstrapAction::Wait(_)
+        ));
         assert_eq!(bootstrap_action(&"a".into(), 1, &[]), BootstrapAction::Offer(vec!["a".into()]));
         let mut mixed = alive(&["a", "b", "c"]);
         mixed[2].expect = 5;
-        assert!(matches!(bootstrap_action(&"a".into(), 3, &mixed), BootstrapAction::Warn(_)));
-        mixed[2].expect = 0;
-        assert!(matches!(bootstrap_action(&"a".into(), 3, &mixed), BootstrapAction::Warn(_)));
+        assert!(matches!(bootstrap_action(&"a".into(), 3, &mixed), BootstrapAction::Wait(_)));
         let mut failed = alive(&["a", "b", "c"]);
         failed[1].status = Failed;
-        assert_eq!(bootstrap_action(&"a".into(), 3, &failed), BootstrapAction::Wait);
+        assert!(matches!(bootstrap_action(&"a".into(), 3, &failed), BootstrapAction::Wait(_)));
     }
 }

@@ -268,6 +268,35 @@ pub async fn retry_join(
     }
 }
 
+/// Joins every address of an entry, so that this agent knows all members that are known there.
+///
+/// # Errors
+/// Returns the cause if the entry has no address, or an address does not respond.
+pub async fn join_every_address(
+    pool: &Pool,
+    resolver: &Resolver,
+    entry: &str,
+) -> Result<(), String> {
+    let mut addresses = resolver.resolve(entry).await.map_err(|error| error.to_string())?;
+    if addresses.is_empty() {
+        return Err("the cloud provider lists no agents".to_owned());
+    }
+    let own = pool.local().addr;
+    // A dual-stack host has two addresses, but its agent only listens on one.
+    if addresses.iter().any(|it| it.is_ipv4() == own.is_ipv4()) {
+        addresses.retain(|it| it.is_ipv4() == own.is_ipv4());
+    }
+    // The hosts file often maps the name of this machine to a loopback address.
+    let is_alias = |it: &SocketAddr| {
+        it.ip().is_loopback() && !own.ip().is_loopback() && it.port() == own.port()
+    };
+    addresses.retain(|it| *it != own && !is_alias(it));
+    match pool.join(&addresses).await.1.first() {
+        Some((address, cause)) => Err(format!("Failed to join {address}: {cause}")),
+        None => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

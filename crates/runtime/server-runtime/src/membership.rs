@@ -1,24 +1,27 @@
 //! Applies the decisions of the `membership` rules: bootstraps the cluster, and maintains its
 //! members while this server is the leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::{MemberStatus, ServerId};
+use parking_lot::Mutex;
 use raft::membership::{BootstrapAction, Member, Rules, Step, bootstrap_action, next_step};
 use raft::node::{NewServer, ProposeError, RaftNode};
 use rpc::directory::{Directory, KnownServer};
 use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use rpc::pool::{ConnectionPool, Target};
+use serf::member_tags::known_servers;
 use server::request::{Action, Cluster, Request, RequestError};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use crate::offer::{OFFER_TIMEOUT, Offer, OfferResponse, surviving_cluster};
+use crate::offer::{NOT_JOINED, OFFER_TIMEOUT, Offer, OfferResponse, surviving_cluster};
 use crate::server::Server;
 
 /// Interval of checks without events, in which learners become stable and dead servers are removed.
@@ -34,6 +37,12 @@ const REJOIN_AFTER: Duration = Duration::from_secs(30);
 /// Timeout for leaving gracefully.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Time without a leader after which the log says why. Ordinary elections are shorter.
+const FIRST_REPORT_AFTER: Duration = Duration::from_secs(5);
+
+/// Interval at which the log repeats why there is no leader.
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
+
 /// Membership tasks of a server.
 pub struct MembershipManager {
     local: Arc<Server>,
@@ -44,8 +53,8 @@ pub struct MembershipManager {
     rules: Rules,
     /// Logs the first rejection of an offer by a member of a cluster.
     has_found_cluster: Once,
-    /// Logs the first wait for the servers of a former cluster.
-    has_waited: Once,
+    /// Latest reason why this server has not bootstrapped a cluster.
+    bootstrap_obstacle: Mutex<String>,
 }
 
 impl MembershipManager {
@@ -63,40 +72,59 @@ impl MembershipManager {
             expect,
             rules,
             has_found_cluster: Once::new(),
-            has_waited: Once::new(),
+            bootstrap_obstacle: Mutex::default(),
         }
     }
 
     /// Runs until Raft stops or the future is dropped.
     pub fn run(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.wait_for_cluster().await;
-            self.maintain().await;
+            let manage = async {
+                self.wait_for_cluster().await;
+                self.maintain().await;
+            };
+            tokio::select! {
+                biased;
+                () = manage => {}
+                () = self.report_missing_leader() => {}
+            }
         })
+    }
+
+    /// Logs what this server waits for while it has no leader. Never returns.
+    async fn report_missing_leader(&self) {
+        let mut due = Instant::now() + FIRST_REPORT_AFTER;
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if self.raft.has_leader() {
+                due = Instant::now() + FIRST_REPORT_AFTER;
+            } else if Instant::now() >= due {
+                due = Instant::now() + REPORT_INTERVAL;
+                let reason = if self.raft.is_initialized() {
+                    election_obstacle(&self.raft.members(), &self.directory.servers())
+                } else {
+                    self.bootstrap_obstacle.lock().clone()
+                };
+                tracing::warn!(target: "agent::server", "No cluster leader: {reason}");
+            }
+        }
     }
 
     /// Waits until this server belongs to a cluster, and bootstraps one if this is its task.
     async fn wait_for_cluster(&self) {
         let mut changes = self.directory.changes();
         let mut leadership = self.raft.leadership();
-        let mut warned = String::new();
         while self.raft.is_running() && !self.raft.is_initialized() {
             changes.mark_unchanged();
-            match bootstrap_action(&self.raft.id(), self.expect, &self.directory.servers()) {
+            let known = self.directory.servers();
+            match bootstrap_action(&self.raft.id(), self.expect, &known) {
                 BootstrapAction::Offer(servers) => {
-                    if self.offer(&servers).await {
-                        return;
-                    }
+                    let Err(reason) = self.offer(&servers, &known).await else { return };
+                    *self.bootstrap_obstacle.lock() = reason;
                     sleep(RETRY_PAUSE).await;
                     continue;
                 }
-                BootstrapAction::Warn(text) => {
-                    if warned != text {
-                        tracing::warn!(target: "agent::server", "{text}");
-                        warned = text;
-                    }
-                }
-                BootstrapAction::Wait => {}
+                BootstrapAction::Wait(reason) => *self.bootstrap_obstacle.lock() = reason,
             }
             // Another server may bootstrap the cluster, in which case this server learns of a
             // leader.
@@ -108,63 +136,89 @@ impl MembershipManager {
         }
     }
 
-    /// Offers a cluster to its servers, and bootstraps it if all of them accept. Returns whether it
-    /// was bootstrapped.
-    async fn offer(&self, ids: &[ServerId]) -> bool {
-        let own = self.raft.settings().id;
-        let known = self.directory.servers();
+    /// Offers a cluster to its servers, and bootstraps it if all of them accept. The error is the
+    /// reason for the log.
+    async fn offer(&self, ids: &[ServerId], known: &[KnownServer]) -> Result<(), String> {
+        let own = self.raft.settings();
         let servers: Option<Vec<NewServer>> =
-            ids.iter().map(|id| self.new_server(id, &known)).collect();
-        let Some(servers) = servers else { return false };
-        let offer =
-            Offer { coordinator: own, servers: servers.iter().map(|server| server.id).collect() };
+            ids.iter().map(|id| self.new_server(id, known)).collect();
+        let servers = servers.ok_or("the ID of a server is not a UUID")?;
+        let lacks_setting =
+            self.expect > 1 && known.iter().any(|it| it.expect == 0 && ids.contains(&it.id));
+        if lacks_setting && !self.local.has_joined_all.load(Ordering::Acquire) {
+            return Err(cluster_may_exist(&own.name, NOT_JOINED));
+        }
+        let offer = Offer {
+            coordinator: own.id,
+            servers: servers.iter().map(|server| server.id).collect(),
+        };
         // Any other server may have the data. `-bootstrap` on a new server overrides this.
         let mut witnesses = servers.clone();
         if self.expect > 1 || self.raft.former_cluster().is_some() {
             let others =
                 known.iter().filter(|it| it.status == MemberStatus::Alive && !ids.contains(&it.id));
-            witnesses.extend(others.filter_map(|it| self.new_server(&it.id, &known)));
+            witnesses.extend(others.filter_map(|it| self.new_server(&it.id, known)));
         }
-        let asked =
-            witnesses.iter().map(|server| self.send_offer(&offer, server.id, server.address));
-        let Ok(responses) = timeout(OFFER_TIMEOUT, futures::future::join_all(asked)).await else {
-            return false;
-        };
-        if let Some(server) =
-            witnesses.iter().zip(&responses).find(|(_, it)| it.is_some_and(|it| it.is_initialized))
-        {
+        let responses = self.collect_acceptances(&offer, &witnesses).await?;
+        if let Some(former) = surviving_cluster(&responses) {
+            return Err(format!(
+                "not bootstrapping, because the cluster of an emptied server may still exist. It had {} voters. \
+                 Start its other servers, or remove the whole data directories",
+                former.voters
+            ));
+        }
+        if lacks_setting {
+            let asked = witnesses.iter().map(|it| it.id.to_string().into()).collect();
+            for (server, response) in witnesses.iter().zip(&responses) {
+                if let Some(sign) = response.sign_of_cluster(&asked) {
+                    return Err(cluster_may_exist(&server.name, sign));
+                }
+            }
+        }
+        let result = self.raft.bootstrap(&servers).await.inspect_err(|error| {
+            tracing::error!(target: "agent::server", %error, "failed to bootstrap the cluster");
+        });
+        result.map_err(|error| error.to_string())?;
+        let names: Vec<&str> = servers.iter().map(|server| &*server.name).collect();
+        tracing::info!(target: "agent::server", servers = ?names, "Found expected number of peers, bootstrapped the cluster");
+        Ok(())
+    }
+
+    /// Sends an offer to servers. Returns their responses in the same order if all of them accept
+    /// within [`OFFER_TIMEOUT`], and otherwise the reason for the log.
+    async fn collect_acceptances(
+        &self,
+        offer: &Offer,
+        servers: &[NewServer],
+    ) -> Result<Vec<OfferResponse>, String> {
+        let asked = servers.iter().map(|server| async {
+            let response =
+                timeout(OFFER_TIMEOUT, self.send_offer(offer, server.id, server.address));
+            response.await.ok().flatten()
+        });
+        let responses = futures::future::join_all(asked).await;
+        let member =
+            responses.iter().position(|it| it.as_ref().is_some_and(|it| it.is_initialized));
+        if let Some(name) = member.map(|at| &servers[at].name) {
             self.has_found_cluster.call_once(|| {
                 tracing::info!(
-                    target: "agent::server", server = %server.0.name,
+                    target: "agent::server", server = %name,
                     "Existing Raft peers reported, not bootstrapping"
                 );
             });
-            return false;
+            return Err(format!(
+                "waiting to be added to the cluster of server {name}; see its log"
+            ));
         }
-        if !responses.iter().all(|response| response.is_some_and(|response| response.accepts)) {
-            return false;
-        }
-        if let Some(former) = surviving_cluster(&Vec::from_iter(responses.into_iter().flatten())) {
-            self.has_waited.call_once(|| {
-                tracing::warn!(
-                    target: "agent::server", voters = former.voters,
-                    "not bootstrapping, because the cluster of an emptied server may still exist. Start its other \
-                     servers, or remove the whole data directories"
-                );
-            });
-            return false;
-        }
-        match self.raft.bootstrap(&servers).await {
-            Ok(()) => {
-                let names: Vec<&str> = servers.iter().map(|server| &*server.name).collect();
-                tracing::info!(target: "agent::server", servers = ?names, "Found expected number of peers, bootstrapped the cluster");
-                true
-            }
-            Err(error) => {
-                tracing::error!(target: "agent::server", %error, "failed to bootstrap the cluster");
-                false
-            }
-        }
+        let acceptance = |(server, response): (&NewServer, Option<OfferResponse>)| match response {
+            Some(response) if response.accepts => Ok(response),
+            Some(_) => Err(format!("server {} has agreed to another list of servers", server.name)),
+            None => Err(format!(
+                "server {} does not respond at {}: check the firewall and the TLS settings",
+                server.name, server.address
+            )),
+        };
+        servers.iter().zip(responses).map(acceptance).collect()
     }
 
     async fn send_offer(
@@ -304,6 +358,33 @@ impl MembershipManager {
     }
 }
 
+/// Explains why servers without `-bootstrap-expect` do not count.
+fn cluster_may_exist(server: &str, sign: &str) -> String {
+    format!(
+        "not bootstrapping, because server {server} {sign}, so a cluster may exist already. To form \
+         a new cluster anyway, set -bootstrap-expect on all servers"
+    )
+}
+
+/// Explains what the members of a cluster need to elect a leader.
+fn election_obstacle(members: &[Member], servers: &[KnownServer]) -> String {
+    let voters = Vec::from_iter(members.iter().filter(|member| member.is_voter));
+    if voters.is_empty() {
+        return "waiting for a leader to send the state: start the other servers".to_owned();
+    }
+    let is_alive =
+        |id: &ServerId| servers.iter().any(|it| it.id == *id && it.status == MemberStatus::Alive);
+    let down = voters.iter().filter(|voter| !is_alive(&voter.id));
+    let down = Vec::from_iter(down.map(|voter| format!("{} ({})", voter.name, voter.address)));
+    let (count, quorum) = (voters.len(), voters.len() / 2 + 1);
+    let advice = if count - down.len() < quorum {
+        format!("start or reconnect {}", down.join(", "))
+    } else {
+        "enough are alive in gossip, so check their RPC ports, TLS settings and disks".to_owned()
+    };
+    format!("an election needs {quorum} of the {count} voters: {advice}")
+}
+
 /// Returns whether a server was just removed and has not rejoined since. Such a server is about to
 /// leave.
 fn is_leaving(
@@ -339,6 +420,24 @@ impl Server {
         }
     }
 
+    /// Notes that this server has reached all its join addresses. Until all servers have, those
+    /// without `-bootstrap-expect` do not count for a new cluster.
+    pub fn note_joined_all(&self) {
+        self.has_joined_all.store(true, Ordering::Release);
+    }
+
+    /// Returns the servers that gossip knows, once all join addresses were reached.
+    fn discovered_servers(&self) -> Option<BTreeSet<ServerId>> {
+        self.has_joined_all.load(Ordering::Acquire).then(|| {
+            // The directory follows the pool with a delay, and can lack the result of the last join.
+            let servers = match self.lan.get() {
+                Some(lan) => known_servers(&lan.members(), &self.datacenter, &[], Instant::now()),
+                None => self.directory.servers(),
+            };
+            servers.into_iter().map(|server| server.id).collect()
+        })
+    }
+
     /// Responds to an offer to bootstrap a cluster.
     pub(super) fn handle_offer(&self, offer: &Offer) -> OfferResponse {
         let is_listed = |id| offer.servers.contains(&id);
@@ -348,7 +447,9 @@ impl Server {
         // A server that is not listed only confirms that it is empty.
         let accepts = !is_initialized
             && (!is_listed(self.raft.settings().id) || accepted.accept(offer, Instant::now()));
-        OfferResponse { is_initialized, accepts, former: self.raft.former_cluster() }
+        drop(accepted);
+        let discovered = if accepts { self.discovered_servers() } else { None };
+        OfferResponse { is_initialized, accepts, former: self.raft.former_cluster(), discovered }
     }
 }
 

@@ -1,7 +1,9 @@
 //! Offers with which servers agree on the members of a new cluster.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use model::ServerId;
 use raft::storage::rejoin::FormerCluster;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -25,7 +27,7 @@ pub struct Offer {
 }
 
 /// Response to an [`Offer`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfferResponse {
     /// The server already belongs to a cluster and must not join a new one.
     pub is_initialized: bool,
@@ -34,7 +36,27 @@ pub struct OfferResponse {
     /// Cluster whose data was removed from the server.
     #[serde(default)]
     pub former: Option<FormerCluster>,
+    /// Servers that the server knows from gossip, once it has reached all its join addresses.
+    #[serde(default)]
+    pub discovered: Option<BTreeSet<ServerId>>,
 }
+
+impl OfferResponse {
+    /// Returns why this server may be meant for an existing cluster, in words that follow its name.
+    /// `asked` are the servers that have received the offer.
+    pub(crate) fn sign_of_cluster(&self, asked: &BTreeSet<ServerId>) -> Option<&'static str> {
+        match &self.discovered {
+            _ if self.former.is_some() => Some("has been a member of a cluster"),
+            None => Some(NOT_JOINED),
+            Some(known) if !known.is_subset(asked) => Some("knows a server that is not reachable"),
+            Some(_) => None,
+        }
+    }
+}
+
+/// Sign of an existing cluster: it may be at an address that does not respond.
+pub(crate) const NOT_JOINED: &str =
+    "has not reached all addresses of its -retry-join (see its log)";
 
 /// Returns a former cluster of the responding servers that may still exist: fewer servers respond
 /// than it had voters, or the voters that do not confirm their end could be a majority.
@@ -69,12 +91,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_new_server_whose_peers_were_all_asked_shows_no_sign_of_a_cluster() {
+        let ids = |ids: &[&str]| ids.iter().copied().map(ServerId::from).collect::<BTreeSet<_>>();
+        let has_sign = |discovered, former| {
+            let response = OfferResponse { discovered, former, ..OfferResponse::default() };
+            response.sign_of_cluster(&ids(&["a", "b"])).is_some()
+        };
+        assert!(!has_sign(Some(ids(&["a", "b"])), None));
+        assert!(has_sign(None, None));
+        assert!(has_sign(Some(ids(&["a", "c"])), None));
+        assert!(has_sign(Some(ids(&["a"])), Some(FormerCluster::default())));
+    }
+
+    #[test]
     fn new_servers_cannot_confirm_the_end_of_a_cluster() {
         let may_survive = |voters, emptied, new| {
-            let empty = OfferResponse { is_initialized: false, accepts: true, former: None };
+            let empty = OfferResponse { accepts: true, ..OfferResponse::default() };
             let former = Some(FormerCluster { voters, ..FormerCluster::default() });
             surviving_cluster(
-                &[vec![OfferResponse { former, ..empty }; emptied], vec![empty; new]].concat(),
+                &[vec![OfferResponse { former, ..empty.clone() }; emptied], vec![empty; new]]
+                    .concat(),
             )
             .is_some()
         };

@@ -1,6 +1,7 @@
 //! State of a server, and its construction. `routing` handles its requests.
 
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -47,6 +48,8 @@ pub struct Server {
     pub(super) pool: ConnectionPool,
     pub(super) directory: Directory,
     pub(super) offer: Mutex<AcceptedOffer>,
+    /// True once this server has reached all its join addresses.
+    pub(super) has_joined_all: AtomicBool,
     pub(super) sessions: SessionClocks,
     pub(super) schedule: Schedule,
     pub(super) transfers: Transfers,
@@ -172,6 +175,7 @@ impl Server {
             pool,
             directory,
             offer: Mutex::default(),
+            has_joined_all: AtomicBool::new(false),
             sessions: config.sessions,
             schedule: config.schedule,
             transfers: Transfers::default(),

@@ -1,0 +1,45 @@
+//! Reaches all join addresses of a new server, so that a cluster can form although only some servers
+//! have `-bootstrap-expect`. Ordinary joining ends with the first address that responds, but any
+//! other address could lead to an existing cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serf::Pool;
+use serf::join::{Resolver, join_every_address};
+use server_runtime::server::Server;
+use tokio::time::sleep;
+
+/// First delay between two attempts. It doubles up to [`BACKOFF_MAX`].
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+
+/// Joins each entry, and reports that to the server. Ends early when the server belongs to a
+/// cluster. Sends nothing unless servers with and without the setting know each other.
+pub(crate) async fn join_all(
+    server: Arc<Server>,
+    lan: Pool,
+    resolver: Resolver,
+    mut pending: Vec<String>,
+) {
+    let mut backoff = BACKOFF_MIN;
+    while !server.raft().is_initialized() {
+        let known = server.directory().servers();
+        if known.iter().any(|it| it.expect == 0) && known.iter().any(|it| it.expect > 1) {
+            for entry in std::mem::take(&mut pending) {
+                if let Err(error) = join_every_address(&lan, &resolver, &entry).await {
+                    tracing::warn!(
+                        target: "agent::join", error,
+                        "servers without -bootstrap-expect only form a cluster once all join addresses respond, will retry"
+                    );
+                    pending.push(entry);
+                }
+            }
+            if pending.is_empty() {
+                return server.note_joined_all();
+            }
+            backoff = (backoff * 2).min(BACKOFF_MAX);
+        }
+        sleep(backoff).await;
+    }
+}
