@@ -117,10 +117,19 @@ fn has_the_values_of_the_chart(environment: &Environment) -> Result<()> {
         "cluster.create=true,assignedUsers=true,image.digest={digest},operator.env[0].name=EXTRA,\
          cluster.spec.acl.anonymous=None"
     );
+    // Flux adds the commit to the version of a chart, but a label must not contain "+".
+    let dir = tempfile::tempdir()?;
+    let packaged = Command::new(&environment.helm)
+        .args(["package", &environment.file("charts/concord"), "--version=0.1.0+4fda46fd", "-d"])
+        .arg(dir.path())
+        .output()?;
+    ensure!(packaged.status.success(), "{packaged:?}");
     let output = Command::new(&environment.helm)
-        .args(["template", &environment.file("charts/concord"), "--set", &values])
+        .args(["template", "--set", &values])
+        .arg(dir.path().join("concord-0.1.0+4fda46fd.tgz"))
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
+    ensure!(text.contains("0.1.0_4fda46fd") && !text.contains("+4fda46fd"), "{output:?}");
     // One value of a section does not remove the other defaults.
     ensure!(text.contains("onlyIfNew: true") && text.contains("http: Both"), "{output:?}");
     ensure!(
