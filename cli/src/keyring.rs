@@ -45,7 +45,7 @@ pub const COMMAND: Command = Command {
     synopsis: "Manages gossip layer encryption keys",
     usage: "[options]",
     about: "Lists and changes the gossip encryption keys on all members of the LAN and WAN pools. To rotate the \
-            key, -install the new one, -use it, then -remove the old one. The agent must be a server.",
+            key, -install the new one, -use it, then -remove the old one.",
     flags: &[INSTALL, LIST, LIST_PRIMARY, LOCAL_ONLY, RELAY_FACTOR, REMOVE, USE],
     shared: Shared::Http,
     run: Run::Once(run),

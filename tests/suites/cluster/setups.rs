@@ -70,3 +70,32 @@ fn servers_without_bootstrap_expect_wait_for_the_cluster_at_an_unreachable_addre
         assert_eq!(agent.wait_for_leader(), leader);
     }
 }
+
+#[test]
+fn gossip_keys_are_rotated_through_a_client_agent_if_the_servers_allow_it() {
+    const NEW: &str = "qxycTi/SsePj/TZzCBmNXw==";
+    let datacenter = Datacenter::new();
+    let server = datacenter.start("-server -node=n1 -bootstrap-expect=1");
+    let client = datacenter
+        .start(&format!("-node=n2 -retry-join={} -hcl=acl{{enabled=false}}", server.address()));
+    client.wait_for_leader();
+    for (flag, key) in [("-install", NEW), ("-use", NEW), ("-remove", GOSSIP_KEY)] {
+        // Responses are datagrams; if one is lost, the operation fails and must be repeated.
+        eventually(flag, TIMEOUT, || {
+            let output = client.command(&["keyring", "-token", MANAGEMENT, flag, key]);
+            if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+        });
+    }
+    for flag in ["-list", &format!("-install={GOSSIP_KEY}")] {
+        let output = client.command(&["keyring", flag]);
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("Permission denied"),
+            "{output:?}"
+        );
+    }
+    for (agent, pool) in [(&server, "local"), (&server, "remote"), (&client, "local")] {
+        let keys =
+            std::fs::read(agent.data_dir().join(format!("serf/{pool}.keyring"))).expect("a file");
+        assert_eq!(serde_json::from_slice::<Vec<String>>(&keys).expect("a list"), [NEW], "{pool}");
+    }
+}

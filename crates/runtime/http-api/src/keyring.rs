@@ -65,36 +65,41 @@ fn options(call: &Call<'_>) -> Result<(u8, bool), Failure> {
     Ok((relay_factor, local_only))
 }
 
-/// Runs the operation on the LAN pools of all other datacenters concurrently, through their
-/// servers.
-async fn in_other_datacenters(
-    call: &Call<'_>,
-    operation: KeyOperation,
-    key: &str,
-    relay_factor: u8,
-) -> Vec<KeyReport> {
-    // The local datacenter is always included.
-    let mut names = match call.send_to("", Action::Cluster(Cluster::Datacenters)).await {
-        Ok(Response::Names(names)) => names,
-        _ => Vec::new(),
+/// Asks a server of a datacenter to run a request for one of its pools. Returns `None` if the
+/// server has no WAN pool.
+async fn through_server(call: &Call<'_>, datacenter: &str, request: Cluster) -> Option<KeyReport> {
+    let wan = matches!(request, Cluster::Keys { is_wan: true, .. });
+    let error = match call.send_to(datacenter, Action::Cluster(request)).await {
+        Ok(Response::Done) if wan => return None,
+        Ok(Response::Json(json)) => {
+            match serde_json::from_slice::<WireReport>(&json).map(KeyReport::from) {
+                Ok(report) if report.wan == wan => return Some(report),
+                Ok(_) => {
+                    "the server's version only manages WAN keys through its own HTTP API".to_owned()
+                }
+                Err(error) => error.to_string(),
+            }
+        }
+        Ok(other) => unexpected(&other).message().to_string(),
+        Err(failure) => failure.message().to_string(),
+    };
+    Some(KeyReport {
+        wan,
+        datacenter: datacenter.to_owned(),
+        error: Some(error),
+        ..KeyReport::default()
+    })
+}
+
+/// Returns the sorted names of all other datacenters.
+async fn other_datacenters(call: &Call<'_>) -> Result<Vec<String>, Failure> {
+    let mut names = match call.send_to("", Action::Cluster(Cluster::Datacenters)).await? {
+        Response::Names(names) => names,
+        other => return Err(unexpected(&other)),
     };
     names.retain(|name| *name != call.state.datacenter);
     names.sort();
-    let reports = names.into_iter().map(|datacenter| async move {
-        let request = Cluster::Keys { operation, key: key.to_owned(), relay_factor };
-        let result = match call.send_to(&datacenter, Action::Cluster(request)).await {
-            Ok(Response::Json(json)) => {
-                serde_json::from_slice::<WireReport>(&json).map_err(|error| error.to_string())
-            }
-            Ok(other) => Err(unexpected(&other).message().to_string()),
-            Err(failure) => Err(failure.message().to_string()),
-        };
-        result.map_or_else(
-            |error| KeyReport { datacenter, error: Some(error), ..KeyReport::default() },
-            KeyReport::from,
-        )
-    });
-    futures::future::join_all(reports).await
+    Ok(names)
 }
 
 /// Runs the operation on all pools concurrently. Fails if it failed on any member.
@@ -105,31 +110,23 @@ async fn all_pools(
     relay_factor: u8,
     local_only: bool,
 ) -> Result<Vec<KeyReport>, Failure> {
-    let context = &call.state.agent;
-    if !context.identity.server {
-        return Err(Failure::internal("keyring operations must run against a server node"));
+    let (context, own) = (&call.state.agent, &call.state.datacenter);
+    // Each pool is a datacenter, and whether its WAN pool is meant.
+    let mut pools = vec![(own.clone(), false)];
+    if !local_only {
+        pools.insert(0, (own.clone(), true));
+        pools.extend(other_datacenters(call).await?.into_iter().map(|name| (name, false)));
     }
-    let datacenter = || call.state.datacenter.clone();
-    let in_wan = async {
-        match context.wan.as_ref().filter(|_| !local_only) {
-            Some(wan) => {
-                let report = run(wan, operation, key, relay_factor).await;
-                Some(KeyReport { wan: true, datacenter: datacenter(), ..report })
-            }
-            None => None,
+    let reports = pools.into_iter().map(|(datacenter, is_wan)| async move {
+        // A client agent also leaves its LAN pool to a server, whose ACLs then decide.
+        if !context.identity.server || datacenter != *own {
+            let request = Cluster::Keys { operation, key: key.to_owned(), relay_factor, is_wan };
+            return through_server(call, &datacenter, request).await;
         }
-    };
-    let in_others = async {
-        if local_only {
-            Vec::new()
-        } else {
-            in_other_datacenters(call, operation, key, relay_factor).await
-        }
-    };
-    let (wan, lan, others) =
-        tokio::join!(in_wan, run(&context.lan, operation, key, relay_factor), in_others);
-    let lan = KeyReport { datacenter: datacenter(), ..lan };
-    let reports: Vec<KeyReport> = wan.into_iter().chain([lan]).chain(others).collect();
+        let pool = if is_wan { context.wan.as_ref()? } else { &context.lan };
+        Some(KeyReport { wan: is_wan, datacenter, ..run(pool, operation, key, relay_factor).await })
+    });
+    let reports = Vec::from_iter(futures::future::join_all(reports).await.into_iter().flatten());
     match errors(&reports).as_slice() {
         [] => Ok(reports),
         lines => Err(Failure::internal(multi_error(lines))),

@@ -56,7 +56,8 @@ pub struct Datacenters {
     source: Option<std::net::IpAddr>,
     admission: budget::AdmissionController,
     remotes: Mutex<BTreeMap<String, Arc<RemoteDatacenter>>>,
-    wan: OnceLock<Pool>,
+    /// WAN gossip pool, if this server has one.
+    pub(super) wan: OnceLock<Pool>,
 }
 
 fn target(server: &KnownServer, connection_kind: ConnectionKind) -> Target {

@@ -1,4 +1,4 @@
-//! Operations in the LAN pool that a server executes for servers of other datacenters.
+//! Operations in the gossip pools that a server executes for client agents and other datacenters.
 
 use bytes::Bytes;
 use serf::keyring::{self, KeyReport};
@@ -41,9 +41,13 @@ impl Server {
         operation: KeyOperation,
         key: &str,
         relay_factor: u8,
+        is_wan: bool,
     ) -> Result<Response, RequestError> {
-        let report = keyring::run(self.pool_of_members()?, operation, key, relay_factor).await;
-        let report = KeyReport { datacenter: self.datacenter.clone(), ..report };
+        let lan = self.pool_of_members()?;
+        let pool = if is_wan { self.datacenters.wan.get() } else { Some(lan) };
+        let Some(pool) = pool else { return Ok(Response::Done) };
+        let report = keyring::run(pool, operation, key, relay_factor).await;
+        let report = KeyReport { wan: is_wan, datacenter: self.datacenter.clone(), ..report };
         let json = serde_json::to_vec(&keyring::WireReport::from(report));
         json.map(|json| Response::Json(json.into()))
             .map_err(|error| RequestError::failed(error.to_string()))
@@ -56,8 +60,8 @@ impl Server {
     ) -> Option<Result<Response, RequestError>> {
         match cluster {
             Cluster::FireEvent { name, event } => Some(self.fire_event(name, event).await),
-            Cluster::Keys { operation, key, relay_factor } => {
-                Some(self.change_keys(*operation, key, *relay_factor).await)
+            Cluster::Keys { operation, key, relay_factor, is_wan } => {
+                Some(self.change_keys(*operation, key, *relay_factor, *is_wan).await)
             }
             _ => None,
         }

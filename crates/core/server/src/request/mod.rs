@@ -453,6 +453,10 @@ pub enum Cluster {
         key: String,
         /// Number of members that relay a copy of each response.
         relay_factor: u8,
+        /// Use the WAN pool instead of the LAN pool. A server without one responds with
+        /// [`Response::Done`].
+        #[serde(default)]
+        is_wan: bool,
     },
     /// Sign a certificate for a service or an agent with the Connect CA. Executed by the leader.
     SignCertificate {

@@ -226,7 +226,8 @@ fn queries_and_cluster_requests_need_exactly_their_permissions() {
     for (grants, query) in queries {
         needs(grants, &query, |caller| evaluate(&view, caller, &query, None, "dc1").map(drop));
     }
-    let keyring = |operation| Cluster::Keys { operation, key: String::new(), relay_factor: 0 };
+    let keyring =
+        |operation| Cluster::Keys { operation, key: String::new(), relay_factor: 0, is_wan: true };
     let signing = |identity| Cluster::SignCertificate {
         request: connect_ca::new_request(&identity, &[], &[]).expect("a request").1,
     };
