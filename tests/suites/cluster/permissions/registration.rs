@@ -151,3 +151,18 @@ fn checks_reach_no_local_address_and_show_no_response() {
         agent.0.wait_for_leader();
     }
 }
+
+#[test]
+#[ignore = "needs Consul 1.8.7"]
+fn the_lock_command_of_consul_needs_no_agent_permission() {
+    let agent = Guarded::start();
+    let rules = format!(
+        r#"{RULES} session_prefix "" {{ policy = "write" }} key_prefix "" {{ policy = "write" }}"#
+    );
+    let output = std::process::Command::new(tests::Program::required_oracle().path())
+        .args(["lock", "-token", &agent.token(&rules), "jobs/nightly", "echo locked"])
+        .env("CONSUL_HTTP_ADDR", agent.0.address().port(8500).to_string())
+        .output()
+        .expect("it runs");
+    assert!(output.status.success() && output.stdout == b"locked\n", "{output:?}");
+}
