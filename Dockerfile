@@ -2,7 +2,12 @@
 # official image: `docker run IMAGE` starts a development server, `docker run IMAGE agent -server ...` a production one.
 #
 # `docker build -t concord:0.1.0 .` compiles both from source, for the architecture of the builder. `cargo xtask image` builds
-# them outside of the container instead, with its cache, and uses the last stage of this file.
+# them outside of the container instead, with its cache, and uses the stage `minimal`.
+#
+# The default image also has a shell, curl, wget and jq. `--target minimal` builds one with only the two programs, for production.
+ARG BASE_IMAGE=docker.io/library/debian:trixie-slim
+# The default image takes its programs from this stage, or from a minimal image that was built before.
+ARG MINIMAL_IMAGE=minimal
 ARG RUST_IMAGE=docker.io/library/rust:1.95-slim-trixie
 FROM ${RUST_IMAGE} AS build
 WORKDIR /concord
@@ -17,7 +22,7 @@ RUN set -eu; \
     cat /usr/share/ca-certificates/mozilla/*.crt > /dist/ca-certificates.crt; \
     cp "target/$target/release/consul" "target/$target/small/consul-operator" /dist/
 
-FROM scratch
+FROM scratch AS minimal
 COPY --from=build /dist/consul /dist/consul-operator /bin/
 # Mozilla's public CA certificates, for S3, OIDC providers, the APIs of clouds and HTTPS checks.
 COPY --from=build /dist/ca-certificates.crt /etc/ssl/certs/
@@ -30,5 +35,25 @@ VOLUME /consul/data
 # RPC, gossip (LAN, WAN), HTTP, gRPC for proxies, DNS.
 EXPOSE 8300 8301 8301/udp 8302 8302/udp 8500 8502 8600 8600/udp
 # Gives the folders to user 65532 and runs the agent as that user. A container that is started as another user keeps it.
+ENTRYPOINT ["/bin/consul", "docker-entrypoint"]
+CMD ["agent", "-dev", "-client", "0.0.0.0"]
+
+FROM ${MINIMAL_IMAGE} AS programs
+
+FROM ${BASE_IMAGE}
+# Health checks, script checks and set-up scripts for Consul's image use these tools, its user and the name of its entry point.
+RUN set -eu; \
+    apt-get update; \
+    apt-get install --yes --no-install-recommends ca-certificates curl jq wget; \
+    rm -rf /var/lib/apt/lists/*; \
+    groupadd --gid 65532 consul; \
+    useradd --no-log-init --uid 65532 --gid consul consul; \
+    install -d -o consul -g consul /consul /consul/data /consul/config; \
+    printf '#!/bin/sh\nexec /bin/consul docker-entrypoint "$@"\n' > /usr/local/bin/docker-entrypoint.sh; \
+    chmod 755 /usr/local/bin/docker-entrypoint.sh
+# /bin is a link to /usr/bin, so the programs have the same paths in both images.
+COPY --from=programs /bin/consul /bin/consul-operator /usr/bin/
+VOLUME /consul/data
+EXPOSE 8300 8301 8301/udp 8302 8302/udp 8500 8502 8600 8600/udp
 ENTRYPOINT ["/bin/consul", "docker-entrypoint"]
 CMD ["agent", "-dev", "-client", "0.0.0.0"]

@@ -25,16 +25,20 @@ jobs:
       - name: Install tools
         run: |
           sudo apt-get update
-          sudo apt-get install -y buildah skopeo rpm gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+          sudo apt-get install -y buildah skopeo qemu-user-static rpm gcc-aarch64-linux-gnu libc6-dev-arm64-cross
       - run: cargo xtask release "--repository=$IMAGE_REPOSITORY"
-      - name: Push the image
+      - name: Push the images
         env:
           REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
         run: |
           version=${GITHUB_REF_NAME#v}
           printf %s "$REGISTRY_PASSWORD" | skopeo login --username "$REGISTRY_USER" --password-stdin "${IMAGE_REPOSITORY%%/*}"
-          skopeo copy --all "oci-archive:target/release-files/concord_${version}_image.oci.tar" "docker://$IMAGE_REPOSITORY:$version"
+          skopeo copy --all "oci-archive:target/release-files/concord_${version}_image.oci.tar" "docker://$IMAGE_REPOSITORY:$version-minimal"
+          for architecture in amd64 arm64; do
+            buildah bud "--platform=linux/$architecture" --manifest localhost/default --build-arg "MINIMAL_IMAGE=$IMAGE_REPOSITORY:$version-minimal" .
+          done
+          buildah manifest push --all localhost/default "docker://$IMAGE_REPOSITORY:$version"
       - name: Create a draft of the release
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,5 +1,5 @@
 //! `consul docker-entrypoint`: the entry point of the container image, with the conventions of
-//! Consul's official image. It is a shell script there; this image has no shell.
+//! Consul's official image. It is a shell script there; our minimal image has no shell.
 
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::os::unix::process::CommandExt as _;

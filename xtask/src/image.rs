@@ -1,4 +1,4 @@
-//! `cargo xtask image`: builds an image with both programs, linked statically.
+//! `cargo xtask image`: builds the minimal image with both programs, linked statically.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -118,18 +118,20 @@ fn image_from_profile(profile: &str) -> Result<PathBuf> {
     Ok(archive)
 }
 
-/// Returns the last stage of the Dockerfile, which copies the programs from `dist/` in the build
+/// Returns the stage `minimal` of the Dockerfile, which copies the programs from `dist/` in the build
 /// context instead of compiling them.
-pub fn last_stage() -> Result<String> {
+pub fn minimal_stage() -> Result<String> {
     let text = std::fs::read_to_string(tools::root().join("Dockerfile"))?;
-    let start =
-        text.rfind("\nFROM scratch\n").context("the Dockerfile has no stage FROM scratch")?;
-    Ok(text[start + 1..].replace("--from=build ", "").replace("/dist/", "dist/"))
+    let (_, rest) = text
+        .split_once("\nFROM scratch AS minimal\n")
+        .context("the Dockerfile has no stage minimal")?;
+    let stage = rest.split_once("\nFROM ").map_or(rest, |(stage, _)| stage);
+    Ok(format!("FROM scratch\n{stage}").replace("--from=build ", "").replace("/dist/", "dist/"))
 }
 
-/// Returns the lines of the last stage after the one that copies the programs.
+/// Returns the lines of the stage `minimal` after the one that copies the programs.
 fn settings() -> Result<String> {
-    let stage = last_stage()?;
+    let stage = minimal_stage()?;
     let (_, settings) =
         stage.split_once("/bin/\n").context("no line of the Dockerfile copies into /bin/")?;
     Ok(settings.to_owned())
@@ -184,13 +186,13 @@ fn dist_dir() -> PathBuf {
     tools::root().join("dist")
 }
 
-/// Creates a build context that only contains what the last stage copies, with the programs from a
+/// Creates a build context that only contains what the stage `minimal` copies, with the programs from a
 /// directory.
 pub fn context(programs: &Path) -> Result<PathBuf> {
     let dir = tools::target_dir().join("image/context");
     let dist = dir.join("dist");
     write_data(&dist)?;
-    std::fs::write(dir.join("Dockerfile"), last_stage()?)?;
+    std::fs::write(dir.join("Dockerfile"), minimal_stage()?)?;
     for program in PROGRAMS {
         std::fs::copy(programs.join(program), dist.join(program))?;
     }
@@ -202,8 +204,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_image_has_no_shell_and_its_agent_no_root() {
-        let text = last_stage().expect("the Dockerfile");
+    fn both_images_start_alike() {
+        let text =
+            std::fs::read_to_string(tools::root().join("Dockerfile")).expect("the Dockerfile");
+        for directive in ["VOLUME", "EXPOSE", "ENTRYPOINT", "CMD"] {
+            let lines = Vec::from_iter(text.lines().filter(|line| line.starts_with(directive)));
+            assert_eq!(lines, [lines[0]; 2]);
+        }
+    }
+
+    #[test]
+    fn the_minimal_image_has_no_shell_and_its_agent_no_root() {
+        let text = minimal_stage().expect("the Dockerfile");
         let directives: Vec<&str> =
             text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
         assert_eq!(directives[0], "FROM scratch");

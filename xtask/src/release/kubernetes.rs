@@ -7,7 +7,10 @@ use crate::kubernetes::{component, images::buildah};
 use crate::shell::{command, run};
 use crate::{image, tools};
 
-/// Writes an OCI archive with the image of each architecture.
+/// Tag of the minimal image. The workflow builds the default image from it, with the version as tag.
+const TAG: &str = concat!(env!("CARGO_PKG_VERSION"), "-minimal");
+
+/// Writes an OCI archive with the minimal image of each architecture.
 pub(super) fn image(release: &Release) -> Result<()> {
     // A separate store keeps the images of earlier runs out of the list.
     let store = tempfile::tempdir()?;
@@ -23,7 +26,7 @@ pub(super) fn image(release: &Release) -> Result<()> {
             .arg(image::context(&release.programs(*architecture))?))?;
     }
     let archive = release.output.join(format!("concord_{VERSION}_image.oci.tar"));
-    let destination = format!("oci-archive:{}:{}:{VERSION}", archive.display(), release.repository);
+    let destination = format!("oci-archive:{}:{}:{TAG}", archive.display(), release.repository);
     run(&mut buildah([
         &*root,
         &run_root,
@@ -45,9 +48,10 @@ pub(super) fn chart(release: &Release) -> Result<()> {
     run(command("cp", ["-r"]).arg(tools::root().join("charts/concord")).arg(&chart))?;
     let [old, new] =
         [image::REPOSITORY, &release.repository].map(|name| format!("  repository: {name}\n"));
+    let tag = format!("  tag: {TAG}\n");
     std::fs::write(
         chart.join("values.yaml"),
-        with_replacements("charts/concord/values.yaml", &[(&old, &new)])?,
+        with_replacements("charts/concord/values.yaml", &[(&old, &new), ("  tag: \"\"\n", &tag)])?,
     )?;
     let mut package =
         command(helm, ["package", "--version", VERSION, "--app-version", VERSION, "--destination"]);
@@ -56,7 +60,7 @@ pub(super) fn chart(release: &Release) -> Result<()> {
 
 /// Writes `operator.yaml` with the image of the release.
 pub(super) fn manifest(release: &Release) -> Result<()> {
-    let new = format!("{}:{VERSION}", release.repository);
+    let new = format!("{}:{TAG}", release.repository);
     let text = with_replacements("operator.yaml", &[(&image::name(), &new)])?;
     Ok(std::fs::write(release.output.join("operator.yaml"), text)?)
 }

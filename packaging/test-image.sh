@@ -1,0 +1,40 @@
+#!/bin/sh
+# Builds the default image without a registry, and runs common health checks in it.
+# Usage, as root on Debian with buildah and mmdebstrap: packaging/test-image.sh target/debug/consul
+set -eu
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+export BUILDAH_ISOLATION=chroot
+buildah="buildah --storage-driver=vfs --root=$work/images --runroot=$work/run"
+
+# Makes the image $1 from the directory of the same name.
+import() {
+    container=$($buildah from scratch)
+    $buildah add --quiet "$container" "$work/$1" /
+    $buildah commit --quiet --rm "$container" "localhost/$1"
+}
+
+# The base has the Debian release of this machine, so that a dynamically linked agent runs in it.
+apt-config dump | grep '^Acquire::http' > "$work/apt.conf" || true
+mmdebstrap --quiet --variant=minbase "--aptopt=$work/apt.conf" "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$work/base"
+import base
+install -D --strip "$1" "$work/programs/bin/consul"
+touch "$work/programs/bin/consul-operator"
+import programs
+$buildah bud --quiet --build-arg BASE_IMAGE=localhost/base --build-arg MINIMAL_IMAGE=localhost/programs \
+    --tag localhost/concord --file "$(dirname "$0")/../Dockerfile" "$work/programs"
+
+checks='
+    unset http_proxy HTTP_PROXY
+    docker-entrypoint.sh agent -server -bootstrap-expect=1 -bind=127.0.0.1 -enable-local-script-checks -log-level=err \
+        -hcl "check { name = \"script\" args = [\"sh\", \"-c\", \"curl -f localhost:8500/v1/status/leader\"] interval = \"1s\" }" &
+    until curl -fs localhost:8500/v1/health/state/passing | jq -r ".[].Name" | grep -x script; do sleep 0.2; done
+    wget -qO- localhost:8500/v1/status/leader | grep 8300
+    consul members | grep alive
+    test "$(stat -c %U /consul/data/node-id)" = consul
+    kill $!
+    wait'
+# The namespaces keep the ports private, and end all processes together with the test.
+timeout --signal=KILL 120 unshare --net --pid --mount-proc --kill-child \
+    sh -c 'ip link set lo up && $0 run "$($0 from localhost/concord)" -- sh -ec "$1"' "$buildah" "$checks"
+echo "the default image works"
