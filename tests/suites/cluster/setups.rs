@@ -99,3 +99,35 @@ fn gossip_keys_are_rotated_through_a_client_agent_if_the_servers_allow_it() {
         assert_eq!(serde_json::from_slice::<Vec<String>>(&keys).expect("a list"), [NEW], "{pool}");
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn joins_and_checks_resolve_names_with_underscores() {
+    // The server is also the name server, and a search domain leads to its node.
+    let script = r#"
+        ip link set lo up
+        echo "hosts: $1" > nsswitch.conf
+        printf 'nameserver 127.0.0.1\nsearch node.consul\n' > resolv.conf
+        echo '127.0.0.1 in_hosts_1' > hosts
+        for file in nsswitch.conf resolv.conf hosts; do mount --bind $file /etc/$file; done
+        "$0" agent -dev -node=consul_server_1 -dns-port=53 -log-level=err &
+        "$0" agent -node=client -data-dir=data -bind=127.0.0.2 -client=127.0.0.2 -retry-interval=1s \
+            -retry-join=consul_server_1 -hcl 'check { name = "by-name" tcp = "consul_server_1:8500" interval = "1s" }' &
+        until "$0" watch -type=checks -state=passing | grep by-name; do sleep 0.2; done
+        "$0" join -http-addr=127.0.0.2:8500 in_hosts_1"#;
+    for sources in ["files dns", "files myhostname dns"] {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        // The agents end with the first process of their namespace.
+        let output = std::process::Command::new("timeout")
+            .args(
+                "--signal=KILL 60 unshare --net --pid --mount-proc --kill-child sh -ec".split(' '),
+            )
+            .arg(script)
+            .arg(Program::ours().path())
+            .arg(sources)
+            .current_dir(dir.path())
+            .output()
+            .expect("it runs");
+        assert!(output.status.success(), "{sources}: {output:?}");
+    }
+}

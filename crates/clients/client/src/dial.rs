@@ -123,9 +123,7 @@ impl Reach {
     /// If the host has none.
     pub async fn resolve(self, host: &str, port: u16) -> Result<Vec<SocketAddr>, TargetError> {
         let found = match self {
-            Self::Any => {
-                tokio::net::lookup_host((host, port)).await.into_iter().flatten().collect()
-            }
+            Self::Any => host_lookup::resolve(host, port).await.unwrap_or_default(),
             Self::Remote | Self::Within(_) => crate::lookup::addresses(host, port).await,
         };
         let allowed =

@@ -4,7 +4,7 @@
 
 use std::cell::Cell;
 use std::hash::{BuildHasher as _, RandomState};
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -87,7 +87,7 @@ pub(crate) async fn addresses(host: &str, port: u16) -> Vec<SocketAddr> {
     let host = host.to_owned();
     let lookup = tokio::task::spawn_blocking(move || {
         let (_place, start) = (place, Instant::now());
-        let found = (host.as_str(), port).to_socket_addrs().into_iter().flatten().collect();
+        let found = host_lookup::resolve_blocking(&host, port).unwrap_or_default();
         LOOKUPS.record(&host, start.elapsed());
         found
     });

@@ -106,7 +106,7 @@ async fn handle(
 
 /// Connects to an address and sends the first bytes.
 async fn connect(address: &str, first: &[u8]) -> io::Result<TcpStream> {
-    let mut stream = TcpStream::connect(address).await?;
+    let mut stream = host_lookup::connect(address).await?;
     tune(&stream)?;
     stream.write_all(first).await?;
     Ok(stream)

@@ -81,7 +81,7 @@ pub async fn handle<C: Future<Output = io::Result<(TcpStream, String)>> + Send>(
 }
 
 async fn connect(target: &str) -> io::Result<TcpStream> {
-    let connected = timeout(LOCAL_CONNECT_TIMEOUT, TcpStream::connect(target)).await;
+    let connected = timeout(LOCAL_CONNECT_TIMEOUT, host_lookup::connect(target)).await;
     let local = connected
         .map_err(|_| {
             io::Error::other(format!("the local service at {target} did not answer in time"))

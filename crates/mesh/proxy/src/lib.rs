@@ -140,7 +140,8 @@ async fn start(
     stop: &CancellationToken,
 ) -> Result<RunningListener, ProxyError> {
     let address = listener.address();
-    let socket = TcpListener::bind(address).await;
+    let socket =
+        async { TcpListener::bind(&host_lookup::resolve_address(address).await?[..]).await }.await;
     let socket = socket.map_err(|cause| ProxyError::Bind { address: address.to_owned(), cause })?;
     tracing::info!(target: "agent::proxy", %listener, "listening");
     let (proxy, stop) = (Arc::clone(proxy), stop.child_token());

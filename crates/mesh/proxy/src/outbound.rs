@@ -46,7 +46,7 @@ pub(crate) async fn serve(
                 }
             };
             let candidates = instances.candidates().await;
-            let dial = TcpStream::connect::<String>;
+            let dial = host_lookup::connect::<String>;
             let eject = |address: &str| instances.eject(address);
             if let Err(cause) =
                 handle(&identity, &monitor, (stream, address), &candidates, dial, eject).await

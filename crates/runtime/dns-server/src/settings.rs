@@ -1,6 +1,6 @@
 //! Conversion of the agent's configuration to DNS settings.
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,10 +34,10 @@ pub fn server_of(config: &Config, backend: Backend, tokens: Arc<Tokens>) -> DnsS
 /// Returns the address of a recursor. A name is resolved once, because the system may send its
 /// queries to this agent.
 fn resolve((host, port): &(String, u16)) -> Option<SocketAddr> {
-    let found = (host.as_str(), *port).to_socket_addrs().inspect_err(|error| {
+    let found = host_lookup::resolve_blocking(host, *port).inspect_err(|error| {
         tracing::error!(target: "agent::dns", host, %error, "cannot resolve a recursor; it is not used until the next reload");
     });
-    found.ok()?.min_by_key(SocketAddr::is_ipv6)
+    found.ok()?.into_iter().min_by_key(SocketAddr::is_ipv6)
 }
 
 impl DnsServer {

@@ -4,10 +4,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use config::Provider;
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::ResolverConfig;
-use hickory_resolver::net::NetError;
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use rand::Rng as _;
 use tokio::sync::Notify;
 
@@ -79,42 +75,15 @@ impl Resolver {
 
     async fn resolve_address(&self, entry: &str) -> Result<Vec<SocketAddr>, JoinError> {
         let (host, port) = split_entry(entry, self.port)?;
-        if let Ok(ip) = host.parse::<IpAddr>() {
-            return Ok(vec![SocketAddr::new(ip, port)]);
-        }
         if host == "localhost" {
             return Ok(vec![SocketAddr::from(([127, 0, 0, 1], port))]);
         }
-        let unresolved = |cause: String| JoinError::Unresolved { host: host.clone(), cause };
-        let dns = tokio::task::spawn_blocking(system_resolver)
-            .await
-            .map_err(|error| unresolved(error.to_string()))?
-            .map_err(|error| unresolved(error.to_string()))?;
-        let response =
-            dns.lookup_ip(host.as_str()).await.map_err(|error| unresolved(error.to_string()))?;
-        let addresses: Vec<SocketAddr> = response
-            .iter()
-            .take(ADDRESSES_PER_ENTRY_MAX)
-            .map(|ip| SocketAddr::new(ip, port))
-            .collect();
-        if addresses.is_empty() {
-            Err(unresolved("no such host".to_owned()))
-        } else {
-            Ok(addresses)
-        }
+        let found = host_lookup::resolve(&host, port).await;
+        let mut addresses =
+            found.map_err(|error| JoinError::Unresolved { host, cause: error.to_string() })?;
+        addresses.truncate(ADDRESSES_PER_ENTRY_MAX);
+        Ok(addresses)
     }
-}
-
-/// Creates a resolver for one lookup from `/etc/hosts` and `/etc/resolv.conf`. Nothing is cached:
-/// both files can be written after the agent has started, and names often belong to short-lived
-/// pods.
-fn system_resolver() -> Result<TokioResolver, NetError> {
-    let mut builder = TokioResolver::builder_tokio().unwrap_or_else(|error| {
-        tracing::warn!(target: "agent::join", %error, "no usable resolv.conf; join only resolves the names in /etc/hosts");
-        TokioResolver::builder_with_config(ResolverConfig::default(), TokioRuntimeProvider::default())
-    });
-    builder.options_mut().cache_size = 0;
-    builder.build()
 }
 
 /// Parses `host`, `host:port`, `ip`, `[ipv6]` or `[ipv6]:port`.

@@ -191,11 +191,11 @@ enum Transport {
 
 impl Transport {
     async fn open(sink: &Sink) -> io::Result<Self> {
+        let targets = host_lookup::resolve_address(&sink.address).await?;
         if sink.protocol == Protocol::Statsite {
-            return Ok(Self::Tcp(TcpStream::connect(&sink.address).await?));
+            return Ok(Self::Tcp(TcpStream::connect(&targets[..]).await?));
         }
-        let target =
-            tokio::net::lookup_host(&sink.address).await?.next().ok_or(io::ErrorKind::NotFound)?;
+        let target = targets.first().ok_or(io::ErrorKind::NotFound)?;
         let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         let socket = UdpSocket::bind(any).await?;
         socket.connect(target).await?;

@@ -15,7 +15,6 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use server::limits::PEERING_HEARTBEAT;
 use server::peering::{PeerCall, PeerMessage, PeerReply};
 use server::request::RequestError;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{ALPN, CALL, limits};
@@ -83,7 +82,7 @@ pub async fn connect(
 }
 
 async fn dial(address: &str, dial: Dial) -> anyhow::Result<Connection> {
-    let stream = TcpStream::connect(address).await?;
+    let stream = host_lookup::connect(address).await?;
     tune(&stream)?;
     // A peer has the same limit whichever side dials.
     Ok(Connection::run_limited(dial.wrap(stream).await?, rpc::limits::FRAME_TO_SERVER_MAX))
