@@ -44,6 +44,7 @@ mod monitor;
 mod operator;
 pub mod output;
 mod peering;
+mod ports;
 mod reference;
 mod reload;
 mod rtt;
@@ -202,6 +203,7 @@ pub static COMMANDS: &[Command] = &[
     tls::CERT,
     tls::cert::CREATE,
     mesh::troubleshoot::COMMAND,
+    ports::COMMAND,
     mesh::troubleshoot::PROXY,
     validate::COMMAND,
     version::COMMAND,
