@@ -9,6 +9,9 @@ pub const DATAGRAM_BYTES_MAX: usize = 1400;
 pub const STREAM_BYTES_MAX: usize = 20 * 1024 * 1024;
 /// Maximum size of a decompressed datagram in bytes.
 pub const DATAGRAM_INFLATED_MAX: usize = 1024 * 1024;
+/// Maximum number of list elements and map entries that are decoded from one message. Each can be one
+/// byte on the wire and 64 bytes in memory. The largest push/pull has seven for each node.
+pub const MESSAGE_ITEMS_MAX: usize = 12 * PUSH_PULL_NODES_MAX;
 /// Maximum nesting of envelopes (compound in compressed in checksummed ...).
 pub const ENVELOPE_DEPTH_MAX: u32 = 5;
 /// Maximum number of messages in one datagram.
@@ -47,6 +50,8 @@ pub const KEY_CHANGES_MAX: usize = 16;
 pub const QUERIES_MAX: usize = 64;
 /// Maximum size of a sent query in bytes.
 pub const QUERY_BYTES_MAX: usize = 1024;
+/// Maximum size of a received query in bytes. It bounds the queue of the queries to forward.
+pub const PEER_QUERY_BYTES_MAX: usize = 9 * 1024;
 /// Maximum number of members that receive a query directly because they have not acknowledged it.
 pub const QUERY_RESENDS_MAX: usize = 256;
 /// Maximum size of a sent query response in bytes.

@@ -3,6 +3,7 @@
 //! types; the writer uses the old ones only.
 
 use super::WireError;
+use crate::limits::MESSAGE_ITEMS_MAX;
 
 /// Reader of msgpack values from a byte slice. After an error the rest of the input must not be
 /// used.
@@ -10,12 +11,14 @@ use super::WireError;
 pub struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
+    /// Number of list elements and map entries that the headers have announced so far.
+    items: usize,
 }
 
 impl<'a> Reader<'a> {
     /// Creates a reader for `bytes`.
     pub fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { bytes, at: 0 }
+        Reader { bytes, at: 0, items: 0 }
     }
 
     /// Returns the number of bytes read.
@@ -46,26 +49,40 @@ impl<'a> Reader<'a> {
         Ok(self.take(len)?.iter().fold(0, |value, byte| value << 8 | u64::from(*byte)))
     }
 
+    /// Counts the items of a list or map toward [`MESSAGE_ITEMS_MAX`], and returns their number.
+    fn count_items(&mut self, count: u64) -> Result<usize, WireError> {
+        self.items = self.items.saturating_add(count as usize);
+        if self.items > MESSAGE_ITEMS_MAX {
+            return Err(WireError::TooLong {
+                what: "sum of all lists and maps",
+                max: MESSAGE_ITEMS_MAX,
+            });
+        }
+        Ok(count as usize)
+    }
+
     /// Reads the header of a map and returns its length; `nil` is an empty map.
     pub fn map(&mut self) -> Result<usize, WireError> {
-        match self.byte()? {
-            0xc0 => Ok(0),
-            head @ 0x80..=0x8f => Ok(usize::from(head & 0x0f)),
-            0xde => Ok(self.big_endian(2)? as usize),
-            0xdf => Ok(self.big_endian(4)? as usize),
-            head => Err(WireError::Type { expected: "map", found: head }),
-        }
+        let count = match self.byte()? {
+            0xc0 => 0,
+            head @ 0x80..=0x8f => u64::from(head & 0x0f),
+            0xde => self.big_endian(2)?,
+            0xdf => self.big_endian(4)?,
+            head => return Err(WireError::Type { expected: "map", found: head }),
+        };
+        self.count_items(count)
     }
 
     /// Reads the header of an array and returns its length; `nil` is an empty array.
     pub fn array(&mut self) -> Result<usize, WireError> {
-        match self.byte()? {
-            0xc0 => Ok(0),
-            head @ 0x90..=0x9f => Ok(usize::from(head & 0x0f)),
-            0xdc => Ok(self.big_endian(2)? as usize),
-            0xdd => Ok(self.big_endian(4)? as usize),
-            head => Err(WireError::Type { expected: "array", found: head }),
-        }
+        let count = match self.byte()? {
+            0xc0 => 0,
+            head @ 0x90..=0x9f => u64::from(head & 0x0f),
+            0xdc => self.big_endian(2)?,
+            0xdd => self.big_endian(4)?,
+            head => return Err(WireError::Type { expected: "array", found: head }),
+        };
+        self.count_items(count)
     }
 
     /// Reads text or bytes; `nil` is empty.

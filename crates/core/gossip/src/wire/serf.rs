@@ -3,7 +3,10 @@
 use super::WireError;
 use super::msgpack::{Reader, Writer};
 use super::swim::{decode_name, parse_ip};
-use crate::limits::{EVENT_SLOTS, EVENTS_PER_SLOT_MAX, PEER_EVENT_BYTES_MAX, PUSH_PULL_NODES_MAX};
+use crate::limits::{
+    EVENT_SLOTS, EVENTS_PER_SLOT_MAX, PEER_EVENT_BYTES_MAX, PEER_QUERY_BYTES_MAX,
+    PUSH_PULL_NODES_MAX,
+};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -314,6 +317,7 @@ fn decode_event(r: &mut Reader<'_>, ltime: LTime) -> Result<UserEvent, WireError
 }
 
 fn decode_query(r: &mut Reader<'_>) -> Result<Query, WireError> {
+    bounded(r.rest().len(), PEER_QUERY_BYTES_MAX, "query")?;
     let (mut ltime, mut id, mut ip, mut port, mut source) = (0, 0, &[][..], 0, String::new());
     let (mut filters, mut flags, mut relay_factor) = (Vec::new(), 0, 0);
     let (mut timeout_ns, mut name, mut payload) = (0, String::new(), Vec::new());

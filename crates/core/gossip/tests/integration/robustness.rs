@@ -1,10 +1,13 @@
 //! Invalid input: mutated captures, decompression bombs, prefixes and random bytes. The result must
 //! be an error or no response, and memory must stay bounded.
 
-use gossip::limits::{MEMBERS_MAX, STREAM_BYTES_MAX};
+use gossip::limits::{
+    DATAGRAM_BYTES_MAX, EVENT_SLOTS, EVENTS_PER_SLOT_MAX, MEMBERS_MAX, STREAM_BYTES_MAX,
+};
+use gossip::wire::msgpack::Writer;
 use gossip::wire::packet::{decode_packet, deflate};
-use gossip::wire::serf::SerfMessage;
-use gossip::wire::stream::FrameReader;
+use gossip::wire::serf::{SerfMessage, State, UserEvent};
+use gossip::wire::stream::{Frame, FrameReader};
 use gossip::{Admission, CoreConfig, GossipCore, Output, Tags, Time, Timing, WireError};
 use proptest::prelude::*;
 use rand::rngs::SmallRng;
@@ -262,4 +265,39 @@ proptest! {
         }
         prop_assert_eq!(pieces, whole);
     }
+}
+
+#[test]
+fn the_state_of_the_largest_pool_is_decoded() {
+    let frames = captures("tcp").into_iter().filter_map(|it| FrameReader::new().push(&it).ok()?);
+    let mut states =
+        frames.filter_map(|it| if let Frame::PushPull(it) = it { Some(it) } else { None });
+    let mut push_pull = states.next().unwrap();
+    let names = (0..MEMBERS_MAX).map(|number| format!("node-{number}"));
+    let event = |number| UserEvent {
+        ltime: (number / EVENTS_PER_SLOT_MAX) as u64,
+        name: "deploy".to_owned(),
+        payload: Vec::new(),
+        coalesce: false,
+    };
+    let state = SerfMessage::State(State {
+        status_ltimes: names.clone().zip(0..).collect(),
+        left: names.collect(),
+        events: (0..EVENT_SLOTS * EVENTS_PER_SLOT_MAX).map(event).collect(),
+        ..State::default()
+    });
+    push_pull.nodes = vec![push_pull.nodes[0].clone(); MEMBERS_MAX];
+    assert!(SerfMessage::decode(&state.encode()) == Ok(state));
+    assert!(Frame::decode(&push_pull.encode()) == Ok(Frame::PushPull(push_pull)));
+}
+
+#[test]
+fn a_query_far_larger_than_a_datagram_is_refused() {
+    let decode = |bytes| {
+        let mut query = Writer::message(4);
+        query.map(2).text("Addr").raw(&[127, 0, 0, 1]).text("Payload").raw(&vec![0; bytes]);
+        SerfMessage::decode(&query.finish()).map(drop)
+    };
+    assert_eq!(decode(DATAGRAM_BYTES_MAX), Ok(()));
+    assert!(matches!(decode(1 << 20), Err(WireError::TooLong { .. })));
 }
