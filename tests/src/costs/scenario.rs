@@ -204,6 +204,7 @@ pub fn assert_essentials_work(agent: &Agent) {
     let id = session["ID"].as_str().expect("an ID");
     assert_eq!(put(&format!("/v1/kv/locks/{id}?acquire={id}"), json!("holder")), true);
     put(&format!("/v1/session/renew/{id}"), Value::Null);
+    put("/v1/acl/token", json!({"Policies": [{"Name": "global-management"}]}));
     for status in ["critical", "passing"] {
         let check =
             json!({"Name": "s0", "ServiceID": "s0", "Status": status, "Output": "o".repeat(4000)});

@@ -16,6 +16,7 @@
 //! | 8 | [`crate::Command::Share`], [`crate::Command::ChangeChecks`]; the interval and the timeout of checks |
 //! | 9 | [`crate::ImportServices::differences`]; an instance that moves to a new service changes the index of the service names |
 //! | 10 | the cost of a transaction includes the tombstones of keys that it deletes and writes again |
+//! | 11 | new ACL objects can use the reserve of the quota |
 
 use std::fmt;
 
@@ -58,8 +59,10 @@ impl Level {
     pub const DIFFERENCES: Self = Self(9);
     /// Level from which the tombstones that a transaction leaves count toward its cost.
     pub const TOMBSTONE_COSTS: Self = Self(10);
+    /// Level from which new tokens and other ACL objects can use the reserve of the quota.
+    pub const ACL_RESERVE: Self = Self(11);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::TOMBSTONE_COSTS;
+    pub const SUPPORTED: Self = Self::ACL_RESERVE;
 
     /// Returns the level of an encoded command.
     #[must_use]

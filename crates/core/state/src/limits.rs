@@ -136,8 +136,9 @@ pub const RESULT_STEPS: u64 = 4;
 /// Divisor of the quota that gives the size of the reserve.
 pub const RESERVE_PART: u64 = 16;
 
-/// Divisor of the reserve that gives the part which semaphores leave to locks.
-pub const LOCKS_PART: u64 = 4;
+/// Divisor of the reserve that gives the part which semaphores leave to locks, and which new ACL
+/// objects leave to changes of existing ones.
+pub const PRIORITY_PART: u64 = 4;
 
 /// Minimum size of the reserve, in bytes.
 pub const RESERVE_BYTES_MIN: u64 = 256 << 10;

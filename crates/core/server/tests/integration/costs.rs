@@ -150,6 +150,30 @@ fn each_essential_has_a_bounded_reserve_even_far_above_the_quota() {
 }
 
 #[test]
+fn new_tokens_use_the_reserve_and_leave_a_part_for_changes_of_permissions() {
+    let mut fixture = fixture();
+    fixture.write(&set("large", 4 << 20)).unwrap();
+    let put = |fixture: &mut Fixture, number: usize, description: &str| {
+        let id = format!("00000000-0000-4000-8000-{number:012}");
+        let token = AclToken {
+            secret_id: Token::new(id.clone()),
+            accessor_id: id,
+            description: description.to_owned(),
+            ..AclToken::default()
+        };
+        let command = Command::Acl(AclCommand::PutToken(token.into()));
+        let admitted =
+            server::cost::admit(&fixture.reader.load(), &Caller::everything(), &command, Quota(1));
+        admitted.is_ok_and(|command| fixture.apply(&command) == Outcome::Bool(true))
+    };
+    assert!(!put(&mut fixture, 0, ""), "older servers would not apply it");
+    fixture.apply(&Command::Checkpoint(Level::ACL_RESERVE).encode());
+    let created = (0..1000).take_while(|number| put(&mut fixture, *number, "")).count();
+    assert!((100..1000).contains(&created), "{created}");
+    assert!(put(&mut fixture, 0, &"x".repeat(10_000)));
+}
+
+#[test]
 fn health_changes_without_growing_a_full_state() {
     let mut fixture = fixture();
     let check = |status: &str, output: &str| {

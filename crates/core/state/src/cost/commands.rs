@@ -14,6 +14,7 @@ use super::total::{Cost, Excess, Need};
 use crate::acl_command::AclCommand;
 use crate::command::Command;
 use crate::key::key;
+use crate::level::Level;
 use crate::limits::{
     BYTES_PER_STEP, COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, OTHER_STEPS, REREAD,
     RESULT_STEPS, ROW_STEPS, SEGMENT,
@@ -366,8 +367,13 @@ impl Cost {
             | AclCommand::DeleteAuthMethod(_)
             | AclCommand::ServerSecret(_) => return Ok(()),
         };
-        // A longer policy can be the one that takes access away.
-        self.put_object((id, DOCUMENT), new, old, (old > 0).then_some(Need::Permissions))
+        let need = if old > 0 {
+            // A longer policy can be the one that takes access away.
+            Some(Need::Permissions)
+        } else {
+            (tables.level >= Level::ACL_RESERVE).then_some(Need::NewAclObject)
+        };
+        self.put_object((id, DOCUMENT), new, old, need)
     }
 }
 

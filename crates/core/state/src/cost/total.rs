@@ -1,7 +1,7 @@
 //! Sum of the costs of a command, and its comparison with the limits.
 
 use crate::limits::{
-    LOCKS_PART, Limit, NAME, RESERVED_WRITE_BYTES_MAX, STEPS, WRITTEN, WRITTEN_PER_STEP,
+    Limit, NAME, PRIORITY_PART, RESERVED_WRITE_BYTES_MAX, STEPS, WRITTEN, WRITTEN_PER_STEP,
 };
 use crate::quota::Quota;
 use crate::tables::Tables;
@@ -50,6 +50,8 @@ pub(super) enum Need {
     Login,
     /// Change of an existing ACL object or peering.
     Permissions,
+    /// New ACL object, such as the token with which an administrator deletes data.
+    NewAclObject,
     /// New member of the cluster.
     Member,
 }
@@ -143,12 +145,16 @@ impl Cost {
             }
             Need::Login => tables.acl.tokens.essential_size(),
             Need::Member => tables.nodes.size() + tables.services.size() + tables.checks.size(),
-            Need::Permissions => {
+            Need::Permissions | Need::NewAclObject => {
                 tables.peerings.size() + tables.acl.size() - tables.acl.tokens.essential_size()
             }
         };
         let is_reserved = |need| {
-            let kept = if need == Need::Semaphore { quota.reserve() / LOCKS_PART } else { 0 };
+            let kept = if matches!(need, Need::Semaphore | Need::NewAclObject) {
+                quota.reserve() / PRIORITY_PART
+            } else {
+                0
+            };
             self.growth <= RESERVED_WRITE_BYTES_MAX
                 && above.min(used(need) + self.growth) <= quota.reserve() - kept
         };
