@@ -17,10 +17,8 @@ impl Usage {
     /// Measures the current usage; `None` if the process does not exist.
     #[must_use]
     pub fn of(process: u32, dir: &Path) -> Option<Self> {
-        let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-        let memory = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
         Some(Self {
-            memory_kb: memory.trim().trim_end_matches(" kB").parse().ok()?,
+            memory_kb: memory_kb(process, "VmRSS")?,
             descriptors: std::fs::read_dir(format!("/proc/{process}/fd")).ok()?.count() as u64,
             disk_kb: bytes_below(dir) / 1024,
         })
@@ -43,9 +41,15 @@ impl Usage {
 /// Panics when the process does not exist.
 #[must_use]
 pub fn peak_memory_mb(process: u32) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("it runs");
-    peak.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") / 1000
+    memory_kb(process, "VmHWM").expect("it runs") / 1000
+}
+
+/// Returns a field of `/proc/PID/status` in kilobytes; `None` if the process has ended.
+#[must_use]
+pub fn memory_kb(process: u32, field: &str) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let value = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
+    value.trim().trim_end_matches(" kB").parse().ok()
 }
 
 /// Returns the CPU time of a process since its start.

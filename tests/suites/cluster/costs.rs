@@ -377,6 +377,23 @@ fn a_restore_needs_memory_beside_the_current_data() {
 }
 
 #[test]
+fn a_restore_returns_the_memory_of_the_old_state() {
+    let agent = server_of(&Program::ours(), 0);
+    let resident = || tests::usage::memory_kb(agent.pid(), "RssAnon").expect("it runs");
+    let (snapshot, empty) = (large_snapshot(&agent, "GET", b"").body, resident());
+    // Each round doubles the keys, up to 131,072.
+    agent.put_with_retry(&format!("/v1/kv/0/key?token={ROOT}"), "");
+    for round in 0..17 {
+        agent.put_with_retry(&format!("/v1/kv/copy/?copy-from=0/&token={ROOT}"), "");
+        agent.put_with_retry(&format!("/v1/kv/0/{round}/?move-from=copy/&token={ROOT}"), "");
+    }
+    let full = resident();
+    assert_eq!(large_snapshot(&agent, "PUT", &snapshot).status, 200);
+    let restored = resident();
+    assert!(restored < empty.midpoint(full), "{empty} KB, then {full} KB, then {restored} KB");
+}
+
+#[test]
 fn a_full_server_restores_its_own_snapshot() {
     let mut agent = small_server();
     // Unlike copies, these values share no memory.
@@ -384,14 +401,14 @@ fn a_full_server_restores_its_own_snapshot() {
         let path = format!("/v1/kv/{number}?token={ROOT}");
         agent.request("PUT", &path, &vec![b'x'; 500_000]).expect("a response")
     };
-    let count = (0..300).take_while(|number| put(&agent, *number).status == 200).count();
+    let count = (0..400).take_while(|number| put(&agent, *number).status == 200).count();
     assert!(put(&agent, count).text().contains("state quota exceeded"));
     let snapshot = large_snapshot(&agent, "GET", b"").body;
     agent.request_with_retry("DELETE", &format!("/v1/kv/0?token={ROOT}"), b"");
     let restore = || large_snapshot(&agent, "PUT", &snapshot);
     let first = restore();
     assert_eq!(first.status, 200, "{}", first.text());
-    // The allocator may keep the memory of the replaced state.
+    // Unlike a control group, `RLIMIT_DATA` also counts the address space of the replaced state.
     let second = restore();
     assert!(second.status == 200 || second.text().contains("restart the leader"));
     agent.kill();

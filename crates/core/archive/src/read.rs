@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use flate2::bufread::GzDecoder;
 use model::hex;
 use ring::digest::{Context, SHA256};
+use state::ReadLimits;
 
 use super::tar::{BLOCK, Entry};
 use super::{ArchiveError, META, Meta, SMALL_BYTES_MAX, STATE, SUMS, content};
@@ -34,17 +35,17 @@ pub struct Opened {
 /// # Errors
 /// See [`ArchiveError`].
 pub fn read(input: impl Read) -> Result<Opened, ArchiveError> {
-    read_within(input, u64::MAX)
+    read_within(input, ReadLimits::NONE)
 }
 
-/// Like [`read`], with a limit for the size of the data in memory.
+/// Like [`read`], with limits for the data and the memory.
 ///
 /// # Errors
 /// See [`ArchiveError`].
-pub fn read_within(input: impl Read, size_max: u64) -> Result<Opened, ArchiveError> {
+pub fn read_within(input: impl Read, limits: ReadLimits) -> Result<Opened, ArchiveError> {
     let mut state = None;
     let meta = read_with(input, |input| {
-        state = Some(state::Snapshot::read_within(input, read_entry, size_max)?);
+        state = Some(state::Snapshot::read_within(input, read_entry, limits)?);
         Ok(())
     })?;
     let (state, inventory) = state.ok_or_else(|| content(hash_failed(STATE)))?;

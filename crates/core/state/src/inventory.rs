@@ -57,19 +57,15 @@ pub enum SnapshotError {
         "state quota exceeded: the data of the snapshot needs more than {0} bytes; raise limits.state_max_bytes and the memory of all servers"
     )]
     TooLarge(u64),
+    /// Decoding needs more memory than the reader allows.
+    #[error("not enough memory: reading the snapshot takes more than {0} bytes")]
+    OutOfMemory(u64),
     /// The records are inconsistent.
     #[error("the snapshot is inconsistent: {0}")]
     Inconsistent(String),
     /// The checksum does not match.
     #[error("the checksum of the snapshot does not match its content: save or download it again")]
     Checksum,
-}
-
-impl SnapshotError {
-    /// Checks the size of the data that was read so far.
-    pub(crate) fn check_size(size: u64, size_max: u64) -> Result<(), Self> {
-        if size > size_max { Err(Self::TooLarge(size_max)) } else { Ok(()) }
-    }
 }
 
 /// Contents of a snapshot.

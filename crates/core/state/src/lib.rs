@@ -31,6 +31,7 @@ mod migration_step;
 mod outcome;
 mod quota;
 mod radix;
+mod read_limits;
 mod repetition;
 mod restore;
 #[cfg(test)]
@@ -64,6 +65,7 @@ pub use migration::Records;
 pub use migration_step::{Migration, MigrationStep};
 pub use outcome::Outcome;
 pub use quota::Quota;
+pub use read_limits::ReadLimits;
 pub use repetition::repeats_too_much;
 pub use restore::{RestoreChange, RestoreStep, StoredChunk};
 pub use service_difference::{Positions, ServiceDifference};

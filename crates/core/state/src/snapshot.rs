@@ -25,6 +25,7 @@ use crate::inventory::{Inventory, SnapshotError};
 use crate::key::key;
 use crate::level::Level;
 use crate::limits::SNAPSHOT_RECORD_BYTES_MAX;
+use crate::read_limits::{ReadLimits, ReadUsage};
 use crate::restore::{Chunk, Restored, Staged};
 use crate::tables::{AclTables, BOOTSTRAP, Draft, HistoryState, KeyHistory, Tables};
 
@@ -120,29 +121,29 @@ impl Snapshot {
         input: impl Read,
         read_entry: EntryReader,
     ) -> Result<(Self, Inventory), SnapshotError> {
-        Self::read_within(input, read_entry, u64::MAX)
+        Self::read_within(input, read_entry, ReadLimits::NONE)
     }
 
-    /// Like [`Self::read`], with a limit for the size of the data in memory.
+    /// Like [`Self::read`], with limits for the data and the memory.
     ///
     /// # Errors
-    /// Also returns an error as soon as the limit is exceeded.
+    /// Also returns an error as soon as a limit is exceeded.
     pub fn read_within(
         mut input: impl Read,
         read_entry: EntryReader,
-        size_max: u64,
+        limits: ReadLimits,
     ) -> Result<(Self, Inventory), SnapshotError> {
         let mut first = [0];
         input.read_exact(&mut first)?;
         let mut inventory = Inventory::default();
         let draft = if first[0] == MAGIC[0] {
-            read_counting(first.chain(input), &mut inventory, size_max)?
+            read_counting(first.chain(input), &mut inventory, Some(limits))?
         } else {
             consul::read(
                 io::BufReader::with_capacity(64 * 1024, first.chain(input)),
                 &mut inventory,
                 read_entry,
-                size_max,
+                limits,
             )?
         };
         Ok((Self::for_archive(draft.tables), inventory))
@@ -410,15 +411,16 @@ impl<R: Read> Input<R> {
     }
 }
 
-/// Reads and verifies a snapshot into new tables.
+/// Reads and verifies a snapshot of this cluster into new tables. It must always load, so no limits
+/// apply.
 pub(crate) fn read(input: impl Read) -> Result<Draft, SnapshotError> {
-    read_counting(input, &mut Inventory::default(), u64::MAX)
+    read_counting(input, &mut Inventory::default(), None)
 }
 
 fn read_counting(
     input: impl Read,
     inventory: &mut Inventory,
-    size_max: u64,
+    limits: Option<ReadLimits>,
 ) -> Result<Draft, SnapshotError> {
     let mut input = Input { input, crc: crc32fast::Hasher::new() };
     if input.array::<8>()? != *MAGIC {
@@ -431,6 +433,7 @@ fn read_counting(
     let mut draft = Draft::default();
     draft.tables.index = u64::from_le_bytes(input.array()?);
     let mut buffer = Vec::new();
+    let mut usage = ReadUsage::new(limits.unwrap_or(ReadLimits::NONE));
     let mut number = 0;
     loop {
         let [kind] = input.array::<1>()?;
@@ -438,9 +441,13 @@ fn read_counting(
         if length > SNAPSHOT_RECORD_BYTES_MAX {
             return Err(SnapshotError::TooLong { number, length });
         }
+        usage.require(2 * u64::from(length))?;
         input.bytes(length, &mut buffer)?;
         if kind == END {
             break;
+        }
+        if limits.is_some() {
+            usage.check_record(&buffer)?;
         }
         read_record(&mut draft, kind, number, &buffer)?;
         if kind != LEVEL {
@@ -450,7 +457,7 @@ fn read_counting(
                 name(kind).is_none(),
             );
         }
-        SnapshotError::check_size(draft.tables.size(), size_max)?;
+        usage.add_record(length.into(), draft.tables.size())?;
         number += 1;
     }
     let records: u64 =
@@ -467,7 +474,7 @@ fn read_counting(
     draft.sort_tombstones();
     draft.join_all();
     draft.add_missing_virtual_addresses();
-    SnapshotError::check_size(draft.tables.size(), size_max)?;
+    usage.add_record(0, draft.tables.size())?;
     Ok(draft)
 }
 

@@ -56,3 +56,6 @@ pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a server that does not respond to that check is given up, with its pending
 /// requests. A single server gets [`REQUEST_TIMEOUT`].
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Memory for decoding the records of a snapshot, in addition to the limit for its data, in bytes.
+pub const SNAPSHOT_DECODING_BYTES: u64 = 64 << 20;

@@ -397,7 +397,9 @@ pub(crate) async fn download(
         arrived.poll_recv(context).map(|chunk| chunk.map(std::io::Result::Ok))
     });
     let input = SyncIoBridge::new(StreamReader::new(stream));
-    let opened = tokio::task::spawn_blocking(move || archive::read_within(input, size_max));
+    let memory_bytes = size_max.saturating_add(limits::SNAPSHOT_DECODING_BYTES);
+    let within = state::ReadLimits { data_bytes: size_max, memory_bytes };
+    let opened = tokio::task::spawn_blocking(move || archive::read_within(input, within));
     let receive = async move {
         let mut response =
             agent.start(Method::Get, "/v1/snapshot", Bytes::new()).await?.ok().await?;

@@ -83,6 +83,10 @@ impl StateMachine {
         };
         let staging = Arc::clone(&self.staging);
         let apply = move || {
+            if takes_long {
+                // The new state cannot reuse the memory that the allocator keeps for other threads.
+                platform::release_freed_memory();
+            }
             let outcome = store.apply(index, &bytes);
             store.store_chunks(|bytes| staging.put(bytes));
             (store, outcome)
@@ -103,12 +107,10 @@ impl StateMachine {
     }
 }
 
-/// Frees large versions of the state on another thread. This can take a second and must not delay
-/// other commands.
-fn retire(retired: Retired) {
-    if retired.is_big() {
-        tokio::task::spawn_blocking(move || drop(retired));
-    }
+/// Frees an old version of the state, and returns its memory to the system. This can take a second.
+fn free(retired: Retired) {
+    drop(retired);
+    platform::release_freed_memory();
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
@@ -126,7 +128,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut responses = Vec::new();
         let mut more = true;
         while more {
-            let mut count = 0;
+            let (mut count, mut has_restored) = (0, false);
             more = false;
             while let Some(item) = entries.next().await {
                 let (entry, responder) = item?;
@@ -134,6 +136,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 let outcome = match entry.payload {
                     EntryPayload::Normal(Command(bytes)) => {
                         let (started, noun) = (Instant::now(), state::Command::noun(&bytes));
+                        has_restored = state::Command::is_restore(&bytes)
+                            && state::Command::takes_long(&bytes);
                         let outcome = self.apply_command(index, bytes).await?;
                         let took = started.elapsed();
                         APPLIED.took(took);
@@ -157,13 +161,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     responses.push((responder, Applied(outcome)));
                 }
                 count += 1;
-                if count == BATCH_ENTRIES {
+                if count == BATCH_ENTRIES || has_restored {
                     more = true;
                     break;
                 }
             }
             LAST_BATCH.store(count as u64, Ordering::Relaxed);
-            retire(self.store()?.publish());
+            let retired = self.store()?.publish();
+            if has_restored {
+                // The next restore needs this memory, also during a replay of the log.
+                blocking::run_blocking(move || free(retired)).await?;
+            } else if retired.is_big() {
+                tokio::task::spawn_blocking(move || free(retired));
+            }
             for (responder, applied) in responses.drain(..) {
                 responder.send(applied);
             }
@@ -193,7 +203,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let result =
                 source.open().and_then(|(_, state)| store.restore(state).map_err(io::Error::other));
             // Dropping a large old state can take long. This thread may block.
-            (store, result.map(drop))
+            (store, result.map(free))
         });
         let (store, result) = restored.await?;
         self.store = Some(store);

@@ -11,7 +11,7 @@ use raft::leadership::Route;
 use rpc::message;
 use rpc::transfer::{ChunkCall, call_server, decode};
 use server::request::{Cluster, Consistency, ReadMeta, RequestError, Response};
-use state::SnapshotError;
+use state::{ReadLimits, SnapshotError};
 
 use crate::server::Server;
 
@@ -90,6 +90,8 @@ async fn restore(
     size_max: u64,
 ) -> Result<(), RequestError> {
     let failed = |text: String| RequestError::failed(text);
+    let thread = Arc::new(RestoreThread::start().map_err(|error| failed(error.to_string()))?);
+    thread.run(platform::release_freed_memory).await.map_err(|error| failed(error.to_string()))?;
     let room = free_memory(raft);
     let no_room = || {
         failed(format!(
@@ -98,10 +100,10 @@ async fn restore(
              was changed"
         ))
     };
-    let thread = Arc::new(RestoreThread::start().map_err(|error| failed(error.to_string()))?);
-    let opened = thread.run(move || archive::read_within(pieces, size_max.min(room))).await;
+    let limits = ReadLimits { data_bytes: size_max, memory_bytes: room };
+    let opened = thread.run(move || archive::read_within(pieces, limits)).await;
     let opened = match opened.map_err(|error| failed(error.to_string()))? {
-        Err(ArchiveError::State(SnapshotError::TooLarge(_))) if room < size_max => Err(no_room()),
+        Err(ArchiveError::State(SnapshotError::OutOfMemory(_))) => Err(no_room()),
         opened => opened.map_err(|error| failed(error.to_string())),
     }?;
     for (name, row) in opened.inventory.rows.iter().filter(|(_, row)| row.is_left_out) {
@@ -123,8 +125,8 @@ async fn restore(
     Ok(())
 }
 
-/// Returns the memory for a new state beside the current one, in bytes. The allocator does not always
-/// reuse freed memory, and a server that runs out of it may do so again when it replays its log.
+/// Returns the memory for a new state beside the current one, in bytes. A server that runs out of
+/// memory may do so again when it replays its log.
 fn free_memory(raft: &raft::RaftNode) -> u64 {
     let held = own_number("status", "RssAnon:").map_or(0, |kilobytes| kilobytes << 10);
     let used = raft.reader().load().size().max(held);

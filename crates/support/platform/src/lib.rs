@@ -46,6 +46,19 @@ pub fn raise_open_files(wanted: u64) -> nix::Result<()> {
     Ok(())
 }
 
+/// Returns freed memory to the system. The allocator of glibc otherwise keeps it resident, for the
+/// threads that allocated it. Has no effect with other C libraries.
+///
+/// Blocks, and briefly delays the allocations of other threads.
+pub fn release_freed_memory() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[expect(unsafe_code, reason = "neither nix nor rustix wraps this function")]
+    // SAFETY: The function is thread-safe, and its argument is only a number of bytes to keep.
+    unsafe {
+        nix::libc::malloc_trim(0);
+    }
+}
+
 /// Size and usage of a file system.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskUsage {

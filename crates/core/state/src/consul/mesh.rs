@@ -61,13 +61,15 @@ fn times_to_text(value: &mut Value) {
 }
 
 /// Converts a config entry. The record is a byte string with two values: the kind, and a map whose
-/// `Entry` is either a map or, for some kinds, a byte string that contains one.
+/// `Entry` is either a map or, for some kinds, a byte string that contains one. Decoding may use
+/// `memory` bytes.
 pub(super) fn config_entry(
     draft: &mut Draft,
     record: &Value,
     read_entry: EntryReader,
+    memory: u64,
 ) -> io::Result<RecordHandling> {
-    let mut reader = Reader::new(record.bytes());
+    let mut reader = Reader::new(record.bytes(), memory);
     let kind = reader.value()?.text();
     if kind == "bound-api-gateway" {
         // Consul derives it from the gateway and its routes.
@@ -75,7 +77,7 @@ pub(super) fn config_entry(
     }
     let request = reader.value()?;
     let mut fields = match request.get("Entry") {
-        Value::Bytes(bytes) => Reader::new(&**bytes).value()?,
+        Value::Bytes(bytes) => Reader::new(&**bytes, reader.memory).value()?,
         fields => fields.clone(),
     };
     refuse_tenancy(&fields)?;

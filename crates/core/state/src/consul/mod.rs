@@ -20,25 +20,30 @@ mod session;
 mod tests;
 mod value;
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::sync::Arc;
 
 use self::connect_ca::ConnectCaParts;
 use self::record::{RecordHandling, refuse_tenancy};
 use self::value::{Reader, Value};
 use crate::inventory::{Inventory, SnapshotError};
+use crate::read_limits::{ReadLimits, ReadUsage};
 use crate::tables::Draft;
 
 pub use record::EntryReader;
+
+/// Memory for decoding the header, which has one field, in bytes.
+const HEADER_MEMORY_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads a snapshot into new tables.
 pub(crate) fn read(
     input: impl Read,
     inventory: &mut Inventory,
     read_entry: EntryReader,
-    size_max: u64,
+    limits: ReadLimits,
 ) -> Result<Draft, SnapshotError> {
-    let mut reader = Reader::new(input);
+    let mut usage = ReadUsage::new(limits);
+    let mut reader = Reader::new(input, HEADER_MEMORY_BYTES_MAX);
     let header = reader.value().map_err(|_| SnapshotError::NotASnapshot)?;
     if !matches!(header.get("LastIndex"), Value::Uint(_)) {
         return Err(SnapshotError::NotASnapshot);
@@ -47,23 +52,29 @@ pub(crate) fn read(
     draft.tables.index = header.get("LastIndex").number();
     let mut authority = ConnectCaParts::default();
     let mut number = 0;
-    reader.restart();
+    reader.restart(usage.available());
     while let Some(kind) = reader.next_byte()? {
-        let foreign = |source| SnapshotError::Foreign { number, kind, source };
+        let foreign = |source: io::Error| match source.kind() {
+            io::ErrorKind::OutOfMemory => usage.out_of_memory(),
+            _ => SnapshotError::Foreign { number, kind, source },
+        };
         let record = reader.value().map_err(foreign)?;
         refuse_tenancy(&record).map_err(foreign)?;
         let fate = match kind {
             13..=15 => authority.take(kind, &record).map_err(foreign)?,
-            22 => mesh::config_entry(&mut draft, &record, read_entry).map_err(foreign)?,
+            22 => mesh::config_entry(&mut draft, &record, read_entry, reader.memory)
+                .map_err(foreign)?,
             _ => read_record(&mut draft, kind, &record).map_err(foreign)?,
         };
         match fate {
-            RecordHandling::Taken => inventory.note(name(kind), reader.count, false),
+            RecordHandling::Taken => {
+                inventory.note(name(kind), reader.count, false);
+                usage.add_record(reader.count, draft.tables.size())?;
+            }
             RecordHandling::LeftOut => inventory.note(name(kind), reader.count, true),
             RecordHandling::LeftOutAs(name) => inventory.note(name, reader.count, true),
         }
-        reader.restart();
-        SnapshotError::check_size(draft.tables.size(), size_max)?;
+        reader.restart(usage.available());
         number += 1;
     }
     if !authority.insert_into(&mut draft) {
@@ -71,11 +82,11 @@ pub(crate) fn read(
     }
     draft.sort_tombstones();
     draft.add_missing_virtual_addresses();
-    SnapshotError::check_size(draft.tables.size(), size_max)?;
+    usage.add_record(0, draft.tables.size())?;
     Ok(draft)
 }
 
-fn read_record(draft: &mut Draft, kind: u8, record: &Value) -> std::io::Result<RecordHandling> {
+fn read_record(draft: &mut Draft, kind: u8, record: &Value) -> io::Result<RecordHandling> {
     match kind {
         0 if [record, record.get("Service"), record.get("Check")]
             .iter()

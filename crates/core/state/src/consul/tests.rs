@@ -36,8 +36,9 @@ fn import(records: &[Vec<u8>]) -> Result<(Draft, Vec<&'static str>), String> {
     let read_entry: EntryReader = |json| Ok(ConfigEntry::from_document(json)?);
     let (bytes, mut inventory) =
         ([encode(&json!({"LastIndex": 9})), records.concat()].concat(), Inventory::default());
+    let limits = ReadLimits { memory_bytes: 64 << 20, ..ReadLimits::NONE };
     let draft =
-        read(&*bytes, &mut inventory, read_entry, u64::MAX).map_err(|error| error.to_string())?;
+        read(&*bytes, &mut inventory, read_entry, limits).map_err(|error| error.to_string())?;
     Ok((
         draft,
         inventory
@@ -127,4 +128,18 @@ fn the_ca_of_a_secondary_datacenter_is_kept_or_reported() {
     let ca = draft.tables.mesh_ca.iter().next().unwrap();
     assert_eq!((&*ca.intermediate_cert, &*ca.private_key, left_out.len()), ("own", "key", 0));
     assert_eq!(import(&[root, config]).unwrap().1, ["ConnectCA without its private key"]);
+}
+
+#[test]
+fn records_are_limited_by_their_decoded_size() {
+    let zeros = json!({"Name": "global", "Config": {"zeros": vec![0; 300_000]}});
+    for record in [record(2, &zeros), entry("proxy-defaults", &zeros)] {
+        let error = import(&[record]).err().expect("a refusal");
+        assert!(error.contains("not enough memory"), "{error}");
+    }
+    let sources = (0..10_000).map(|it| json!({"Name": format!("s{it}"), "Action": "allow"}));
+    let intentions = json!({"Name": "db", "Sources": Vec::from_iter(sources)});
+    let key = json!({"Key": "state", "Value": "x".repeat(8 << 20)});
+    let (draft, _) = import(&[entry("service-intentions", &intentions), record(2, &key)]).unwrap();
+    assert_eq!((draft.tables.config_entries.len(), draft.tables.kv.len()), (1, 1));
 }

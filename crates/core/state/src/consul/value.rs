@@ -6,6 +6,12 @@ use std::io::{self, Read, Write};
 use model::{Json, Timestamp, encode_base64};
 
 use crate::limits::{NESTING_MAX, SNAPSHOT_RECORD_BYTES_MAX};
+use crate::read_limits::{CONTAINER_BYTES, ELEMENT_BYTES, FIELD_BYTES};
+
+/// Number of forms in which a string exists at once: as a [`Value`] and its copy, as JSON, and in a row.
+const STRING_COPIES: u64 = 4;
+/// Number of forms in which a list or a map exists at once: as a [`Value`] and as JSON.
+const CONTAINER_COPIES: u64 = 2;
 
 const YEAR_1_TO_1970_SECONDS: u64 = 62_135_596_800;
 
@@ -32,16 +38,24 @@ pub(crate) struct Reader<R> {
     input: R,
     /// Number of bytes read since [`Self::restart`].
     pub(crate) count: u64,
+    /// Memory that further values may use, in bytes. Beyond it, reading fails with
+    /// [`io::ErrorKind::OutOfMemory`].
+    pub(crate) memory: u64,
 }
 
 impl<R: Read> Reader<R> {
-    pub(crate) fn new(input: R) -> Self {
-        Self { input, count: 0 }
+    pub(crate) fn new(input: R, memory: u64) -> Self {
+        Self { input, count: 0, memory }
     }
 
-    /// Resets the count.
-    pub(crate) fn restart(&mut self) {
-        self.count = 0;
+    /// Resets the count and the available memory.
+    pub(crate) fn restart(&mut self, memory: u64) {
+        (self.count, self.memory) = (0, memory);
+    }
+
+    fn charge(&mut self, bytes: u64) -> io::Result<()> {
+        self.memory = self.memory.checked_sub(bytes).ok_or(io::ErrorKind::OutOfMemory)?;
+        Ok(())
     }
 
     /// Returns the next byte; `None` at the end.
@@ -91,6 +105,7 @@ impl<R: Read> Reader<R> {
                 "a value has a length of {length} bytes, which exceeds the limit of {SNAPSHOT_RECORD_BYTES_MAX}"
             )));
         }
+        self.charge(STRING_COPIES * length as u64)?;
         let mut bytes = Vec::new();
         (&mut self.input).take(length as u64).read_to_end(&mut bytes)?;
         self.count += length as u64;
@@ -156,8 +171,7 @@ impl<R: Read> Reader<R> {
 
     fn list(&mut self, count: usize, depth: usize) -> io::Result<Value> {
         let depth = depth.checked_sub(1).ok_or_else(|| invalid("values are nested too deeply"))?;
-        // No memory is reserved for the announced length. Each value takes at least one byte of the
-        // input.
+        self.charge(CONTAINER_COPIES * (CONTAINER_BYTES + count as u64 * ELEMENT_BYTES))?;
         let mut list = Vec::new();
         for _ in 0..count {
             list.push(self.value_within(depth)?);
@@ -167,6 +181,7 @@ impl<R: Read> Reader<R> {
 
     fn map(&mut self, count: usize, depth: usize) -> io::Result<Value> {
         let depth = depth.checked_sub(1).ok_or_else(|| invalid("values are nested too deeply"))?;
+        self.charge(CONTAINER_COPIES * (CONTAINER_BYTES + count as u64 * FIELD_BYTES))?;
         let mut map = Vec::new();
         for _ in 0..count {
             let Value::Bytes(key) = self.value_within(depth)? else {
