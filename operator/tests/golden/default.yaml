@@ -72,7 +72,7 @@ data:
         "enabled": true
       },
       "limits": {
-        "state_max_bytes": 134217728
+        "state_max_bytes": 178956970
       }
     }
   bootstrap.json: |

@@ -90,7 +90,7 @@ data:
       },
       "limits": {
         "kv_max_value_size": 1024,
-        "state_max_bytes": 134217728
+        "state_max_bytes": 178956970
       }
     }
   bootstrap.json: |

@@ -84,7 +84,7 @@ data:
       ],
       "retry_interval_wan": "1s",
       "limits": {
-        "state_max_bytes": 134217728
+        "state_max_bytes": 178956970
       }
     }
   bootstrap.json: |

@@ -60,7 +60,7 @@ data:
         "enabled": true
       },
       "limits": {
-        "state_max_bytes": 134217728
+        "state_max_bytes": 178956970
       }
     }
   bootstrap.json: |

@@ -396,9 +396,9 @@ pub struct Limits {
     pub request_memory_max_bytes: u64,
 }
 
-/// Memory of a server for each byte of its default quota. A restore holds the old state, the snapshot
-/// and the new state, and requests need the rest.
-pub const MEMORY_PER_STATE_BYTE: u64 = 4;
+/// Memory of a server for each byte of its default quota. A restore holds the old and the new
+/// state, and requests need the rest.
+pub const MEMORY_PER_STATE_BYTE: u64 = 3;
 
 /// Configured limits of HTTP requests. Where one is `None`, the built-in one applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

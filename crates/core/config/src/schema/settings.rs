@@ -418,7 +418,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("limits.txn_max_ops", Int, "8192", "Maximum number of operations in a transaction."),
     row("limits.kv_history_versions", Int, "0", "Number of past versions to keep per key; 0 disables the history."),
     row("limits.kv_history_max_bytes", Int, "67108864", "Maximum total size of the key history, in bytes."),
-    row("limits.state_max_bytes", Int, "0", "Quota for the data of the cluster, in bytes of memory; 0 is a quarter of the memory of the server. The value of the leader applies."),
+    row("limits.state_max_bytes", Int, "0", "Quota for the data of the cluster, in bytes of memory; 0 is a third of the memory of the server. The value of the leader applies."),
     row("http_config.max_header_bytes", Int, "0", "Maximum size of the request line and headers, in bytes; 0 means 128 KiB."),
     row("http_config.read_header_timeout", Duration, "\"0s\"", "Timeout for the headers of a request, which also closes idle connections; `0s` means two minutes."),
     row("http_config.idle_timeout", Duration, "\"0s\"", "Timeout for idle connections; `0s` means two minutes."),
