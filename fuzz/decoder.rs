@@ -19,4 +19,4 @@ fn choose() {
     READER.get_or_init(|| decoder.unwrap_or_else(|| panic!("no decoder is called {name:?}")));
 }
 
-libfuzzer_sys::fuzz_target!(init: choose(), |bytes: &[u8]| (READER.wait().feed)(bytes));
+libfuzzer_sys::fuzz_target!(init: choose(), |bytes: &[u8]| READER.wait().run(bytes));

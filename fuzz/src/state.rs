@@ -4,9 +4,12 @@ use std::io::Write as _;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use state::{Snapshot, Store};
+use state::{ReadLimits, Snapshot, Store};
 
 use super::parts;
+
+/// Limits of a restore on a server with little free memory.
+const LIMITS: ReadLimits = ReadLimits { data_bytes: 16 << 20, memory_bytes: 32 << 20 };
 
 /// Applies commands of the Raft log. The resulting state must survive a snapshot and its restore.
 pub(super) fn command(bytes: &[u8]) {
@@ -26,7 +29,7 @@ pub(super) fn command(bytes: &[u8]) {
 
 /// Restores a snapshot, of this program or of Consul.
 pub(super) fn snapshot(bytes: &[u8]) {
-    if let Ok((snapshot, _)) = Snapshot::read(bytes, archive::read_entry) {
+    if let Ok((snapshot, _)) = Snapshot::read_within(bytes, archive::read_entry, LIMITS) {
         let mut retained = Vec::new();
         snapshot.write_to(&mut retained).expect("memory takes everything");
         assert!(Store::new().restore(retained.as_slice()).is_ok(), "what was read can be restored");
@@ -47,6 +50,6 @@ pub(super) fn archive(bytes: &[u8]) {
         &packed
     };
     let meta = archive::read_meta(input).is_ok();
-    let whole = archive::read(input).is_ok();
+    let whole = archive::read_within(input, LIMITS).is_ok();
     assert!(meta || !whole, "an archive that can be restored can be looked at");
 }

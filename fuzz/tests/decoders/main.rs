@@ -3,6 +3,8 @@
 //!
 //! `DECODER_SECONDS=60` tests new variants of each decoder for this time.
 
+mod bombs;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -114,7 +116,7 @@ fn change(random: &mut SmallRng, examples: &[Vec<u8>]) -> Vec<u8> {
 /// Runs a decoder on one input. If it panics, the input is printed.
 fn feed(decoder: &Decoder, bytes: &[u8]) {
     let started = Instant::now();
-    let result = std::panic::catch_unwind(|| (decoder.feed)(bytes));
+    let result = std::panic::catch_unwind(|| decoder.run(bytes));
     let is_good = result.is_ok() && started.elapsed() < TIME_MAX;
     assert!(is_good, "{} after {:?}: {}", decoder.name, started.elapsed(), bytes.escape_ascii());
 }
@@ -124,6 +126,7 @@ fn try_out(decoder: &Decoder, seconds: Option<u64>) -> usize {
     let examples = examples(decoder.name);
     assert!(!examples.is_empty(), "{} has no examples", decoder.name);
     examples.iter().for_each(|example| feed(decoder, example));
+    bombs::of(decoder.name).iter().for_each(|bomb| feed(decoder, bomb));
     let mut random = SmallRng::seed_from_u64(seconds.map_or(SEED, |_| rand::random()));
     let end = Instant::now() + Duration::from_secs(seconds.unwrap_or(0));
     let mut count = 0;
