@@ -25,8 +25,8 @@ pub const UDP_REQUEST_BYTES_MAX: usize = 4096;
 pub const TCP_CONNECTIONS_MAX: usize = 1024;
 
 /// Maximum number of concurrent TCP connections per client address, so that one client cannot use
-/// all of them.
-pub const TCP_PER_CLIENT_MAX: usize = 128;
+/// all of them. A forwarder such as CoreDNS opens a connection for each concurrent request.
+pub const TCP_PER_CLIENT_MAX: usize = TCP_CONNECTIONS_MAX / 2;
 
 /// Timeout for the next request of a TCP client, and for sending a response.
 pub const TCP_IDLE: Duration = Duration::from_secs(10);
