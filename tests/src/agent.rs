@@ -359,6 +359,9 @@ fn spawn(
         command = Command::new("sh");
         // The stacks of threads count, however little of them is used.
         command.args(["-c", &script]).arg(program.path()).env("TOKIO_WORKER_THREADS", "4");
+    } else if let Some(cgroup) = &program.cgroup {
+        command = Command::new("sh");
+        command.args(["-c", r#"echo $$ > "$0" && exec "$@""#]).arg(cgroup).arg(program.path());
     }
     command
         .arg("agent")

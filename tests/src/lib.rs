@@ -9,6 +9,7 @@ mod address;
 mod agent;
 pub mod attacks;
 pub mod balancer;
+mod cgroup;
 mod cluster;
 pub mod conformance;
 pub mod costs;
@@ -35,6 +36,7 @@ mod threads;
 pub mod usage;
 mod wait;
 mod wan;
+pub mod workloads;
 
 pub use address::LoopbackAddress;
 pub use agent::{Agent, Ended};

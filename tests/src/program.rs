@@ -5,6 +5,8 @@ use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::cgroup::MemoryCgroup;
+
 /// A `consul` program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
@@ -13,6 +15,8 @@ pub struct Program {
     pub is_oracle: bool,
     /// Limit for the writable memory of its agents, in MB.
     pub(crate) memory_mb: Option<u64>,
+    /// File through which its agents join a control group.
+    pub(crate) cgroup: Option<PathBuf>,
 }
 
 impl Program {
@@ -30,7 +34,7 @@ impl Program {
             "{} does not exist; run `cargo build --bin consul` or set CONCORD_BIN",
             path.display()
         );
-        Self { path, is_oracle: false, memory_mb: None }
+        Self { path, is_oracle: false, memory_mb: None, cgroup: None }
     }
 
     /// Returns the real Consul for a test that is ignored by default, because it is pointless
@@ -57,13 +61,18 @@ impl Program {
             return None;
         };
         assert!(path.is_file(), "CONCORD_ORACLE is {}, which does not exist", path.display());
-        Some(Self { path, is_oracle: true, memory_mb: None })
+        Some(Self { path, is_oracle: true, memory_mb: None, cgroup: None })
     }
 
     /// Limits the writable memory of its agents (`RLIMIT_DATA`). They abort if they need more.
     #[must_use]
     pub fn with_memory(self, megabytes: u64) -> Self {
         Self { memory_mb: Some(megabytes), ..self }
+    }
+
+    /// Starts its agents in a control group.
+    pub(crate) fn in_cgroup(self, cgroup: &MemoryCgroup) -> Self {
+        Self { cgroup: Some(cgroup.processes_file()), ..self }
     }
 
     /// Returns the path of the program.

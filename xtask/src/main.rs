@@ -43,6 +43,7 @@ mod tools;
 mod ui;
 mod up;
 mod wait;
+mod workloads;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -142,6 +143,11 @@ enum Command {
         #[arg(long, value_name = "N", default_value_t = 60)]
         minutes: u64,
     },
+    /// Run the workloads of real installations against Concord and Consul, with limited memory.
+    Workloads {
+        /// Parts of the names of the workloads to run.
+        names: Vec<String>,
+    },
 
     /// Run the web service of `up --local`.
     #[command(name = local::SERVICE_COMMAND, hide = true)]
@@ -185,6 +191,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Programs => programs::run_command(),
         Command::Simulate(plan) => simulate::run_command(&plan),
         Command::Soak { minutes } => soak::run_command(minutes),
+        Command::Workloads { names } => workloads::run_command(&names),
         Command::Service { port_file } => local::serve(&port_file),
     };
     result.map(|()| ExitCode::SUCCESS)

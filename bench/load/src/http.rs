@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context as _, Result, bail};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::Client;
@@ -12,8 +12,9 @@ use crate::Client;
 const RESPONSE_MAX: usize = 1 << 30;
 
 /// Persistent connection with one request in flight at a time.
-pub struct Connection {
-    stream: TcpStream,
+pub struct Connection<S = TcpStream> {
+    stream: S,
+    headers: String,
     buffer: Vec<u8>,
     request: Vec<u8>,
 }
@@ -46,7 +47,19 @@ impl Connection {
         let stream =
             TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, buffer: Vec::with_capacity(16 << 10), request: Vec::new() })
+        Ok(Self::over(stream, ""))
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+    /// Uses an open stream. Each request gets `headers`, whose lines must end with CRLF.
+    pub fn over(stream: S, headers: &str) -> Self {
+        Self {
+            stream,
+            headers: headers.to_owned(),
+            buffer: Vec::with_capacity(16 << 10),
+            request: Vec::new(),
+        }
     }
 
     /// Sends one request and reads the complete response.
@@ -58,11 +71,13 @@ impl Connection {
         self.request.clear();
         write!(
             self.request,
-            "{method} {path} HTTP/1.1\r\nHost: b\r\nContent-Length: {}\r\n\r\n",
+            "{method} {path} HTTP/1.1\r\nHost: b\r\n{}Content-Length: {}\r\n\r\n",
+            self.headers,
             body.len()
         )?;
         self.request.extend_from_slice(body);
         self.stream.write_all(&self.request).await?;
+        self.stream.flush().await?;
         let end = self.find(b"\r\n\r\n").await? + 4;
         let head = read_head(&self.buffer[..end])?;
         self.buffer.drain(..end);

@@ -52,3 +52,4 @@ mod views;
 mod vulnerabilities;
 mod walkthrough;
 mod wan;
+mod workloads;
