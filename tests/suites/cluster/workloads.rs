@@ -13,3 +13,18 @@ fn assert_served(name: &str) {
 fn a_dns_forwarder_can_open_hundreds_of_connections() {
     assert_served("dns_forwarder");
 }
+
+#[test]
+fn hanging_scripts_do_not_delay_other_checks() {
+    assert_served("hanging_scripts");
+}
+
+#[test]
+fn a_burst_of_writes_is_served() {
+    assert_served("write_burst");
+}
+
+#[test]
+fn a_lock_is_kept_beside_thousands_of_watches() {
+    assert_served("lock_beside_watches");
+}

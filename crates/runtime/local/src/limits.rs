@@ -15,10 +15,10 @@ pub const SCRIPT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 pub const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval for deregistering services that have been critical for too long.
 pub const REAP_INTERVAL: Duration = Duration::from_secs(30);
-/// Maximum number of concurrent check programs; others are queued.
-pub const CONCURRENT_PROGRAMS_MAX: usize = 64;
-/// Maximum number of concurrent network checks; others are queued. It is higher than the limit for
-/// programs, so that many unresponsive targets do not delay other checks.
+/// Maximum number of concurrent checks of system services, which each start a process; others are queued.
+pub const CONCURRENT_OS_SERVICES_MAX: usize = 64;
+/// Maximum number of concurrent network checks; others are queued. It is high,
+/// so that many unresponsive targets do not delay other checks.
 pub const CONCURRENT_PROBES_MAX: usize = 1024;
 
 /// Number of reserves for network checks, into which tokens are hashed.

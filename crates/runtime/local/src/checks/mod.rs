@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 
 use crate::Action;
 use crate::limits::{
-    CONCURRENT_PROBES_MAX, CONCURRENT_PROGRAMS_MAX, PROBE_RESERVES, RESERVED_PROBES,
+    CONCURRENT_OS_SERVICES_MAX, CONCURRENT_PROBES_MAX, PROBE_RESERVES, RESERVED_PROBES,
 };
 pub use http::run as http_request;
 pub use outcome::Outcome;
@@ -32,8 +32,8 @@ pub use output::Tail;
 
 /// Context shared by all runs of checks.
 pub struct CheckContext {
-    /// Limits the number of concurrent programs.
-    programs: Semaphore,
+    /// Limits the number of concurrent checks of system services.
+    os_services: Semaphore,
     /// Limits the number of concurrent network checks.
     probes: FairQueue,
     /// Reserves of the tokens, by their hashes.
@@ -52,13 +52,35 @@ impl CheckContext {
     pub fn new(tls: TlsSettings, restricted: Reach) -> Self {
         let docker = std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty());
         Self {
-            programs: Semaphore::new(CONCURRENT_PROGRAMS_MAX),
+            os_services: Semaphore::new(CONCURRENT_OS_SERVICES_MAX),
             probes: FairQueue::new(CONCURRENT_PROBES_MAX),
             reserves: (0..PROBE_RESERVES).map(|_| Semaphore::new(RESERVED_PROBES)).collect(),
             hasher: RandomState::new(),
             restricted: CheckTls::restricted(tls.clone(), restricted),
             tls: CheckTls::new(tls),
             docker: docker.unwrap_or_else(|| docker::HOST_DEFAULT.to_owned()),
+        }
+    }
+
+    /// Waits until a check may run, and returns the permit to hold while it runs.
+    async fn permit(&self, action: &Action, token: &Token) -> impl Send {
+        // The semaphores are never closed, so they always return a permit.
+        match action {
+            // A limit would let hanging scripts delay all others. It would protect nothing, because
+            // a script can start any number of processes.
+            Action::Script(_) | Action::Docker { .. } => (None, None),
+            Action::OsService(_) => (self.os_services.acquire().await.ok(), None),
+            _ => {
+                // The accessor of the token is not known here, so a hash takes its place.
+                let hash = self.hasher.hash_one(token);
+                let flow = Flow::from(Principal::Token(hash.to_string().into()));
+                let reserve = &self.reserves[hash as usize % PROBE_RESERVES];
+                tokio::select! {
+                    biased;
+                    permit = reserve.acquire() => (permit.ok(), None),
+                    slot = self.probes.acquire(&flow, 1) => (None, Some(slot)),
+                }
+            }
         }
     }
 
@@ -73,21 +95,7 @@ impl CheckContext {
         timeout: Duration,
         limit: usize,
     ) -> Outcome {
-        let is_program =
-            matches!(action, Action::Script(_) | Action::Docker { .. } | Action::OsService(_));
-        let own = if is_program {
-            &self.programs
-        } else {
-            &self.reserves[self.hasher.hash_one(token) as usize % PROBE_RESERVES]
-        };
-        // The accessor of the token is not known here, so a hash takes its place.
-        let flow = Flow::from(Principal::Token(self.hasher.hash_one(token).to_string().into()));
-        // The semaphores are never closed, so this always returns a permit.
-        let _permit = tokio::select! {
-            biased;
-            permit = own.acquire() => (permit.ok(), None),
-            slot = self.probes.acquire(&flow, 1), if !is_program => (None, Some(slot)),
-        };
+        let _permit = self.permit(action, token).await;
         match action {
             // Script checks handle the timeout themselves, with a more detailed message.
             Action::Script(args) => script::run(args, timeout, limit).await,
