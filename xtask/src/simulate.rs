@@ -110,7 +110,7 @@ fn one_seed(program: &Path, seed: u64, plan: &Plan) -> Result<String> {
     let mut command = Command::new(program);
     command.args([TEST, "--exact", "--nocapture", "--test-threads=1"]);
     command.env("SIMULATION_SEED", seed.to_string()).env("SIMULATION_FLAW", &plan.bug);
-    command.env("SIMULATION_LIVENESS", if plan.is_liveness { "1" } else { "" });
+    command.env("SIMULATION_MODE", if plan.is_liveness { "liveness" } else { "safety" });
     let output = command.output().context("cannot start the simulation")?;
     let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {

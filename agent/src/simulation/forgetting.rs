@@ -72,13 +72,8 @@ pub fn forget_a_write(seed: u64, root: &Path) -> Vec<String> {
 #[test]
 fn the_write_survives_unless_a_rule_against_damage_is_removed() {
     for bug in [None, Some(InjectedBug::NoReceipt), Some(InjectedBug::ForgetfulVote)] {
-        let broken = run::on_simulated_thread(3, move |root| {
-            fault_injection::set_bug(bug);
-            let broken = forget_a_write(3, root);
-            world::end();
-            broken
-        });
-        let is_lost = broken.iter().any(|text| text.contains("write is lost"));
+        let broken = run::violations(run::Mode::Safety, 3, bug);
+        let is_lost = broken.contains("write is lost");
         assert!(if bug.is_some() { is_lost } else { broken.is_empty() }, "{bug:?}: {broken:?}");
     }
 }

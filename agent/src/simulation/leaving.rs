@@ -19,8 +19,8 @@ const SPREAD_MS: [u64; 4] = [1, 10, 100, 1000];
 /// Time for all processes to stop.
 const END: Duration = Duration::from_secs(10);
 
-/// Runs one seed and returns the violations.
-fn leave_together(seed: u64, root: &Path) -> Vec<String> {
+/// Runs one seed and returns the violations. The caller ends the world.
+pub fn leave_together(seed: u64, root: &Path) -> Vec<String> {
     let random = &mut rand::rngs::StdRng::seed_from_u64(seed);
     servers::create(seed, SERVERS, servers::Plan::new(root, SERVERS));
     servers::all().for_each(servers::start);
@@ -39,24 +39,11 @@ fn leave_together(seed: u64, root: &Path) -> Vec<String> {
     servers::all().for_each(servers::start);
     run_for(START);
     broken.extend(run::converge().err());
-    broken.extend(run::take_panics());
-    world::with(|world| broken.append(&mut world.violations));
-    world::end();
     broken
 }
 
 #[test]
 fn servers_that_leave_together_end_and_find_each_other_again() {
-    let number = |name| run::variable(name).and_then(|text| text.parse::<u64>().ok());
-    let seeds = match number("SIMULATION_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("SIMULATION_SEEDS").unwrap_or(SEEDS),
-    };
-    let broken: Vec<String> = seeds
-        .flat_map(|seed| {
-            let broken = run::on_simulated_thread(seed, move |root| leave_together(seed, root));
-            broken.into_iter().map(move |broken| format!("seed {seed}: {broken}"))
-        })
-        .collect();
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
+    let seeds = run::variable("SIMULATION_SEEDS").and_then(|text| text.parse().ok());
+    run::assert_no_violations(run::Mode::Leaving, 0..seeds.unwrap_or(SEEDS));
 }

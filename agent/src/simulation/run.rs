@@ -1,15 +1,19 @@
 //! A run with one seed, and the tests of the simulation itself.
+//!
+//! A seed only determines its run in a new process. Libraries keep global state that affects the
+//! schedule: Tokio, for example, derives the order of `select!` from the number of runtimes that the
+//! process has created. So only the test [`one_seed`] simulates, and all others start it with
+//! [`violations`].
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::Once;
+use std::process::Command;
 use std::time::Duration;
 
 use fault_injection::InjectedBug;
 use rand::Rng as _;
 
-use super::{clients, disk, faults, forgetting, host, liveness, servers, views, world};
+use super::{clients, disk, faults, forgetting, host, leaving, liveness, servers, views, world};
 
 /// Minimum and maximum time with faults, and the time without faults after it.
 const FAULT_TIME: (u64, u64) = (5, 25);
@@ -33,6 +37,24 @@ const FLAWS: [(&str, InjectedBug); 10] = [
     ("fixed-timeouts", InjectedBug::FixedTimeouts),
 ];
 
+/// Start of the line of [`one_seed`] with its result. The violations follow it, each indented.
+const VERDICT: &str = "simulation: ";
+
+/// Family of schedules from which a seed selects one.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Mode {
+    /// Faults end, and no history may violate an invariant.
+    Safety,
+    /// Faults are permanent, and the majority must keep working.
+    Liveness,
+    /// All servers leave together, and return later.
+    Leaving,
+}
+
+/// Values of `SIMULATION_MODE`.
+const MODES: [(&str, Mode); 3] =
+    [("safety", Mode::Safety), ("liveness", Mode::Liveness), ("leaving", Mode::Leaving)];
+
 thread_local! {
     /// Messages of panics in a run. Tasks would otherwise hide them.
     static PANICS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
@@ -50,20 +72,14 @@ struct Verdict {
 }
 
 /// Runs a function on a new simulated thread, with a directory for the disks.
-pub fn on_simulated_thread<T: Send + 'static>(
-    seed: u64,
-    run: impl FnOnce(&Path) -> T + Send + 'static,
-) -> T {
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let hook = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |panic| {
-            if fault_injection::is_simulated() {
-                PANICS.with_borrow_mut(|panics| panics.push(panic.to_string()));
-            }
-            hook(panic);
-        }));
-    });
+fn on_simulated_thread(seed: u64, run: impl FnOnce(&Path) -> Verdict + Send + 'static) -> Verdict {
+    let hook = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if fault_injection::is_simulated() {
+            PANICS.with_borrow_mut(|panics| panics.push(panic.to_string()));
+        }
+        hook(panic);
+    }));
     // Created outside the simulated thread, because its name is random.
     let dir =
         tempfile::Builder::new().prefix("simulation").tempdir_in(memory_dir()).expect("a folder");
@@ -75,33 +91,31 @@ pub fn on_simulated_thread<T: Send + 'static>(
     thread.expect("a thread").join().expect("the simulation itself does not panic")
 }
 
-fn simulate(seed: u64, bug: Option<InjectedBug>) -> Verdict {
-    on_simulated_thread(seed, move |root| {
-        fault_injection::set_bug(bug);
-        if seed % 50 != 3 {
-            return run(seed, root);
+fn simulate(mode: Mode, seed: u64, root: &Path) -> Verdict {
+    match mode {
+        Mode::Safety if seed % 50 == 3 => {
+            finish(forgetting::forget_a_write(seed, root), "forgotten-writes=1")
         }
-        finish(forgetting::forget_a_write(seed, root), "forgotten-writes=1")
-    })
+        Mode::Safety => run(seed, root),
+        Mode::Liveness => simulate_liveness(seed, root),
+        Mode::Leaving => finish(leaving::leave_together(seed, root), ""),
+    }
 }
 
-fn simulate_liveness(seed: u64, bug: Option<InjectedBug>) -> Verdict {
-    on_simulated_thread(seed, move |root| {
-        fault_injection::set_bug(bug);
-        let mut broken = Vec::new();
-        if seed % 20 == 2 {
-            liveness::restart_during_lease(seed, root);
-        } else if seed % 100 == 7 {
-            liveness::restart_during_catch_up(seed, root);
-        } else if seed % 20 == 5 {
-            views::follow_changes(seed, root);
-        } else if seed % 20 >= 17 {
-            liveness::keep_instances(seed, root);
-        } else {
-            broken = liveness::outlast_faults(seed, root);
-        }
-        finish(broken, "")
-    })
+fn simulate_liveness(seed: u64, root: &Path) -> Verdict {
+    let mut broken = Vec::new();
+    if seed % 20 == 2 {
+        liveness::restart_during_lease(seed, root);
+    } else if seed % 100 == 7 {
+        liveness::restart_during_catch_up(seed, root);
+    } else if seed % 20 == 5 {
+        views::follow_changes(seed, root);
+    } else if seed % 20 >= 17 {
+        liveness::keep_instances(seed, root);
+    } else {
+        broken = liveness::outlast_faults(seed, root);
+    }
+    finish(broken, "")
 }
 
 /// Ends a run, and adds the violations and the counters of the world to those of the caller.
@@ -210,47 +224,98 @@ pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|text| !text.is_empty())
 }
 
-/// Runs the seed in `SIMULATION_SEED`. `cargo xtask simulate` starts one process per seed.
+/// Returns the value whose name is in an environment variable; `None` if the variable is not set.
+fn selected<T: Copy>(name: &str, choices: &[(&str, T)]) -> Option<T> {
+    let wanted = variable(name)?;
+    let found = choices.iter().find(|(choice, _)| *choice == wanted);
+    Some(found.unwrap_or_else(|| panic!("{name} has the unknown value {wanted:?}")).1)
+}
+
+fn name_of<T: PartialEq>(value: &T, choices: &[(&'static str, T)]) -> &'static str {
+    choices.iter().find(|(_, choice)| choice == value).expect("each choice has a name").0
+}
+
+/// Runs the seed in `SIMULATION_SEED`, which must be the only test of its process. Without that
+/// variable, it starts such a process for the first seed.
 #[test]
 fn one_seed() {
-    let seed = variable("SIMULATION_SEED").and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let wanted = variable("SIMULATION_FLAW").unwrap_or_default();
-    let bug = FLAWS.iter().find(|(name, _)| *name == wanted).map(|(_, bug)| *bug);
-    assert!(bug.is_some() || wanted.is_empty(), "no flaw has the name {wanted:?}");
+    let Some(seed) = variable("SIMULATION_SEED") else {
+        return assert_no_violations(Mode::Safety, [1]);
+    };
+    let seed = seed.parse().expect("SIMULATION_SEED is a number");
+    let mode = selected("SIMULATION_MODE", &MODES).unwrap_or(Mode::Safety);
+    let bug = selected("SIMULATION_FLAW", &FLAWS);
     if let Some(level) = variable("SIMULATION_LOG") {
         tracing_subscriber::fmt().with_env_filter(level).with_writer(std::io::stderr).init();
     }
-    let (verdict, mode) = match variable("SIMULATION_LIVENESS") {
-        Some(_) => (simulate_liveness(seed, bug), " --liveness"),
-        None => (simulate(seed, bug), ""),
-    };
+    let verdict = on_simulated_thread(seed, move |root| {
+        fault_injection::set_bug(bug);
+        simulate(mode, seed, root)
+    });
     let word = if verdict.broken.is_empty() { "kept" } else { "BROKEN" };
-    println!("simulation: seed={seed} {word} trace={:016x} {}", verdict.trace, verdict.facts);
-    for broken in &verdict.broken {
-        println!("  {broken}");
+    println!("{VERDICT}seed={seed} {word} trace={:016x} {}", verdict.trace, verdict.facts);
+    for line in verdict.broken.iter().flat_map(|violation| violation.lines()) {
+        println!("  {line}");
     }
-    assert!(verdict.broken.is_empty(), "repeat it with: cargo xtask simulate{mode} --seed={seed}");
+    assert!(verdict.broken.is_empty(), "{}", how_to_repeat(mode, seed));
+}
+
+fn how_to_repeat(mode: Mode, seed: u64) -> String {
+    let mode = name_of(&mode, &MODES);
+    format!(
+        "repeat it with: SIMULATION_MODE={mode} SIMULATION_SEED={seed} cargo test --workspace --lib one_seed"
+    )
+}
+
+/// Runs a seed in a new process. Returns the line with its result, and its violations.
+fn in_process(mode: Mode, seed: u64, bug: Option<InjectedBug>) -> (String, String) {
+    let output = Command::new(std::env::current_exe().expect("this program has a path"))
+        .args(["simulation::run::one_seed", "--exact", "--nocapture", "--test-threads=1"])
+        .env("SIMULATION_SEED", seed.to_string())
+        .env("SIMULATION_MODE", name_of(&mode, &MODES))
+        .env("SIMULATION_FLAW", bug.map_or("", |bug| name_of(&bug, &FLAWS)))
+        .env("RUST_BACKTRACE", "0")
+        .output()
+        .expect("this program starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    let mut lines = text.lines().skip_while(|line| !line.contains(VERDICT));
+    let verdict = lines.next().unwrap_or_default().to_owned();
+    let violations = Vec::from_iter(lines.map_while(|line| line.strip_prefix("  "))).join("\n");
+    assert!(
+        !verdict.is_empty() && output.status.success() == violations.is_empty(),
+        "the simulation crashed; {}\n{}",
+        how_to_repeat(mode, seed),
+        String::from_utf8_lossy(&output.stderr)
+    );
+    (verdict, violations)
+}
+
+/// Runs a seed in a new process, and returns its violations as lines.
+pub fn violations(mode: Mode, seed: u64, bug: Option<InjectedBug>) -> String {
+    in_process(mode, seed, bug).1
+}
+
+/// Runs seeds without an injected bug, and panics at the first one that has a violation.
+pub fn assert_no_violations(mode: Mode, seeds: impl IntoIterator<Item = u64>) {
+    for seed in seeds {
+        let found = violations(mode, seed, None);
+        assert!(found.is_empty(), "{found}\n{}", how_to_repeat(mode, seed));
+    }
 }
 
 #[test]
 fn a_majority_works_beside_broken_links_and_bad_disks() {
-    for seed in [1, 2, 7, 8, 15, 360, 511, 1687, 3370] {
-        assert_eq!(simulate_liveness(seed, None).broken, [""; 0], "seed {seed}");
-    }
+    assert_no_violations(Mode::Liveness, [1, 2, 7, 8, 15, 360, 511, 1687, 3370]);
 }
 
 #[test]
 fn shared_instances_keep_their_true_status_beside_faulty_servers() {
-    for seed in [17, 97] {
-        assert_eq!(simulate_liveness(seed, None).broken, [""; 0], "seed {seed}");
-    }
+    assert_no_violations(Mode::Liveness, [17, 97]);
 }
 
 #[test]
 fn views_equal_fresh_queries_through_faults_new_permissions_and_a_restore() {
-    for seed in [5, 25] {
-        assert_eq!(simulate_liveness(seed, None).broken, [""; 0], "seed {seed}");
-    }
+    assert_no_violations(Mode::Liveness, [5, 25]);
 }
 
 #[test]
@@ -262,33 +327,18 @@ fn the_liveness_mode_finds_each_seeded_bug() {
         (InjectedBug::FixedTimeouts, &[16, 21, 28, 15], "No cluster leader"),
     ];
     for (bug, seeds, text) in cases {
-        let finds = |seed: &u64| simulate_liveness(*seed, Some(bug)).broken.concat().contains(text);
+        let finds = |seed: &u64| violations(Mode::Liveness, *seed, Some(bug)).contains(text);
         assert!(seeds.iter().any(finds), "{bug:?} is not found by the seeds {seeds:?}");
     }
 }
 
-/// Runs seeds concurrently, each in its own process, and returns their results.
-fn in_processes(seeds: &[u64]) -> Vec<String> {
-    let program = std::env::current_exe().expect("this program has a path");
-    let start = |seed: &u64| {
-        let mut command = Command::new(&program);
-        command.args(["simulation::run::one_seed", "--exact", "--nocapture", "--test-threads=1"]);
-        command.env("SIMULATION_SEED", seed.to_string()).env_remove("SIMULATION_FLAW");
-        command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("this program starts")
-    };
-    let running: Vec<Child> = seeds.iter().map(start).collect();
-    let verdict = |process: Child| {
-        let output = process.wait_with_output().expect("it ends");
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success(), "{text}");
-        text.lines().find(|line| line.contains("simulation: ")).expect("a verdict").to_owned()
-    };
-    running.into_iter().map(verdict).collect()
-}
-
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let verdicts = in_processes(&[7, 7, 18]);
+    let verdicts = [7, 7, 18].map(|seed| {
+        let (verdict, violations) = in_process(Mode::Safety, seed, None);
+        assert_eq!(violations, "", "seed {seed}");
+        verdict
+    });
     assert_eq!(verdicts[0], verdicts[1]);
     let trace = |verdict: &str| {
         verdict.split(' ').find(|word| word.starts_with("trace=")).map(str::to_owned)
