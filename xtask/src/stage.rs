@@ -15,9 +15,8 @@ const PRINTED_LINES: usize = 200;
 const ERROR_CHARS: usize = 600;
 /// Prefixes of the log lines that are always printed.
 const PRINTED_NOTES: [&str; 2] = ["measured: ", "repeated: "];
-/// Headings after which libtest, nextest and Node.js list the failures.
-const FAILURE_HEADINGS: [&str; 3] = ["failures:", NEXTEST_SUMMARY, "✖ failing tests:"];
-const NEXTEST_SUMMARY: &str = "Summary [";
+/// Headings after which libtest and Node.js list the failures.
+const FAILURE_HEADINGS: [&str; 2] = ["failures:", "✖ failing tests:"];
 
 /// Test counts of the finished stages.
 #[derive(Clone, Copy, Debug, Default)]
@@ -153,7 +152,13 @@ pub fn run_alone(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> R
 /// Returns the beginning of the list of failures in a log, or else the end of the log. Panics and
 /// their messages are also included if they come later.
 fn excerpt(log: &str) -> String {
-    let lines: Vec<&str> = log.lines().collect();
+    let mut is_success = false;
+    let concerns_failure = |line: &&str| {
+        let ends_successes = *line == "failures:" || line.starts_with("test result: ");
+        is_success = *line == "successes:" || is_success && !ends_successes;
+        !is_success && !line.ends_with(" ... ok")
+    };
+    let lines: Vec<&str> = log.lines().filter(concerns_failure).collect();
     let is_heading =
         |line: &&str| FAILURE_HEADINGS.iter().any(|it| line.trim_start().starts_with(it));
     let start =
@@ -165,23 +170,22 @@ fn excerpt(log: &str) -> String {
 
 /// Returns the name of each failed test in a log of libtest, with the beginning of its error.
 fn failed_tests(log: &str) -> Vec<String> {
-    let lines: Vec<&str> = log.lines().map(str::trim).filter(|it| !it.is_empty()).collect();
-    let describe = |at: usize| {
-        let name = lines[at].strip_prefix("---- ")?.strip_suffix(" ----")?;
-        let rest = lines[at + 1..].iter().take_while(|it| !it.starts_with("---- "));
-        let error = rest.flat_map(|line| line.chars().chain([' '])).take(ERROR_CHARS);
-        Some(format!("{name}: {}", error.collect::<String>().trim_end()))
+    let describe = |section: &str| {
+        let (heading, output) = section.split_once(" ----\n")?;
+        let error = output.find("panicked at ").map_or(output, |start| &output[start..]);
+        let error = error.split("stack backtrace:").next().unwrap_or(error);
+        let error = Vec::from_iter(error.split_whitespace()).join(" ");
+        let name = heading.trim_end_matches(" stdout");
+        Some(format!("{name}: {}", String::from_iter(error.chars().take(ERROR_CHARS))))
     };
-    (0..lines.len()).filter_map(describe).collect()
+    // Passed tests have the same sections, under the heading "successes:".
+    let lists = log.split("\nfailures:\n").skip(1);
+    let lists = lists.filter_map(|list| list.split("\ntest result: ").next());
+    lists.flat_map(|list| list.split("\n---- ").skip(1)).filter_map(describe).collect()
 }
 
-/// Adds up the summary lines of nextest, libtest and Node.js.
+/// Adds up the summary lines of libtest and Node.js.
 fn count_tests(log: &str) -> Count {
-    // The log of nextest also contains a summary of libtest for each test.
-    if let Some(line) = log.lines().rfind(|line| line.trim_start().starts_with(NEXTEST_SUMMARY)) {
-        let passed = number_before(line, " passed");
-        return Count { passed, failed: number_before(line, " test").saturating_sub(passed) };
-    }
     let mut count = Count::default();
     for line in log.lines() {
         if line.starts_with("test result: ") {
@@ -227,10 +231,13 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_in_nextest_is_a_failure() {
-        let log = "test result: ok. 1 passed; 0 failed\n  Summary [ 9.1s] 7 tests run: 5 passed (1 slow), 1 failed, 1 timed out, 3 skipped\n";
-        let count = count_tests(log);
-        assert_eq!((count.passed, count.failed), (5, 2));
+    fn passed_tests_with_output_are_not_listed() {
+        let passed = "\nsuccesses:\n\n---- good stdout ----\nfine\n\nsuccesses:\n    good\n";
+        let failed = "\nfailures:\n\n---- bad stdout ----\nnoise\nthread 'bad' panicked at b.rs:1:\n\
+                      lost\nstack backtrace:\n 0: main\n\nfailures:\n    bad\n\ntest result: FAILED.\n";
+        let log = [passed, failed, passed].concat();
+        assert_eq!(failed_tests(&log), ["bad: panicked at b.rs:1: lost"]);
+        assert!(!excerpt(&log).contains("good"));
     }
 
     #[test]

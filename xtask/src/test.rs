@@ -134,7 +134,7 @@ const SUITES: Needs = Needs {
         ("python3", "python3"),
     ],
     servers: &[Server { package: "serf", programs: &["serf"], version_flag: "version" }],
-    downloads: &[("Consul 1.8.7", |_| debian::oracle().map(drop)), runner::DOWNLOAD],
+    downloads: &[("Consul 1.8.7", |_| debian::oracle().map(drop))],
 };
 
 /// Selected stages, with their programs.

@@ -8,13 +8,13 @@ use tests::Program;
 use tests::conformance::run_all;
 
 /// The programs run one after the other, because they update the same files and timings are more
-/// reliable with less load. `.config/nextest.toml` does the same for separate processes.
-static TURN: Mutex<()> = Mutex::new(());
+/// reliable with less load.
+static RECORDINGS: Mutex<()> = Mutex::new(());
 
 fn check(program: &Program) {
     let dir = Path::new("data/conformance");
     let update = std::env::var_os("UPDATE").is_some();
-    let _turn = TURN.lock();
+    let _guard = RECORDINGS.lock();
     let report = run_all(program, dir, update);
     println!("{} cases, {} differences", report.cases, report.failures.len());
     assert!(report.failures.is_empty(), "{}", report.failures.join("\n"));
