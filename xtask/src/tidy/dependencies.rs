@@ -226,6 +226,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "config",
             "connect-ca",
             "model",
+            "msgpack",
             "platform",
             "server",
             "stored-file",
@@ -253,7 +254,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "server",
-        &["acl", "bounded-cache", "connect-ca", "filter", "jwt", "lenient", "model", "state"],
+        &["acl", "bounded-cache", "connect-ca", "filter", "jwt", "lenient", "model", "msgpack", "state"],
     ),
     ("xds", &["bounded-cache", "connect-ca", "filter", "model"]),
     ("archive", &["config", "model", "state"]),
@@ -286,7 +287,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("config", &["filter", "hcl", "lenient", "model"]),
     ("dns", &["model"]),
     ("operator-api", &["lenient", "model"]),
-    ("state", &["lenient", "model"]),
+    ("state", &["lenient", "model", "msgpack"]),
     ("agent-certificates", &[]),
     ("bounded-cache", &[]),
     ("budget", &[]),
@@ -299,6 +300,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("jwt", &[]),
     ("lenient", &[]),
     ("model", &["lenient"]),
+    ("msgpack", &[]),
     ("platform", &[]),
     ("stored-file", &[]),
 ];
@@ -317,6 +319,7 @@ const PURE: &[&str] = &[
     "jwt",
     "lenient",
     "model",
+    "msgpack",
     "server",
     "state",
 ];

@@ -104,7 +104,7 @@ impl AclCommand {
     }
 
     /// Decodes an ACL command.
-    pub(crate) fn decode(kind: u8, body: &[u8]) -> Result<Self, rmp_serde::decode::Error> {
+    pub(crate) fn decode(kind: u8, body: &[u8]) -> Result<Self, msgpack::Error> {
         let name = |body| {
             decode::<Names>(body).map(|body| body.names.into_iter().next().unwrap_or_default())
         };

@@ -46,7 +46,7 @@ impl Authorization {
     }
 
     /// Decodes the authorization of an encoded command, if it has one.
-    pub(crate) fn decode(command: &[u8]) -> Option<Result<Self, rmp_serde::decode::Error>> {
+    pub(crate) fn decode(command: &[u8]) -> Option<Result<Self, msgpack::Error>> {
         Quota::split(command).1.strip_prefix(FIELD).map(decode)
     }
 

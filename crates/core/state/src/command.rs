@@ -179,7 +179,7 @@ pub enum CommandError {
         /// Type of the command.
         kind: u8,
         /// Cause of the error.
-        source: rmp_serde::decode::Error,
+        source: msgpack::Error,
     },
 }
 
@@ -638,8 +638,6 @@ pub(crate) fn with_field(command: &[u8], name: &[u8], value: &[u8]) -> Vec<u8> {
 
 pub(crate) fn decode<'de, T: Deserialize<'de>>(
     body: &'de [u8],
-) -> Result<T, rmp_serde::decode::Error> {
-    let mut deserializer = rmp_serde::Deserializer::from_read_ref(body);
-    deserializer.set_max_depth(NESTING_MAX);
-    T::deserialize(&mut deserializer)
+) -> Result<T, msgpack::Error> {
+    msgpack::decode(body, NESTING_MAX)
 }

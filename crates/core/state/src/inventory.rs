@@ -40,7 +40,7 @@ pub enum SnapshotError {
         /// Number of the record, starting with 0.
         number: u64,
         /// Cause of the error.
-        source: rmp_serde::decode::Error,
+        source: msgpack::Error,
     },
     /// The content of a record from a Consul server does not match its type.
     #[error("failed to decode record {number} (type {kind}) of the Consul snapshot: {source}")]

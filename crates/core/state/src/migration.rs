@@ -132,7 +132,10 @@ impl<'a> Records<'a> {
 
     /// Builds the tables that result from a difference. Also returns the types that it changes.
     fn changed_by(self, mut difference: impl Read) -> Result<(Draft, BTreeSet<u8>), SnapshotError> {
-        let malformed = |source| SnapshotError::Malformed { number: 0, source };
+        let malformed = |error: rmp_serde::decode::Error| SnapshotError::Malformed {
+            number: 0,
+            source: msgpack::Error::new(&error.to_string()),
+        };
         let (mut draft, mut number) = (Draft::default(), 0);
         let mut add = |kind: u8, body: &[u8]| {
             number += 1;

@@ -164,10 +164,8 @@ pub fn share(row: &model::CheckServiceNode) -> u64 {
 ///
 /// # Errors
 /// Returns an error if the payload is not a valid message of this type.
-pub fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, rmp_serde::decode::Error> {
-    let mut deserializer = rmp_serde::Deserializer::from_read_ref(payload);
-    deserializer.set_max_depth(limits::NESTING_MAX);
-    T::deserialize(&mut deserializer)
+pub fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, msgpack::Error> {
+    msgpack::decode(payload, limits::NESTING_MAX)
 }
 
 /// Like [`decode`], for a payload of a client or a peer.
@@ -175,8 +173,8 @@ pub fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, rmp_serde::decod
 /// # Errors
 /// Also returns an error if a text exceeds [`call_limit`], or if the decoded value would be far
 /// larger than the payload.
-pub fn decode_bounded<T: DeserializeOwned>(payload: &[u8]) -> Result<T, rmp_serde::decode::Error> {
-    crate::decoded_size::check(payload)?;
+pub fn decode_bounded<T: DeserializeOwned>(payload: &[u8]) -> Result<T, msgpack::Error> {
+    crate::decoded_size::check(payload).map_err(|error| msgpack::Error::new(&error.to_string()))?;
     decode(payload)
 }
 
@@ -187,8 +185,7 @@ pub fn leading_field<T: DeserializeOwned>(payload: &[u8], name: &str) -> Option<
     let (&marker, fields) = payload[..payload.len().min(limits::HEAD_BYTES)].split_first()?;
     // A map with up to 15 fields has their number in its first byte.
     let count = marker.checked_sub(0x80).filter(|count| *count < 16)?;
-    let mut deserializer = rmp_serde::Deserializer::from_read_ref(fields);
-    deserializer.set_max_depth(limits::NESTING_MAX);
+    let mut deserializer = msgpack::Decoder::new(fields, limits::NESTING_MAX);
     for _ in 0..count {
         if <&str>::deserialize(&mut deserializer).ok()? == name {
             return T::deserialize(&mut deserializer).ok();
@@ -247,7 +244,7 @@ pub(crate) fn claimed_context(payload: &[u8]) -> Option<RequestContext> {
 /// Returns an error if the payload is not a valid request.
 pub fn decode_request(
     payload: &[u8],
-) -> Result<(Request, Option<TraceContext>), rmp_serde::decode::Error> {
+) -> Result<(Request, Option<TraceContext>), msgpack::Error> {
     let trace = || {
         let (rest, span) = payload.strip_suffix(&TRACED)?.split_last_chunk()?;
         let (_, trace) = rest.split_last_chunk()?;

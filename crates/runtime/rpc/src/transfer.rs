@@ -90,6 +90,6 @@ pub async fn call_server<C: ChunkCall>(
 /// Returns the server's error, or an error if the response cannot be decoded.
 pub fn decode<T: DeserializeOwned>(response: &[u8]) -> Result<T, RequestError> {
     let unreadable =
-        |error: rmp_serde::decode::Error| RequestError::new(ErrorKind::Unknown, error.to_string());
+        |error: msgpack::Error| RequestError::new(ErrorKind::Unknown, error.to_string());
     message::decode::<Result<T, RequestError>>(response).map_err(unreadable)?
 }

@@ -11,6 +11,9 @@ use crate::limits::SUMMARY_BUCKETS_MAX;
 use crate::request::views::{Base, Difference, EncodedRow, Version};
 use crate::request::{Body, Form, Query, RequestError, Rows, failure};
 
+/// Limit on the nesting of a row, which wraps a service that is within the limit for commands.
+const ROW_NESTING_MAX: usize = 2 * state::limits::NESTING_MAX;
+
 enum Data {
     Json(Bytes),
     Health(CheckServiceNode),
@@ -117,7 +120,7 @@ impl LocalView {
         let data = match self.form {
             Form::Json => Data::Json(row.data),
             Form::Rows => Data::Health(
-                rmp_serde::from_slice(&row.data)
+                msgpack::decode(&row.data, ROW_NESTING_MAX)
                     .map_err(|error| failure!("failed to decode a row from the server: {error}"))?,
             ),
         };
