@@ -193,7 +193,7 @@ impl Snapshot {
     ///
     /// # Errors
     /// Returns an error if the writer fails.
-    pub fn write_to(&self, output: &mut impl Write) -> io::Result<u64> {
+    pub fn write_to(&self, output: &mut dyn Write) -> io::Result<u64> {
         self.write_as(Encoding::Binary, output)
     }
 
@@ -204,9 +204,9 @@ impl Snapshot {
     pub fn write_for_consul(
         &self,
         version: ConsulVersion,
-        output: &mut impl Write,
+        mut output: &mut dyn Write,
     ) -> io::Result<()> {
-        consul::export::write(&self.tables, version, output)
+        consul::export::write(&self.tables, version, &mut output)
     }
 
     /// Returns descriptions of the data that the format of Consul cannot hold.
@@ -219,11 +219,11 @@ impl Snapshot {
     ///
     /// # Errors
     /// Returns an error if the writer fails.
-    pub fn write_json_to(&self, output: &mut impl Write) -> io::Result<()> {
+    pub fn write_json_to(&self, output: &mut dyn Write) -> io::Result<()> {
         self.write_as(Encoding::Json, output).map(drop)
     }
 
-    fn write_as(&self, encoding: Encoding, output: &mut impl Write) -> io::Result<u64> {
+    fn write_as(&self, encoding: Encoding, output: &mut dyn Write) -> io::Result<u64> {
         let crc = crc32fast::Hasher::new();
         let mut out = Output { output, encoding, crc, bytes: 0, records: 0, buffer: Vec::new() };
         out.write(MAGIC)?;
@@ -305,7 +305,7 @@ impl Snapshot {
     }
 }
 
-fn write_mesh<W: Write>(tables: &Tables, out: &mut Output<'_, W>) -> io::Result<()> {
+fn write_mesh(tables: &Tables, out: &mut Output<'_>) -> io::Result<()> {
     for entry in tables.config_entries.iter() {
         out.record(CONFIG_ENTRY, entry)?;
     }
@@ -324,7 +324,7 @@ fn write_mesh<W: Write>(tables: &Tables, out: &mut Output<'_, W>) -> io::Result<
     Ok(())
 }
 
-fn write_acl<W: Write>(acl: &AclTables, out: &mut Output<'_, W>) -> io::Result<()> {
+fn write_acl(acl: &AclTables, out: &mut Output<'_>) -> io::Result<()> {
     for token in acl.tokens.iter() {
         out.record(ACL_TOKEN, token)?;
     }
@@ -350,8 +350,8 @@ enum Encoding {
     Json,
 }
 
-struct Output<'a, W> {
-    output: &'a mut W,
+struct Output<'a> {
+    output: &'a mut dyn Write,
     encoding: Encoding,
     crc: crc32fast::Hasher,
     bytes: u64,
@@ -359,7 +359,7 @@ struct Output<'a, W> {
     buffer: Vec<u8>,
 }
 
-impl<W: Write> Output<'_, W> {
+impl Output<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.encoding == Encoding::Json {
             return Ok(());
