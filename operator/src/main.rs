@@ -64,8 +64,6 @@ enum Command {
     },
     /// Make the agents' user the owner of a directory; client agents need it for data on their
     /// nodes.
-    // The pod templates of earlier versions use the alias.
-    #[command(alias = "give")]
     PrepareDataDir {
         /// Data directory of a client agent.
         dir: PathBuf,

@@ -254,7 +254,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "server",
-        &["acl", "bounded-cache", "connect-ca", "filter", "jwt", "lenient", "model", "msgpack", "state"],
+        &[
+            "acl",
+            "bounded-cache",
+            "connect-ca",
+            "filter",
+            "jwt",
+            "lenient",
+            "model",
+            "msgpack",
+            "state",
+        ],
     ),
     ("xds", &["bounded-cache", "connect-ca", "filter", "model"]),
     ("archive", &["config", "model", "state"]),

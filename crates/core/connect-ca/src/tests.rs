@@ -474,13 +474,3 @@ fn empty_names_and_long_requests_are_refused() {
     let is_read = |length: usize| SigningRequest::read(&format!("{request:\n<length$}")).is_ok();
     assert!(is_read(16 * 1024) && !is_read(16 * 1024 + 1));
 }
-
-#[test]
-fn only_an_authority_in_vault_needs_a_newer_feature_level() {
-    let (_, ca) = begin();
-    assert_eq!(put(0, ca.clone()).level(), state::Level::FIRST);
-    assert_eq!(
-        put(0, MeshCa { vault_cert: "pem".to_owned(), ..ca }).level(),
-        state::Level::VAULT_CA
-    );
-}

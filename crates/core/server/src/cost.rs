@@ -8,7 +8,7 @@ use model::{
     ConfigEntry, InstanceChecks, Node, PreparedQuery, Registration, ServiceQuery, WILDCARD,
 };
 use state::limits::{DOCUMENT, ENCODED, NAME};
-use state::{Command, Cost, ImportServices, Level, Quota, View};
+use state::{Command, Cost, ImportServices, Quota, View};
 pub use state::{Excess, check_check_limits, check_service_limits, weight};
 
 use crate::acl::{Caller, objects};
@@ -57,7 +57,7 @@ pub(crate) fn admit_with_cost(
         return Err(RequestError::new(ErrorKind::BadRequest, text));
     }
     view.check_quota(&cost, quota).map_err(|error| RequestError::failed(error.to_string()))?;
-    Ok((if view.level() >= Level::LIMITS { quota.attach(&encoded) } else { encoded }, cost))
+    Ok((quota.attach(&encoded), cost))
 }
 
 /// Divides an import for which the state has no room, so that a service that grows does not hold up

@@ -6,10 +6,9 @@
 //! needs a new [`Level`].
 
 use model::{
-    AutopilotChange, ConfigEntry, DataId, Deregistration, EntryKind, HealthCheck, ImportedService,
-    Intention, KvChange, KvCopy, KvHistoryLimits, MeshCa, Nanos, NodeCoordinate, Peering,
-    PreparedQuery, Registration, ServiceName, Session, SessionId, Timestamp, TxnOp,
-    VirtualIpChange,
+    AutopilotChange, ConfigEntry, DataId, Deregistration, EntryKind, ImportedService, Intention,
+    KvChange, KvCopy, KvHistoryLimits, MeshCa, NodeCoordinate, Peering, PreparedQuery,
+    Registration, ServiceName, Session, SessionId, Timestamp, TxnOp, VirtualIpChange,
 };
 use serde::{Deserialize, Serialize};
 
@@ -362,12 +361,6 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
-            Self::PutMeshCa(put) if put.ca.provider() == model::CaProvider::Vault => {
-                Level::VAULT_CA
-            }
-            Self::Share(_) | Self::ChangeChecks(_) => Level::AGENTLESS,
-            Self::ImportServices(import) if !import.differences.is_empty() => Level::DIFFERENCES,
-            _ if self.has_timing() => Level::AGENTLESS,
             Self::Register(_)
             | Self::Deregister(_)
             | Self::KvChange(_)
@@ -394,46 +387,11 @@ impl Command {
             | Self::PreparedQueryDeletion { .. }
             | Self::PutPeering(_)
             | Self::DeletePeering(_)
-            | Self::ImportServices(_) => Level::FIRST,
-            Self::PutDataId(_) => Level::CHECKPOINTS,
-            Self::Migration(_) => Level::MIGRATION,
-            Self::NoteConfiguredEntry(_) => Level::CONFIGURED_ENTRIES,
+            | Self::ImportServices(_)
+            | Self::PutDataId(_)
+            | Self::NoteConfiguredEntry(_) => Level::FIRST,
+            Self::Share(_) | Self::ChangeChecks(_) | Self::Migration(_) => Level::BASELINE,
             Self::Checkpoint(level) => *level,
-        }
-    }
-
-    /// Returns whether a check of a registration or a transaction has an interval or a timeout.
-    fn has_timing(&self) -> bool {
-        let has = |check: &HealthCheck| !check.interval.is_empty() || !check.timeout.is_empty();
-        let registers = |given: &Registration| given.check.iter().chain(&given.checks).any(has);
-        match self {
-            Self::Register(one) => registers(one),
-            Self::RegisterAll(all) => all.iter().any(registers),
-            Self::Txn(operations) => {
-                operations.iter().any(|it| matches!(it, TxnOp::Check { check, .. } if has(check)))
-            }
-            _ => false,
-        }
-    }
-
-    /// Removes the fields that only inform, and that a cluster of this level cannot store.
-    pub fn fit_to(&mut self, level: Level) {
-        let clear = |check: &mut HealthCheck| check.show_timing(Nanos(0), Nanos(0));
-        let clear_all = |given: &mut Registration| {
-            given.check.iter_mut().chain(&mut given.checks).for_each(clear);
-        };
-        match self {
-            _ if level >= Level::AGENTLESS => {}
-            Self::Register(one) => clear_all(one),
-            Self::RegisterAll(all) => all.iter_mut().for_each(clear_all),
-            Self::Txn(operations) => {
-                for operation in operations {
-                    if let TxnOp::Check { check, .. } = operation {
-                        clear(check);
-                    }
-                }
-            }
-            _ => {}
         }
     }
 
@@ -636,8 +594,6 @@ pub(crate) fn with_field(command: &[u8], name: &[u8], value: &[u8]) -> Vec<u8> {
     bytes
 }
 
-pub(crate) fn decode<'de, T: Deserialize<'de>>(
-    body: &'de [u8],
-) -> Result<T, msgpack::Error> {
+pub(crate) fn decode<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, msgpack::Error> {
     msgpack::decode(body, NESTING_MAX)
 }

@@ -4,19 +4,16 @@
 //! is the highest one in its log. The leader raises it once all servers support the new level, and
 //! proposes nothing above it.
 //!
-//! | level | adds |
+//! | level | meaning |
 //! |---|---|
-//! | 1 | the commands of the programs before version 0.1 |
-//! | 2 | [`crate::Command::Checkpoint`], [`crate::Command::PutDataId`]; all servers check the [`crate::Authorization`] of a command |
-//! | 3 | [`model::MeshCa::vault_cert`] |
-//! | 4 | [`crate::Command::Migration`] |
-//! | 5 | a tombstone for the deletion of all keys; records of revoked management tokens; a new secret of the servers; all servers check the [`crate::Cost`] of a command that has a [`crate::Quota`] |
-//! | 6 | [`crate::Command::NoteConfiguredEntry`]; the ID of the last restore |
-//! | 7 | a session only changes the status and the output of the checks that follow it |
-//! | 8 | [`crate::Command::Share`], [`crate::Command::ChangeChecks`]; the interval and the timeout of checks |
-//! | 9 | [`crate::ImportServices::differences`]; an instance that moves to a new service changes the index of the service names |
-//! | 10 | the cost of a transaction includes the tombstones of keys that it deletes and writes again |
+//! | 1 | a new cluster, until its leader has raised the level |
+//! | 2 to 9 | unused; commands with these bytes exist in logs, and are accepted |
+//! | 10 | the baseline, which every supported program has |
 //! | 11 | new ACL objects can use the reserve of the quota |
+//!
+//! A few commands have another effect at level 1: for example, revoked management tokens are not
+//! recorded yet. These rules must stay, because each log begins at level 1, and a replay must
+//! produce the same state on every version.
 
 use std::fmt;
 
@@ -39,26 +36,10 @@ pub struct UnsupportedLevel {
 }
 
 impl Level {
-    /// Level of a new cluster, and of programs that know no levels.
+    /// Level of a new cluster, and of the commands that every version can apply.
     pub const FIRST: Self = Self(1);
-    /// Level from which servers compare their states and check authorizations.
-    pub const CHECKPOINTS: Self = Self(2);
-    /// Level from which Vault can be the certificate authority of the mesh.
-    pub const VAULT_CA: Self = Self(3);
-    /// Level from which a cluster can follow a running Consul.
-    pub const MIGRATION: Self = Self(4);
-    /// Level from which the state has limits, and records more of what was deleted.
-    pub const LIMITS: Self = Self(5);
-    /// Level from which the state records the config entries that came from a configuration.
-    pub const CONFIGURED_ENTRIES: Self = Self(6);
-    /// Level from which a session cannot grow the checks that follow it.
-    pub const SESSION_CHECKS: Self = Self(7);
-    /// Level from which the cluster has shared registrations and runs checks.
-    pub const AGENTLESS: Self = Self(8);
-    /// Level from which imported services are updated with differences.
-    pub const DIFFERENCES: Self = Self(9);
-    /// Level from which the tombstones that a transaction leaves count toward its cost.
-    pub const TOMBSTONE_COSTS: Self = Self(10);
+    /// Level of the oldest supported program.
+    pub const BASELINE: Self = Self(10);
     /// Level from which new tokens and other ACL objects can use the reserve of the quota.
     pub const ACL_RESERVE: Self = Self(11);
     /// Highest level of this program.

@@ -4,7 +4,6 @@
 //! their settings are, and a replay repeats the original decisions.
 
 use crate::command::{HEADER, with_field};
-use crate::level::Level;
 use crate::limits::{RESERVE_BYTES_MIN, RESERVE_PART};
 
 /// First key in the map of a limited command, and the marker of its 64-bit value.
@@ -27,9 +26,7 @@ impl Quota {
     /// Adds the quota to an encoded command. All servers then check its cost when they apply it.
     #[must_use]
     pub fn attach(self, command: &[u8]) -> Vec<u8> {
-        let mut bytes = with_field(command, FIELD, &self.0.to_be_bytes());
-        bytes[0] = Level::of(command).max(Level::LIMITS).0;
-        bytes
+        with_field(command, FIELD, &self.0.to_be_bytes())
     }
 
     /// Returns the quota of an encoded command, if it has one, and the fields that follow.

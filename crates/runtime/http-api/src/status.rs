@@ -35,11 +35,8 @@ pub async fn peers(call: &mut Call<'_>) -> HttpResult {
 /// With `?stale`, an agent that answers stale reads is also ready, unless it is known to be cut off
 /// from a working majority.
 pub async fn ready(call: &mut Call<'_>) -> HttpResult {
-    let mut response = call.send_to("", Action::Cluster(Cluster::Leader)).await;
-    if call.query.has("stale") && response.is_ok() {
-        // Servers of earlier versions do not know this request.
-        response = call.send_to("", Action::Cluster(Cluster::Availability)).await.or(response);
-    }
+    let request = if call.query.has("stale") { Cluster::Availability } else { Cluster::Leader };
+    let response = call.send_to("", Action::Cluster(request)).await;
     let reported = *call.state.agent.leader_reported.lock();
     let leader_exists = reported.is_some_and(|at| at.elapsed() < REPORT_LIFETIME);
     let ready = |text| Reply::text(StatusCode::OK, text);

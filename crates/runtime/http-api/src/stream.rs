@@ -454,9 +454,6 @@ impl KeyStream {
                 "unexpected rows from the server in place of changes".to_owned(),
             ));
         };
-        // Earlier versions ignore the position, and return all entries since the index.
-        changes.is_complete &=
-            changes.next.is_some() || self.from == KvPosition::after(self.deleted);
         let next = changes.next.take().unwrap_or(KvPosition::after(changes.index));
         Ok(KeyPage { wait_for: meta.index, changes, next, permit })
     }

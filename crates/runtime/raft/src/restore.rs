@@ -66,10 +66,7 @@ impl RaftNode {
             ));
         };
         self.check_space(size)?;
-        // The second level adds no data of users.
-        if state.level() > state::Level::CHECKPOINTS {
-            self.require_level(state.level()).await.map_err(unchanged)?;
-        }
+        self.require_level(state.level()).await.map_err(unchanged)?;
         let id = u64::try_from(since_epoch().as_nanos()).unwrap_or(u64::MAX);
         self.staging.finish_on(thread);
         let done = self.bring_in(id, state).await;

@@ -192,9 +192,7 @@ impl RaftNode {
             },
             "",
         );
-        // Earlier levels do not report their disks.
-        let is_able = |it: Status| it.can_store || it.level < Level::CONFIGURED_ENTRIES;
-        follows.await.is_ok() && self.ask(&id.to_server_id()).await.is_some_and(is_able)
+        follows.await.is_ok() && self.ask(&id.to_server_id()).await.is_some_and(|it| it.can_store)
     }
 
     /// Returns the status of a server; `None` if it does not respond in time.
@@ -212,8 +210,7 @@ impl RaftNode {
             .call(target, Method::Status as u8, Bytes::new(), SURVEY_TIMEOUT)
             .await
             .ok()?;
-        // Programs that know no levels do not know this method either.
-        Some(message::decode::<Result<Status, IgnoredAny>>(&response).ok()?.unwrap_or_default())
+        message::decode::<Result<Status, IgnoredAny>>(&response).ok()?.ok()
     }
 
     async fn survey_while_leading(&self) {
@@ -238,7 +235,7 @@ impl RaftNode {
                 continue;
             }
             self.record(compare(&self.survey.status(), &all));
-            if Instant::now() >= due && all.len() > 1 && self.level() >= Level::CHECKPOINTS {
+            if Instant::now() >= due && all.len() > 1 {
                 due = Instant::now() + interval;
                 if let Err(ProposeError::Failed(error)) =
                     self.propose(Command::Checkpoint(self.level()).encode().into()).await

@@ -242,9 +242,7 @@ pub(crate) fn claimed_context(payload: &[u8]) -> Option<RequestContext> {
 ///
 /// # Errors
 /// Returns an error if the payload is not a valid request.
-pub fn decode_request(
-    payload: &[u8],
-) -> Result<(Request, Option<TraceContext>), msgpack::Error> {
+pub fn decode_request(payload: &[u8]) -> Result<(Request, Option<TraceContext>), msgpack::Error> {
     let trace = || {
         let (rest, span) = payload.strip_suffix(&TRACED)?.split_last_chunk()?;
         let (_, trace) = rest.split_last_chunk()?;

@@ -170,16 +170,8 @@ impl Router {
         if call.elsewhere().is_some() || selected.id == server {
             return call_server(way, &selected.id, &call).await;
         }
-        let mut relayed = call.clone();
-        *relayed.elsewhere() =
-            Some(RemoteTarget { datacenter: self.datacenter.clone(), server: server.clone() });
-        match call_server(way, &selected.id, &relayed).await {
-            // Earlier versions only forward chunks to other datacenters.
-            Err(error) if error == RequestError::no_path() => {
-                call_server(way, &server, &call).await
-            }
-            response => response,
-        }
+        *call.elsewhere() = Some(RemoteTarget { datacenter: self.datacenter.clone(), server });
+        call_server(way, &selected.id, &call).await
     }
 
     /// Returns the connections to the servers.

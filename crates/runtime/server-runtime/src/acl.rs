@@ -199,7 +199,7 @@ impl Server {
 
     /// Replaces the secret that the servers share.
     pub(super) async fn rotate_secret(&self) -> Result<Response, ProposeError> {
-        if !self.raft.supports(Level::LIMITS).await {
+        if !self.raft.supports(Level::BASELINE).await {
             return Err(ProposeError::failed(
                 "not all servers can replace their secret: upgrade them",
             ));

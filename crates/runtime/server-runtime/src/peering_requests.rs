@@ -13,7 +13,7 @@ use server::peering::{
     PeerReply, PeeringRequest, TokenRequest,
 };
 use server::request::{Consistency, ErrorKind, RequestError, Response};
-use state::{Command, Level, Outcome, View};
+use state::{Command, Outcome, View};
 use tokio::time::{Instant, timeout, timeout_at};
 use uuid::Uuid;
 
@@ -236,9 +236,8 @@ impl Server {
                 if exports.removed.len() < EXPORTED_REMOVALS_PER_MESSAGE {
                     self.peer_contacts.keep_session(&peering.id, session);
                 }
-                let knows_differences = self.raft.level() >= Level::DIFFERENCES;
                 let server_addresses = self.peer_addresses();
-                let exports = Exports { server_addresses, knows_differences, ..exports };
+                let exports = Exports { server_addresses, knows_differences: true, ..exports };
                 return PeerReply::Exports(Box::new(exports));
             }
         }

@@ -123,10 +123,7 @@ impl Server {
     /// Records an identity for a datacenter that has none.
     async fn record_first_id(&self, datacenter: &str, id: DataId) -> Result<(), ProposeError> {
         let known = self.raft.reader().load().data_id(datacenter);
-        // While a server is too old to store an identity, data is replicated without one.
-        let is_first = known == DataId::default()
-            && id != known
-            && self.raft.supports(state::Level::CHECKPOINTS).await;
+        let is_first = known == DataId::default() && id != known;
         if is_first { self.replace_id(datacenter, known, id).await } else { Ok(()) }
     }
 

@@ -30,7 +30,7 @@ impl Server {
     pub async fn report_checks(&self, report: Report) -> Option<Work> {
         let is_needed = {
             let (view, settings) = (self.raft.reader().load(), &self.schedule.settings);
-            view.level() >= Level::AGENTLESS
+            view.level() >= Level::BASELINE
                 && (settings.runs_external_checks || view.shared_check_count() > 0)
         };
         if !is_needed {
@@ -103,8 +103,8 @@ impl Server {
         change: &SharedChange,
     ) -> Result<Reply, ProposeError> {
         // During a migration, Consul has the data. During an upgrade, the agents work as before.
-        let has_level = self.raft.level() >= Level::AGENTLESS
-            || self.schedule.settings.shares_services && self.raft.supports(Level::AGENTLESS).await;
+        let has_level = self.raft.level() >= Level::BASELINE
+            || self.schedule.settings.shares_services && self.raft.supports(Level::BASELINE).await;
         if !self.owns_data() || !has_level {
             return Ok(Reply::NotShared);
         }

@@ -14,8 +14,8 @@ mod reader;
 mod tests;
 
 use serde::de::{
-    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Expected, MapAccess, SeqAccess, VariantAccess,
-    Visitor,
+    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Expected, MapAccess, SeqAccess,
+    VariantAccess, Visitor,
 };
 
 use self::reader::Item;
@@ -116,7 +116,11 @@ struct Variant<'a, 'de> {
 
 impl<'a, 'de> Variant<'a, 'de> {
     fn content(self) -> Result<&'a mut Decoder<'de>> {
-        if self.has_content { Ok(self.decoder) } else { Err(Error::new("a variant has no content")) }
+        if self.has_content {
+            Ok(self.decoder)
+        } else {
+            Err(Error::new("a variant has no content"))
+        }
     }
 }
 
@@ -217,7 +221,12 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         self.deserialize_seq(visitor)
     }
 
-    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &str, _: usize, visitor: V) -> Result<V::Value> {
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        _: usize,
+        visitor: V,
+    ) -> Result<V::Value> {
         self.deserialize_seq(visitor)
     }
 
@@ -225,11 +234,21 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         Children::of_map(self, &visitor)?.visit_map(visitor)
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value> {
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        _: &[&str],
+        visitor: V,
+    ) -> Result<V::Value> {
         self.deserialize_map(visitor)
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value> {
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &str,
+        _: &[&str],
+        visitor: V,
+    ) -> Result<V::Value> {
         let has_content = self.skip_single_entry_header();
         visitor.visit_enum(Variant { decoder: self, has_content })
     }

@@ -205,6 +205,10 @@ impl<'de> Decoder<'de> {
     /// Leaves an array or a map, which must have no unread elements.
     pub(crate) fn ascend(&mut self, unread: usize) -> Result<(), Error> {
         self.depth_limit += 1;
-        if unread == 0 { Ok(()) } else { Err(Error::new("an array or a map has too many elements")) }
+        if unread == 0 {
+            Ok(())
+        } else {
+            Err(Error::new("an array or a map has too many elements"))
+        }
     }
 }

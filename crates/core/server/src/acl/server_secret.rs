@@ -18,7 +18,7 @@ pub fn renew(view: &View, new_id: &dyn Fn() -> String, now: Timestamp) -> Option
     let is_old =
         |secret| created(secret).is_none_or(|time| time.plus(SERVER_SECRET_AGE_MAX) <= now);
     let is_due =
-        view.server_secret().is_none_or(|secret| view.level() >= Level::LIMITS && is_old(secret));
+        view.server_secret().is_none_or(|secret| view.level() >= Level::BASELINE && is_old(secret));
     is_due.then(|| replace(&new_id(), now))
 }
 

@@ -547,10 +547,9 @@ pub fn prepare_write(
 pub fn prepare_command(
     view: &View,
     caller: &Caller,
-    mut command: Command,
+    command: Command,
     quota: state::Quota,
 ) -> Result<Prepared, RequestError> {
-    command.fit_to(view.level());
     crate::validity::check(view, &command)?;
     // A write that needs no permission changes nothing, and must not fill the log.
     let is_empty = match &command {

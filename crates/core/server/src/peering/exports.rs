@@ -77,7 +77,7 @@ impl Listing {
     /// Renews the services that have changed. Returns `None` if the list itself may have.
     fn renewed(mut self, view: &View) -> Option<Self> {
         // At lower levels, the watch for the names misses instances that move to a new service.
-        if !self.watches.are_fresh() || view.level() < Level::DIFFERENCES {
+        if !self.watches.are_fresh() || view.level() < Level::BASELINE {
             return None;
         }
         for (name, listed) in self.services.iter_mut().filter(|(_, it)| !it.watches.are_fresh()) {

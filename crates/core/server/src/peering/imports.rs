@@ -9,7 +9,7 @@ use model::{
     CheckServiceNode, ExportVersion, HealthCheck, ImportedService, PeerMeta, Peering, Status,
     same_name,
 };
-use state::{Command, ImportServices, Imported, Instance, Level, Quota, ServiceDifference, View};
+use state::{Command, ImportServices, Imported, Instance, Quota, ServiceDifference, View};
 
 use super::rules::put;
 use crate::limits::{
@@ -201,8 +201,7 @@ fn growth_by(difference: &mut ServiceDifference, domains: &Domains<'_>) -> Optio
     let (view, peer) = (domains.view, &domains.peering.name);
     let ServiceDifference { added, instances, mesh_instances, base: _ } = &mut *difference;
     let stored = view.imported_service(peer, &added.service)?;
-    let is_valid = view.level() >= Level::DIFFERENCES
-        && added.service == stored.service.service
+    let is_valid = added.service == stored.service.service
         && instances.new_length().max(mesh_instances.new_length()) <= EXPORTED_INSTANCES_MAX
         && added
             .mesh_instances

@@ -651,7 +651,7 @@ fn the_secret_of_the_servers_is_replaced_after_an_upgrade_and_when_it_is_old() {
     fixture.apply(&Command::Acl(state::AclCommand::ServerSecret(archived.clone())).encode());
     assert_eq!(secret_at(&mut fixture, NOW), archived, "older servers would keep it");
     assert!(is_misused(&fixture.reader.view(), &archived));
-    fixture.apply(&Command::Checkpoint(state::Level::LIMITS).encode());
+    fixture.apply(&Command::Checkpoint(state::Level::BASELINE).encode());
     let first = secret_at(&mut fixture, NOW);
     let age = server::limits::SERVER_SECRET_AGE_MAX;
     assert_eq!(secret_at(&mut fixture, NOW.plus(age / 2)), first);
@@ -672,7 +672,7 @@ fn an_initial_token_that_lost_its_policy_before_an_upgrade_stays_deleted() {
         ..AclToken::default()
     };
     world.apply(&Command::Acl(state::AclCommand::PutToken(plain.into())));
-    world.fixture.apply(&Command::Checkpoint(state::Level::LIMITS).encode());
+    world.fixture.apply(&Command::Checkpoint(state::Level::BASELINE).encode());
     world.apply(&Command::Acl(state::AclCommand::DeleteTokens(vec![accessor])));
     assert!(world.fixture.reader.load().is_acl_secret_used(&Token::new(ROOT)));
 }

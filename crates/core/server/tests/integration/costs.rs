@@ -17,7 +17,7 @@ use crate::common::{Fixture, health, kv};
 
 fn fixture() -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.apply(&Command::Checkpoint(Level::LIMITS).encode());
+    fixture.apply(&Command::Checkpoint(Level::BASELINE).encode());
     fixture.register(json!({"Node": "n", "Address": "127.0.0.1"})).expect("a node");
     fixture
 }
@@ -83,7 +83,7 @@ fn concurrent_writes_are_checked_again_when_they_are_applied() {
 }
 
 #[test]
-fn only_the_leader_checks_while_a_server_is_older() {
+fn a_new_cluster_checks_costs_before_its_level_is_raised() {
     let mut fixture = Fixture::new();
     assert_eq!(Level::of(&prepared(&fixture, &set("a", 1))), Level::FIRST);
     assert_refused(fixture.write(&set("a", 17 << 20)), "bytes in the Raft log");

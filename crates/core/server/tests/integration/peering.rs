@@ -431,7 +431,7 @@ impl Link {
         let mut link = Self { from: peered("east"), to: peered("west"), session };
         link.session.sends_differences = true;
         for fixture in [&mut link.from, &mut link.to] {
-            fixture.apply(&Command::Checkpoint(state::Level::DIFFERENCES).encode());
+            fixture.apply(&Command::Checkpoint(state::Level::BASELINE).encode());
         }
         export(&mut link.from, &["*"], "east");
         for id in 0..rows {

@@ -44,7 +44,7 @@ fn try_apply(draft: &mut Draft, index: u64, command: AclCommand) -> Result<(), O
         }
         AclCommand::ServerSecret(secret) => {
             if draft.tables.acl.server_secret.is_none()
-                || draft.tables.level >= crate::level::Level::LIMITS
+                || draft.tables.level >= crate::level::Level::BASELINE
             {
                 draft.tables.acl.server_secret = Some(secret);
             }

@@ -48,7 +48,7 @@ pub(crate) fn apply_restore(
             tables.restored = draft.tables.restored;
             tables.restored.offset += next - index;
             tables.restored.index = next;
-            tables.restored.id = (draft.tables.level >= Level::CONFIGURED_ENTRIES).then_some(id);
+            tables.restored.id = (draft.tables.level >= Level::BASELINE).then_some(id);
             tables.index = next;
             tables.staged = None;
             tables.level = draft.tables.level;

@@ -26,7 +26,7 @@ impl<'a> Deletions<'a> {
     /// have become tombstones.
     pub(super) fn add(&mut self, tables: &Tables, operation: &'a TxnOp) -> u64 {
         match operation {
-            TxnOp::Kv(change) if tables.level >= Level::TOMBSTONE_COSTS => {
+            TxnOp::Kv(change) if tables.level >= Level::BASELINE => {
                 let key = change.key.as_bytes();
                 match change.verb {
                     KvVerb::Delete | KvVerb::DeleteCas => self.keys.extend([key]),

@@ -225,7 +225,7 @@ fn growth_by_session(level: Level) -> u64 {
 #[test]
 fn a_session_copies_tags_into_checks_only_in_the_logs_of_earlier_levels() {
     assert_eq!(growth_by_session(Level::SUPPORTED), 0);
-    assert!(growth_by_session(Level::CONFIGURED_ENTRIES) > 100_000);
+    assert!(growth_by_session(Level::FIRST) > 100_000);
 }
 
 const HOLDER: &str = "11111111-2222-3333-4444-555555555555";
@@ -271,7 +271,7 @@ fn a_key_that_is_deleted_and_written_again_pays_for_its_tombstones() {
     ] {
         let (growth, cost) = growth_and_cost(Level::SUPPORTED, operations.clone());
         assert!((1..=cost).contains(&growth), "{growth} bytes for {cost}: {operations:?}");
-        let earlier = growth_and_cost(Level::DIFFERENCES, operations);
+        let earlier = growth_and_cost(Level::FIRST, operations);
         assert_eq!(earlier, (growth, 0), "a replay repeats the original decisions");
     }
 }

@@ -148,7 +148,7 @@ impl Draft {
             self.remember_deletion(index, &entry);
         }
         if self.tables.kv.remove_prefix(prefix, &mut self.changes) > 0 {
-            if !prefix.is_empty() || self.tables.level >= Level::LIMITS {
+            if !prefix.is_empty() || self.tables.level >= Level::BASELINE {
                 self.insert_tombstone(index, prefix);
             }
             self.bump(Table::Kv, index);

@@ -35,7 +35,7 @@ impl Draft {
             || self.tables.indexes.get(&key([BOOTSTRAP])) == Some(&old.create_index);
         let is_kept = new.is_some_and(|it| manages(it) && it.secret_id == old.secret_id);
         let is_revoked = (is_initial || manages(old)) && !is_kept;
-        if self.tables.level < Level::LIMITS || !is_revoked || !old.auth_method.is_empty() {
+        if self.tables.level < Level::BASELINE || !is_revoked || !old.auth_method.is_empty() {
             return;
         }
         let has_room = self.tables.indexes.prefix(&key([REVOKED])).count() < REVOCATIONS_MAX;

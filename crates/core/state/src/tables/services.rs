@@ -76,7 +76,7 @@ impl Draft {
         }
         let service = Arc::new(service);
         let keeps_name = |existing: &NodeService| {
-            self.tables.level < Level::DIFFERENCES || existing.service.eq_ignore_ascii_case(&name)
+            self.tables.level < Level::BASELINE || existing.service.eq_ignore_ascii_case(&name)
         };
         let is_known_name =
             existing.as_ref().is_some_and(|it| it.kind == service.kind && keeps_name(it))

@@ -121,18 +121,18 @@ impl Draft {
         let level = self.tables.level;
         let state = if status == Status::Passing { "in force" } else { "invalid" };
         let mut output = format!("Session '{}' is {state}", session.name);
-        if level >= Level::SESSION_CHECKS && escaped_len(&output) > RESERVED_OUTPUT_BYTES {
+        if level >= Level::BASELINE && escaped_len(&output) > RESERVED_OUTPUT_BYTES {
             output = format!("Session is {state}");
         }
         self.joining_once(index, |draft| {
             for check in found {
                 // Thousands of sessions with the same name can end at once.
-                if level >= Level::LIMITS && check.status == status && check.output == output {
+                if level >= Level::BASELINE && check.status == status && check.output == output {
                     continue;
                 }
                 let (status, output) = (status.into(), output.clone());
                 let changed = HealthCheck { status, output, ..HealthCheck::clone(&check) };
-                if level >= Level::SESSION_CHECKS {
+                if level >= Level::BASELINE {
                     // No cost counts this change, so it copies nothing from the service.
                     draft.store_check(index, changed);
                 } else {

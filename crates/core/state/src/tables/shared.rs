@@ -76,7 +76,7 @@ impl Draft {
     /// Removes a shared node whose last registration has ended.
     pub(crate) fn prune_shared_node(&mut self, index: u64, node: &str) {
         let (tables, prefix) = (&self.tables, key([node]));
-        if tables.level >= Level::AGENTLESS
+        if tables.level >= Level::BASELINE
             && is_shared_node(node)
             && !node.eq_ignore_ascii_case(SESSION_NODE)
             && tables.services.prefix(&prefix).next().is_none()

@@ -174,7 +174,7 @@ proptest! {
 
 #[test]
 fn revocations_and_the_deletion_of_all_keys_are_recorded_from_their_level_on() {
-    for (level, is_recorded) in [(Level::MIGRATION, false), (Level::LIMITS, true)] {
+    for (level, is_recorded) in [(Level::FIRST, false), (Level::BASELINE, true)] {
         let plain =
             AclToken { accessor_id: "a".into(), secret_id: Token::new("s"), ..AclToken::default() };
         let link = AclLink { id: model::MANAGEMENT_POLICY_ID.into(), name: String::new() };

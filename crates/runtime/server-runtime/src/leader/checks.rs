@@ -60,7 +60,7 @@ async fn keep_time(server: &Server) {
             let started = Instant::now();
             if compared != Some(version)
                 && started >= next_comparison
-                && view.level() >= Level::AGENTLESS
+                && view.level() >= Level::BASELINE
             {
                 let notices = board.compare(&view, now());
                 report(std::mem::replace(&mut known, notices), notices);

@@ -11,7 +11,7 @@ use server::request::{
     Action, Body, Cluster, Consistency, Form, MeshQuery, MeshWrite, Query, ReadOptions,
     RequestError, Response,
 };
-use state::{Command, ConfiguredEntry, Level};
+use state::{Command, ConfiguredEntry};
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -190,10 +190,7 @@ pub(super) async fn note_entries(context: &LeaderContext) {
     let entries = context.entries.borrow().clone();
     for entry in &entries {
         let (view, kind, name) = (context.raft.reader().view(), entry.kind(), &entry.name);
-        if view.level() < Level::CONFIGURED_ENTRIES
-            || view.config_entry(kind, name).is_none()
-            || view.was_entry_configured(kind, name)
-        {
+        if view.config_entry(kind, name).is_none() || view.was_entry_configured(kind, name) {
             continue;
         }
         let command = Command::NoteConfiguredEntry(ConfiguredEntry { kind, name: name.clone() });

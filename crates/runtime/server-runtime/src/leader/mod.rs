@@ -110,7 +110,7 @@ async fn lead(context: &LeaderContext) {
     }
     // A new cluster must record revocations from its first token on. If a server does not respond,
     // the regular survey raises the level later.
-    let _ = timeout(RETRY_INTERVAL, context.raft.supports(Level::LIMITS)).await;
+    let _ = timeout(RETRY_INTERVAL, context.raft.supports(Level::BASELINE)).await;
     // Before all other writes, because it creates the secret that authorizes the servers' internal
     // writes.
     ensure_acl(context).await;

@@ -10,7 +10,7 @@ use raft::node::ProposeError;
 use server::limits::PEERING_SILENCE_MAX;
 use server::peering::{self, ExportSession, PeerMessage, PeerReply, VersionsDigest};
 use server::request::Consistency;
-use state::{Level, Outcome, Source, Table};
+use state::{Outcome, Source, Table};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -175,9 +175,7 @@ async fn pull(
     let mut needs_versions = false;
     loop {
         let known = context.local.imported_versions(peering);
-        let message = if !knows_differences.load(Ordering::Relaxed)
-            || context.raft.level() < Level::DIFFERENCES
-        {
+        let message = if !knows_differences.load(Ordering::Relaxed) {
             PeerMessage::Pull(known)
         } else if needs_versions {
             PeerMessage::PullDifferences(known)
