@@ -4,8 +4,8 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    # New advisories appear without a change of the code.
-    - cron: "17 5 * * 1"
+    # All tests run nightly. New advisories also appear without a change of the code.
+    - cron: "17 5 * * *"
 permissions:
   contents: read
 concurrency:
@@ -43,10 +43,10 @@ jobs:
           consul leave
           wait "$agent"
   suite:
-    name: Whole suite
+    name: Tests with real counterparts
     needs: fast
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ github.event_name == 'schedule' && 180 || 90 }}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
@@ -55,8 +55,10 @@ jobs:
           cache: false
       # The suite starts Kubernetes and needs root. It fetches the Consul for comparisons from Debian's archive.
       - name: Run the suite as root
-        run: sudo --preserve-env env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" .ci/run
+        run: sudo --preserve-env env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" cargo xtask test "$SET"
         env:
+          SET: ${{ github.event_name == 'schedule' && '--all' || '--ci' }}
+          CARGO_INCREMENTAL: "0"
           DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }}
   audit:
     name: Advisories, workflows, alerts and site

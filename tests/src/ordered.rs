@@ -1,8 +1,43 @@
 //! Runner for tests that share an environment and depend on their order.
+//!
+//! A suite can divide its tests into groups. Each group starts from a new environment and needs no
+//! other group, so a test that prepares the environment belongs to several groups.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use libtest_mimic::{Arguments, Conclusion, Trial};
+
+/// Argument with which a suite prints the names of its groups, one per line.
+pub const LIST_GROUPS: &str = "--list-groups";
+
+/// Name of a test, its function, and the names of its groups.
+pub type Grouped<F> = (&'static str, F, &'static [&'static str]);
+
+/// Prints the names of the groups.
+///
+/// # Panics
+/// Panics if a test has no group, because it would never run.
+pub fn print_groups<F>(tests: &[Grouped<F>]) {
+    let mut names = BTreeSet::<&str>::new();
+    for (test, _, groups) in tests {
+        assert!(!groups.is_empty(), "{test} belongs to no group");
+        names.extend(*groups);
+    }
+    names.iter().for_each(|name| println!("{name}"));
+}
+
+/// Removes the argument `--group=NAME`, and returns the tests of that group; all tests without it.
+pub fn select_group<F: Copy>(
+    tests: &[Grouped<F>],
+    arguments: &mut Vec<String>,
+) -> Vec<(&'static str, F)> {
+    const FLAG: &str = "--group=";
+    let flag = arguments.extract_if(.., |argument| argument.starts_with(FLAG)).last();
+    let wanted = flag.as_ref().map(|flag| &flag[FLAG.len()..]);
+    let selected = tests.iter().filter(|(.., groups)| wanted.is_none_or(|it| groups.contains(&it)));
+    selected.map(|(name, test, _)| (*name, *test)).collect()
+}
 
 /// Runs named tests one after the other, and prints their durations. If `words` is not empty, only
 /// the tests whose names contain one of them run.

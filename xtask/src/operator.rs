@@ -17,11 +17,11 @@ pub const NEEDS: Needs = Needs {
     ],
 };
 
-/// Runs the stage.
+/// Runs a group of tests, or all tests, with a new API server.
 ///
 /// # Errors
 /// Fails when a program is not available or a test fails.
-pub fn run(log: &Log) -> Result<()> {
+pub fn run(log: &Log, group: Option<&str>) -> Result<()> {
     let etcd = kubernetes::component("etcd")?;
     let api_server = kubernetes::component("kube-apiserver")?;
     let store = clients::program("versitygw")?;
@@ -33,5 +33,5 @@ pub fn run(log: &Log) -> Result<()> {
         .env("CONCORD_ETCD", etcd)
         .env("CONCORD_KUBE_APISERVER", api_server)
         .env("CONCORD_S3", store);
-    log.run(command.arg("--").args(runner::filter()))
+    log.run(command.arg("--").args(runner::selection(group)))
 }

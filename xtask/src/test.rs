@@ -1,5 +1,5 @@
 //! `cargo xtask test`: runs checks and tests in stages, and prints one line per stage with its
-//! duration. Without `--all`, it needs no root and installs nothing.
+//! duration. Without `--ci` or `--all`, it needs no root and installs nothing.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -16,11 +16,15 @@ use crate::{
 };
 
 const USAGE: &str = "\
-Usage: cargo xtask test [--all] [STAGE...]
+Usage: cargo xtask test [--ci | --all] [STAGE...]
 
 Without arguments, it runs the stages that need only Rust and a C compiler, and installs nothing.
---all runs all tests. It needs root and Go on Debian; the stage `fetch` only fetches its programs.
+--ci adds the main paths with each real counterpart. Every change must pass these tests.
+--all runs all tests.
+Both need root and Go on Debian; the stage `fetch` only fetches their programs.
+
 TEST_FILTER=WORD,WORD selects the Rust tests whose names contain one of the words.
+TEST_GROUP=NAME,NAME selects groups of the stage `kubernetes` or `operator`.
 ";
 
 /// Name of the stage that fetches the programs of the others.
@@ -38,6 +42,16 @@ pub fn raise_open_files() -> Result<()> {
 
 type Body = fn(&Log) -> Result<()>;
 
+/// Set of tests. Each one includes the smaller ones.
+#[derive(Clone, Copy, PartialEq)]
+enum Set {
+    /// Tests that need only Rust and a C compiler.
+    Short,
+    /// Tests that every change must pass.
+    Ci,
+    All,
+}
+
 /// Time at which a stage runs.
 #[derive(Clone, Copy, PartialEq)]
 enum Phase {
@@ -54,10 +68,12 @@ enum Phase {
 struct Stage {
     name: &'static str,
     phase: Phase,
-    /// Form that runs without `--all`.
+    /// Form that runs in [`Set::Short`].
     short: Option<Body>,
-    /// Form that runs with `--all` instead.
+    /// Form that runs in the other sets.
     full: Option<Full>,
+    /// Part of the full form that runs in [`Set::Ci`], and a description of the rest.
+    main_paths: Option<(Body, &'static str)>,
 }
 
 struct Full {
@@ -69,7 +85,7 @@ struct Full {
 
 impl Stage {
     const fn new(name: &'static str, phase: Phase) -> Self {
-        Self { name, phase, short: None, full: None }
+        Self { name, phase, short: None, full: None, main_paths: None }
     }
 
     const fn short(self, body: Body) -> Self {
@@ -78,6 +94,10 @@ impl Stage {
 
     const fn full(self, adds: &'static str, needs: &'static Needs, body: Body) -> Self {
         Self { full: Some(Full { adds, needs, body }), ..self }
+    }
+
+    const fn main_paths(self, body: Body, omits: &'static str) -> Self {
+        Self { main_paths: Some((body, omits)), ..self }
     }
 }
 
@@ -95,15 +115,26 @@ const STAGES: &[Stage] = &[
     Stage::new("go-client", Phase::Alone)
         .full("the tests of HashiCorp's Go client", &go_client::NEEDS, go_client::run),
     Stage::new("kubernetes", Phase::Kubernetes)
-        .full("a three-node Kubernetes cluster", &kubernetes::stage::NEEDS, kubernetes::stage::run),
+        .full("a three-node Kubernetes cluster", &kubernetes::stage::NEEDS, |log| {
+            runner::for_each_group("kubernetes", |group| kubernetes::stage::run(log, group))
+        })
+        .main_paths(|log| kubernetes::stage::run(log, Some(runner::MAIN_GROUP)), OTHER_GROUPS),
     Stage::new("cluster", Phase::BesideKubernetes)
         .short(|log| short_suite(log, "cluster"))
         .full("node proxy, disk and link faults, guides, OpenSSL, Consul", &SUITES, |log| {
             full_suite(log, "cluster")
-        }),
+        })
+        .main_paths(
+            |log| main_paths(log, "cluster", &["guides::", "node_proxy::", "permissions::", "tls::"]),
+            "disk and link faults, comparisons with a live Consul",
+        ),
     Stage::new("conformance", Phase::BesideKubernetes)
         .short(|log| short_suite(log, "conformance"))
-        .full("comparisons with Consul and Serf", &SUITES, |log| full_suite(log, "conformance")),
+        .full("comparisons with Consul and Serf", &SUITES, |log| full_suite(log, "conformance"))
+        .main_paths(
+            |log| main_paths(log, "conformance", &["_interop::", "a_cluster_under_load_moves"]),
+            "comparisons with a live Consul, faults during a migration",
+        ),
     Stage::new("mesh", Phase::BesideKubernetes)
         .full("Envoy", &mesh::NEEDS, mesh::run),
     Stage::new("clients", Phase::BesideKubernetes)
@@ -113,8 +144,13 @@ const STAGES: &[Stage] = &[
     Stage::new("ui", Phase::BesideKubernetes)
         .full("the web UI in a browser", &ui::NEEDS, ui::stage),
     Stage::new("operator", Phase::BesideKubernetes)
-        .full("the operator with an API server", &operator::NEEDS, operator::run),
+        .full("the operator with an API server", &operator::NEEDS, |log| {
+            runner::for_each_group("operator", |group| operator::run(log, group))
+        })
+        .main_paths(|log| operator::run(log, Some(runner::MAIN_GROUP)), OTHER_GROUPS),
 ];
+
+const OTHER_GROUPS: &str = "the groups other than `main`";
 
 /// Programs for the ignored tests of `conformance` and `cluster`.
 const SUITES: Needs = Needs {
@@ -148,7 +184,7 @@ struct Plan {
 
 impl Plan {
     /// Selects the named stages, or all. A named stage without a short form needs no `--all`.
-    fn new(is_all: bool, names: &[&str]) -> Result<Self> {
+    fn new(set: Set, names: &[&str]) -> Result<Self> {
         let is_known = |name: &str| name == FETCH || STAGES.iter().any(|it| it.name == name);
         if let Some(unknown) = names.iter().find(|name| !is_known(name)) {
             bail!("unknown stage {unknown:?}; `cargo xtask test help` lists the stages");
@@ -156,8 +192,10 @@ impl Plan {
         let mut plan = Self::default();
         for stage in STAGES.iter().filter(|it| names.is_empty() || names.contains(&it.name)) {
             match &stage.full {
-                Some(full) if is_all || (stage.short.is_none() && !names.is_empty()) => {
-                    plan.stages.push((stage, full.body));
+                Some(full) if set != Set::Short || (stage.short.is_none() && !names.is_empty()) => {
+                    let part = stage.main_paths.filter(|_| set == Set::Ci);
+                    plan.stages.push((stage, part.map_or(full.body, |(body, _)| body)));
+                    plan.omitted.extend(part.map(|(_, omits)| (stage.name, omits)));
                     plan.needs.push(full.needs);
                 }
                 full => {
@@ -167,7 +205,7 @@ impl Plan {
             }
         }
         if names.contains(&FETCH) {
-            plan.needs = Self::new(true, &[])?.needs;
+            plan.needs = Self::new(Set::All, &[])?.needs;
         }
         Ok(plan)
     }
@@ -199,7 +237,7 @@ impl Plan {
 
     fn print_omitted(&self) {
         if !self.omitted.is_empty() {
-            println!("Only `cargo xtask test --all` runs:");
+            println!("Not run; `cargo xtask test --all` adds:");
         }
         self.omitted.iter().for_each(|(name, adds)| println!("      {name:<14} {adds}"));
     }
@@ -208,6 +246,9 @@ impl Plan {
 /// Options of the command.
 #[derive(clap::Args)]
 pub struct Options {
+    /// Add the main paths with each real counterpart; needs root and installs packages.
+    #[arg(long, conflicts_with = "all")]
+    ci: bool,
     /// Run all tests; needs root and installs packages.
     #[arg(long)]
     all: bool,
@@ -224,11 +265,16 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if options.help || names.contains(&"help") {
         return help().map(|()| ExitCode::SUCCESS);
     }
+    let set = match options {
+        Options { all: true, .. } => Set::All,
+        Options { ci: true, .. } => Set::Ci,
+        _ => Set::Short,
+    };
     ensure!(
-        !options.all || !names.is_empty() || tools::is_root(),
-        "--all needs root; run it in a virtual machine, or run `cargo xtask test` without it"
+        set == Set::Short || !names.is_empty() || tools::is_root(),
+        "--ci and --all need root; use a virtual machine, or run `cargo xtask test` without them"
     );
-    let plan = Plan::new(options.all, &names)?;
+    let plan = Plan::new(set, &names)?;
     raise_open_files()?;
     let started = Instant::now();
     let outcomes = plan.run()?;
@@ -248,12 +294,12 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 }
 
 fn help() -> Result<()> {
-    let short = Plan::new(false, &[])?;
+    let short = Plan::new(Set::Short, &[])?;
     let names: Vec<&str> = short.stages.iter().map(|(stage, _)| stage.name).collect();
     println!("{USAGE}\nStages: {}", names.join(", "));
     short.print_omitted();
-    println!("\nOn this machine, --all needs the following.");
-    fetch::list(&Plan::new(true, &[])?.needs)
+    println!("\nOn this machine, --ci and --all need the following.");
+    fetch::list(&Plan::new(Set::All, &[])?.needs)
 }
 
 fn format(log: &Log) -> Result<()> {
@@ -293,6 +339,18 @@ fn short_suite(log: &Log, program: &str) -> Result<()> {
     log.run(&mut runner::tests(&format!("--test={program}"), TESTS_AT_ONCE)?)
 }
 
+/// Runs the short form of a test program, and its ignored tests whose names contain one of the
+/// words.
+fn main_paths(log: &Log, program: &str, words: &[&str]) -> Result<()> {
+    if !runner::filter().is_empty() {
+        return full_suite(log, program);
+    }
+    let short = short_suite(log, program);
+    let mut command = runner::tests(&format!("--test={program}"), TESTS_AT_ONCE)?;
+    command.env("CONCORD_ORACLE", debian::oracle()?).arg("--ignored").args(words);
+    short.and(log.run(&mut command))
+}
+
 /// Runs all tests of a test program, also with the real Consul.
 fn full_suite(log: &Log, program: &str) -> Result<()> {
     log.run(&mut tools::build_agent())?;
@@ -306,17 +364,24 @@ mod tests {
 
     #[test]
     fn the_short_command_fetches_nothing_and_all_omits_nothing() {
-        let (short, all) = (Plan::new(false, &[]).unwrap(), Plan::new(true, &[]).unwrap());
+        let (short, all) = (Plan::new(Set::Short, &[]).unwrap(), Plan::new(Set::All, &[]).unwrap());
         assert!(short.needs.is_empty() && all.omitted.is_empty());
         assert_eq!((all.stages.len(), all.needs.len()), (STAGES.len(), short.omitted.len()));
     }
 
     #[test]
+    fn ci_runs_each_stage_and_names_what_it_omits() {
+        let plan = Plan::new(Set::Ci, &[]).unwrap();
+        assert_eq!(plan.stages.len(), STAGES.len());
+        assert!(plan.omitted.contains(&("kubernetes", OTHER_GROUPS)));
+    }
+
+    #[test]
     fn each_stage_runs_by_its_name() {
         for stage in STAGES {
-            let plan = Plan::new(false, &[stage.name]).unwrap();
+            let plan = Plan::new(Set::Short, &[stage.name]).unwrap();
             assert_eq!((plan.stages.len(), plan.needs.is_empty()), (1, stage.short.is_some()));
         }
-        assert!(Plan::new(false, &["--al"]).is_err());
+        assert!(Plan::new(Set::Short, &["--al"]).is_err());
     }
 }

@@ -30,6 +30,11 @@ pub fn by_kubectl(environment: &Environment) -> Result<()> {
     Ok(())
 }
 
+/// Installs the chart without a cluster.
+pub fn only_operator(environment: &Environment) -> Result<()> {
+    helm(environment, &["upgrade", "--install", "--create-namespace"], None)
+}
+
 /// Installs the chart with its own cluster, without the definitions in advance, and removes the
 /// cluster.
 pub fn by_helm(environment: &Environment) -> Result<()> {

@@ -1,5 +1,5 @@
-//! End-to-end tests on a real Kubernetes. They run in order, and each depends on the results of the
-//! previous ones.
+//! End-to-end tests on a real Kubernetes. Each group runs on a new Kubernetes cluster. Within a
+//! group, each test depends on the results of the previous ones.
 //!
 //! `cargo test` alone cannot run them: `cargo xtask test kubernetes` starts the cluster and sets
 //! the environment variables. With the argument `load`, `application`, `calls`, `http`, `exchange`, `capture`,
@@ -40,61 +40,70 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::Result;
+use tests::ordered::{self, Grouped};
 
 use self::environment::Environment;
 
-/// Name and function of a test.
-type Case = (&'static str, fn(&Environment) -> Result<()>);
+type Test = fn(&Environment) -> Result<()>;
 
-const CASES: &[Case] = &[
-    ("kubectl_apply_works_the_first_time_and_delete_cleans_up", install::by_kubectl),
-    ("helm_install_with_its_cluster_works_the_first_time", install::by_helm),
-    ("the_example_cluster_gets_ready", cluster::becomes_ready),
-    ("status_columns_and_pods_are_as_promised", cluster::is_as_promised),
-    (
-        "a_write_on_one_node_is_read_through_the_agent_of_another",
-        discovery::write_and_read_across_nodes,
-    ),
-    ("a_registered_service_resolves_in_every_pod", discovery::register_and_resolve),
-    ("the_tutorial_finds_its_application_and_key", tutorial::application_and_key),
-    ("anonymous_callers_cannot_administer", production::anonymous_is_limited),
-    ("a_changed_child_is_put_right", cluster::repairs_drift),
+/// Group with the main paths, which `cargo xtask test --ci` runs.
+const MAIN: &str = "main";
+/// Group that installs the operator in each way, and creates and restores further clusters.
+const INSTALLATION: &str = "installation";
+/// Group with failures, restarts and changes of the servers.
+const SERVERS: &str = "servers";
+/// Group that changes tokens, keys and settings. Its kubelets deliver them at the default interval.
+const SECRETS: &str = "secrets";
+/// Group with Envoy as a sidecar container.
+const SIDECARS: &str = "sidecars";
+/// Groups that run on `examples/production.yaml`.
+const PRODUCTION: &[&str] = &[MAIN, SERVERS, SECRETS];
+
+#[rustfmt::skip]
+const CASES: &[Grouped<Test>] = &[
+    ("kubectl_apply_works_the_first_time_and_delete_cleans_up", install::by_kubectl, &[INSTALLATION]),
+    ("helm_install_with_its_cluster_works_the_first_time", install::by_helm, &[INSTALLATION]),
+    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, SERVERS, SECRETS, SIDECARS]),
+    ("the_example_cluster_gets_ready", cluster::becomes_ready, PRODUCTION),
+    ("status_columns_and_pods_are_as_promised", cluster::is_as_promised, &[MAIN]),
+    ("a_write_on_one_node_is_read_through_the_agent_of_another", discovery::write_and_read_across_nodes, PRODUCTION),
+    ("a_registered_service_resolves_in_every_pod", discovery::register_and_resolve, &[MAIN]),
+    ("the_tutorial_finds_its_application_and_key", tutorial::application_and_key, &[MAIN]),
+    ("anonymous_callers_cannot_administer", production::anonymous_is_limited, &[MAIN]),
+    ("a_changed_child_is_put_right", cluster::repairs_drift, &[SERVERS]),
     // The production example needs a node for each server.
-    ("five_servers_and_three_again_lose_nothing", lifecycle::resized),
-    ("the_production_example_is_applied_without_a_loss", production::applied),
-    ("its_consumers_work_with_only_https", production::consumers),
-    ("deleting_the_leader_loses_nothing", failures::leader_deleted),
-    ("killing_the_leader_loses_nothing", failures::leader_killed),
-    ("losing_every_server_pod_at_once_loses_nothing", failures::all_servers_deleted),
-    ("a_damaged_server_repairs_itself", failures::server_damaged),
-    ("services_omit_cut_off_servers_only_while_there_is_a_leader", failures::servers_cut_off),
-    ("a_backup_comes_back", resources::backup_and_restore),
-    ("an_operation_restarts_every_server", resources::restarted),
-    ("a_lost_volume_is_replaced", lifecycle::volume_lost),
-    ("a_drain_waits_for_the_disruption_budget", lifecycle::node_drained),
-    (
-        "an_update_survives_an_unhealthy_server_and_a_killed_operator",
-        lifecycle::updated_with_an_unhealthy_server_and_without_its_operator,
-    ),
-    ("the_gossip_key_is_changed_without_a_gap", lifecycle::gossip_key_rotated),
-    ("a_hibernated_cluster_wakes_with_all_it_had", lifecycle::hibernated),
-    ("a_lost_majority_goes_on_when_confirmed", lifecycle::majority_lost),
-    ("a_log_level_restarts_nothing", lifecycle::setting_taken_over),
-    ("no_packet_had_a_token", production::finished),
-    ("a_cluster_without_acls_gets_ready", cluster::without_acls),
-    ("one_field_connects_pods_with_mutual_tls", mesh::one_field),
-    ("pods_run_envoy_on_request", sidecar::on_request),
-    ("pods_run_envoy_with_acls", sidecar::with_acls),
-    ("deleting_the_cluster_cleans_up", install::cluster_deleted),
-    ("a_deleted_namespace_returns_from_s3", drill::from_the_docs),
-    ("an_operator_with_injected_faults_loses_nothing", interrupted::whole_life),
-    ("two_datacenters_answer_for_each_other", federation::two_datacenters),
-    ("an_uninstalled_operator_holds_nobody_up", install::uninstalled),
+    ("five_servers_and_three_again_lose_nothing", lifecycle::resized, &[SERVERS]),
+    ("the_production_example_is_applied_without_a_loss", production::applied, PRODUCTION),
+    ("its_consumers_work_with_only_https", production::consumers, PRODUCTION),
+    ("deleting_the_leader_loses_nothing", failures::leader_deleted, &[SERVERS]),
+    ("killing_the_leader_loses_nothing", failures::leader_killed, &[MAIN]),
+    ("losing_every_server_pod_at_once_loses_nothing", failures::all_servers_deleted, &[SERVERS]),
+    ("a_damaged_server_repairs_itself", failures::server_damaged, &[SERVERS]),
+    ("services_omit_cut_off_servers_only_while_there_is_a_leader", failures::servers_cut_off, &[SERVERS]),
+    ("a_backup_comes_back", resources::backup_and_restore, &[MAIN, SECRETS]),
+    ("an_operation_restarts_every_server", resources::restarted, &[SERVERS]),
+    ("a_lost_volume_is_replaced", lifecycle::volume_lost, &[SERVERS]),
+    ("a_drain_waits_for_the_disruption_budget", lifecycle::node_drained, &[SERVERS]),
+    ("an_update_survives_an_unhealthy_server_and_a_killed_operator", lifecycle::updated_with_an_unhealthy_server_and_without_its_operator, &[SERVERS]),
+    ("the_gossip_key_is_changed_without_a_gap", lifecycle::gossip_key_rotated, &[SECRETS]),
+    ("a_hibernated_cluster_wakes_with_all_it_had", lifecycle::hibernated, &[SERVERS]),
+    ("a_lost_majority_goes_on_when_confirmed", lifecycle::majority_lost, &[SERVERS]),
+    ("a_log_level_restarts_nothing", lifecycle::setting_taken_over, &[SECRETS]),
+    ("no_packet_had_a_token", production::finished, PRODUCTION),
+    ("a_cluster_without_acls_gets_ready", cluster::without_acls, &[MAIN, SIDECARS]),
+    ("one_field_connects_pods_with_mutual_tls", mesh::one_field, &[MAIN]),
+    ("pods_run_envoy_on_request", sidecar::on_request, &[SIDECARS]),
+    ("pods_run_envoy_with_acls", sidecar::with_acls, &[SIDECARS]),
+    ("deleting_the_cluster_cleans_up", install::cluster_deleted, &[MAIN]),
+    ("a_deleted_namespace_returns_from_s3", drill::from_the_docs, &[INSTALLATION]),
+    ("an_operator_with_injected_faults_loses_nothing", interrupted::whole_life, &[INSTALLATION]),
+    ("two_datacenters_answer_for_each_other", federation::two_datacenters, &[INSTALLATION]),
+    ("an_uninstalled_operator_holds_nobody_up", install::uninstalled, &[INSTALLATION]),
 ];
 
 /// Tests that measure, take long or need the real Consul, and run only on request:
 /// `cargo xtask compare`, `cargo xtask disasters` and `cargo xtask campaign`.
-const MEASUREMENTS: &[Case] = &[
+const MEASUREMENTS: &[(&str, Test)] = &[
     ("campaign_of_changes", campaign::run),
     ("disaster_of_a_template_that_breaks_the_quorum", disasters::broken_template),
     ("disaster_of_lost_volumes", disasters::lost_volumes),
@@ -111,6 +120,10 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let inside = match words.as_slice() {
+        [ordered::LIST_GROUPS] => {
+            ordered::print_groups(CASES);
+            Some(Ok(()))
+        }
         ["load", address] => Some(load::run(address)),
         ["application", address, dns] => Some(application::run(address, dns)),
         ["calls", address] => Some(mesh_cost::call(address)),
@@ -127,7 +140,7 @@ fn main() -> ExitCode {
         return result.map_or_else(fail, |()| ExitCode::SUCCESS);
     }
     Environment::from_variables()
-        .and_then(|environment| run(&Arc::new(environment), &arguments))
+        .and_then(|environment| run(&Arc::new(environment), arguments))
         .unwrap_or_else(fail)
 }
 
@@ -137,14 +150,17 @@ fn fail(error: anyhow::Error) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Runs the tests whose names contain one of the words, or all tests.
-fn run(environment: &Arc<Environment>, words: &[String]) -> Result<ExitCode> {
-    let on_request = if words.is_empty() { &[] } else { MEASUREMENTS };
-    let cases = CASES.iter().chain(on_request).map(|(name, case)| {
+/// Runs a group, the tests whose names contain one of the words, or all tests.
+fn run(environment: &Arc<Environment>, mut words: Vec<String>) -> Result<ExitCode> {
+    let mut cases = ordered::select_group(CASES, &mut words);
+    if !words.is_empty() {
+        cases.extend(MEASUREMENTS);
+    }
+    let cases = cases.into_iter().map(|(name, case)| {
         let environment = Arc::clone(environment);
-        (*name, move || case(&environment).inspect_err(|_| environment.print_state()))
+        (name, move || case(&environment).inspect_err(|_| environment.print_state()))
     });
-    let conclusion = tests::ordered::run(cases, words);
+    let conclusion = ordered::run(cases, &words);
     environment.measurements.print()?;
     Ok(conclusion.exit_code())
 }

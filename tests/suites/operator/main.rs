@@ -28,89 +28,105 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 
+use tests::ordered::{self, Grouped};
+
 use self::world::World;
 
-/// Name and function of a test. Each uses its own namespace unless it continues an earlier test.
-type Case = (&'static str, fn(&World));
+/// Test that uses its own namespace, unless it continues an earlier test of its group.
+type Test = fn(&World);
 
-const CASES: &[Case] = &[
+/// Group with the declared objects and catalog sync, which `cargo xtask test --ci` runs.
+const MAIN: &str = "main";
+/// Group with backups, restores and recreated resources.
+const BACKUPS: &str = "backups";
+/// Group with changes of a `ConsulCluster`, including mistakes.
+const CLUSTERS: &str = "clusters";
+/// Group with the permissions of tenants, nodes and peers.
+const ACCESS: &str = "access";
+
+#[rustfmt::skip]
+const CASES: &[Grouped<Test>] = &[
     // These two tests need a minute of waiting time, so their results are checked last.
-    ("a_schedule_is_written_down", backups::begin_schedule),
-    ("an_object_of_a_lost_consul_is_deleted", declared::begin_lost),
-    ("the_api_server_refuses_what_the_rules_say", declared::refusals),
-    ("a_key_is_written_and_repaired_and_removed", declared::keys),
-    ("an_external_service_follows_its_target", declared::external_service),
-    ("a_key_of_others_is_left_alone", declared::foreign_key),
-    ("tokens_work_and_policies_are_repaired", declared::access),
-    ("auth_methods_and_binding_rules_are_kept", declared::logins),
-    ("config_entries_and_intentions_are_kept", declared::mesh),
-    ("a_backup_goes_to_a_bucket_and_comes_back", backups::bucket),
-    ("a_backup_goes_to_a_volume_also_at_the_second_try", backups::volume),
-    ("a_recreated_backup_or_restore_does_not_run_again", recreated::one_time_objects),
-    ("a_recreated_cluster_takes_its_objects_back", recreated::cluster_objects),
-    ("a_revoked_token_is_never_recreated", recreated::revoked_token),
-    ("a_restore_waits_for_its_cluster", recreated::early_restore),
-    ("a_forgotten_restore_fails", recreated::forgotten_restore),
-    ("a_wrong_certificate_reaches_no_agent", mistakes::certificates),
-    ("a_wrong_issuer_reaches_no_agent", mistakes::issuer),
-    ("a_presented_certificate_is_checked", mistakes::presented_certificate),
-    ("a_lost_management_token_can_be_replaced", mistakes::management_token),
-    ("a_wrong_gossip_key_reaches_no_agent", mistakes::gossip_key),
-    ("a_wrong_volume_size_can_be_reverted", mistakes::volume_size),
-    ("only_local_volumes_are_lost_with_a_node", mistakes::lost_volumes),
-    ("a_schedule_waits_for_a_backup_that_hangs", backups::skipped),
-    ("services_of_kubernetes_are_in_the_catalog", catalog::to_consul),
-    ("services_of_consul_are_in_kubernetes", catalog::to_kubernetes),
-    ("a_cluster_set_confines_its_peer", cluster_set::hostile_peer),
-    ("a_catalog_sync_reads_only_changes", catalog::reads_only_changes),
-    ("every_spelling_is_applied_once", applying::spellings),
-    ("servers_are_upgraded_before_agents_and_proxies", applying::upgrade_order),
-    ("invalid_clusters_are_refused_by_field", refusals::invalid_clusters),
-    ("a_foreign_object_is_never_taken_over", refusals::foreign_object),
-    ("what_the_api_server_refuses_is_in_the_status", problems::refused_clusters),
-    ("a_refused_change_does_not_stop_the_rest", problems::refused_change),
-    ("client_agents_keep_their_data_where_they_may", problems::client_data),
-    ("refused_pods_of_backups_are_in_the_status", problems::refused_backup),
-    ("pods_that_do_not_start_are_in_the_status", problems::stuck_pods),
-    ("a_node_proxy_gets_certificates_for_its_node_only", mesh_access::limited),
-    ("a_node_cannot_choose_the_service_of_a_pod", mesh_access::annotations),
-    ("a_service_name_belongs_to_one_namespace", mesh_access::names),
-    ("a_tenant_affects_only_its_namespace", tenants::confined),
-    ("a_team_declares_only_its_own_services", tenants::teams),
-    ("an_author_needs_the_permissions_that_a_resource_uses", tenants::authors),
-    ("an_unreadable_resource_affects_only_itself", tenants::unreadable),
-    ("an_intention_is_deleted_in_any_spelling", tenants::spelling),
-    ("two_resources_do_not_rewrite_one_object", declared::conflict),
-    ("operations_are_done_once_and_recorded", operations::one_shots),
-    ("a_lost_server_is_removed_and_leaves", operations::lost_server),
-    ("of_two_operators_one_works", leader_election::one_works),
-    ("external_servers_are_observed_but_not_managed", machines::external_servers),
-    ("external_servers_do_not_replace_retained_data", machines::retained_data),
-    ("a_machine_gets_a_token_for_its_node_only", machines::join_config),
-    ("the_plug_in_manages_a_cluster", kubectl_plugin::plugin),
-    ("a_peering_is_created_and_repaired", peering::lifecycle),
-    ("a_peering_leaves_foreign_objects_alone", peering::foreign),
-    ("the_schedule_has_made_a_backup", backups::end_schedule),
-    ("a_lost_consul_holds_nobody_up", declared::end_lost),
+    ("a_schedule_is_written_down", backups::begin_schedule, &[BACKUPS]),
+    ("an_object_of_a_lost_consul_is_deleted", declared::begin_lost, &[MAIN]),
+    ("the_api_server_refuses_what_the_rules_say", declared::refusals, &[MAIN]),
+    ("a_key_is_written_and_repaired_and_removed", declared::keys, &[MAIN]),
+    ("an_external_service_follows_its_target", declared::external_service, &[MAIN]),
+    ("a_key_of_others_is_left_alone", declared::foreign_key, &[MAIN]),
+    ("tokens_work_and_policies_are_repaired", declared::access, &[MAIN]),
+    ("auth_methods_and_binding_rules_are_kept", declared::logins, &[MAIN]),
+    ("config_entries_and_intentions_are_kept", declared::mesh, &[MAIN]),
+    ("a_backup_goes_to_a_bucket_and_comes_back", backups::bucket, &[BACKUPS]),
+    ("a_backup_goes_to_a_volume_also_at_the_second_try", backups::volume, &[BACKUPS]),
+    ("a_recreated_backup_or_restore_does_not_run_again", recreated::one_time_objects, &[BACKUPS]),
+    ("a_recreated_cluster_takes_its_objects_back", recreated::cluster_objects, &[BACKUPS]),
+    ("a_revoked_token_is_never_recreated", recreated::revoked_token, &[BACKUPS]),
+    ("a_restore_waits_for_its_cluster", recreated::early_restore, &[BACKUPS]),
+    ("a_forgotten_restore_fails", recreated::forgotten_restore, &[BACKUPS]),
+    ("a_wrong_certificate_reaches_no_agent", mistakes::certificates, &[CLUSTERS]),
+    ("a_wrong_issuer_reaches_no_agent", mistakes::issuer, &[CLUSTERS]),
+    ("a_presented_certificate_is_checked", mistakes::presented_certificate, &[CLUSTERS]),
+    ("a_lost_management_token_can_be_replaced", mistakes::management_token, &[CLUSTERS]),
+    ("a_wrong_gossip_key_reaches_no_agent", mistakes::gossip_key, &[CLUSTERS]),
+    ("a_wrong_volume_size_can_be_reverted", mistakes::volume_size, &[CLUSTERS]),
+    ("only_local_volumes_are_lost_with_a_node", mistakes::lost_volumes, &[CLUSTERS]),
+    ("a_schedule_waits_for_a_backup_that_hangs", backups::skipped, &[BACKUPS]),
+    ("services_of_kubernetes_are_in_the_catalog", catalog::to_consul, &[MAIN]),
+    ("services_of_consul_are_in_kubernetes", catalog::to_kubernetes, &[MAIN]),
+    ("a_cluster_set_confines_its_peer", cluster_set::hostile_peer, &[ACCESS]),
+    ("a_catalog_sync_reads_only_changes", catalog::reads_only_changes, &[MAIN]),
+    ("every_spelling_is_applied_once", applying::spellings, &[CLUSTERS]),
+    ("servers_are_upgraded_before_agents_and_proxies", applying::upgrade_order, &[CLUSTERS]),
+    ("invalid_clusters_are_refused_by_field", refusals::invalid_clusters, &[CLUSTERS]),
+    ("a_foreign_object_is_never_taken_over", refusals::foreign_object, &[CLUSTERS]),
+    ("what_the_api_server_refuses_is_in_the_status", problems::refused_clusters, &[CLUSTERS]),
+    ("a_refused_change_does_not_stop_the_rest", problems::refused_change, &[CLUSTERS]),
+    ("client_agents_keep_their_data_where_they_may", problems::client_data, &[CLUSTERS]),
+    ("refused_pods_of_backups_are_in_the_status", problems::refused_backup, &[CLUSTERS]),
+    ("pods_that_do_not_start_are_in_the_status", problems::stuck_pods, &[CLUSTERS]),
+    ("a_node_proxy_gets_certificates_for_its_node_only", mesh_access::limited, &[ACCESS]),
+    ("a_node_cannot_choose_the_service_of_a_pod", mesh_access::annotations, &[ACCESS]),
+    ("a_service_name_belongs_to_one_namespace", mesh_access::names, &[ACCESS]),
+    ("a_tenant_affects_only_its_namespace", tenants::confined, &[ACCESS]),
+    ("a_team_declares_only_its_own_services", tenants::teams, &[ACCESS]),
+    ("an_author_needs_the_permissions_that_a_resource_uses", tenants::authors, &[ACCESS]),
+    ("an_unreadable_resource_affects_only_itself", tenants::unreadable, &[ACCESS]),
+    ("an_intention_is_deleted_in_any_spelling", tenants::spelling, &[ACCESS]),
+    ("two_resources_do_not_rewrite_one_object", declared::conflict, &[MAIN]),
+    ("operations_are_done_once_and_recorded", operations::one_shots, &[CLUSTERS]),
+    ("a_lost_server_is_removed_and_leaves", operations::lost_server, &[CLUSTERS]),
+    ("of_two_operators_one_works", leader_election::one_works, &[CLUSTERS]),
+    ("external_servers_are_observed_but_not_managed", machines::external_servers, &[CLUSTERS]),
+    ("external_servers_do_not_replace_retained_data", machines::retained_data, &[CLUSTERS]),
+    ("a_machine_gets_a_token_for_its_node_only", machines::join_config, &[CLUSTERS]),
+    ("the_plug_in_manages_a_cluster", kubectl_plugin::plugin, &[CLUSTERS]),
+    ("a_peering_is_created_and_repaired", peering::lifecycle, &[ACCESS]),
+    ("a_peering_leaves_foreign_objects_alone", peering::foreign, &[ACCESS]),
+    ("the_schedule_has_made_a_backup", backups::end_schedule, &[BACKUPS]),
+    ("a_lost_consul_holds_nobody_up", declared::end_lost, &[MAIN]),
 ];
 
 /// Environment variable that marks the process inside the namespaces.
 const INSIDE: &str = "CONCORD_INSIDE";
 
 fn main() -> ExitCode {
+    let mut words: Vec<String> = std::env::args().skip(1).collect();
+    if words == [ordered::LIST_GROUPS] {
+        ordered::print_groups(CASES);
+        return ExitCode::SUCCESS;
+    }
     if std::env::var_os(INSIDE).is_none() {
         return enter();
     }
-    let words: Vec<String> = std::env::args().skip(1).collect();
     let world = Arc::new(World::start());
-    let cases = CASES.iter().map(|(name, case)| {
+    let cases = ordered::select_group(CASES, &mut words).into_iter().map(|(name, case)| {
         let world = Arc::clone(&world);
-        (*name, move || {
+        (name, move || {
             case(&world);
             Ok(())
         })
     });
-    let conclusion = tests::ordered::run(cases, &words);
+    let conclusion = ordered::run(cases, &words);
     if conclusion.has_failed() {
         world.print_logs();
     }

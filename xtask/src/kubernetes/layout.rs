@@ -12,6 +12,8 @@ use crate::tools;
 /// Environment variable with the IP families of a new cluster: `ipv4` (the default), `ipv6`, or
 /// both, the primary one first.
 const FAMILIES: &str = "KUBERNETES_FAMILIES";
+/// Environment variable that gives a new cluster the default intervals of Kubernetes.
+const DEFAULT_TIMING: &str = "KUBERNETES_DEFAULT_TIMING";
 
 /// Addresses of one IP family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,13 +139,22 @@ pub struct Layout {
     pub run: PathBuf,
     /// IP families, at least one, with the primary one first.
     pub families: Vec<Family>,
+    /// True if kubelets deliver changed Secrets and ConfigMaps about once a minute, as on other
+    /// clusters. Otherwise they do it every five seconds, which shortens the tests.
+    pub has_default_timing: bool,
 }
 
 impl Layout {
     /// Returns the layout of a cluster in the user's cache directory.
     pub fn new(purpose: Purpose) -> Result<Self> {
         let cache = tools::cache()?;
-        Ok(Self { purpose, run: cache.join(purpose.dir()), cache, families: families()? })
+        Ok(Self {
+            purpose,
+            run: cache.join(purpose.dir()),
+            cache,
+            families: families()?,
+            has_default_timing: std::env::var_os(DEFAULT_TIMING).is_some(),
+        })
     }
 
     /// Returns the primary IP family.

@@ -230,9 +230,9 @@ fn kubelet_config(layout: &Layout, node: &Node) -> String {
         "resolvConf": layout.run.join("resolv.conf"),
         "evictionHard": {"nodefs.available": "1%", "imagefs.available": "1%", "memory.available": "100Mi"},
         "imageGCHighThresholdPercent": 100,
-        "nodeStatusUpdateFrequency": "4s",
+        "nodeStatusUpdateFrequency": if layout.has_default_timing { "10s" } else { "4s" },
         // Running pods receive changed ConfigMaps at their next sync.
-        "syncFrequency": "5s",
+        "syncFrequency": if layout.has_default_timing { "1m" } else { "5s" },
         "volumePluginDir": node.dir.join("plugins"),
         "podLogsDir": node.dir.join("podlogs"),
     })

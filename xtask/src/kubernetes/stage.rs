@@ -19,6 +19,9 @@ const ENVOY_IMAGE: &str = "concord-test/envoy:1";
 /// Image of the real Consul, for comparisons.
 const ORACLE_IMAGE: &str = "concord-test/oracle:1";
 
+/// Group of tests that changes Secrets. A fast delivery of these changes would hide outages.
+const SECRETS_GROUP: &str = "secrets";
+
 /// Tests that have a counterpart for the real Consul, and the tests that they depend on.
 const COMPARED: &[&str] = &[
     "helm_install_with_its_cluster_works_the_first_time",
@@ -55,11 +58,14 @@ pub const NEEDS: Needs = Needs {
     ],
 };
 
-/// Runs the stage.
-pub fn run(log: &Log) -> Result<()> {
-    let selected = runner::filter();
+/// Runs a group of tests, or all tests, on a new cluster.
+pub fn run(log: &Log, group: Option<&str>) -> Result<()> {
+    let selected = runner::selection(group);
     let cases: Vec<&str> = selected.iter().map(String::as_str).collect();
-    on_new_cluster(|cluster| test(cluster, log, &image::build_for_tests(log)?, &cases))
+    let image = image::build_for_tests(log)?;
+    let mut layout = Layout::new(Purpose::Test)?;
+    layout.has_default_timing |= group == Some(SECRETS_GROUP);
+    on_cluster(&layout, |cluster| test(cluster, log, &image, &cases))
 }
 
 /// Subject of `cargo xtask compare`, other than server failures.
@@ -131,10 +137,13 @@ pub fn campaign(Campaign { seed, cases, only }: &Campaign) -> Result<()> {
 /// Runs a function on a new cluster, which is removed afterwards. The cluster of `cargo xtask up`
 /// is not affected.
 fn on_new_cluster(work: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
-    let layout = Layout::new(Purpose::Test)?;
-    let _only_one = lock(&layout)?;
+    on_cluster(&Layout::new(Purpose::Test)?, work)
+}
+
+fn on_cluster(layout: &Layout, work: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
+    let _only_one = lock(layout)?;
     let result = Cluster { layout: layout.clone() }.start_new().and_then(|cluster| work(&cluster));
-    stop(&layout)?;
+    stop(layout)?;
     result
 }
 
