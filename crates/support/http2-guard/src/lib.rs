@@ -88,7 +88,9 @@ impl Guard {
 async fn pace((number, piece): (usize, io::Result<Bytes>)) -> io::Result<Bytes> {
     let piece = piece?;
     if piece.len() >= TURN_BYTES || (number + 1).is_multiple_of(TURN_FRAMES) {
-        // Yielding is not enough, because the library polls again for each request.
+        // Another thread can finish the task below before it is awaited, which interrupts nothing.
+        tokio::task::yield_now().await;
+        // Yielding alone is not enough, because the library polls again for each request.
         tokio::spawn(async {}).await?;
     }
     Ok(piece)

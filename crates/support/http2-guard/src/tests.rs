@@ -125,3 +125,14 @@ async fn requests_only_add_up_while_the_socket_is_full() {
         }
     }
 }
+
+/// Without an interruption, the library sends no responses, and the client seems not to read them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_frame_always_interrupts_the_library() {
+    let frame = bytes::Bytes::from(vec![0; crate::PAYLOAD_BYTES_MAX]);
+    for _ in 0..20_000 {
+        let mut paced = std::pin::pin!(crate::pace((0, Ok(frame.clone()))));
+        assert!(futures::poll!(&mut paced).is_pending());
+        paced.await.unwrap();
+    }
+}
