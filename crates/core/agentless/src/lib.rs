@@ -7,6 +7,20 @@
 //! - [`definition`] validates what the cluster is asked to run.
 //!
 //! Agents use [`thresholds`] and [`flapping`] for their own checks too.
+//!
+//! # Design: services without an agent
+//!
+//! - A shared registration is an ordinary row of the catalog on a node for its address, so queries,
+//!   DNS and peerings need no special case. Only `Command::Share` writes these nodes.
+//! - The probe of a shared check is a field that no encoding of `HealthCheck` includes. Only
+//!   commands and snapshots wrap it in `ProbedCheck`.
+//! - Runners pull jobs from the leader and return each result. Timers, thresholds, confirmations
+//!   and assignments are one pure state machine in the memory of the leader
+//!   (`crates/core/agentless/src/board.rs`). So nothing has to agree on an assignment, a runner
+//!   needs no current state, and the time of the last run costs no Raft entry. The price is a
+//!   message for each run.
+//! - The board holds the wanted status until the state has it. A write names the version of its
+//!   check, and is skipped for any other.
 
 mod board;
 pub mod definition;

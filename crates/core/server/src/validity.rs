@@ -2,6 +2,19 @@
 //!
 //! The leader checks each command that it makes from a request, because agents can send anything
 //! over RPC. Invalid rows that are already stored keep their health up to date, and can be deleted.
+//!
+//! # Design: data of other parties
+//!
+//! - Stored types decode any value, so that logs, snapshots and migrated data always load.
+//!   `crates/core/model/src/valid.rs` defines the valid ones.
+//! - The leader applies these rules to each command that it makes from a request
+//!   (`crates/core/server/src/validity.rs`), and to each message of a peer
+//!   (`crates/core/server/src/peering/imports.rs`). A check in the HTTP API is never enough,
+//!   because agents can send anything over RPC.
+//! - Proxies get the address of an instance only as the types `Host` and `Port`, so an invalid row
+//!   costs one endpoint.
+//! - Internal requests have a token with a mark that is never encoded. The leader restores the mark
+//!   for the secret of the servers, in a call that only servers can make.
 
 use std::net::IpAddr;
 

@@ -8,6 +8,40 @@
 //! `clusters`, `listeners`, `route_tables` and `secrets` each collect one kind of resource. They
 //! use the modules for the roles of a proxy, such as `mesh_gateway`, which use the common parts in
 //! `envoy`, `filters`, `routes` and `targets`.
+//!
+//! # Design: configuration of proxies
+//!
+//! - The agent on the proxy's node serves it, so that private keys never leave the node. The
+//!   proxies of pods in Kubernetes are registered only in the catalog; they name the catalog's node
+//!   in their metadata.
+//! - The inputs (discovery chains, instances, intentions, certificates) are documents of the HTTP
+//!   API, followed with blocking queries that all proxies of an agent share. A pure function
+//!   computes the resources from them.
+//! - Resources are written as JSON in Envoy's own form. `crates/mesh/xds/src/messages.binpb` is a
+//!   descriptor set of their messages, with which one function encodes them as protobuf; Envoy
+//!   converts other extensions itself. `crates/mesh/xds/messages.py` generates the set. Generated
+//!   types for Envoy's API would add 89,000 lines to each build.
+//! - The `Config` of proxies and upstreams is decoded into the types of
+//!   `crates/mesh/xds/src/settings.rs`. Sidecars and gateways share the code for filters
+//!   (`crates/mesh/xds/src/filters.rs`) and for clusters (`crates/mesh/xds/src/targets.rs`).
+//! - Listeners and routes are sent when Envoy has acknowledged their clusters, and clusters are
+//!   removed last.
+//! - Certificates and intentions are resources of their own, so that no listener changes when they
+//!   do. Versions are digests, so that a restarted agent sends only the difference.
+//! - `crates/mesh/xds/src/meter.rs` counts all that is decoded and built, so one limit bounds the
+//!   ways in which a configuration repeats its inputs. Each destination is computed alone, and the
+//!   largest ones are closed if they do not fit. Inputs are reduced to what proxies need when they
+//!   arrive, and have a budget of their own.
+//! - A change wakes the streams in small batches, so that Raft and gossip never wait behind
+//!   thousands of them.
+//! - Inputs are decoded into the types of `model`. A config entry that cannot be decoded denies all
+//!   traffic of the proxy.
+//! - An input that cannot be read never opens anything: the proxy keeps its configuration, or
+//!   denies its callers.
+//! - Each resource says what replaces it if Envoy rejects it, because the previous version may
+//!   allow more.
+//! - `crates/core/model/src/protection/mod.rs` decides which settings cannot be enforced. Writes
+//!   refuse them, and all proxies deny the traffic that they concern.
 
 #[macro_use]
 mod meter;

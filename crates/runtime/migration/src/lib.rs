@@ -3,6 +3,25 @@
 //! Start with [`Source`], which fetches the state and forwards requests. `facts` describes an agent
 //! of Consul, and [`plan`] lists what would prevent a migration. The crate `server-runtime` keeps
 //! the copy and makes the switch.
+//!
+//! # Design: migration from Consul
+//!
+//! - All agents stay in Consul's gossip pool, so its leader never ends their sessions. The new
+//!   servers have the role of client agents there; a second tag tells Concord's agents that they
+//!   are servers.
+//! - The copy comes from snapshots, the only source of consistent state with session IDs, deletions
+//!   and the key of the CA. The leader sends the records that differ through the log
+//!   (`crates/core/state/src/migration.rs`). Until the switch, the state refuses all other changes,
+//!   and the leader's tasks do not run.
+//! - A cluster that has switched accepts Consul's servers as ordinary members, also without the
+//!   `migration` block. Otherwise one that starts again would split the pool.
+//! - Agents do not know the phase. The leader marks the requests that Consul must answer, and the
+//!   agent then sends them again as HTTP. Consul authorizes them with the caller's token. If its
+//!   version would refuse or misread a request (`crates/runtime/migration/src/versions.rs`), writes
+//!   and consistent reads are refused, and the copy answers other reads.
+//! - A forwarded response only counts if the leader was confirmed after it, under a lock that the
+//!   switch takes exclusively. The switch is one log entry, so a failed leader leaves no half of
+//!   it.
 
 mod catalog;
 mod facts;

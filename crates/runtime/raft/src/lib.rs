@@ -7,6 +7,18 @@
 //! server: 2.5 k (3.0 k), 0.17 ms with 1 writer; 19 k (55 k), 1.8 ms with 64 writers; 45 k (84 k),
 //! 3.9 ms with 256 writers. Three servers: 2.1 k (2.5 k), 0.34 ms with 1 writer; 27 k (47 k), 1.6
 //! ms with 64 writers; 26 k (40 k), 6.8 ms with 256 writers.
+//!
+//! # Design: knowledge about the leader
+//!
+//! - `crates/runtime/raft/src/contact.rs` holds the evidence: until when a leader was certain, and
+//!   when the state was last complete. Append requests carry the leader's own doubt.
+//! - `crates/runtime/raft/src/supervisor.rs` turns it into elections, stepping down, and one
+//!   `LeaderState` that expires. Everything that reports a leader reads that type. The supervisor
+//!   never waits for openraft, which a disk can block.
+//! - The state includes the route to the leader, with at most one server in between. Client agents
+//!   and other datacenters prefer the servers with the best `Availability`.
+//! - A started server does not vote for one lease. openraft only ensures that if the server has
+//!   kept its log, so `crates/runtime/raft/src/inbound.rs` does it too.
 
 mod blocking;
 mod bootstrap;

@@ -3,6 +3,20 @@
 //!
 //! Tokens are resolved with the same view of the state as the request, so a policy change takes
 //! effect on a server immediately.
+//!
+//! # Design: authorization
+//!
+//! - `crates/core/state/src/write_set.rs` computes the objects that a validated command affects in
+//!   a state. `crates/core/server/src/acl/objects.rs` maps each to a permission. The agent uses
+//!   both for its local registrations, under the locks of their IDs.
+//! - The command carries the authorized objects and the version of its token into the log. Each
+//!   server computes the write set again before it applies the command, and skips it if the set has
+//!   grown or the token has changed. The leader then authorizes the request again.
+//! - The rule `registration` implies no other permission.
+//!   `crates/core/server/src/acl/registration.rs` applies it to the write sets of catalog changes,
+//!   so every other request ignores it.
+//! - Reads remove hidden rows before any parameter selects among them. Cached permissions are only
+//!   used with views that have the same ACL index.
 
 pub(crate) mod check;
 mod compiled;

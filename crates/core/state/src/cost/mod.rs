@@ -6,6 +6,21 @@
 //!
 //! Rows from Consul or from earlier versions can exceed the limits. They cannot grow, but they can be
 //! written again or deleted, and their health can change.
+//!
+//! # Design: costs and the quota
+//!
+//! - `crates/core/state/src/cost` computes an upper bound of what a command writes, visits and adds
+//!   to the state, without trying it. `crates/core/server/src/cost.rs` checks it for each command
+//!   of a client, before the write set, and also bounds what queries repeat. Raft refuses any entry
+//!   that would not fit into a frame behind a full batch.
+//! - Tables keep the sum of the sizes of their rows (`crates/core/state/src/size.rs`). A size only
+//!   depends on the contents of a snapshot; a change of the formula or of a limit needs a new
+//!   feature level.
+//! - The command carries the leader's quota into the log. Each server computes the cost again, and
+//!   skips the command if it no longer fits; the leader then returns the error. So the settings of
+//!   a server never affect a replay, and a restore brings no foreign quota. Commands without a
+//!   quota, those of old logs and of the leader's tasks, are always applied. The leader checks
+//!   restores, migrated data and replicated keys before it proposes them.
 
 mod catalog;
 mod commands;

@@ -3,6 +3,21 @@
 //!
 //! This layer is below `Backend::call`, so it serves HTTP, DNS, streams and proxies alike. Each read
 //! still goes to a server, which checks its token and its consistency.
+//!
+//! # Design: views of client agents
+//!
+//! - `crates/runtime/rpc/src/views` is below `Backend::call`. It adds the version of the agent's
+//!   view to an ordinary read, and turns the difference in the reply into the ordinary body. So
+//!   tokens, consistency and forwarding have no second path, and a server has no queue for a
+//!   subscriber.
+//! - Equal reads share a feed (`crates/core/server/src/views`). A read compares the feed's subtree
+//!   with that of the current state, and evaluates the changed rows. Writes do nothing for feeds; a
+//!   sweep releases their old subtrees each second.
+//! - A version is the index and a sum of the hashes of the rows. If a feed does not know it, both
+//!   sides compare digests of buckets of rows. So servers keep no history of states, and a restore
+//!   or new permissions need no special case.
+//! - A server can always send the ordinary result instead. That covers older versions, full
+//!   budgets, and queries whose rows depend on each other.
 
 mod table;
 #[cfg(test)]
