@@ -392,7 +392,7 @@ async fn a_blocking_query_that_ends_during_a_stop_is_answered_and_its_connection
     assert!(text.contains("Connection: close") && text.ends_with("ok"), "{text}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn half_closed_queries_and_streams_get_complete_responses() {
     let part =
         || tokio::time::sleep(Duration::from_millis(5)).map(|()| Ok::<_, std::io::Error>("end"));
