@@ -4,7 +4,8 @@ use super::violation::Violation;
 use crate::tools;
 
 /// Documents in which `code spans` that look like paths are checked.
-const CHECKED: &[&str] = &["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md"];
+const CHECKED: &[&str] =
+    &["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md", "docs/reference/decisions.md"];
 
 pub(super) fn check() -> Vec<Violation> {
     let root = tools::root();
