@@ -36,8 +36,12 @@ fn sizes_after_phase() -> Vec<usize> {
     servers::all().map(|it| service(it).map_or(0, |it| it.0.raft().members().len())).collect()
 }
 
-/// Runs one seed. Returns the sizes after each phase, and the violations.
-fn form_and_grow(seed: u64, root: &Path, joins_cluster: bool) -> ([Vec<usize>; 3], Vec<String>) {
+/// Runs one seed and returns the violations. The caller ends the world.
+///
+/// Seed 0 is the control: no new server has a join address in the cluster, so they must form a
+/// second one.
+pub fn form_and_grow(seed: u64, root: &Path) -> Vec<String> {
+    let joins_cluster = seed != 0;
     let random = &mut StdRng::seed_from_u64(seed);
     servers::create(seed, *NEW.end(), servers::Plan::new(root, 0));
     start_group(random, OLD, None);
@@ -51,28 +55,25 @@ fn form_and_grow(seed: u64, root: &Path, joins_cluster: bool) -> ([Vec<usize>; 3
     let member = random.random_range(OLD);
     start_group(random, NEW, joins_cluster.then_some(member));
     let partitioned = sizes_after_phase();
+    if !joins_cluster {
+        let has_formed = partitioned[3..].contains(&3);
+        return Vec::from_iter(
+            (!has_formed).then(|| format!("no second cluster: {partitioned:?}")),
+        );
+    }
     world::with(world::World::heal);
-    let healed = sizes_after_phase();
-    let mut broken = run::take_panics();
-    world::with(|world| broken.append(&mut world.violations));
-    world::end();
-    ([formed, partitioned, healed], broken)
+    let sizes = [formed, partitioned, sizes_after_phase()];
+    let is_one_cluster = sizes == [[3, 3, 3, 0, 0, 0], [3, 3, 3, 0, 0, 0], [6; 6]];
+    Vec::from_iter((!is_one_cluster).then(|| format!("members after each phase: {sizes:?}")))
 }
 
 #[test]
 fn one_server_with_bootstrap_expect_forms_one_cluster() {
     let seeds = run::variable("SIMULATION_SEEDS").and_then(|text| text.parse().ok());
-    for seed in 0..seeds.unwrap_or(SEEDS) {
-        let (sizes, broken) =
-            run::on_simulated_thread(seed, move |root| form_and_grow(seed, root, true));
-        assert_eq!(sizes, [[3, 3, 3, 0, 0, 0], [3, 3, 3, 0, 0, 0], [6; 6]], "seed {seed}");
-        assert!(broken.is_empty(), "seed {seed}: {broken:?}");
-    }
+    run::assert_no_violations(run::Mode::Bootstrapping, 1..=seeds.unwrap_or(SEEDS));
 }
 
 #[test]
 fn only_the_unreachable_join_address_prevents_the_second_cluster() {
-    let ([_, partitioned, _], _) =
-        run::on_simulated_thread(0, |root| form_and_grow(0, root, false));
-    assert!(partitioned[3..].contains(&3), "{partitioned:?}");
+    run::assert_no_violations(run::Mode::Bootstrapping, [0]);
 }

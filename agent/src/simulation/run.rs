@@ -13,7 +13,10 @@ use std::time::Duration;
 use fault_injection::InjectedBug;
 use rand::Rng as _;
 
-use super::{clients, disk, faults, forgetting, host, leaving, liveness, servers, views, world};
+use super::{
+    bootstrapping, clients, disk, faults, forgetting, host, leaving, liveness, servers, views,
+    world,
+};
 
 /// Minimum and maximum time with faults, and the time without faults after it.
 const FAULT_TIME: (u64, u64) = (5, 25);
@@ -49,11 +52,17 @@ pub enum Mode {
     Liveness,
     /// All servers leave together, and return later.
     Leaving,
+    /// Only some servers have `-bootstrap-expect`, and must form one cluster.
+    Bootstrapping,
 }
 
 /// Values of `SIMULATION_MODE`.
-const MODES: [(&str, Mode); 3] =
-    [("safety", Mode::Safety), ("liveness", Mode::Liveness), ("leaving", Mode::Leaving)];
+const MODES: [(&str, Mode); 4] = [
+    ("safety", Mode::Safety),
+    ("liveness", Mode::Liveness),
+    ("leaving", Mode::Leaving),
+    ("bootstrapping", Mode::Bootstrapping),
+];
 
 thread_local! {
     /// Messages of panics in a run. Tasks would otherwise hide them.
@@ -98,6 +107,7 @@ fn simulate(mode: Mode, seed: u64, root: &Path) -> Verdict {
         }
         Mode::Safety => run(seed, root),
         Mode::Liveness => simulate_liveness(seed, root),
+        Mode::Bootstrapping => finish(bootstrapping::form_and_grow(seed, root), ""),
         Mode::Leaving => finish(leaving::leave_together(seed, root), ""),
     }
 }
