@@ -193,7 +193,7 @@ spec:
                     nullable: true
                     properties:
                       secretRef:
-                        description: Existing token with your own permissions, for example that of a `ConsulACLToken`.
+                        description: Existing token with your own permissions, for example the token of a `ConsulACLToken`.
                         nullable: true
                         properties:
                           key:
@@ -253,7 +253,7 @@ spec:
                 properties:
                   externalChecks:
                     description: |-
-                      Lets the servers run the checks of external nodes, such as those of `ConsulExternalService`.
+                      Lets the servers run the checks of external nodes, such as nodes of `ConsulExternalService`.
                       Unset, it is on unless an earlier operator has created the cluster, or it began with a migration.
                     nullable: true
                     type: boolean
@@ -914,7 +914,7 @@ spec:
                       type: string
                     type: array
                   repository:
-                    description: Repository without a tag. Defaults to that of the operator's image.
+                    description: Repository without a tag. Defaults to the repository of the operator's image.
                     nullable: true
                     type: string
                 type: object
@@ -925,12 +925,12 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations. Those of the operator take precedence.
+                    description: Annotations. The annotations of the operator take precedence.
                     type: object
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels. Those of the operator take precedence.
+                    description: Labels. The labels of the operator take precedence.
                     type: object
                 type: object
               join:
@@ -1231,7 +1231,7 @@ spec:
                 nullable: true
                 properties:
                   addresses:
-                    description: Addresses that peers dial, as `HOST:PORT`. Defaults to those of the Service.
+                    description: Addresses that peers dial, as `HOST:PORT`. Defaults to the addresses of the Service.
                     items:
                       maxLength: 260
                       pattern: ^[^/\s]+:[0-9]{1,5}$
@@ -1689,7 +1689,7 @@ spec:
                     nullable: true
                     properties:
                       group:
-                        description: API group. Defaults to that of cert-manager.
+                        description: API group. Defaults to the group of cert-manager.
                         nullable: true
                         type: string
                       kind:
@@ -1827,9 +1827,9 @@ spec:
               rule: '!self.mesh.enabled || self.client.enabled'
             - message: spec.federation.primaryDatacenter must be another one than spec.datacenter
               rule: '!has(self.federation.primaryDatacenter) || self.federation.primaryDatacenter != self.datacenter'
-            - message: 'the gossip key is that of spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there'
+            - message: 'the gossip key comes from spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there'
               rule: '!has(self.federation.primaryDatacenter) || !(has(self.gossip.secretRef) || has(self.gossip.rotationInterval))'
-            - message: 'the tokens are those of spec.federation.primaryDatacenter: spec.acl.managementToken and spec.acl.agentToken belong there'
+            - message: 'the tokens come from spec.federation.primaryDatacenter: spec.acl.managementToken and spec.acl.agentToken belong there'
               rule: '!has(self.federation.primaryDatacenter) || !(has(self.acl.managementToken) || has(self.acl.agentToken))'
           status:
             description: Observed state of a cluster.
@@ -2103,7 +2103,7 @@ spec:
                 properties:
                   fromSpec:
                     default: false
-                    description: Reports whether the backup is that of `spec.bootstrap`, not that of a `ConsulRestore`.
+                    description: Reports whether the backup comes from `spec.bootstrap`, not from a `ConsulRestore`.
                     type: boolean
                   since:
                     description: Start time of the stage `Form`, in RFC 3339 format.

@@ -60,7 +60,7 @@ spec:
                     pattern: ^/
                     type: string
                   port:
-                    description: Port to check; defaults to that of the instance.
+                    description: Port to check; defaults to the port of the instance.
                     format: uint16
                     maximum: 65535.0
                     minimum: 1.0

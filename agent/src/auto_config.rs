@@ -39,7 +39,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 const ROTATION_SPREAD: Duration = Duration::from_secs(5);
 /// Time for which a starting agent tries to update its stored settings.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval at which a running agent compares its settings with those of the servers.
+/// Interval at which a running agent compares its settings with the settings of the servers.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 /// File with the result of a request with a JWT, because the JWT may only be valid once.
 const FILE: &str = "auto-config.json";
@@ -222,7 +222,7 @@ impl AutoConfigClient<'_> {
             bail!("auto_encrypt.tls requires the addresses of servers: set retry_join");
         }
         let resolver = Resolver::new(port);
-        let (mut pause, mut pool) = (RETRY_FIRST, None::<Pool>);
+        let (mut backoff, mut pool) = (RETRY_FIRST, None::<Pool>);
         loop {
             let mut failures = Vec::new();
             let members = pool.as_ref().map(Pool::members).unwrap_or_default();
@@ -255,19 +255,19 @@ impl AutoConfigClient<'_> {
                     }
                 }
             }
-            let retry_in_ms = pause.as_millis() as u64;
+            let retry_in_ms = backoff.as_millis() as u64;
             tracing::warn!(target: "agent::introduction", error = failures.join("; "), retry_in_ms, "no server gave a certificate, will retry");
             if is_join && pool.is_none() {
                 pool = self.rejoin().await;
             }
             let jitter = rand::rng().random_range(0.8..1.2);
-            sleep(pause.mul_f64(jitter)).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            sleep(backoff.mul_f64(jitter)).await;
+            backoff = (backoff * 2).min(RETRY_MAX);
         }
     }
 
     /// Joins the gossip pool if this node was a member before, to find further servers. During a
-    /// migration, `retry_join` may only name those of Consul.
+    /// migration, `retry_join` may only name the servers of Consul.
     async fn rejoin(&self) -> Option<Pool> {
         let config = self.config;
         config.data_dir.as_ref().filter(|dir| dir.join("serf/local.snapshot").exists())?;
@@ -383,15 +383,15 @@ pub async fn renew_certificate(
     tokens: Arc<Tokens>,
     mut issued: AutoConfigResult,
 ) {
-    let (mut index, mut pause, first_token) = (0, RETRY_FIRST, issued.token());
+    let (mut index, mut backoff, first_token) = (0, RETRY_FIRST, issued.token());
     // The renewal time has a random part, which is computed once per certificate.
     let mut renew_at = issued.renew_at();
     loop {
         let due = renew_at.duration_since(SystemTime::now()).unwrap_or_default();
         match step(&config, &backend, &tokens.agent(), &issued, due, &mut index).await {
-            Ok(None) => pause = RETRY_FIRST,
+            Ok(None) => backoff = RETRY_FIRST,
             Ok(Some(renewed)) => {
-                pause = RETRY_FIRST;
+                backoff = RETRY_FIRST;
                 issued = renewed;
                 renew_at = issued.renew_at();
                 take(&config, &tls, &issued);
@@ -402,8 +402,8 @@ pub async fn renew_certificate(
                 if due.is_zero() {
                     tracing::warn!(target: "agent::introduction", %error, "failed to renew the certificate of this agent, will retry");
                 }
-                sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
+                sleep(backoff).await;
+                backoff = (backoff * 2).min(RETRY_MAX);
                 let has_ended =
                     issued.signed().is_ok_and(|signed| signed.ends <= SystemTime::now());
                 if has_ended

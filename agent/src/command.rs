@@ -92,7 +92,7 @@ fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
         }
         check_layout(dir)?;
         loaded.warnings.extend(restrict_access(dir));
-        let is_bound = config.server && raft::storage::RaftFiles::new(dir).has_receipt();
+        let is_bound = config.server && raft::storage::RaftFiles::new(dir).has_durability_marker();
         loaded
             .warnings
             .extend(local::verify_node_id(dir, is_bound)?.map(|finding| finding.to_string()));

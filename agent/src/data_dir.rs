@@ -17,7 +17,7 @@ pub const LAYOUT: u32 = 1;
 /// Name of the file.
 const FILE: &str = "layout.json";
 
-/// Names, without their extensions, of the agent's files and directories. Those of Consul are
+/// Names, without their extensions, of the agent's files and directories. Consul's names are
 /// included.
 const OWN_NAMES: [&str; 11] = [
     "acl-tokens",

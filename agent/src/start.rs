@@ -408,8 +408,8 @@ impl WatchRunner {
         Ok(runner)
     }
 
-    /// Replaces the running watches by those of a configuration. They send their requests to this
-    /// agent over HTTP.
+    /// Replaces the running watches by the watches of a configuration. They send their requests to
+    /// this agent over HTTP.
     pub(crate) fn replace(&self, config: &Config) -> Result<()> {
         let planned = watch::run::plan(&config.watches)?;
         let tls = Arc::new(CheckTls::new(TlsSettings::default()));
@@ -556,9 +556,9 @@ fn bind_xds(config: &mut Arc<Config>) -> Result<Vec<StdListener>> {
 }
 
 /// Returns the parts of the agent that the configuration of proxies needs.
-fn shared_with_proxies(config: &Config, state: &HttpState) -> Arc<xds_server::Shared> {
+fn shared_with_proxies(config: &Config, state: &HttpState) -> Arc<xds_server::XdsContext> {
     let by_acls = !config.acl.enabled || config.acl.default_allow;
-    Arc::new(xds_server::Shared {
+    Arc::new(xds_server::XdsContext {
         backend: state.backend.clone(),
         acl_resolver: state.acl_resolver.clone(),
         local: Arc::clone(&state.agent.local),

@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     /// Starts one of many client agents, with further arguments and without waiting. `cores` has the
-    /// format of `taskset -c`; the default is those of the servers.
+    /// format of `taskset -c`; the default is the cores of the servers.
     ///
     /// # Errors
     /// Fails when the program cannot be started.

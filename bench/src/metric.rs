@@ -86,7 +86,7 @@ pub fn of(name: &str, outcome: &Outcome, cpu_seconds: f64) -> Metrics {
     ]
 }
 
-/// Marks metrics as those of another program than the measured one.
+/// Marks metrics as belonging to another program than the measured one.
 pub fn attribute(metrics: Metrics, side: Side) -> Metrics {
     metrics.into_iter().map(|metric| Metric { side: Some(side), ..metric }).collect()
 }

@@ -111,8 +111,8 @@ impl Row {
         Summary::of(self.values.get(&side)?)
     }
 
-    /// Returns the factor by which Concord's median is better than that of `side`, if both are
-    /// positive.
+    /// Returns the factor by which Concord's median is better than the median of `side`, if both
+    /// are positive.
     pub fn ratio(&self, side: Side) -> Option<f64> {
         let (ours, theirs) = (self.summary(Side::Concord)?.median, self.summary(side)?.median);
         (ours > 0.0 && theirs > 0.0).then(|| self.unit.ratio(ours, theirs))

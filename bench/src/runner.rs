@@ -97,7 +97,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Runs a workload within its own time limit and that of the run.
+    /// Runs a workload within its own time limit and the time limit of the run.
     async fn in_time(
         &self,
         schedule: Schedule,

@@ -18,7 +18,7 @@ operator:
   # The only namespace that the operator watches; empty for all. With a namespace, the operator needs no permissions
   # outside it, and the definitions in crds/ must be applied manually.
   namespace: ""
-  # Namespaces whose resources may affect CoreDNS, the mesh, other namespaces and foreign addresses, in addition to that
+  # Namespaces whose resources may affect CoreDNS, the mesh, other namespaces and foreign addresses, in addition to the namespace
   # of the release; "*" for all. Treat their editors as administrators, see docs/reference/operator-permissions.md.
   trustedNamespaces: [default]
   # Log level: error, warn, info, debug, trace, or a tracing filter.

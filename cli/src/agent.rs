@@ -5,7 +5,7 @@ use anyhow::{Result, anyhow, bail};
 use config::schema::{Kind, Setting, settings};
 use config::{Format, Inputs, Loaded, Source};
 
-use super::command::{Command, Run, Shared, flag_list};
+use super::command::{Command, Run, SharedFlags, flag_list};
 use super::flags::{Flag, Parsed, ValueKind, parse as parse_flags};
 use super::sources::{check_data_dir, host, read};
 
@@ -17,7 +17,7 @@ pub const COMMAND: Command = Command {
     about: "Runs an agent until it receives SIGINT or SIGTERM, or `consul leave`. The agent is a client unless \
             you pass -server or -dev.",
     flags: &[],
-    shared: Shared::Agent,
+    shared: SharedFlags::Agent,
     run: Run::Agent,
 };
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use telemetry::audit::verify::verify;
 
-use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
+use super::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use super::flags::Parsed;
 
 /// The row of the group.
@@ -14,7 +14,7 @@ pub const COMMAND: Command = Command {
     usage: "<subcommand> [options]",
     about: "Verifies audit logs.",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 
@@ -26,7 +26,7 @@ pub const VERIFY: Command = Command {
     about: "Verifies that no event in the audit logs was changed, removed, inserted or moved. List the files \
             from oldest to newest.",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(run),
 };
 

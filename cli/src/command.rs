@@ -26,7 +26,7 @@ pub struct Command {
     /// Flags that are specific to this command.
     pub flags: &'static [Flag],
     /// Flags it shares with others.
-    pub shared: Shared,
+    pub shared: SharedFlags,
     /// Runs it.
     pub run: Run,
 }
@@ -49,7 +49,7 @@ pub type StartAgent = fn(&[String], Option<config::Source>) -> ExitCode;
 
 /// Flags that commands share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shared {
+pub enum SharedFlags {
     /// None.
     None,
     /// Flags of `consul agent`, generated from the configuration schema.
@@ -191,9 +191,9 @@ impl Command {
     #[must_use]
     pub fn all_flags(&self) -> Vec<Flag> {
         let (http, server): (&[Flag], &[Flag]) = match self.shared {
-            Shared::None | Shared::Agent => (&[], &[]),
-            Shared::Http => (HTTP_FLAGS, &[]),
-            Shared::HttpAndServer => (HTTP_FLAGS, SERVER_FLAGS),
+            SharedFlags::None | SharedFlags::Agent => (&[], &[]),
+            SharedFlags::Http => (HTTP_FLAGS, &[]),
+            SharedFlags::HttpAndServer => (HTTP_FLAGS, SERVER_FLAGS),
         };
         self.flags.iter().chain(http).chain(server).copied().collect()
     }
@@ -210,13 +210,13 @@ impl Command {
             help.push_str("\n\nSubcommands:\n");
             help.push_str(&command_list(children(all, self.name)));
         }
-        if self.shared == Shared::Agent {
+        if self.shared == SharedFlags::Agent {
             help.push_str("\n\nCommand Options\n\n");
             help.push_str(&flag_list(&super::agent::flags()));
-        } else if self.shared != Shared::None {
+        } else if self.shared != SharedFlags::None {
             help.push_str("\n\nHTTP API Options\n\n");
             help.push_str(&flag_list(HTTP_FLAGS));
-            if self.shared == Shared::HttpAndServer {
+            if self.shared == SharedFlags::HttpAndServer {
                 help.push('\n');
                 help.push_str(&flag_list(SERVER_FLAGS));
             }

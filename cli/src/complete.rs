@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 
 /// Flags of the program without a command.
 const TOP_FLAGS: [&str; 4] =
@@ -45,7 +45,7 @@ pub fn candidates(all: &[Command], line: &str, point: Option<usize>) -> Vec<Stri
 
 fn flags(command: &Command) -> Vec<String> {
     let own = match command.shared {
-        Shared::Agent => super::agent::flags(),
+        SharedFlags::Agent => super::agent::flags(),
         _ => command.all_flags(),
     };
     let help = std::iter::once("-help".to_owned());

@@ -20,7 +20,7 @@ impl Descendants {
         let (all, adopted) = (processes(), platform::adopt_orphans());
         if all.is_empty() {
             eprintln!(
-                "Warning: cannot track processes, so those of the child may outlive it; mount /proc"
+                "Warning: cannot track processes, so the child's descendants may outlive it; mount /proc"
             );
         } else if let Err(error) = &adopted {
             eprintln!("Warning: cannot track processes that the child detaches: {error}");

@@ -4,7 +4,7 @@ use anyhow::{Context as _, bail};
 use client::EventToFire;
 use filter::pattern;
 
-use super::command::{Command, DATACENTER, Outcome, Report, Run, Shared, usage_error};
+use super::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags, usage_error};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -30,7 +30,7 @@ pub const COMMAND: Command = Command {
     about: "Sends a user event to all agents in a datacenter. It has a name and a payload of up to about 400 \
             bytes. Filters are regular expressions that select the agents.",
     flags: &[NAME, NODE, SERVICE, TAG],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

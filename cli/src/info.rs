@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::connect::with_agent;
 use super::flags::Parsed;
 
@@ -13,7 +13,7 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Prints statistics of the running agent, by section.",
     flags: &[],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(run),
 };
 

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::flags::Parsed;
 
 /// Bytes of a gossip key: AES-256.
@@ -15,7 +15,7 @@ pub const COMMAND: Command = Command {
     usage: "",
     about: "Prints a new random gossip encryption key.",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(run),
 };
 

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, bail};
 use client::{KeyChange, KeyringPool};
 
-use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
+use super::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -47,7 +47,7 @@ pub const COMMAND: Command = Command {
     about: "Lists and changes the gossip encryption keys on all members of the LAN and WAN pools. To rotate the \
             key, -install the new one, -use it, then -remove the old one.",
     flags: &[INSTALL, LIST, LIST_PRIMARY, LOCAL_ONLY, RELAY_FACTOR, REMOVE, USE],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(run),
 };
 

@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::descendants::Descendants;
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -28,10 +28,10 @@ const GRACE: Duration = Duration::from_secs(5);
 const EXIT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Minimum time between two searches for orphans that have exited.
-const REAP_PAUSE: Duration = Duration::from_secs(1);
+const REAP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Delay before the lock is checked again after an error.
-const MONITOR_PAUSE: Duration = Duration::from_secs(1);
+const MONITOR_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Exit code for a failed program, with `-child-exit-code`.
 const EXIT_CHILD_FAILED: u8 = 2;
@@ -80,7 +80,7 @@ pub const COMMAND: Command = Command {
         TRY,
         VERBOSE,
     ],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 
@@ -141,7 +141,7 @@ impl Job {
                 limit,
                 session_name: name,
                 monitor_retries: retries,
-                monitor_pause: MONITOR_PAUSE,
+                monitor_retry_delay: MONITOR_RETRY_DELAY,
                 datacenter: parsed.value(DATACENTER).unwrap_or_default().to_owned(),
             },
             child,
@@ -317,7 +317,7 @@ async fn wait(child: &mut Child, descendants: &Descendants) -> std::io::Result<E
         descendants.reap_and_list(pid_of(child), &[]);
         tokio::select! {
             status = child.wait() => return status,
-            _ = async { tokio::join!(exits.recv(), sleep(REAP_PAUSE)) } => {}
+            _ = async { tokio::join!(exits.recv(), sleep(REAP_INTERVAL)) } => {}
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::connect::with_agent;
 use super::flags::Parsed;
 use super::input::too_many;
@@ -15,7 +15,7 @@ pub const COMMAND: Command = Command {
     about: "Without LEVEL, prints the log level of the agent. With trace, debug, info, warn or err, changes it \
             until the agent restarts or reloads its configuration.",
     flags: &[],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(run),
 };
 

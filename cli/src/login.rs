@@ -22,7 +22,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
+use super::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -72,7 +72,7 @@ pub const COMMAND: Command = Command {
     about: "Exchanges a credential for an ACL token and writes its secret ID to a file. With -type=oidc, it \
             prints a URL and waits for the login in the browser.",
     flags: &[METHOD, TYPE, BEARER_TOKEN_FILE, TOKEN_SINK_FILE, META, OIDC_CALLBACK_LISTEN_ADDR],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 
@@ -131,7 +131,7 @@ pub(crate) fn write_secret(path: &Path, secret: &str) -> std::io::Result<()> {
         std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
     let written = file.write_all(secret.as_bytes()).and_then(|()| std::fs::rename(&beside, path));
     if written.is_err() {
-        // The write error is more useful than that of the cleanup.
+        // The write error is more useful than the error of the cleanup.
         let _ = std::fs::remove_file(&beside);
     }
     written

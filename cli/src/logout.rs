@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::connect::{query_options, with_agent};
 use super::flags::Parsed;
 
@@ -13,7 +13,7 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Deletes the token of this request, which `consul login` created.",
     flags: &[],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, anyhow, bail};
 use client::Client;
 
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -30,7 +30,7 @@ pub const COMMAND: Command = Command {
     about: "Removes the node, or one of its services, from DNS and health results, and adds it again. Without \
             -enable or -disable, it lists what is in maintenance mode.",
     flags: &[DISABLE, ENABLE, REASON, SERVICE],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(run),
 };
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use anyhow::Context as _;
 use model::{AgentMember, MemberStatus};
 
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 use super::output::table;
@@ -40,7 +40,7 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Lists the members of the agent's gossip pool.",
     flags: &[DETAILED, FILTER, PARTITION, SEGMENT, STATUS, WAN],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(run),
 };
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 
-use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
+use super::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -19,7 +19,7 @@ pub const JOIN: Command = Command {
     usage: "[options] address ...",
     about: "Joins the agent to a cluster through the address of any member.",
     flags: &[WAN],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(join),
 };
 
@@ -30,7 +30,7 @@ pub const LEAVE: Command = Command {
     usage: "[options]",
     about: "Makes the agent leave the cluster gracefully and exit.",
     flags: &[],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(leave),
 };
 
@@ -49,7 +49,7 @@ pub const FORCE_LEAVE: Command = Command {
     usage: "[options] name",
     about: "Marks a failed member as left. If the member is alive, it rejoins automatically.",
     flags: &[PRUNE, FORCE_LEAVE_WAN],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(force_leave),
 };
 

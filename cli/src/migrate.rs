@@ -10,7 +10,7 @@ use client::{Client, MigrationAction, os_error_text};
 use config::{Format, Inputs, Loaded, Source};
 use model::{MigrationPhase, MigrationStatus, format_duration};
 
-use crate::command::{Command, Outcome, Report, Run, Shared, usage_error};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
@@ -28,7 +28,7 @@ pub const COMMAND: Command = Command {
             with a migration block in their configuration, wait with follow, replace the client agents, and finish \
             with switch. See docs/operations/migrating.md.",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 
@@ -40,7 +40,7 @@ pub const PLAN: Command = Command {
     about: "Reads the state and the settings of Consul through one of its agents, with a management token, and checks \
             the configuration files of an agent. It changes nothing. The exit status is 2 if it finds a blocker.",
     flags: &[],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(plan),
 };
 
@@ -53,7 +53,7 @@ pub const STATUS: Command = Command {
     usage: "[options]",
     about: "Shows the phase of the migration, the age of the copy, and the agents that still run Consul.",
     flags: &[FORMAT],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(status),
 };
 
@@ -118,7 +118,7 @@ pub const EXPORT: Command = Command {
     about: "Converts a snapshot of Concord to one that Consul can restore, as the way back after the switch. It does \
             not need an agent.",
     flags: &[EXPORT_PARTIAL, TO],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(export),
 };
 

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use client::SaveError;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -23,9 +23,9 @@ pub const COMMAND: Command = Command {
     synopsis: "Stream logs from a Consul agent",
     usage: "[options]",
     about: "Streams the log of a running agent until you interrupt it or the agent exits. The level can be lower \
-            than that of the agent's own log.",
+            than the level of the agent's own log.",
     flags: &[LOG_JSON, LOG_LEVEL],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(run),
 };
 

@@ -5,7 +5,7 @@ use client::{Document, Method};
 use model::{Json, List, PeeringDocument, TextMap, to_value};
 use serde_json::json;
 
-use super::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use super::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 use super::output::table;
@@ -26,7 +26,7 @@ pub const COMMAND: Command = Command {
             $ consul peering generate-token -name west\n\nIn the second one, use it:\n\n    \
             $ consul peering establish -name east -peering-token TOKEN",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 
@@ -36,14 +36,14 @@ const fn row(
     flags: &'static [Flag],
     run: fn(&Parsed) -> Outcome,
 ) -> Command {
-    let (usage, shared) = ("[options]", Shared::HttpAndServer);
+    let (usage, shared) = ("[options]", SharedFlags::HttpAndServer);
     Command { name, synopsis, usage, about: synopsis, flags, shared, run: Run::Once(run) }
 }
 
 const SERVER_EXTERNAL_ADDRESSES: Flag = Flag::new(
     "server-external-addresses",
     ValueKind::Text("addresses"),
-    "Addresses for the other cluster, as host:port separated by commas, instead of those of the servers.",
+    "Addresses for the other cluster, as host:port separated by commas, instead of the addresses of the servers.",
 );
 
 /// The row of `generate-token`.

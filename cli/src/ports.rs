@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use client::dial::{dial, split};
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Default ports of a server: DNS, HTTP, HTTPS, gRPC without and with TLS, gossip and RPC.
@@ -32,7 +32,7 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Connects to each port and prints the result. The exit status is 0 even if ports are closed.",
     flags: &[HOST, PORTS],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(run),
 };
 

@@ -1,6 +1,6 @@
 //! Command reference, generated from the table of commands.
 
-use super::command::{Command, Run, Shared};
+use super::command::{Command, Run, SharedFlags};
 
 const HEAD: &str = "<!-- Generated from the table of commands. Do not edit; run `UPDATE=1 cargo test -p cli --test \
 reference`. -->
@@ -58,9 +58,9 @@ fn section(command: &Command) -> String {
         escaped(command.about)
     );
     text.push_str(match command.shared {
-        Shared::None | Shared::Http => "",
-        Shared::Agent => "\n[Configuration](configuration.md) lists its flags.\n",
-        Shared::HttpAndServer => "\nIt also takes `-datacenter` and `-stale`.\n",
+        SharedFlags::None | SharedFlags::Http => "",
+        SharedFlags::Agent => "\n[Configuration](configuration.md) lists its flags.\n",
+        SharedFlags::HttpAndServer => "\nIt also takes `-datacenter` and `-stale`.\n",
     });
     if !command.flags.is_empty() {
         text.push_str("\n| flag | description |\n|---|---|\n");

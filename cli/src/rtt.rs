@@ -4,14 +4,14 @@ use anyhow::{Context as _, Result, bail};
 use client::{AgentConfig, Client};
 use model::Coordinate;
 
-use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
+use super::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 
 const WAN: Flag = Flag::new(
     "wan",
     ValueKind::Bool,
-    "Measure between servers, including those of other datacenters.",
+    "Measure between servers, including servers in other datacenters.",
 );
 
 /// Name, help text and entry point of this command.
@@ -22,7 +22,7 @@ pub const COMMAND: Command = Command {
     about: "Estimates the round-trip time between two nodes from their network coordinates. The second node \
             defaults to the agent's own. With -wan, the nodes are servers of any datacenter, as NAME.DATACENTER.",
     flags: &[WAN],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

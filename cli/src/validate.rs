@@ -4,7 +4,7 @@ use anyhow::{Context as _, bail};
 use config::Inputs;
 
 use super::agent::config_format;
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::flags::{Flag, Parsed, ValueKind};
 use super::sources::{check_data_dir, host, read};
 
@@ -24,7 +24,7 @@ pub const COMMAND: Command = Command {
     about: "Validates configuration files without starting an agent and prints all errors. In a directory, it \
             reads the .json and .hcl files in alphabetical order.",
     flags: &[CONFIG_FORMAT, QUIET],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(run),
 };
 

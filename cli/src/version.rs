@@ -4,7 +4,7 @@ use anyhow::anyhow;
 use model::version::{BUILD_DATE, CONCORD_VERSION, CONSUL_API_VERSION};
 use serde_json::json;
 
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::flags::{Flag, Parsed, ValueKind};
 
 const FORMAT: Flag =
@@ -17,7 +17,7 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Prints the version of the Consul API, the version of Concord, and the supported protocol versions.",
     flags: &[FORMAT],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(run),
 };
 

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::command::{Command, DATACENTER, Outcome, Report, Run, STALE, Shared, usage_error};
+use super::command::{Command, DATACENTER, Outcome, Report, Run, STALE, SharedFlags, usage_error};
 use super::connect::with_agent;
 use super::descendants::Descendants;
 use super::flags::{Flag, Parsed, ValueKind};
@@ -48,7 +48,7 @@ pub const COMMAND: Command = Command {
     about: "Watches a query and runs a child process for each change, with the new result as JSON on stdin and \
             its index in CONSUL_INDEX. Without a child process, it prints the result once.",
     flags: &[FILTER, KEY, NAME, PASSINGONLY, PREFIX, SERVICE, SHELL, STATE, TAG, TYPE],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 
@@ -73,7 +73,7 @@ fn run(parsed: &Parsed) -> Outcome {
                     Err(error) => {
                         failures += 1;
                         eprintln!("Watch errored: {error}");
-                        tokio::time::sleep(run::pause(failures)).await;
+                        tokio::time::sleep(run::backoff(failures)).await;
                         continue;
                     }
                 };

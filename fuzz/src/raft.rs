@@ -73,8 +73,9 @@ pub(super) fn log(bytes: &[u8]) {
     let Some((&first, bytes)) = bytes.split_first() else { return };
     let path = std::env::temp_dir().join(format!("concord-decoders-{}", std::process::id()));
     let dir = LogDir::open(&path).expect("a folder for temporary files");
-    let mut files = [1, 2]
-        .map(|sequence| Header { sequence, nonce: NONCE, has_receipt: false }.encode().to_vec());
+    let mut files = [1, 2].map(|sequence| {
+        Header { sequence, nonce: NONCE, has_durability_marker: false }.encode().to_vec()
+    });
     for (number, part) in parts(bytes).enumerate() {
         let file = usize::from(number >= usize::from(first));
         put_raw(&mut files[file], NONCE, part);

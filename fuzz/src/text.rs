@@ -40,7 +40,7 @@ pub(super) fn flags(bytes: &[u8]) {
         assert!(parsed.args.len() + parsed.flags.len() <= words.len(), "nothing is made up");
         let flags =
             parsed.flags.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-        // The flags of the agent are settings; those of other commands are ignored.
+        // The flags of the agent are settings; the flags of other commands are ignored.
         let _ = config::load(&Inputs { flags, ..Inputs::default() }, &host());
     }
     let line = format!("consul {} {}", command.name, text.replace('\n', " "));

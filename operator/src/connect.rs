@@ -30,7 +30,7 @@ pub enum ConnectError {
     /// No server is ready.
     #[error("no server of the cluster {0} is ready")]
     NoServer(String),
-    /// The address is not that of a known server pod.
+    /// The address does not belong to a known server pod.
     #[error("no server has the address {0}")]
     UnknownServer(String),
     /// The API server refused the request.

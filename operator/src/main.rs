@@ -47,7 +47,7 @@ enum Command {
     Run(RunOptions),
     /// Print the custom resource definitions.
     Crds {
-        /// Print those of ServiceExport and ServiceImport instead.
+        /// Print the definitions of ServiceExport and ServiceImport instead.
         #[arg(long)]
         multi_cluster: bool,
     },
@@ -85,7 +85,7 @@ struct Installation {
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
     /// Namespaces whose resources may affect CoreDNS, the mesh, other namespaces and foreign
-    /// addresses, in addition to that of the Lease; * for all.
+    /// addresses, in addition to the namespace of the Lease; * for all.
     #[arg(long, value_name = "A,B", default_value = trust::DEFAULT)]
     trusted_namespaces: String,
 }

@@ -135,7 +135,7 @@ impl Agent {
         self.dir.path().join("data")
     }
 
-    /// Returns its log, including that of earlier processes.
+    /// Returns its log, including the logs of earlier processes.
     #[must_use]
     pub fn log(&self) -> String {
         std::fs::read(self.dir.path().join("log"))

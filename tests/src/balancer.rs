@@ -9,7 +9,7 @@ use socket2::{Domain, Socket, Type};
 use crate::Agent;
 
 /// Settings of servers that share registrations, and take the addresses of [`application_address`]
-/// for those of other machines.
+/// for addresses of other machines.
 pub const SHARING: &str =
     r#"-hcl=shared_services { enabled = true } cluster_checks { allow = ["127.0.128.0/17"] }"#;
 

@@ -44,7 +44,7 @@ impl Disk {
     /// Fills the disk, and returns the file that does so.
     ///
     /// # Panics
-    /// Panics if the disk has more room than it should.
+    /// Panics if the disk has more space than it should.
     #[expect(clippy::must_use_candidate, reason = "a disk can stay full")]
     pub fn fill(&self) -> PathBuf {
         let path = self.0.path().join("filler");

@@ -168,7 +168,7 @@ fn start<const N: usize>() -> [Pod; N] {
             if pods.iter().all(is_apart) {
                 Ok(())
             } else {
-                Err("still in that of the test".to_owned())
+                Err("still in the namespace of the test".to_owned())
             }
         },
     );

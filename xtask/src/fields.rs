@@ -11,7 +11,7 @@ const HEAD: &str = "\
 # Fields of the Kubernetes resources
 
 All resources belong to the API group `concord.dev`. `kubectl explain KIND.spec` shows the same descriptions, and
-`kubectl explain KIND.status` those of the status.
+`kubectl explain KIND.status` the descriptions of the status.
 ";
 
 /// Returns the page for resource definitions in YAML format.

@@ -20,8 +20,8 @@ pub fn is_available() -> bool {
         && run(&mut command("docker", ["info"])).is_ok()
 }
 
-/// Creates the cluster unless it exists. Returns the path of its kubeconfig; that of the user is
-/// not changed.
+/// Creates the cluster unless it exists. Returns the path of its kubeconfig; the user's kubeconfig
+/// is not changed.
 pub fn up() -> Result<PathBuf> {
     let kubeconfig = kubeconfig()?;
     if exists()? {

@@ -18,8 +18,8 @@ const DIR: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.
 /// Debian packages that the tests need, by program.
 const PACKAGES: &[(&str, &str)] =
     &[("javac", "default-jdk-headless"), ("mvn", "maven"), ("iptables", "iptables")];
-/// Packages from conda-forge. Those of Nomad and Vault are the last ones there under an open-source
-/// license.
+/// Packages from conda-forge. The packages of Nomad and Vault are the last ones there under an
+/// open-source license.
 const CONDA_PACKAGES: &[&str] = &[
     "nomad=1.6.3",
     "cni-plugins=1.3.0",

@@ -24,7 +24,7 @@ fn list_in(variable: &str) -> Vec<String> {
 }
 
 /// Returns a command that runs the tests of Cargo's `targets`, such as `--test=cluster`, with
-/// `at_once` concurrent tests. Further arguments are those of a test program.
+/// `at_once` concurrent tests. Further arguments go to the test program.
 pub fn tests(targets: &str, at_once: usize) -> Result<Command> {
     let mut command = tools::test_programs(&[]);
     command.args([targets, "--", "--show-output", &format!("--test-threads={at_once}")]);

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use raft::wal::receipt::Receipt;
+use raft::wal::durability_marker::DurabilityMarker;
 use rand::Rng as _;
 
 use super::{disk, servers, world};
@@ -34,8 +34,10 @@ fn is_whole(server: usize) -> bool {
 /// Kills a server, damages one of its files and restarts it, if the cluster can tolerate this.
 pub fn strike(server: usize) {
     let dir = servers::data_dir(server);
-    let owner =
-        Receipt::read(&dir.join("raft.receipt")).ok().flatten().and_then(|receipt| receipt.owner);
+    let owner = DurabilityMarker::read(&dir.join("raft.receipt"))
+        .ok()
+        .flatten()
+        .and_then(|marker| marker.owner);
     if !is_whole(server)
         || !DAMAGED.get().is_none_or(is_whole)
         || !owner.is_some_and(|owner| owner.has_peers)
@@ -45,7 +47,7 @@ pub fn strike(server: usize) {
     DAMAGED.set(Some(server));
     servers::kill(server, false, false);
     if below(2) == 0 {
-        // The machine restarts, so the server cannot know that its receipt is complete.
+        // The machine restarts, so the server cannot know that its durability marker is complete.
         fault_injection::count_power_failure();
     }
     let mut files =

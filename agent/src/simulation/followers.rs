@@ -17,8 +17,8 @@ use tokio::time::sleep;
 use super::{probes, truth, world};
 
 const TREE: &str = "tree/";
-/// Pause between two writes, and after an error.
-const PAUSE: Duration = Duration::from_millis(400);
+/// Delay between two writes, and after an error.
+const DELAY: Duration = Duration::from_millis(400);
 
 /// Flags by key. Each write has other flags.
 type Tree = BTreeMap<Key, u64>;
@@ -64,7 +64,7 @@ async fn write(agent: Backend) {
             KvChange { verb, key: key.into(), flags: rand::random(), ..KvChange::default() };
         // The followers must agree with the state whatever the outcome is.
         drop(probes::call(&agent, Action::Write(Write::Kv(change))).await);
-        sleep(PAUSE).await;
+        sleep(DELAY).await;
     }
 }
 
@@ -91,7 +91,7 @@ async fn stream(name: &'static str, backend: Backend, consistency: Consistency) 
             });
             last_id = field("id: ").map_or(last_id, |id| id.parse().expect("an index"));
         }
-        sleep(PAUSE).await;
+        sleep(DELAY).await;
     }
 }
 
@@ -117,7 +117,7 @@ async fn replicate(agent: Backend) {
             probes::call(&agent, Action::Read(options, query)).await
         else {
             seen = 0;
-            sleep(PAUSE).await;
+            sleep(DELAY).await;
             continue;
         };
         let steps = replication::steps(&view, &of, "dc1", &changes, Timestamp::default());

@@ -71,7 +71,7 @@ pub fn forget_a_write(seed: u64, root: &Path) -> Vec<String> {
 
 #[test]
 fn the_write_survives_unless_a_rule_against_damage_is_removed() {
-    for bug in [None, Some(InjectedBug::NoReceipt), Some(InjectedBug::ForgetfulVote)] {
+    for bug in [None, Some(InjectedBug::NoDurabilityMarker), Some(InjectedBug::ForgetfulVote)] {
         let broken = run::violations(run::Mode::Safety, 3, bug);
         let is_lost = broken.contains("write is lost");
         assert!(if bug.is_some() { is_lost } else { broken.is_empty() }, "{bug:?}: {broken:?}");

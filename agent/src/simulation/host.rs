@@ -25,14 +25,14 @@ const MONOTONIC_START: i64 = 1_000_000;
 const CALENDAR_START: i64 = 1_800_000_000;
 
 /// Number of polls at the same instant after which a runtime is considered to be in a busy loop.
-const TURNS_MAX: u32 = 200_000;
+const POLLS_MAX: u32 = 200_000;
 
 thread_local! {
     static NOW: Cell<u64> = const { Cell::new(0) };
     static CHANCE: Cell<u64> = const { Cell::new(0) };
     /// Set when the running machine is idle: milliseconds until its next timer, negative for none.
     static PARKED: Cell<Option<c_int>> = const { Cell::new(None) };
-    static TURNS: Cell<u32> = const { Cell::new(0) };
+    static POLLS: Cell<u32> = const { Cell::new(0) };
     static WAKER: RefCell<Option<Waker>> = const { RefCell::new(None) };
 }
 
@@ -64,7 +64,7 @@ impl Future for Idle {
     ) -> std::task::Poll<Option<u64>> {
         match PARKED.take() {
             Some(wait) => {
-                TURNS.set(0);
+                POLLS.set(0);
                 std::task::Poll::Ready(
                     u64::try_from(wait).ok().map(|wait| now() + wait * 1_000_000),
                 )
@@ -143,8 +143,8 @@ unsafe extern "C" fn epoll_wait(
         unsafe { libc::syscall(libc::SYS_epoll_pwait, poll, events, most, real_wait, no_mask, 8) }
             as c_int;
     if is_simulated {
-        TURNS.set(TURNS.get() + 1);
-        assert!(TURNS.get() < TURNS_MAX, "a task spins at {} ns", now());
+        POLLS.set(POLLS.get() + 1);
+        assert!(POLLS.get() < POLLS_MAX, "a task spins at {} ns", now());
         if found == 0 && wait != 0 {
             PARKED.set(Some(wait));
             if let Some(waker) = WAKER.take() {

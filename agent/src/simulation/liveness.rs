@@ -1,6 +1,6 @@
 //! Liveness mode: after random faults, only a majority of the servers is healed. The faults of the
 //! others are permanent, and the cluster is checked while they last. At the end, the majority is lost
-//! too. The method is that of TigerBeetle's "Simulation Testing For Liveness" (2023).
+//! too. The method comes from TigerBeetle's "Simulation Testing For Liveness" (2023).
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -44,7 +44,8 @@ pub enum Agent {
 #[derive(Clone, Copy, Debug)]
 pub enum Probe {
     WriteAndRead,
-    /// A stale watch sees the last write. That of a client agent has run since before the faults.
+    /// A stale watch sees the last write. The watch of a client agent has run since before the
+    /// faults.
     Watch,
     /// A stale read succeeds with the settings of DNS.
     StaleRead,

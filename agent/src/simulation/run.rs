@@ -32,7 +32,7 @@ const FLAWS: [(&str, InjectedBug); 10] = [
     ("stale-read", InjectedBug::StaleRead),
     ("no-lock-delay", InjectedBug::NoLockDelay),
     ("lost-wake-up", InjectedBug::LostWakeUp),
-    ("no-receipt", InjectedBug::NoReceipt),
+    ("no-receipt", InjectedBug::NoDurabilityMarker),
     ("forgetful-vote", InjectedBug::ForgetfulVote),
     ("endless-leader", InjectedBug::EndlessLeader),
     ("forgotten-lease", InjectedBug::ForgottenLease),
@@ -128,7 +128,7 @@ fn simulate_liveness(seed: u64, root: &Path) -> Verdict {
     finish(broken, "")
 }
 
-/// Ends a run, and adds the violations and the counters of the world to those of the caller.
+/// Ends a run, and adds the violations and the counters of the world to the caller's findings.
 fn finish(mut broken: Vec<String>, facts: &str) -> Verdict {
     let disk: u64 = servers::all().map(|server| disk::operations(server - 1)).sum();
     let verdict = world::with(|world| {

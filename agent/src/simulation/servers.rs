@@ -35,7 +35,7 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
 const TTL_MIN: Duration = Duration::from_secs(1);
 
 /// Delay after which a supervisor restarts a server that has stopped.
-const SUPERVISOR_PAUSE: Duration = Duration::from_secs(1);
+const SUPERVISOR_DELAY: Duration = Duration::from_secs(1);
 
 /// Time for which a server still responds to others after it has left.
 const DRAIN: Duration = Duration::from_secs(1);
@@ -224,9 +224,9 @@ async fn report_divergence(raft: RaftNode) {
 fn give_up(server: usize, cause: &str) {
     // The path of the directory differs between runs.
     let cause = cause.replace(&*with(|fleet| fleet.plan.root.display().to_string()), "");
-    // Setting damaged files aside needs room.
-    let lacks_room = disk::is_full(&data_dir(server)) && cause.contains("raft.rejoin");
-    let is_expected = disk::is_dead(server - 1) || lacks_room;
+    // Setting damaged files aside needs space.
+    let lacks_space = disk::is_full(&data_dir(server)) && cause.contains("raft.rejoin");
+    let is_expected = disk::is_dead(server - 1) || lacks_space;
     world::with(|world| {
         world.note(&format!("server {server} {cause}"));
         if !is_expected {
@@ -236,7 +236,7 @@ fn give_up(server: usize, cause: &str) {
         }
     });
     world::after(Duration::ZERO, move || kill(server, false, false));
-    world::after(SUPERVISOR_PAUSE, move || start(server));
+    world::after(SUPERVISOR_DELAY, move || start(server));
 }
 
 /// Runs the leader's tasks that do not depend on gossip.
@@ -332,7 +332,7 @@ pub fn kill_after_disk_failure() {
         if disk::is_dead(server - 1) && world::with(|world| world.is_on(server)) {
             let loses_power = world::with(|world| rand::Rng::random(&mut world.random));
             kill(server, loses_power, loses_power);
-            world::after(SUPERVISOR_PAUSE, move || start(server));
+            world::after(SUPERVISOR_DELAY, move || start(server));
         }
     }
 }

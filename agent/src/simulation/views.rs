@@ -26,8 +26,8 @@ use super::{faults, host, liveness, probes, servers, truth};
 const READER: &str = "reader";
 /// Rules between which that policy alternates. Everything else is allowed.
 const RULES: [&str; 2] = ["", r#"node "n1" { policy = "deny" } key "rows/1" { policy = "deny" }"#];
-/// Pause between two writes, and after an error.
-const PAUSE: Duration = Duration::from_millis(250);
+/// Delay between two writes, and after an error.
+const DELAY: Duration = Duration::from_millis(250);
 
 /// JSON of a result, and whether ACLs hid rows.
 type Outcome = (Vec<u8>, bool);
@@ -107,7 +107,7 @@ pub async fn serve(server: Arc<Server>) {
                 // Only the leader succeeds.
                 drop(server.raft().propose(Command::Acl(command).encode().into()).await);
             }
-            sleep(8 * PAUSE).await;
+            sleep(8 * DELAY).await;
         }
     };
     tokio::join!(record, permit, server.sweep_results());
@@ -134,7 +134,7 @@ async fn write(agent: Backend) {
         };
         // The views must agree with the state whatever the outcome is.
         drop(probes::call(&agent, Action::Write(write)).await);
-        sleep(PAUSE).await;
+        sleep(DELAY).await;
     }
 }
 
@@ -165,7 +165,7 @@ async fn watch(number: usize, agent: usize, consistency: Consistency) {
                 world::with(|it| it.record_violation(text));
             }
         }
-        sleep(PAUSE * rand::random_range(0..6)).await;
+        sleep(DELAY * rand::random_range(0..6)).await;
     }
 }
 

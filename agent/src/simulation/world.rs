@@ -261,7 +261,7 @@ impl World {
         self.push(time, Some(machine), Box::new(|| ()));
     }
 
-    /// Returns the number of machines, including that of the clients.
+    /// Returns the number of machines, including the machine of the clients.
     pub fn machines_count(&self) -> usize {
         self.machines.len()
     }

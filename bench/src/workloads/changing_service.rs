@@ -47,7 +47,7 @@ impl Service {
         ("/v1/catalog/register".to_owned(), body.to_string().into_bytes())
     }
 
-    /// Returns the numbers of the writes in a DNS response over TCP, which has room for about
+    /// Returns the numbers of the writes in a DNS response over TCP, which has space for about
     /// 4,000 instances.
     pub async fn resolve(self, agent: SocketAddr) -> Result<Vec<usize>> {
         let question = load::question(&self.domain(), A);

@@ -108,7 +108,8 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
     ])
 }
 
-/// Waits until all proxies are in the catalog, whose memory must not count as that of the streams.
+/// Waits until all proxies are in the catalog, whose memory must not count as memory of the
+/// streams.
 async fn wait_for_catalog(control: &mut Connection, wanted: usize) -> Result<()> {
     let deadline = Instant::now() + SYNC_TIMEOUT;
     loop {

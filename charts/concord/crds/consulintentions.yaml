@@ -61,7 +61,7 @@ spec:
                     type: string
                   namespace:
                     description: |-
-                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only
+                      Namespace of the `ConsulCluster`. If this resource is in another namespace, it can only
                       concern services that the mesh of the cluster delegates to its namespace.
                     maxLength: 63
                     minLength: 1

@@ -108,7 +108,7 @@ spec:
                     type: array
                   services:
                     description: |-
-                      Services in the catalog of the peer, such as those of machines, that become imports. The
+                      Services in the catalog of the peer, such as services on machines, that become imports. The
                       peer lists them in its `exported-services` entry.
                     items:
                       description: Service in the catalog of a peer that becomes a `ServiceImport`.

@@ -30,7 +30,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Replaces the whole state of a datacenter by that of a backup.
+        description: Replaces the whole state of a datacenter by the state in a backup.
         properties:
           spec:
             description: Restore of a datacenter from a backup.

@@ -5,7 +5,7 @@ use client::Document;
 use model::{AclExplanation, AclToken};
 
 use super::{FORMAT, META, render, show};
-use crate::command::{Command, Outcome, Report, Run, Shared, usage_error};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::{data, too_many};
@@ -18,7 +18,7 @@ pub const BOOTSTRAP: Command = Command {
     about: "Creates the initial management token. This works once. With your own secret (a UUID, @FILE, or - for \
             stdin), repeating the command returns the same token.",
     flags: &[FORMAT, META],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(bootstrap),
 };
 
@@ -29,7 +29,7 @@ pub const SET_AGENT_TOKEN: Command = Command {
     usage: "[options] TYPE TOKEN",
     about: "Sets a token of the agent. TYPE is default, agent, recovery, replication, config_file_service_registration or dns.",
     flags: &[],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(set_agent_token),
 };
 
@@ -51,7 +51,7 @@ pub const TRANSLATE: Command = Command {
     usage: "[options] RULES",
     about: "Converts rules from the legacy syntax. RULES is a text, @FILE, or - for stdin.",
     flags: &[TOKEN_ACCESSOR, TOKEN_SECRET],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(translate),
 };
 
@@ -63,7 +63,7 @@ pub const EXPLAIN: Command = Command {
     about: "Shows whether the token of this request has a permission, which rule of which policy decides, and \
             the smallest rule that would grant it. For example: consul acl explain key write web/a",
     flags: &[FORMAT],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(explain),
 };
 

@@ -8,7 +8,7 @@ use super::{
     DESCRIPTION, FORMAT, ID, META, NO_MERGE, ObjectKind, found, full_id, group, render,
     render_list, required, set, show,
 };
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 

@@ -33,7 +33,7 @@ pub struct Expansion {
     down_policy: String,
 }
 
-/// Returns the templated policies of a token or role, including those of its identities.
+/// Returns the templated policies of a token or role, including the policies of its identities.
 fn templated(links: &Links<'_>) -> Vec<Templated> {
     let service = links.services.iter().map(|it| (SERVICE.to_owned(), it.service_name.clone()));
     let node = links.nodes.iter().map(|it| (NODE.to_owned(), it.node_name.clone()));

@@ -11,7 +11,7 @@ macro_rules! commands {
                 usage: "[options]",
                 about: concat!($synopsis, "."),
                 flags: $flags,
-                shared: Shared::HttpAndServer,
+                shared: SharedFlags::HttpAndServer,
                 run: Run::Once($run),
             };
         )*
@@ -37,7 +37,7 @@ use model::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::command::{Command, Outcome, Report, Run, Shared, usage_error};
+use super::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use super::connect::query_options;
 use super::flags::{Flag, Parsed, ValueKind};
 use super::output::pretty_json;
@@ -53,7 +53,7 @@ const fn group(name: &'static str, synopsis: &'static str, about: &'static str) 
         usage: "<subcommand> [options]",
         about,
         flags: &[],
-        shared: Shared::None,
+        shared: SharedFlags::None,
         run: Run::Group,
     }
 }
@@ -136,7 +136,7 @@ async fn delete(
     Ok(Report::line(done))
 }
 
-/// Prints the effects of a write, or without a body those of a deletion.
+/// Prints the effects of a write, or without a body the effects of a deletion.
 async fn dry_run(client: &Client, parsed: &Parsed, below: &[&str], body: Option<&Json>) -> Outcome {
     // Consul ignores `?dry-run` and makes the change. It lacks this endpoint too.
     let (pairs, options) = ([("resource", "operator"), ("access", "read")], query_options(parsed));

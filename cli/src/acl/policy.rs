@@ -8,7 +8,7 @@ use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, ObjectKind, group, id_of, put, render,
     render_list, set, show,
 };
-use crate::command::{Command, Outcome, Run, Shared, usage_error};
+use crate::command::{Command, Outcome, Run, SharedFlags, usage_error};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;

@@ -10,7 +10,7 @@ use super::{
     group, id_of, join, links, merge_service_identities, node_identities, policy, put, render,
     render_list, same_link, service_identities, set, show, templated_policies,
 };
-use crate::command::{Command, Outcome, Run, Shared, usage_error};
+use crate::command::{Command, Outcome, Run, SharedFlags, usage_error};
 use crate::connect::{query_options, with_agent};
 use crate::flags::Parsed;
 

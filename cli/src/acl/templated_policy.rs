@@ -7,7 +7,7 @@ use serde_json::Map;
 use super::{
     FORMAT, META, VARIABLE, found, group, render, report, required, show, templated_policies_of,
 };
-use crate::command::{Command, Outcome, Run, Shared};
+use crate::command::{Command, Outcome, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 

@@ -10,7 +10,7 @@ use super::{
     full_id, group, join, links, merge_service_identities, node_identities, policy, put, render,
     report, role, same_link, service_identities, set, show, templated_policies,
 };
-use crate::command::{Command, Outcome, Run, Shared};
+use crate::command::{Command, Outcome, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 

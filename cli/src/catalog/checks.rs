@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use model::agentless::CheckRun;
 use model::format_duration;
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -22,7 +22,7 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Lists the checks of shared registrations and of external nodes, with the server that has run each one last, and when.",
     flags: &[NODE, SERVICE],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

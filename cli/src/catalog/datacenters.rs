@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
 use crate::input::too_many;
@@ -14,7 +14,7 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Prints the names of all known datacenters, one per line, nearest first.",
     flags: &[],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

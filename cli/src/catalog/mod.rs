@@ -5,7 +5,7 @@ pub mod datacenters;
 pub mod nodes;
 pub mod services;
 
-use super::command::{Command, Run, Shared};
+use super::command::{Command, Run, SharedFlags};
 
 /// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
@@ -15,6 +15,6 @@ pub const COMMAND: Command = Command {
     about: "Lists datacenters, nodes and services in the catalog.\n\n    \
             $ consul catalog datacenters\n    $ consul catalog nodes\n    $ consul catalog services",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };

@@ -4,7 +4,7 @@ use anyhow::{Context as _, bail};
 use client::{CatalogInstance, QueryOptions};
 use model::{Node, TextMap};
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -34,7 +34,7 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Lists the nodes in the catalog, optionally filtered by metadata, service or expression.",
     flags: &[DETAILED, FILTER, NEAR, NODE_META, SERVICE],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

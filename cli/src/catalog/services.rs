@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result, bail};
 use client::{Client, Error, QueryOptions};
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -28,7 +28,7 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Lists the service names in the catalog, optionally filtered by node or node metadata.",
     flags: &[NODE, NODE_META, TAGS],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

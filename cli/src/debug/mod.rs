@@ -11,7 +11,7 @@ use model::{format_duration, parse_duration};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::bundle::Bundle;
-use super::command::{Command, Outcome, Report, Run, Shared};
+use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -63,7 +63,7 @@ pub const COMMAND: Command = Command {
             The agent omits tokens and keys, but the archive contains names, addresses and metadata. Review it \
             before you share it. index.json lists data that could not be captured, with the reason.",
     flags: &[ARCHIVE, CAPTURE, DURATION, INTERVAL, OUTPUT],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(run),
 };
 

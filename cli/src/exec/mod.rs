@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use super::command::{Command, DATACENTER, Outcome, Report, Run, Shared, usage_error};
+use super::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags, usage_error};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
@@ -69,7 +69,7 @@ pub const COMMAND: Command = Command {
             its output. If the command is -, it reads a script from stdin. Agents only participate with \
             disable_remote_exec = false. The exit status is 2 if the command failed on any agent.",
     flags: &[NODE, PREFIX, SERVICE, SHELL, TAG, VERBOSE, WAIT, WAIT_REPL],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, anyhow, bail};
 
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
 use crate::input::too_many;
@@ -16,7 +16,7 @@ pub const COMMAND: Command = Command {
             key. For folders, end both with /. Existing keys are overwritten; locks are not copied.\n\n    \
             $ consul kv copy web/ web-backup/",
     flags: &[],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(|parsed| run(parsed, false)),
 };
 
@@ -29,7 +29,7 @@ pub const MOVE: Command = Command {
             key. For folders, end both with /. Existing keys are overwritten; locks of the original keys are \
             released.\n\n    $ consul kv move web/ web-old/",
     flags: &[],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(|parsed| run(parsed, true)),
 };
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, anyhow, bail};
 
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -23,7 +23,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] KEY_OR_PREFIX",
     about: "Deletes a key, or with -recurse all keys with the given prefix.",
     flags: &[CAS, MODIFY_INDEX, RECURSE],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

@@ -4,7 +4,7 @@ use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use serde_json::{Value, json};
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::Parsed;
 use crate::input::too_many;
@@ -17,7 +17,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] [PREFIX]",
     about: "Prints all entries with the given prefix (default: all) as JSON for `consul kv import`.",
     flags: &[],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

@@ -5,7 +5,7 @@ use base64::Engine as _;
 use client::Client;
 use model::KvEntry;
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
@@ -31,7 +31,7 @@ pub const COMMAND: Command = Command {
     about: "Prints the value of a key. With -recurse or -keys, it lists all entries or keys with the given \
             prefix (default: all).",
     flags: &[AT_INDEX, BASE64, DETAILED, KEYS, RECURSE, SEPARATOR],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

@@ -5,7 +5,7 @@ use client::PutOptions;
 use lenient::Node;
 use serde::Deserialize;
 
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::{data, too_many};
@@ -19,7 +19,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] DATA",
     about: "Writes the entries printed by `consul kv export` or returned by `GET /v1/kv/?recurse`. DATA is JSON, @FILE, or - for stdin.",
     flags: &[PREFIX],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

@@ -11,7 +11,7 @@ pub mod put;
 use anyhow::{Result, anyhow};
 use model::Key;
 
-use super::command::{Command, Run, Shared};
+use super::command::{Command, Run, SharedFlags};
 
 /// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
@@ -22,7 +22,7 @@ pub const COMMAND: Command = Command {
             $ consul kv get redis/config/connections\n    $ consul kv get -detailed redis/config/connections\n    \
             $ consul kv delete redis/config/connections",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 

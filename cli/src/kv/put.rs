@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Condition, PutOptions};
 use model::SessionId;
 
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::{data, too_many};
@@ -34,7 +34,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] KEY [DATA]",
     about: "Writes a key. DATA is the value, @FILE, or - for stdin. Without DATA, the value is empty.",
     flags: &[ACQUIRE, BASE64, CAS, FLAGS, MODIFY_INDEX, RELEASE, TTL, SESSION],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

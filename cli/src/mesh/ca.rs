@@ -6,7 +6,7 @@ use model::Json;
 use serde_json::json;
 
 use super::{datacenter, group};
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
@@ -30,7 +30,7 @@ pub const GET_CONFIG: Command = Command {
     usage: "[options]",
     about: "Prints the settings of the certificate authority.",
     flags: &[],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(get_config),
 };
 
@@ -53,7 +53,7 @@ pub const SET_CONFIG: Command = Command {
     about: "Replaces the settings of the certificate authority. A new PrivateKey or RootCert starts a rotation \
             of the root certificate.",
     flags: &[CONFIG_FILE, FORCE_WITHOUT_CROSS_SIGNING],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(set_config),
 };
 

@@ -1,4 +1,5 @@
-//! Proxies that are registered only in the catalog, without an agent: those of pods in Kubernetes.
+//! Proxies that are registered only in the catalog, without an agent: the proxies of pods in
+//! Kubernetes.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use model::protection::decode;
 use proxy::registration::Registration;
 use tokio::time::{Instant, sleep};
 
-/// Pause after a failed request.
+/// Delay after a failed request.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Returns the registration of a proxy on a node. Waits for it if `wait` is a duration.

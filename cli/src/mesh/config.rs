@@ -5,7 +5,7 @@ use client::Method;
 use model::{ConfigEntry, Json};
 
 use super::{datacenter, group};
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
@@ -29,7 +29,7 @@ const fn row(
     flags: &'static [Flag],
     run: fn(&Parsed) -> Outcome,
 ) -> Command {
-    let (usage, shared) = ("[options]", Shared::HttpAndServer);
+    let (usage, shared) = ("[options]", SharedFlags::HttpAndServer);
     Command { name, synopsis, usage, about: synopsis, flags, shared, run: Run::Once(run) }
 }
 
@@ -51,7 +51,7 @@ pub const WRITE: Command = Command {
     usage: "[options] <configuration>",
     about: "Writes a config entry from a file in HCL or JSON, or from stdin if the file is -.",
     flags: &[CAS, MODIFY_INDEX],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(write),
 };
 /// The row of `read`.

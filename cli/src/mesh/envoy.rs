@@ -18,7 +18,7 @@ use xds::bootstrap::{Bootstrap, Prometheus, PrometheusTls, bind_address};
 use super::grpc_address::{GrpcPorts, Reported};
 use super::redirect_traffic::port;
 use super::{catalog_proxy, gateway};
-use crate::command::{CA_FILE, CA_PATH, Command, HTTP_ADDR, Outcome, Report, Run, Shared};
+use crate::command::{CA_FILE, CA_PATH, Command, HTTP_ADDR, Outcome, Report, Run, SharedFlags};
 use crate::connect::{token, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::login::write_secret;
@@ -189,7 +189,7 @@ pub const COMMAND: Command = Command {
         WAIT,
         gateway::WAN_ADDRESS,
     ],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 
@@ -352,7 +352,8 @@ struct AgentConfig {
     server: Option<bool>,
 }
 
-/// Returns the settings of the agent; none if the token may not read them, like that of a service.
+/// Returns the settings of the agent; none if the token may not read them, like the token of a
+/// service.
 async fn this_agent(client: &Client) -> Result<ThisAgent> {
     match client.read("/v1/agent/self", "", &[], &QueryOptions::default()).await {
         Ok(found) => Ok(found.rows.as_ref().map(decode).transpose()?.unwrap_or_default()),

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::datacenter;
 use super::intention::{ALL, find, replace};
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -30,7 +30,7 @@ pub const COMMAND: Command = Command {
     about: "Exposes a service of the mesh on a port of an ingress gateway and allows the gateway to connect to \
             it.",
     flags: &[HOST, INGRESS_GATEWAY, PORT, PROTOCOL, SERVICE],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

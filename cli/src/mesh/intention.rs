@@ -10,7 +10,7 @@ use model::{DEFAULT_NAMESPACE, Intention, IntentionAction, Json, List, to_value}
 use serde::Deserialize;
 
 use super::{datacenter, group};
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -38,7 +38,7 @@ const fn row(
         usage,
         about: synopsis,
         flags,
-        shared: Shared::HttpAndServer,
+        shared: SharedFlags::HttpAndServer,
         run: Run::Once(run),
     }
 }

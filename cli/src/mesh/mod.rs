@@ -14,7 +14,7 @@ pub mod proxy;
 pub mod redirect_traffic;
 pub mod troubleshoot;
 
-use super::command::{Command, DATACENTER, Run, Shared};
+use super::command::{Command, DATACENTER, Run, SharedFlags};
 use super::flags::Parsed;
 
 /// Returns a command that only lists its subcommands.
@@ -25,7 +25,7 @@ const fn group(name: &'static str, synopsis: &'static str, about: &'static str) 
         usage: "<subcommand> [options] [args]",
         about,
         flags: &[],
-        shared: Shared::None,
+        shared: SharedFlags::None,
         run: Run::Group,
     }
 }

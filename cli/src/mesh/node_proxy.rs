@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
 use super::proxy::{GRACE, start};
-use crate::command::{Command, Outcome, Run, Shared};
+use crate::command::{Command, Outcome, Run, SharedFlags};
 use crate::connect::agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -73,7 +73,7 @@ const NODE_ADDRESS: Flag = Flag::new(
 const NODE_NETWORK: Flag = Flag::new(
     "node-network",
     ValueKind::Text("path"),
-    "With -refuse-plaintext: file of the node's network namespace. Defaults to that of the parent process.",
+    "With -refuse-plaintext: file of the node's network namespace. Defaults to the namespace of the parent process.",
 );
 const REFUSE_PLAINTEXT: Flag = Flag::new(
     "refuse-plaintext",
@@ -112,7 +112,7 @@ pub const COMMAND: Command = Command {
         REFUSE_PLAINTEXT,
         HELPER_SOCKET,
     ],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

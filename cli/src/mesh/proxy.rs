@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::gateway;
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -97,7 +97,7 @@ pub const COMMAND: Command = Command {
         UPSTREAM,
         gateway::WAN_ADDRESS,
     ],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

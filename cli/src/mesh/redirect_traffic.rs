@@ -13,7 +13,7 @@ use proxy::registration::merged;
 use serde::Deserialize;
 
 use super::envoy::{read, registration};
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -54,7 +54,7 @@ const EXCLUDE_UID: Flag = Flag::new(
 const NETNS: Flag = Flag::new(
     "netns",
     ValueKind::Text("path"),
-    "File of the network namespace. Defaults to that of this process.",
+    "File of the network namespace. Defaults to the namespace of this process.",
 );
 const NODE_NAME: Flag = Flag::new(
     "node-name",
@@ -100,7 +100,7 @@ pub const COMMAND: Command = Command {
         PROXY_OUTBOUND_PORT,
         PROXY_UID,
     ],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(run),
 };
 

@@ -6,7 +6,7 @@ use model::protection::decode;
 use model::{Json, List};
 use serde::Deserialize;
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
@@ -30,7 +30,7 @@ pub const PROXY: Command = Command {
             rejected.\n\nShow the configuration of a proxy in Envoy's format:\n\n    $ consul troubleshoot proxy -proxy-id \
             web-sidecar-proxy",
     flags: &[PROXY_ID],
-    shared: Shared::Http,
+    shared: SharedFlags::Http,
     run: Run::Once(run),
 };
 

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, anyhow};
 use model::{AutopilotConfig, AutopilotState, format_duration, parse_duration};
 
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
@@ -15,7 +15,7 @@ pub const COMMAND: Command = Command {
     usage: "<subcommand> [options]",
     about: "Displays and changes the management of the servers.",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 
@@ -28,7 +28,7 @@ pub const GET_CONFIG: Command = Command {
     usage: "[options]",
     about: "Prints the settings of autopilot.",
     flags: &[FORMAT],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(get_config),
 };
 
@@ -86,7 +86,7 @@ pub const SET_CONFIG: Command = Command {
         SERVER_STABILIZATION_TIME,
         UPGRADE_VERSION_TAG,
     ],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(set_config),
 };
 
@@ -97,7 +97,7 @@ pub const STATE: Command = Command {
     usage: "[options]",
     about: "Prints the health of the servers as seen by the leader.",
     flags: &[FORMAT],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(state),
 };
 

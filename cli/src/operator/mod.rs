@@ -7,7 +7,7 @@ pub mod repair;
 pub mod replication;
 pub mod usage;
 
-use super::command::{Command, Run, Shared};
+use super::command::{Command, Run, SharedFlags};
 
 /// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
@@ -16,6 +16,6 @@ pub const COMMAND: Command = Command {
     usage: "<subcommand> [options]",
     about: "Tools for cluster operators. Incorrect use can cause outages or data loss.",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };

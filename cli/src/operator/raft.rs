@@ -4,7 +4,7 @@ use anyhow::{Context as _, bail};
 use client::PeerToRemove;
 use model::RaftServer;
 
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
@@ -16,7 +16,7 @@ pub const COMMAND: Command = Command {
     usage: "<subcommand> [options]",
     about: "Displays and changes the Raft servers.",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 
@@ -33,7 +33,7 @@ pub const LIST_PEERS: Command = Command {
     usage: "[options]",
     about: "Lists the Raft servers with their role and vote.",
     flags: &[DETAILED],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(list_peers),
 };
 
@@ -49,7 +49,7 @@ pub const REMOVE_PEER: Command = Command {
     about: "Removes a server that is permanently gone and unknown to gossip. Prefer `consul leave` on the \
             server, or `consul force-leave`.",
     flags: &[ADDRESS, ID],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(remove_peer),
 };
 
@@ -62,7 +62,7 @@ pub const TRANSFER_LEADER: Command = Command {
     usage: "[options]",
     about: "Transfers leadership to the server given by -id, or to the most suitable one.",
     flags: &[LEADER_ID],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(transfer_leader),
 };
 

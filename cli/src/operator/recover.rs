@@ -9,7 +9,7 @@ use raft::lock::DataDirLock;
 use raft::recover::{Recovery, RecoveryPeer, recover};
 use uuid::Uuid;
 
-use crate::command::{Command, Outcome, Report, Run, Shared, usage_error};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 const DATA_DIR: Flag =
@@ -33,7 +33,7 @@ pub const COMMAND: Command = Command {
             run this command on each of them with the same -peer list, then start them. Without -yes, it only \
             shows the changes.",
     flags: &[DATA_DIR, PEER, DRY_RUN, YES],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(run),
 };
 

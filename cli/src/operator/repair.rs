@@ -8,7 +8,7 @@ use raft::lock::DataDirLock;
 use raft::storage::repair::{Repair, repair};
 
 use super::recover::node_id;
-use crate::command::{Command, Outcome, Report, Run, Shared, usage_error};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 const DATA_DIR: Flag =
@@ -25,7 +25,7 @@ pub const COMMAND: Command = Command {
             then the only member of its cluster. A server with intact peers does not need this command: it \
             repairs itself when it starts.",
     flags: &[DATA_DIR, YES],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(run),
 };
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use model::{ReplicationProgress, format_duration};
 
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
@@ -23,7 +23,7 @@ pub const COMMAND: Command = Command {
     about: "Lists the data that this datacenter replicates from others, how far it may be behind, and the last \
             error.",
     flags: &[ACCEPT_SOURCE],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(replication),
 };
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail};
 use model::ServiceUsage;
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
@@ -17,7 +17,7 @@ pub const COMMAND: Command = Command {
     usage: "<subcommand> [options]",
     about: "Displays the number of registered objects.",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 
@@ -34,7 +34,7 @@ pub const INSTANCES: Command = Command {
     usage: "[options]",
     about: "Prints the number of registered services and service instances per datacenter.",
     flags: &[ALL_DATACENTERS, BILLABLE, CONNECT],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(instances),
 };
 

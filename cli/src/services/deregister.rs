@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -15,7 +15,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] [FILE...]",
     about: "Deregisters services from the agent: those defined in files, or the one given by -id.",
     flags: &[ID],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

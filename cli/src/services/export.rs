@@ -6,7 +6,7 @@ use model::{Json, List, to_value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::{pretty_json, table};
@@ -36,7 +36,7 @@ pub const EXPORT: Command = Command {
     about: "Allows peered clusters to use a service. It changes the exported-services config entry and can be \
             repeated.",
     flags: &[NAME, CONSUMER_PEERS],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(export),
 };
 
@@ -47,7 +47,7 @@ pub const EXPORTED: Command = Command {
     usage: "[options]",
     about: "Lists the services that peered clusters can use.",
     flags: LIST_FLAGS,
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(exported),
 };
 
@@ -58,7 +58,7 @@ pub const IMPORTED: Command = Command {
     usage: "[options]",
     about: "Lists the services that peered clusters export to this one.",
     flags: LIST_FLAGS,
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(imported),
 };
 

@@ -7,7 +7,7 @@ pub mod register;
 use anyhow::{Context as _, Result, anyhow};
 use model::Json;
 
-use super::command::{Command, Run, Shared};
+use super::command::{Command, Run, SharedFlags};
 use super::sources::read;
 
 /// Name, help text and entry point of this command.
@@ -18,7 +18,7 @@ pub const COMMAND: Command = Command {
     about: "Registers and deregisters services with the agent.\n\n    \
             $ consul services register web.json\n    $ consul services register -name=web -port=80\n    $ consul services deregister -id=web",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail};
 use model::Json;
 use serde_json::{Map, Value, json};
 
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::pairs;
@@ -36,7 +36,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] [FILE...]",
     about: "Registers services with the agent: those defined in configuration files, or one described by flags.",
     flags: &[ADDRESS, ID, KIND, META, NAME, PORT, SOCKET, TAG, TAGGED_ADDRESS],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

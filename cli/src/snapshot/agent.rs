@@ -14,11 +14,11 @@ use tokio::time::{sleep, timeout};
 
 use super::health::{Health, LastSave};
 use super::settings::{FLAGS, Plan, plan, with_files};
-use crate::command::{Command, Outcome, Report, Run, Shared, error_text};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags, error_text};
 use crate::connect::{agent, query_options, wait_for};
 use crate::flags::Parsed;
 
-/// Pause before the lock is tried again after it could not be had at all.
+/// Delay before the lock is tried again after it could not be had at all.
 const LOCK_RETRY: Duration = Duration::from_secs(5);
 /// Timeout for releasing the lock when the agent is stopped.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ pub const COMMAND: Command = Command {
             oldest ones beyond -retain. Of all processes with the same -lock-key, one works at a time. \
             -interval=0 saves one snapshot and exits.",
     flags: FLAGS,
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 
@@ -128,13 +128,13 @@ impl Worker {
                 limit: 1,
                 session_name: "Consul Snapshot Agent".to_owned(),
                 monitor_retries: 3,
-                monitor_pause: Duration::from_secs(1),
+                monitor_retry_delay: Duration::from_secs(1),
                 datacenter: self.options.datacenter.clone(),
             };
-            let mut pause = LOCK_RETRY;
+            let mut delay = LOCK_RETRY;
             match self.client.contend(options).await {
                 Ok(contender) => {
-                    pause = self.work_in_turn(&contender, &mut stop).await;
+                    delay = self.work_in_turn(&contender, &mut stop).await;
                     // Standby agents then do not have to wait for the session to expire.
                     match timeout(RELEASE_TIMEOUT, contender.release()).await {
                         Ok(Ok(())) => log_line("Released the lock"),
@@ -145,7 +145,7 @@ impl Worker {
                 Err(error) => self.lock_failed(&format!("Cannot begin a session: {error}")),
             }
             tokio::select! {
-                () = sleep(pause) => {}
+                () = sleep(delay) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }
@@ -194,9 +194,9 @@ impl Worker {
         let error = loop {
             if let Some(saved_at) = self.saved_at.get() {
                 self.last.send_replace(LastSave::Succeeded);
-                let pause = self.plan.interval.saturating_sub(saved_at.elapsed());
-                log_line(&format!("Next snapshot in {}s", pause.as_secs()));
-                sleep(pause).await;
+                let delay = self.plan.interval.saturating_sub(saved_at.elapsed());
+                log_line(&format!("Next snapshot in {}s", delay.as_secs()));
+                sleep(delay).await;
             }
             let started_at = Instant::now();
             match timeout(self.plan.interval.max(SAVE_TIMEOUT), self.save()).await {

@@ -32,7 +32,7 @@ impl Source {
     }
 }
 
-/// Gives out credentials, and renews those of a role.
+/// Gives out credentials, and renews the credentials of a role.
 #[derive(Debug)]
 pub struct Provider {
     source: Source,

@@ -11,7 +11,7 @@ use client::os_error_text;
 use serde_json::{Value, json};
 
 use super::progress::size;
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
 
@@ -41,7 +41,7 @@ pub const COMMAND: Command = Command {
             inspect a raw snapshot from the data directory of a Consul server, pass its state.bin; meta.json \
             must be in the same directory.",
     flags: &[FORMAT, KVDEPTH, KVDETAILS, KVFILTER],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(run),
 };
 

@@ -13,7 +13,7 @@ mod store;
 
 use anyhow::{Result, anyhow};
 
-use super::command::{Command, Run, Shared};
+use super::command::{Command, Run, SharedFlags};
 use super::flags::Parsed;
 use super::input::too_many;
 
@@ -24,7 +24,7 @@ pub const COMMAND: Command = Command {
     usage: "<subcommand> [options] [args]",
     about: "Saves and restores the complete state of a datacenter, for backups and for migration from Consul.",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 

@@ -11,7 +11,7 @@ use client::os_error_text;
 use super::progress::Progress;
 use super::settings::{SOURCE_FLAGS, source};
 use super::store::Scratch;
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, Shared};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
 
@@ -26,7 +26,7 @@ pub const COMMAND: Command = Command {
     about: "Replaces the complete state of the datacenter with a snapshot from Concord or Consul. An invalid \
             file changes nothing. With -aws-s3-bucket, FILE is the name of a snapshot in the bucket.",
     flags: SOURCE_FLAGS,
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, QueryOptions, SaveError, os_error_text};
 
 use super::progress::Progress;
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -27,7 +27,7 @@ pub const COMMAND: Command = Command {
     about: "Saves the complete state of the datacenter to FILE, which only appears once it is complete and \
             verified. With -stale, any server can create the snapshot, even without a leader.",
     flags: &[APPEND_FILENAME],
-    shared: Shared::HttpAndServer,
+    shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 

@@ -8,7 +8,7 @@ use rcgen::{
 use super::files::{
     certificate_params, key_pem, new_key, refuse_existing, save_certificate, save_key,
 };
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Days that an authority lives: five years.
@@ -45,7 +45,7 @@ pub const CREATE: Command = Command {
     about: "Creates a certificate authority: DOMAIN-agent-ca.pem and its private key DOMAIN-agent-ca-key.pem. \
             Keep the key secret: it can sign certificates for servers. Existing files are not overwritten.",
     flags: &[ADDITIONAL_NAME_CONSTRAINT, CLUSTER_ID, COMMON_NAME, DAYS, DOMAIN, NAME_CONSTRAINT],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(create),
 };
 

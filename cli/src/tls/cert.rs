@@ -10,7 +10,7 @@ use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;
 
 use super::files::{certificate_params, key_pem, new_key, pem, save_certificate, save_key};
-use crate::command::{Command, Outcome, Report, Run, Shared};
+use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Days that a certificate lives.
@@ -81,7 +81,7 @@ pub const CREATE: Command = Command {
         NODE,
         SERVER,
     ],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Once(create),
 };
 
@@ -216,7 +216,7 @@ fn in_pkcs8(key: PrivateKeyDer<'static>) -> PrivateKeyDer<'static> {
     let PrivateKeyDer::Sec1(sec1) = &key else { return key };
     let der = sec1.secret_sec1_der();
     // The version has three bytes and the head of the inner envelope two, as long as a key is as
-    // short as those of P-256.
+    // short as a P-256 key.
     let (Ok(inner), Ok(content)) =
         (u8::try_from(der.len()), u8::try_from(der.len() + ALGORITHM.len() + 5))
     else {

@@ -4,7 +4,7 @@ pub mod ca;
 pub mod cert;
 mod files;
 
-use super::command::{Command, Run, Shared};
+use super::command::{Command, Run, SharedFlags};
 
 /// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
@@ -14,7 +14,7 @@ pub const COMMAND: Command = Command {
     about: "Creates a certificate authority for a cluster, and certificates for servers, clients and the command \
             line.\n\n  $ consul tls ca create\n  $ consul tls cert create -server\n  $ consul tls cert create -client",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 
@@ -25,7 +25,7 @@ pub const CA: Command = Command {
     usage: "<subcommand> [options]",
     about: "Creates certificate authorities.\n\n  $ consul tls ca create",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };
 
@@ -39,6 +39,6 @@ pub const CERT: Command = Command {
             With your own CA:\n\n  \
             $ consul tls cert create -server -ca=my-ca.pem -key=my-ca-key.pem",
     flags: &[],
-    shared: Shared::None,
+    shared: SharedFlags::None,
     run: Run::Group,
 };

@@ -27,7 +27,7 @@ pub fn rules() -> Vec<PolicyRule> {
         rule("policy", &["poddisruptionbudgets"], &write),
         rule("networking.k8s.io", &["networkpolicies"], &by_name),
         rule("", &["pods"], &["get", "list", "watch", "delete"]),
-        // Volumes are resized, and those of removed or lost servers are deleted.
+        // Volumes are resized, and the volumes of removed or lost servers are deleted.
         rule("", &["persistentvolumeclaims"], &["get", "list", "patch", "delete"]),
         rule("events.k8s.io", &["events"], &["create", "patch"]),
         // Events explain why a pod is missing.

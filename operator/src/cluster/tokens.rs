@@ -143,7 +143,7 @@ pub async fn rejection(
             None => Names::of(cluster).management_token(),
         };
         let fix = match cluster.spec.federation.follows() {
-            true => "copy that of the primary datacenter to",
+            true => "copy the token of the primary datacenter to",
             false if cluster.spec.migration.is_some() => "store one that Consul knows in",
             false => "store a new UUID in",
         };

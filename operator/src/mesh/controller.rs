@@ -219,7 +219,7 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
     Ok(Requeue::requeue(REQUEUE_FAILED))
 }
 
-/// Registers and deregisters pods, so that the catalog has exactly those of the mesh. With ACLs,
+/// Registers and deregisters pods, so that the catalog has exactly the pods of the mesh. With ACLs,
 /// the proxy of a node can get the certificate of a service before the first pod of this service is
 /// registered there, and until the last one is deregistered.
 async fn synchronize(

@@ -37,13 +37,13 @@ const AUTHORITY_LIFE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
 /// Interval at which the Secret and the configuration are read.
 const REFRESH: Duration = Duration::from_secs(30);
-/// Pause until there is a first certificate, and first pause after a failure.
+/// Delay until there is a first certificate, and first backoff after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 /// Time in seconds until every replica has read a changed CA.
 const SPREAD_SECONDS: i64 = 600;
 
-/// Serves the webhook until the program ends. `namespace` is that of the operator; without one,
-/// nothing is served.
+/// Serves the webhook until the program ends. `namespace` is the namespace of the operator; without
+/// one, nothing is served.
 ///
 /// # Errors
 /// Fails when the port is in use.

@@ -92,7 +92,7 @@ pub(super) fn of_export(
     vec![("Valid", valid), ("Ready", ready), ("Conflict", conflict)]
 }
 
-/// Returns the condition of a member. `failures` are those of writes to Consul and Kubernetes.
+/// Returns the condition of a member. `failures` come from writes to Consul and Kubernetes.
 pub(super) fn of_member(
     remote: &Remote,
     members: &Members,

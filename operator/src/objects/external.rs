@@ -14,7 +14,7 @@ use crate::objects::{Body, DesiredState, LiveObject, ObjectLocation};
 
 /// ID of the instance, and of its check.
 const ID: &str = "external";
-/// Attempts to find a new check among those that the leader schedules, and the pause between them.
+/// Attempts to find a new check among those that the leader schedules, and the delay between them.
 const ATTEMPTS: (u32, Duration) = (8, Duration::from_millis(400));
 
 /// Returns the instance that a resource declares.

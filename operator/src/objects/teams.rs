@@ -113,7 +113,7 @@ fn suffix(namespace: &str) -> String {
     format!("[namespace {namespace}]")
 }
 
-/// Marks an object as that of a namespace.
+/// Marks an object as owned by a namespace.
 pub fn mark(desired: &mut DesiredState, namespace: &str) {
     let Body::Document(body) = &mut desired.body else { return };
     if matches!(desired.location, ObjectLocation::Intention { .. }) {
@@ -127,7 +127,7 @@ pub fn mark(desired: &mut DesiredState, namespace: &str) {
     }
 }
 
-/// Returns whether an object in Consul is marked as that of a namespace.
+/// Returns whether an object in Consul is marked as owned by a namespace.
 #[must_use]
 pub fn belongs_to(live: &LiveObject, namespace: &str) -> bool {
     let Body::Document(body) = &live.body else { return false };

@@ -17,7 +17,9 @@ use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use operator_api::operation::{Action, ConsulOperation, OperationStatus, StepDone};
 
-use super::next::{Next, OperationRequest, OperationStep, Server, ServerPod, View, next};
+use super::next::{
+    Next, ObservedCluster, OperationRequest, OperationStep, Server, ServerPod, next,
+};
 use crate::cluster::consul::{connected, health};
 use crate::cluster::plan::stops_servers;
 use crate::kubernetes::api_error::error_message;
@@ -267,8 +269,8 @@ async fn view(
     operation: &ConsulOperation,
     consul: &Client,
     now: i64,
-) -> kube::Result<Result<View, String>> {
-    let mut view = View { now, ..View::default() };
+) -> kube::Result<Result<ObservedCluster, String>> {
+    let mut view = ObservedCluster { now, ..ObservedCluster::default() };
     if let Some(name) = &operation.spec.cluster.name {
         let clusters: Api<ConsulCluster> = resources.api_in_namespace_of(operation);
         if let Some(cluster) = clusters.find(name).await? {

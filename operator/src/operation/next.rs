@@ -40,7 +40,7 @@ pub struct ServerPod {
 
 /// Observed state.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct View {
+pub struct ObservedCluster {
     /// Servers in the Raft configuration; empty while there is no leader.
     pub servers: Vec<Server>,
     /// Names and states (`alive`, `failed`, ...) of the members.
@@ -101,7 +101,7 @@ pub enum Next {
 }
 
 /// Returns the next step.
-pub fn next(request: &OperationRequest<'_>, view: &View) -> Next {
+pub fn next(request: &OperationRequest<'_>, view: &ObservedCluster) -> Next {
     let leader = view.servers.iter().find(|server| server.leader);
     match (request.action, request.target, leader) {
         (Action::ForceLeave, Some(target), _) => force_leave(target, &view.members),
@@ -129,7 +129,7 @@ fn force_leave(target: &str, members: &[(String, String)]) -> Next {
 
 fn transfer(
     request: &OperationRequest<'_>,
-    view: &View,
+    view: &ObservedCluster,
     leader: &Server,
     target: Option<&str>,
 ) -> Next {
@@ -153,7 +153,12 @@ fn transfer(
     }
 }
 
-fn remove_peer(request: &OperationRequest<'_>, view: &View, leader: &Server, target: &str) -> Next {
+fn remove_peer(
+    request: &OperationRequest<'_>,
+    view: &ObservedCluster,
+    leader: &Server,
+    target: &str,
+) -> Next {
     match view.servers.iter().find(|server| server.node == target || server.id == target) {
         None if request.has_acted => {
             Next::Done(format!("{target} was removed from the Raft configuration"))
@@ -168,7 +173,7 @@ fn remove_peer(request: &OperationRequest<'_>, view: &View, leader: &Server, tar
 
 fn restart(
     request: &OperationRequest<'_>,
-    view: &View,
+    view: &ObservedCluster,
     leader: &Server,
     target: Option<&str>,
 ) -> Next {
@@ -237,7 +242,7 @@ mod tests {
         }
     }
 
-    fn cluster(count: usize, leader: usize, now: i64) -> View {
+    fn cluster(count: usize, leader: usize, now: i64) -> ObservedCluster {
         let pod = |number| ServerPod {
             name: format!("s{number}"),
             uid: format!("s{number}.0"),
@@ -246,7 +251,7 @@ mod tests {
             terminating: false,
             problem: None,
         };
-        View {
+        ObservedCluster {
             servers: (0..count).map(|number| server(number, leader)).collect(),
             members: Vec::new(),
             pods: (0..count).map(pod).collect(),
@@ -298,13 +303,14 @@ mod tests {
 
     #[test]
     fn a_restart_waits_for_an_update() {
-        let view = View { busy_with: Some("Update".to_owned()), ..cluster(3, 0, 200) };
+        let view = ObservedCluster { busy_with: Some("Update".to_owned()), ..cluster(3, 0, 200) };
         assert!(matches!(next(&request(Action::Restart, None), &view), Next::Wait(_)));
     }
 
     #[test]
     fn a_restart_only_waits_for_outside_servers_that_the_majority_needs() {
-        let mut view = View { has_others: true, failure_tolerance: Some(0), ..cluster(3, 0, 200) };
+        let mut view =
+            ObservedCluster { has_others: true, failure_tolerance: Some(0), ..cluster(3, 0, 200) };
         view.servers.extend([server(3, 0), server(4, 0)]);
         assert!(matches!(next(&request(Action::Restart, None), &view), Next::Wait(_)));
         view.failure_tolerance = Some(1);

@@ -63,7 +63,7 @@ pub(super) async fn read(
     ))
 }
 
-/// Returns the addresses of a Service, if it has any. `nodes` are those of the servers.
+/// Returns the addresses of a Service, if it has any. `nodes` are the nodes of the servers.
 fn of_service(type_: ServiceType, service: Service, nodes: Vec<String>) -> Option<Addresses> {
     let (hosts, port) = match type_ {
         ServiceType::ClusterIP => (service.spec?.cluster_ips?, PORT_GRPC_TLS),

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::addresses::Addresses;
 use super::error::PeeringError;
 
-/// Key in the metadata of a peering that marks it as that of a resource.
+/// Key in the metadata of a peering that marks it as owned by a resource.
 const OWNER: &str = "concord-owner";
 /// Key in the metadata of a peering that identifies its token: a random ID on the accepting side,
 /// where the metadata precedes the token, and its digest on the dialing side.

@@ -137,7 +137,7 @@ mod tests {
         let since = |second| condition("Ready", &verdict, &[], 1, &at(second).to_string());
         let status =
             PeeringStatus { conditions: vec![since(0), since(1000)], ..PeeringStatus::default() };
-        // The last time is that of a clock that was set back.
+        // The last time comes from a clock that was set back.
         let seconds = [1000, 1040, 9000, 500].map(|now| interval(&status, at(now)).as_secs());
         assert_eq!(seconds, [1, 5, 10, 10]);
     }

@@ -25,7 +25,7 @@ impl ConditionUpdate {
     }
 }
 
-/// Returns the condition to write. Its time is that of the last change of its state.
+/// Returns the condition to write. Its time is the time of the last change of its state.
 pub fn condition(
     type_: &str,
     verdict: &ConditionUpdate,

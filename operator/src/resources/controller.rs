@@ -138,8 +138,8 @@ async fn connect_for<K: DesiredObject>(
 }
 
 /// Returns the name of another resource that manages the same object in Consul. If both have
-/// written it, the older one keeps it. Those of teams never displace one in the namespace of the
-/// cluster.
+/// written it, the older one keeps it. Resources of teams never displace one in the namespace of
+/// the cluster.
 fn manager<K: DesiredObject>(all: &Store<K>, object: &K) -> Option<String> {
     let has_written = |it: &K| it.status().is_some_and(|status| status.modify_index > 0);
     let cluster =

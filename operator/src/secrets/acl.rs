@@ -59,8 +59,9 @@ pub enum Purpose {
 impl Purpose {
     const ALL: [Self; 3] = [Self::Agent, Self::Dns, Self::Metrics];
 
-    /// Returns the secret of the token. It is derived from that of the agents, without revealing it,
-    /// so that only one secret has to be kept, copied to other datacenters and rotated.
+    /// Returns the secret of the token. It is derived from the secret of the agents, without
+    /// revealing it, so that only one secret has to be kept, copied to other datacenters and
+    /// rotated.
     pub fn secret(self, agent: &Token) -> Token {
         if self == Self::Agent {
             return agent.clone();
@@ -388,8 +389,8 @@ async fn reads_acls(client: &Client, secret: &Token) -> Result<bool, AclError> {
     }
 }
 
-/// Reports whether a secret can become that of the agents: it is new, or its token has their policy
-/// and is no management token. `None` if the servers do not respond.
+/// Reports whether a secret can become the secret of the agents: it is new, or its token has their
+/// policy and is no management token. `None` if the servers do not respond.
 pub async fn suits_agents(client: &Client, secret: &Token, rotation: &Rotation) -> Option<bool> {
     let Some(known) = find(client, secret).await.ok()? else {
         return Some(!rotation.was_replaced(secret));

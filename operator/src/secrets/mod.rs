@@ -77,7 +77,7 @@ pub enum SecretError {
     },
     /// A Secret of the primary datacenter was not copied and cannot be read.
     #[error(
-        "the Secret {name} is missing: it must be that of the primary datacenter. The operator copies it once it is there, if \
+        "the Secret {name} is missing: it must come from the primary datacenter. The operator copies it once it is there, if \
          spec.federation.cluster names a cluster of this Kubernetes; else copy it yourself"
     )]
     NotCopied {

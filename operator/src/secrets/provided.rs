@@ -13,7 +13,7 @@ use super::{SPREAD_SECONDS, SecretError, Store};
 /// Key of the time of the last step in a change of the CA, in seconds since 1970.
 const CHANGED: &str = "changed";
 
-/// Name and data of a Secret. Those of a missing one are empty.
+/// Name and data of a Secret. Both are empty if the Secret is missing.
 type Named = (String, Data);
 
 /// Secrets of the servers and of the client agents, if the cluster has them.

@@ -22,7 +22,7 @@ use crate::resources::ResourceContext;
 /// Duration of blocking queries to Consul.
 const WAIT: Duration = Duration::from_secs(60);
 /// Delay after a failed request to Consul, and between two notifications.
-const PAUSE: Duration = Duration::from_secs(1);
+const DELAY: Duration = Duration::from_secs(1);
 /// Timeout for the initial lists.
 const LISTS_MAX: Duration = Duration::from_secs(60);
 
@@ -145,7 +145,7 @@ fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
 /// starts it again, with a current client.
 async fn follow(consul: Client, cache: Arc<CatalogCache>, wake: mpsc::Sender<()>) {
     while cache.follow(&consul, &wake).await {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(DELAY).await;
     }
     // Polling only ends with the timeout. A notification is already pending if sending fails.
     let _ = tokio::time::timeout(WAIT, poll(consul, &wake)).await;
@@ -154,7 +154,7 @@ async fn follow(consul: Client, cache: Arc<CatalogCache>, wake: mpsc::Sender<()>
 
 /// Sends a notification after each change of the catalog or of a health check.
 async fn poll(consul: Client, wake: &mpsc::Sender<()>) {
-    let consul = consul.with_timeout(PAUSE * 10);
+    let consul = consul.with_timeout(DELAY * 10);
     let (mut catalog, mut health) = (0, 0);
     loop {
         let (after, since) =
@@ -166,7 +166,7 @@ async fn poll(consul: Client, wake: &mpsc::Sender<()>) {
         if wake.send(()).await.is_err() {
             return;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(DELAY).await;
     }
 }
 

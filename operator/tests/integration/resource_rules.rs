@@ -210,7 +210,7 @@ fn a_backup_has_one_place_and_is_made_once() {
 }
 
 #[test]
-fn a_schedule_has_a_name_with_room_for_the_time() {
+fn a_schedule_has_a_name_with_space_for_the_time() {
     let spec = "store: {volume: {claim: disk}}, schedule: '0 2 * * *'";
     accepted!(ConsulBackupSchedule, spec);
     assert_rejected(

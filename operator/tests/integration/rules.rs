@@ -215,7 +215,7 @@ fn a_datacenter_follows_another_one_or_shares_its_keys() {
     );
     refuse(
         &format!("{{{second}, gossip: {{rotationInterval: 24h}}}}"),
-        "the gossip key is that of",
+        "the gossip key comes from",
     );
     change_accepted("{}", "{federation: {sharedWith: [west]}}");
     let changed = "spec.federation.primaryDatacenter cannot be changed";

@@ -8,7 +8,8 @@ use crate::attacks::HARDENED;
 use crate::usage::cpu_time;
 use crate::{Agent, LoopbackAddress, Program};
 
-/// Growth after which the server is replaced, because free memory hides that of later requests.
+/// Growth after which the server is replaced, because free memory hides the growth from later
+/// requests.
 const REUSED_BYTES_MAX: u64 = 32 << 20;
 
 /// Cost of a request.

@@ -226,10 +226,10 @@ pub fn assert_essentials_work(agent: &Agent) {
     assert!(!fits(agent, "/v1/kv/more", &"x".repeat(10_000)));
 }
 
-/// Kills and restarts all servers of a full cluster, and then makes room.
+/// Kills and restarts all servers of a full cluster, and then makes space.
 ///
 /// # Panics
-/// Panics when the data is lost, or deletions make no room.
+/// Panics when the data is lost, or deletions make no space.
 pub fn restart_and_delete(cluster: &mut Cluster) {
     cluster.servers.iter_mut().for_each(Agent::kill);
     cluster.servers.iter_mut().for_each(Agent::restart);

@@ -206,7 +206,11 @@ fn an_instance_and_its_lock_belong_to_no_server() {
     eventually("DNS without it", TIMEOUT, || if resolves() { Err(String::new()) } else { Ok(()) });
     app.put("/v1/agent/service/deregister/web-1", &Value::Null);
     app.refused("/v1/agent/check/pass/service:web-1", &Value::Null, (404, "Unknown check ID"));
-    assert_eq!(rows(&app.get("/v1/catalog/nodes")).len(), 1, "only that of the sessions remains");
+    assert_eq!(
+        rows(&app.get("/v1/catalog/nodes")).len(),
+        1,
+        "only the node of the sessions remains"
+    );
 }
 
 #[test]

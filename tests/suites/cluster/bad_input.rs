@@ -491,7 +491,7 @@ fn a_full_disk_loses_nothing_acknowledged() {
         write_keys(agent.address(), 400, &body, &acknowledged).expect("40 MB do not hold 100 MB");
     println!("after {acknowledged:?} keys the write was refused: {reason}");
     assert!(acknowledged.load(Ordering::SeqCst) > 0, "{reason}");
-    // The server waits for room. What it has acknowledged must also survive a crash in this state.
+    // The server waits for space. What it has acknowledged must also survive a crash in this state.
     let log = eventually("the cause is logged", Duration::from_secs(60), || {
         Some(agent.log())
             .filter(|log| log.contains("No space left on device"))

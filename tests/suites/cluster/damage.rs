@@ -40,7 +40,7 @@ fn raft_files(data: &Path) -> Vec<PathBuf> {
         entries.map(move |entry| Path::new(folder).join(entry.unwrap().file_name()))
     };
     let mut files: Vec<PathBuf> = names("raft/wal").chain(names("raft/snapshots")).collect();
-    files.extend(Some(PathBuf::from("raft.receipt")).filter(|receipt| data.join(receipt).exists()));
+    files.extend(Some(PathBuf::from("raft.receipt")).filter(|marker| data.join(marker).exists()));
     files.sort();
     files
 }
@@ -103,7 +103,7 @@ fn random_damage_of_a_single_server_is_harmless_or_refused() {
     agent.wait_for_leader();
     write_keys(&agent, KEYS * 3 / 4..KEYS - 10);
     copy(&data.join("raft"), &older.path().join("raft"));
-    // The program without receipts has none.
+    // The program without durability markers has none.
     let _ = fs::copy(data.join("raft.receipt"), older.path().join("raft.receipt"));
     write_keys(&agent, KEYS - 10..KEYS);
     let written = eventually("the keys", TIMEOUT, || keys(&agent, "consistent"));

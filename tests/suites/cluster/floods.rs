@@ -196,8 +196,8 @@ fn invalid_tls_records_do_no_harm_on_any_port() {
                     break;
                 }
             }
-            // The agent must close the connections of the last round. Those of earlier rounds are
-            // closed immediately by the client.
+            // The agent must close the connections of the last round. The connections of earlier
+            // rounds are closed immediately by the client.
             if round == 199 && port != 8500 {
                 stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
                 let _ = stream.read_to_end(&mut Vec::new());

@@ -24,7 +24,7 @@ fn write_when_possible(agent: &Agent, value: &str) {
 
 #[test]
 #[ignore = "needs root"]
-fn a_single_server_answers_reads_and_continues_when_there_is_room() {
+fn a_single_server_answers_reads_and_continues_when_there_is_space() {
     let disk = Disk::mount();
     let mut agent = Agent::server(&Program::ours(), &[&disk.flag()]);
     agent.put_with_retry("/v1/kv/key", "before");

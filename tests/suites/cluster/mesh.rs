@@ -1,5 +1,5 @@
 //! Tests of the service mesh's certificates: OpenSSL and rustls must accept them after rotations,
-//! restarts and changes of the leader. Also compares the mesh commands with those of Consul.
+//! restarts and changes of the leader. Also compares the mesh commands with the commands of Consul.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

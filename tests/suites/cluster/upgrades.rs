@@ -1,7 +1,7 @@
 //! Tests with the data directories and snapshots of releases, which all later versions must read.
 //!
-//! `NEW_FIXTURE=0.2` adds those of the current program to `tests/data/fixtures`. Existing ones
-//! never change.
+//! `NEW_FIXTURE=0.2` adds the data directory and snapshot of the current program to
+//! `tests/data/fixtures`. Existing ones never change.
 
 use std::fs;
 use std::path::{Path, PathBuf};

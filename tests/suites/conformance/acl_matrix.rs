@@ -168,7 +168,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("/v1/internal/ui/metrics-proxy/", "for the web page, whose tests of settings ask for it"),
     (
         "/v1/internal/ui/node/",
-        "for the web page, whose tests ask for it: its rows are those of the catalog",
+        "for the web page, whose tests ask for it: its rows come from the catalog",
     ),
     ("/v1/internal/ui/nodes", "the same"),
     ("/v1/internal/ui/services", "the same"),

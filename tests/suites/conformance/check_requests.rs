@@ -1,5 +1,5 @@
-//! Tests of the requests of HTTP checks, which must be identical to those of the real Consul:
-//! credentials, redirects, proxies and compression.
+//! Tests of the requests of HTTP checks, which must be identical to the requests of the real
+//! Consul: credentials, redirects, proxies and compression.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

@@ -1,7 +1,7 @@
 //! Tests of typical configuration files. The field `DebugConfig` of `/v1/agent/self` must match
-//! that of the real Consul, which is recorded in `tests/data/configurations/NAME.self.json`
-//! (`UPDATE=1` with `CONCORD_ORACLE` updates it). `different.txt` lists the differences with their
-//! reasons.
+//! the same field of the real Consul, which is recorded in
+//! `tests/data/configurations/NAME.self.json` (`UPDATE=1` with `CONCORD_ORACLE` updates it).
+//! `different.txt` lists the differences with their reasons.
 //!
 //! `tests/data/deployments` contains configuration files since 2015, many of which Consul 1.8.7
 //! refuses. The agent must start with each of them; its warnings are recorded in `NAME.warnings`

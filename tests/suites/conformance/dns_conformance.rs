@@ -1,8 +1,8 @@
 //! Tests of DNS responses, compared with the real Consul 1.8.7 with the same catalog and queries.
 //!
 //! Both must respond as recorded in `dns/answers.txt`. For queries with an intentional difference,
-//! `dns/different.txt` contains the responses of Concord and `dns/different-consul.txt` those of
-//! Consul. `UPDATE=1` updates the files.
+//! `dns/different.txt` contains the responses of Concord and `dns/different-consul.txt` the
+//! responses of Consul. `UPDATE=1` updates the files.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

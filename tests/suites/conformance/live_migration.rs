@@ -20,7 +20,7 @@ const MANAGEMENT: &str = "6a1f1f5e-7d0c-4c58-9b1c-0f0e5c1d2a3b";
 const GOSSIP_KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
 const ISSUES_CERTIFICATES: &str = "-hcl=auto_encrypt { allow_tls = true }";
 
-/// Datacenter of Consul, and the settings that its agents share with those of Concord.
+/// Datacenter of Consul, and the settings that its agents share with the agents of Concord.
 struct Datacenter {
     consul: Program,
     ca: TestCa,
@@ -373,7 +373,7 @@ fn register_on_both_sides(clients: &[Agent; 2]) {
     assert!(clients[0].get_json("/v1/agent/connect/ca/leaf/web")["CertPEM"].is_string());
 }
 
-/// Exports the state of Concord, and compares it with that of a Consul that has restored it.
+/// Exports the state of Concord, and compares it with the state of a Consul that has restored it.
 fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
     ours.put(
         "/v1/config",

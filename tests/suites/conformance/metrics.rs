@@ -1,5 +1,5 @@
 //! Tests of metrics. A running cluster must provide all metrics of the chart's dashboard, and all
-//! those of the Consul in `CONCORD_ORACLE` after the same requests, except those listed in
+//! metrics of the Consul in `CONCORD_ORACLE` after the same requests, except those listed in
 //! `tests/data/metrics/missing.txt`.
 
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! Test of the migration from the real Consul: restores a snapshot with one object of each type.
-//! Every list must match that of the original server, before and after a restart. Damaged or
-//! truncated snapshots must not change anything.
+//! Every list must match the same list on the original server, before and after a restart. Damaged
+//! or truncated snapshots must not change anything.
 
 use std::io::Write as _;
 use std::net::{Shutdown, TcpStream};

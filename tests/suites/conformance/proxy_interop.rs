@@ -1,4 +1,4 @@
-//! Test of connections between the built-in proxy and that of the real Consul 1.8.7.
+//! Test of connections between the built-in proxy and the proxy of the real Consul 1.8.7.
 
 use std::time::Duration;
 

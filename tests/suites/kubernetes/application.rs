@@ -19,7 +19,7 @@ use crate::load::inside;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Time in which an instance with a TTL of one second leaves DNS, with room for a busy machine.
+/// Time in which an instance with a TTL of one second leaves DNS, with a margin for a busy machine.
 const EXPIRY_MAX: Duration = Duration::from_secs(15);
 
 /// Repeats a request while servers fail. Any other status than 200 is an error.

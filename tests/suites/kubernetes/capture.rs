@@ -119,7 +119,8 @@ impl Capture {
         (1..=3).map(start).collect::<Result<_>>().map(Self)
     }
 
-    /// Ends the capture. Fails if it has one of the tokens or that of the tests, or lacks [`CONTROL`].
+    /// Ends the capture. Fails if it has one of the tokens or the token of the tests, or lacks
+    /// [`CONTROL`].
     pub fn check(
         self,
         environment: &Environment,

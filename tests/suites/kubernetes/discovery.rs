@@ -86,8 +86,8 @@ pub fn start_shell(environment: &Environment, node: &str) -> Result<()> {
 }
 
 /// Returns a shell command that sends a PUT request, because the shell's wget only supports GET and
-/// POST. The input stays open until the response arrives, like that of an HTTP client: the agent
-/// does not respond after the client has closed the connection.
+/// POST. The input stays open until the response arrives, like the input of an HTTP client: the
+/// agent does not respond after the client has closed the connection.
 fn put(host: &str, path: &str, body: &str) -> String {
     let length = body.len();
     format!(

@@ -365,7 +365,7 @@ fn forget_changing(value: &mut Value) {
     }
 }
 
-/// Returns an error response like those of the API server.
+/// Returns an error response like the responses of the API server.
 fn refusal(status: StatusCode, reason: &str) -> Response<Body> {
     let text = json!({
         "apiVersion": "v1", "kind": "Status", "status": "Failure", "code": status.as_u16(), "reason": reason,

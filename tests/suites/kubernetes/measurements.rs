@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result};
 
-/// A row: the name of the value, the result of Concord and that of the real Consul.
+/// A row: the name of the value, the result of Concord and the result of the real Consul.
 type Row = (String, Option<String>, Option<String>);
 
 /// Measured values in the order in which they were added.

@@ -262,7 +262,7 @@ fn job(environment: &Environment, namespace: &str, node: &str) -> Value {
     })
 }
 
-/// Starts pods whose first action is a call, while the proxy of their node does not run. That of
+/// Starts pods whose first action is a call, while the proxy of their node does not run. The pod in
 /// the mesh waits for the proxy, the other one starts at once.
 fn first_calls(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;

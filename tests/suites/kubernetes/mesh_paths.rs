@@ -28,7 +28,7 @@ const FORBIDDEN: [[&str; 2]; 3] =
 /// Addresses that lead to the pods, with their ports.
 pub struct Paths<'a> {
     environment: &'a Environment,
-    /// Those of the pods and of their Service.
+    /// Addresses of the pods and of their Service.
     in_mesh: Vec<String>,
     /// Also the node ports of all nodes, and a host port.
     all: Vec<String>,

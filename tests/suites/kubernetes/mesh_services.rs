@@ -18,7 +18,7 @@ const CALLS: usize = 12;
 #[derive(Clone, Copy)]
 enum Responding {
     All,
-    /// One or more; the choice is that of the caller's resolver.
+    /// One or more; the caller's resolver chooses.
     Any,
     One,
     OnItsNode,

@@ -9,7 +9,7 @@ use tests::{Agent, Program, Running, eventually, http, text_of};
 
 use crate::{GRPC, TIMEOUT, set_entry, until_response};
 
-/// An address that this machine does not have, as that of a host is in a bridge.
+/// An address that this machine does not have, like the host's address in a bridge network.
 const HOST: &str = "192.0.2.1";
 /// Setting of an agent with ACLs, whose management token is `root`.
 pub const ACLS: &str =

@@ -36,7 +36,7 @@ fn a_late_ca_file_affects_only_its_cluster_and_only_until_it_arrives() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
     let path = dir.path().join("ca.pem");
-    // The name of one cluster contains that of the other.
+    // The name of one cluster contains the name of the other.
     let services = json!([{"Name": "db"}, {"Name": "old-db", "CAFile": path}]);
     set_entry(&agent, &entry("terminating-gateway", "exit", json!({"Services": services})));
     let own = agent.address().port(8444).to_string();

@@ -145,8 +145,8 @@ const OF_PROXIES: [(&str, Handling, &str); 4] = [
     ),
 ];
 
-/// Returns the fields of `Proxy` in a registration, with the keys of its `Config` and of that of
-/// its upstreams.
+/// Returns the fields of `Proxy` in a registration, with the keys of its `Config` and of the
+/// `Config` of its upstreams.
 fn proxy_fields(path: &str, fields: &[Field]) -> Vec<(String, Option<Handling>)> {
     let below = |field: &Field| {
         let path = format!("{path}{}", field.json);

@@ -73,7 +73,7 @@ impl Clusters {
     /// Changes the network. Packets are lost without an error message to their sender.
     pub fn set_network(&self, network: Network) -> Result<()> {
         let mut rules = "add table ip fault; flush table ip fault".to_owned();
-        // Both chains see the address of the node instead of that of a server's pod.
+        // Both chains see the address of the node instead of the address of a server's pod.
         for (hook, priority, end) in [("prerouting", -300, 'd'), ("postrouting", 300, 's')] {
             rules += &format!(
                 "; add chain ip fault {hook} {{ type filter hook {hook} priority {priority}; }}"

@@ -123,7 +123,8 @@ pub fn link_cut(clusters: &Clusters) -> Result<()> {
     })
 }
 
-/// Deletes all server pods of the accepting cluster at once, and then those of the dialing one.
+/// Deletes all server pods of the accepting cluster at once, and then the server pods of the
+/// dialing one.
 pub fn servers_replaced(clusters: &Clusters) -> Result<()> {
     prepare(clusters)?;
     [&clusters.east, &clusters.west].into_iter().try_for_each(|side| {

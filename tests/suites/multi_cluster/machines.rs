@@ -195,7 +195,8 @@ impl<'a> Machine<'a> {
         Running::start(&mut agent, &self.dir.path().join("agent.log"))
     }
 
-    /// Checks that the pod resolves the service of the machine, and the machine that of the pod.
+    /// Checks that the pod resolves the service of the machine, and the machine the service of the
+    /// pod.
     fn check_discovery(&self) -> Result<()> {
         let pod = self.shell("kubectl get pod shop -o jsonpath={.status.podIP}")?;
         ensure!(

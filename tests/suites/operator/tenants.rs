@@ -234,8 +234,8 @@ pub fn teams(world: &World) {
         world.delete(&path);
     }
 
-    // The objects of administrators stay as they are, and administrators can take over those of a
-    // team.
+    // The objects of administrators stay as they are, and administrators can take over the objects
+    // of a team.
     assert_eq!(world.consul("PUT", &exact("evil"), r#"{"Action": "deny"}"#).status, 200);
     let replacing = declare("ConsulIntention", "replacing", intention("evil", "allow"));
     world.wait_for(&replacing, "Ready", "Exists");

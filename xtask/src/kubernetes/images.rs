@@ -73,7 +73,7 @@ fn from_busybox(context: &Path, last_line: &str) -> Result<String> {
 }
 
 /// Creates what the Dockerfile copies besides the programs: empty directories and the public CA
-/// certificates. Those of this machine may include private ones.
+/// certificates. The certificates of this machine may include private ones.
 pub fn write_data(dist: &Path) -> Result<()> {
     for name in ["data", "config"] {
         std::fs::create_dir_all(dist.join("folders").join(name))?;

@@ -40,7 +40,7 @@ pub(super) fn image(release: &Release) -> Result<()> {
     .map(drop)
 }
 
-/// Writes the packaged chart, whose default image is that of the release.
+/// Writes the packaged chart, whose default image is the image of the release.
 pub(super) fn chart(release: &Release) -> Result<()> {
     let helm = component("helm")?;
     let dir = tempfile::tempdir()?;

@@ -46,7 +46,7 @@ struct Release {
     programs: PathBuf,
     /// Directory of the artifacts.
     output: PathBuf,
-    /// Time of all files in archives, in seconds since 1970: that of the last commit.
+    /// Time of all files in archives, in seconds since 1970: the time of the last commit.
     time: String,
 }
 

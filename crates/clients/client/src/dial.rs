@@ -311,7 +311,8 @@ async fn dial_within(
 }
 
 /// Connects to the first address. If that fails or is slow, the others are tried beside it, one at
-/// a time, so that a name with many addresses takes only two sockets. The error is that of the first.
+/// a time, so that a name with many addresses takes only two sockets. The error comes from the
+/// first address.
 async fn connect_any(
     limit: Duration,
     first: SocketAddr,

@@ -165,7 +165,7 @@ fn tls(trusted: Authorities<'_>) -> Result<Arc<ClientConfig>, FetchError> {
 }
 
 /// Returns a JSON response. `ca` contains the CA certificates for verifying the server; if it is
-/// empty, those of the system are used.
+/// empty, the CA certificates of the system are used.
 ///
 /// # Errors
 /// The message contains the URL, but never the contents of the request.

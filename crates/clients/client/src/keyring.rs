@@ -42,7 +42,7 @@ pub struct KeyringPool {
 }
 
 impl Client {
-    /// Returns the keys of all pools, or only those of the LAN pool.
+    /// Returns the keys of all pools, or only the keys of the LAN pool.
     pub async fn keyring(
         &self,
         relay_factor: u64,

@@ -43,7 +43,7 @@ pub struct LockOptions {
     /// Number of retries if the lock cannot be monitored.
     pub monitor_retries: u32,
     /// Delay between these retries.
-    pub monitor_pause: Duration,
+    pub monitor_retry_delay: Duration,
     /// Datacenter of the keys; defaults to the agent's own.
     pub datacenter: String,
 }
@@ -175,11 +175,11 @@ impl Contender {
     /// Renews the session. Returns when it is lost.
     async fn renew(&self) {
         let last_renewal = || self.renewed.lock();
-        let mut pause = (SESSION_TTL / 2).saturating_sub(last_renewal().elapsed());
+        let mut delay = (SESSION_TTL / 2).saturating_sub(last_renewal().elapsed());
         loop {
             let renewed = *last_renewal();
             let renewal = async {
-                sleep(pause).await;
+                sleep(delay).await;
                 (
                     Instant::now(),
                     self.client.session_renew(&self.session, &self.options.datacenter).await,
@@ -192,9 +192,9 @@ impl Contender {
                 return;
             };
             match response {
-                Ok(Some(_)) => (*last_renewal(), pause) = (asked, SESSION_TTL / 2),
+                Ok(Some(_)) => (*last_renewal(), delay) = (asked, SESSION_TTL / 2),
                 Ok(None) => return,
-                Err(_) => pause = RENEW_RETRY,
+                Err(_) => delay = RENEW_RETRY,
             }
         }
     }
@@ -287,7 +287,7 @@ impl Contender {
                 Err(LockError::Call(_)) if failures < self.options.monitor_retries => {
                     failures += 1;
                     index = 0;
-                    sleep(self.options.monitor_pause).await;
+                    sleep(self.options.monitor_retry_delay).await;
                 }
                 Err(_) => return,
             }

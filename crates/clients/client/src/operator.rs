@@ -125,8 +125,8 @@ impl Client {
         Ok(self.get_json(Target::new("/v1/operator/replication"), options).await?.rows)
     }
 
-    /// Continues the replication from a datacenter that was rebuilt. An empty `datacenter` is that
-    /// of the agent.
+    /// Continues the replication from a datacenter that was rebuilt. An empty `datacenter` means
+    /// the agent's datacenter.
     pub async fn accept_replication_source(
         &self,
         source: &str,

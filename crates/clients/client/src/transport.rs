@@ -33,8 +33,8 @@ const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 /// Default timeout of a non-blocking request.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-/// Time for a TCP handshake with the agent. An address that no longer exists, such as that of a
-/// deleted pod, does not answer at all.
+/// Time for a TCP handshake with the agent. An address that no longer exists, such as the address
+/// of a deleted pod, does not answer at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Default wait time of a blocking query. The agent may add up to a sixteenth of the wait time as
 /// jitter.

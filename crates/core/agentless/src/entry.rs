@@ -1,4 +1,4 @@
-//! State of one check on the [`crate::Board`].
+//! State of one check in the [`crate::CheckScheduler`].
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -126,7 +126,7 @@ pub(crate) struct Entry {
     /// Runner that has reached the target when another one did not.
     pub(crate) preferred: Option<NodeName>,
     /// Failures in a row. Each passes the check to the next runner.
-    pub(crate) turn: usize,
+    pub(crate) rotation: usize,
     /// Number of the last comparison that has found the check.
     pub(crate) pass: u64,
     /// Start of the time that counts toward the deregistration.
@@ -161,7 +161,7 @@ impl Entry {
             is_slow: true,
             is_tied: false,
             preferred: None,
-            turn: 0,
+            rotation: 0,
             pass: 0,
             failing_since: None,
             output_at: now,

@@ -1,9 +1,9 @@
 //! Decisions of the leader about services without an agent. This crate is pure: time is an argument.
 //!
 //! - [`resolve`] turns a request to the agent API into an [`Action`] on the shared registrations.
-//! - The [`Board`] keeps the timers of TTL checks, gives probes to the runners, and collects the
-//!   changes that their results cause. It only lives in the memory of the leader, so heartbeats and
-//!   results without a change cost no Raft entry.
+//! - The [`CheckScheduler`] keeps the timers of TTL checks, gives probes to the runners, and
+//!   collects the changes that their results cause. It only lives in the memory of the leader, so
+//!   heartbeats and results without a change cost no Raft entry.
 //! - [`definition`] validates what the cluster is asked to run.
 //!
 //! Agents use [`thresholds`] and [`flapping`] for their own checks too.
@@ -16,24 +16,24 @@
 //!   commands and snapshots wrap it in `ProbedCheck`.
 //! - Runners pull jobs from the leader and return each result. Timers, thresholds, confirmations
 //!   and assignments are one pure state machine in the memory of the leader
-//!   (`crates/core/agentless/src/board.rs`). So nothing has to agree on an assignment, a runner
+//!   (`crates/core/agentless/src/scheduler.rs`). So nothing has to agree on an assignment, a runner
 //!   needs no current state, and the time of the last run costs no Raft entry. The price is a
 //!   message for each run.
-//! - The board holds the wanted status until the state has it. A write names the version of its
-//!   check, and is skipped for any other.
+//! - The check scheduler holds the wanted status until the state has it. A write names the version
+//!   of its check, and is skipped for any other.
 
-mod board;
 pub mod definition;
 mod entry;
 pub mod flapping;
 pub mod limits;
 mod resolve;
 mod runners;
+mod scheduler;
 mod settings;
 #[cfg(test)]
 mod tests;
 pub mod thresholds;
 
-pub use board::{Board, Notices};
 pub use resolve::{Action, Departures, resolve};
+pub use scheduler::{CheckScheduler, Notices};
 pub use settings::Settings;

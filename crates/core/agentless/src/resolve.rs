@@ -1,7 +1,8 @@
 //! Meaning of a request to the agent API for the shared registrations.
 //!
 //! An ID is only unique for one address, because libraries give all replicas the same one by
-//! default. A request that names an ID concerns the only instance with it, or else that of the caller.
+//! default. A request that names an ID concerns the only instance with it, or else the caller's
+//! instance.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -64,7 +65,7 @@ impl Departures {
         let service = &instance.service;
         let caller = Some(caller_of(service)).filter(|it| *it != UNKNOWN_CALLER);
         let caller = caller.unwrap_or(&service.address);
-        // The address of a proxy can also be that of later instances. With a host name, a proxy
+        // The address of a proxy can also belong to later instances. With a host name, a proxy
         // cannot be recognized; a 404 for it does less harm than the removal of another replica.
         let is_proxy = is_other_host(caller, &service.address);
         let index = if is_proxy { view.index() } else { u64::MAX };
@@ -160,7 +161,7 @@ fn is_self_registered(service: &NodeService) -> bool {
 /// Instance or check with the requested ID.
 struct Candidate<'a> {
     node: &'a Arc<Node>,
-    /// The instance, or that of the check.
+    /// The instance, or the instance of the check.
     instance: Option<&'a Arc<Instance>>,
     check: Option<&'a Arc<HealthCheck>>,
 }
@@ -285,7 +286,7 @@ impl<'a> Resolver<'a> {
         Ok(found.filter(|it| !self.is_check_of_replica(it)))
     }
 
-    /// Returns whether a check is that of another replica, and only remains because the caller's
+    /// Returns whether a check belongs to another replica, and only remains because the caller's
     /// own one is gone.
     fn is_check_of_replica(&self, found: &Candidate<'_>) -> bool {
         let Origin { caller, selected, .. } = self.origin;
@@ -493,7 +494,7 @@ impl<'a> Resolver<'a> {
                 let may_use = |it: &Candidate<'_>| {
                     self.authorize(Object::Session(it.node.node.clone()), None)
                 };
-                // Another service can have a check with this ID, so those of the caller go first.
+                // Another service can have a check with this ID, so the caller's checks go first.
                 let of_caller = self.checks_with(id).filter(|it| it.is_of(&self.origin.caller));
                 let own = self.check(id).ok().flatten();
                 let found = match own.or_else(|| self.choose(id, of_caller, may_use).ok()?) {

@@ -29,12 +29,12 @@ pub(crate) struct Task {
     pub(crate) service: u64,
 }
 
-/// New or slow tasks. Their services take turns, so that none can hold up the others.
+/// New or slow tasks. Their services are served round-robin, so that none can hold up the others.
 #[derive(Default)]
 struct SlowTasks {
     /// Waiting tasks by service; no queue is empty.
     waiting: BTreeMap<u64, VecDeque<Task>>,
-    /// Service that had the last turn.
+    /// Service that was served last.
     last: u64,
     /// Numbers of running tasks by service, without zeros.
     running: BTreeMap<u64, usize>,

@@ -1,4 +1,4 @@
-//! Tests of the board with a real store, simulated runners and a simulated clock.
+//! Tests of the check scheduler with a real store, simulated runners and a simulated clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use server::request::RequestError;
 use state::{CheckChanges, Command, Level, Store};
 
 use crate::limits::{JOBS_MAX, TICK};
-use crate::{Action, Board, Settings, resolve};
+use crate::{Action, CheckScheduler, Settings, resolve};
 
 const SECOND: i64 = 1_000_000_000;
 
@@ -45,7 +45,7 @@ struct Runner {
 
 struct World {
     store: Store,
-    board: Board,
+    scheduler: CheckScheduler,
     settings: Arc<Settings>,
     now: Instant,
     runners: Vec<Runner>,
@@ -74,7 +74,7 @@ impl World {
         });
         let mut world = Self {
             store: Store::new(),
-            board: Board::new(Arc::clone(&settings)),
+            scheduler: CheckScheduler::new(Arc::clone(&settings)),
             settings,
             now: Instant::now(),
             runners: modes
@@ -96,7 +96,13 @@ impl World {
     fn request(&mut self, from: &str, change: &SharedChange) -> Result<bool, RequestError> {
         let (view, caller) = (self.store.reader().view(), Caller::everything());
         let origin = Origin { caller: from.to_owned(), ..Origin::default() };
-        match resolve(&view, (&caller, &origin), change, self.board.departures(), &self.settings)? {
+        match resolve(
+            &view,
+            (&caller, &origin),
+            change,
+            self.scheduler.departures(),
+            &self.settings,
+        )? {
             Action::NotShared => return Ok(false),
             Action::Nothing | Action::CreateSession(_) => {}
             Action::Share(share, succeeded) => {
@@ -105,11 +111,11 @@ impl World {
             }
             Action::Remove(removal) => {
                 let instance = view.instance(&removal.node, &removal.service_id);
-                instance.inspect(|it| self.board.departures().add(&view, it));
+                instance.inspect(|it| self.scheduler.departures().add(&view, it));
                 self.apply(&Command::Deregister(removal));
             }
             Action::Heartbeat(check, status, output) => {
-                assert!(self.board.beat(&check, (status, &output), &"leader".into(), self.now));
+                assert!(self.scheduler.beat(&check, (status, &output), &"leader".into(), self.now));
             }
         }
         Ok(true)
@@ -181,8 +187,8 @@ impl World {
 
     fn step(&mut self) {
         self.now += TICK;
-        self.board.compare(&self.store.reader().view(), self.now);
-        self.board.tick(self.now);
+        self.scheduler.compare(&self.store.reader().view(), self.now);
+        self.scheduler.tick(self.now);
         for (number, runner) in self.runners.iter_mut().enumerate() {
             if runner.mode == Mode::Dead {
                 continue;
@@ -213,7 +219,7 @@ impl World {
                 results,
                 ..Report::default()
             };
-            let work = self.board.exchange(&report, now);
+            let work = self.scheduler.exchange(&report, now);
             if mode == Mode::Deaf {
                 continue;
             }
@@ -224,8 +230,8 @@ impl World {
             runner.jobs.extend(work.jobs.into_iter().map(|job| (job, now)));
             assert!(runner.jobs.len() <= JOBS_MAX);
         }
-        while self.board.has_changes() {
-            let changes = self.board.take_changes(&self.store.reader().view(), self.now);
+        while self.scheduler.has_changes() {
+            let changes = self.scheduler.take_changes(&self.store.reader().view(), self.now);
             if !changes.is_empty() {
                 self.writes += 1;
                 self.apply(&Command::ChangeChecks(CheckChanges { changes }));
@@ -238,7 +244,7 @@ impl World {
     }
 
     fn elect(&mut self) {
-        self.board = Board::new(Arc::clone(&self.settings));
+        self.scheduler = CheckScheduler::new(Arc::clone(&self.settings));
     }
 }
 
@@ -294,9 +300,9 @@ fn a_heartbeat_during_the_write_of_an_expiry_is_not_lost() {
     world.beat(&address(1)).unwrap();
     for _ in 0..41 {
         world.now += TICK;
-        world.board.tick(world.now);
+        world.scheduler.tick(world.now);
     }
-    let changes = world.board.take_changes(&world.store.reader().view(), world.now);
+    let changes = world.scheduler.take_changes(&world.store.reader().view(), world.now);
     assert_eq!(changes.len(), 1);
     world.beat(&address(1)).unwrap();
     world.apply(&Command::ChangeChecks(CheckChanges { changes }));
@@ -381,7 +387,9 @@ fn a_probe_that_was_not_run_is_no_failure_but_is_reported() {
     world.runners.iter_mut().for_each(|it| it.mode = Mode::Busy);
     world.pass(120);
     assert_eq!(world.status(1), Some(Status::Passing));
-    assert!(world.board.runs(|_| true, world.now).all(|run| run.problem.starts_with("due for")));
+    assert!(
+        world.scheduler.runs(|_| true, world.now).all(|run| run.problem.starts_with("due for"))
+    );
     world.runners[0].mode = Mode::CutOff;
     world.pass(120);
     assert_eq!(world.status(1), Some(Status::Passing));
@@ -507,7 +515,7 @@ fn a_tie_of_udp_probes_removes_nothing() {
     });
     world.pass(130);
     assert_eq!(world.status(1), Some(Status::Critical));
-    assert!(world.board.runs(|_| true, world.now).all(|run| run.problem.contains("half")));
+    assert!(world.scheduler.runs(|_| true, world.now).all(|run| run.problem.contains("half")));
 }
 
 #[test]
@@ -543,7 +551,7 @@ fn a_runner_that_dies_after_a_pause_of_the_leader_hides_no_failure() {
     // The leader does not tick while there are no checks.
     world.now += Duration::from_secs(3600);
     world.register("a", 1, Some(Counts::default()));
-    world.board.exchange(&Report { runner: "r1".into(), ..Report::default() }, world.now);
+    world.scheduler.exchange(&Report { runner: "r1".into(), ..Report::default() }, world.now);
     world.pass(10);
     assert_eq!(world.status(1), Some(Status::Passing));
     world.down.insert(target(1), Duration::ZERO);

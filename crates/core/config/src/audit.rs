@@ -1,4 +1,4 @@
-//! The settings of the audit log, which are those of Consul Enterprise.
+//! The settings of the audit log, which are the same as in Consul Enterprise.
 
 use std::path::PathBuf;
 use std::time::Duration;

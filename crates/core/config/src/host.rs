@@ -43,7 +43,7 @@ impl Interface {
 }
 
 impl Host {
-    /// Returns private IPv4 addresses of the host, without those of the loopback interface.
+    /// Returns private IPv4 addresses of the host, without the addresses of the loopback interface.
     #[must_use]
     pub fn private_ipv4(&self) -> Vec<Ipv4Addr> {
         self.ipv4().filter(|ip| is_private(*ip)).collect()

@@ -17,7 +17,7 @@ use crate::validate::validate;
 pub struct Inputs {
     /// `-dev`.
     pub dev: bool,
-    /// Files, those of directories in lexical order.
+    /// Files. The files of a directory are in lexical order.
     pub files: Vec<Source>,
     /// Flags that set a key: name without the dash, value. Unknown ones are the caller's to refuse.
     pub flags: Vec<(String, String)>,
@@ -72,8 +72,8 @@ fn default_of(key: &str) -> Value {
     setting(key).and_then(|setting| serde_json::from_str(setting.default).ok()).unwrap_or_default()
 }
 
-/// Merges and validates. Lists of flags come before those of files; otherwise flags win over files
-/// and `-hcl` over both.
+/// Merges and validates. Lists from flags come before lists from files; otherwise flags win over
+/// files and `-hcl` over both.
 pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
     let mut merged = Merged::defaults();
     if inputs.dev {

@@ -15,7 +15,7 @@ pub struct MigrationSource {
     pub addresses: Vec<String>,
     /// Management token.
     pub token: Token,
-    /// CA certificates that verify its servers; `None` for those of the system.
+    /// CA certificates that verify its servers; `None` for the certificates of the system.
     pub ca_file: Option<PathBuf>,
     /// Client certificate.
     pub cert_file: Option<PathBuf>,

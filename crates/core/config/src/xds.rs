@@ -37,7 +37,7 @@ pub(crate) fn xds(reader: &mut Reader<'_>, client_addrs: &[IpAddr]) -> Xds {
     Xds { addrs, tls_addrs, sockets, is_port_given: reader.is_given(PORT) }
 }
 
-/// Returns the addresses for a port: those of the setting, or `client_addrs`.
+/// Returns the addresses for a port: the addresses in the setting, or `client_addrs`.
 pub(crate) fn listen_addresses(
     reader: &mut Reader<'_>,
     key: &'static str,

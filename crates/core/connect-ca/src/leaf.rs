@@ -206,7 +206,7 @@ impl SigningRequest {
         Ok(LeafNames { uri: self.identity.uri(), others: others.cloned().collect() })
     }
 
-    /// Returns the response for the signed certificate. `index` is that of the state.
+    /// Returns the response for the signed certificate. `index` is the index of the state.
     #[must_use]
     pub fn issued(&self, leaf: SignedLeaf, index: u64) -> IssuedCertificate {
         let mut issued = IssuedCertificate {
@@ -247,7 +247,7 @@ impl SigningRequest {
     }
 
     /// Checks the DNS names. An agent chooses its own (`auto_encrypt.dns_san`); a service gets only
-    /// those of its gateway.
+    /// the names of its gateway.
     fn check_names(&self, signing: &Signing<'_>) -> Result<(), CaError> {
         for name in &self.names {
             let SanType::DnsName(name) = name else { continue };

@@ -49,7 +49,7 @@ impl Record {
 
 /// Data of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names and fields are those of the RFCs")]
+#[expect(missing_docs, reason = "the names and fields come from the RFCs")]
 pub enum Data {
     A(Ipv4Addr),
     Aaaa(Ipv6Addr),

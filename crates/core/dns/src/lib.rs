@@ -4,7 +4,7 @@
 //! [`Question::read`] parses a request, and [`plan`] decides how to answer it. If the [`Plan`]
 //! needs rows of the catalog, the caller fetches them and creates a [`Draft`] with the functions in
 //! [`answer`]. [`pack`] encodes the draft within the size limit of the client. Names, record types
-//! and response codes are those of Consul 1.8.7.
+//! and response codes are the same as in Consul 1.8.7.
 //!
 //! The crate has its own encoder instead of `hickory-proto`, because packing tries different
 //! numbers of records until the response fits, which requires cheap restarts and name compression

@@ -57,7 +57,7 @@ impl ClientSubnet {
 
 /// Record types with special handling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "the names are those of the RFCs")]
+#[expect(missing_docs, reason = "the names come from the RFCs")]
 pub enum RecordType {
     A,
     Ns,

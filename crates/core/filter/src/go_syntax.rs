@@ -1,4 +1,4 @@
-//! Translation of regular expressions from Go's syntax to that of `regex-syntax`.
+//! Translation of regular expressions from Go's syntax to the syntax of `regex-syntax`.
 //!
 //! Invalid parts are passed on unchanged, so that the parser reports them.
 

@@ -2,9 +2,9 @@
 //!
 //! An expression is parsed and validated against the [`Schema`] of the rows, so an invalid
 //! selector, operator or value is an error even if there are no rows. Expressions access the fields
-//! of a row through [`Row`], without copying them. The error messages are those of Consul 1.8.7.
-//! This crate does no I/O and does not depend on the data model: each row type implements [`Row`]
-//! in its own crate.
+//! of a row through [`Row`], without copying them. The error messages are the same as in Consul
+//! 1.8.7. This crate does no I/O and does not depend on the data model: each row type implements
+//! [`Row`] in its own crate.
 
 mod alphabet;
 mod cost;

@@ -67,7 +67,8 @@ impl Pattern {
         let spelled = self.spell(text);
         let searched = spelled.as_deref().unwrap_or(text);
         let mut captures = self.regex.create_captures();
-        // The memory for the groups is not kept, because it can exceed that of the expression.
+        // The memory for the groups is not kept, because it can exceed the memory for the
+        // expression.
         let mut cache = self.regex.create_cache();
         self.regex.search_captures_with(&mut cache, &Input::new(searched), &mut captures);
         // Both texts have the same number of characters, but not of bytes.

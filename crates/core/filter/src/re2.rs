@@ -89,7 +89,7 @@ fn foreign_syntax(pattern: &str) -> Option<&str> {
     None
 }
 
-/// Returns whether a name is that of a general category or of a common script.
+/// Returns whether a name denotes a general category or a common script.
 fn is_class_name(name: &str) -> bool {
     const CATEGORIES: &str = "C Cc Cf Co L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po \
                               Ps S Sc Sk Sm So Z Zl Zp Zs Any Arabic Armenian Bengali Cyrillic \

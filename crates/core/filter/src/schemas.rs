@@ -1,5 +1,5 @@
-//! Schemas of the rows of each endpoint, with the field names of the HTTP API. Those of the catalog
-//! are derived from the types of the rows, so each new field is selectable.
+//! Schemas of the rows of each endpoint, with the field names of the HTTP API. The schemas of the
+//! catalog are derived from the types of the rows, so each new field is selectable.
 
 use std::sync::LazyLock;
 
@@ -16,8 +16,8 @@ pub static NODE: LazyLock<Schema> = LazyLock::new(schema_of::<Node>);
 /// Rows of `/v1/catalog/node/:node` and `/v1/agent/services`.
 pub static NODE_SERVICE: LazyLock<Schema> = LazyLock::new(schema_of::<NodeService>);
 
-/// Rows of `/v1/catalog/service/:service`: the fields of the node, and those of the service with a
-/// prefix.
+/// Rows of `/v1/catalog/service/:service`: the fields of the node, and the fields of the service
+/// with a prefix.
 pub static SERVICE_INSTANCE: LazyLock<Schema> = LazyLock::new(|| {
     let of_node = fields_of::<Node>().into_iter().filter(|(name, _)| name != "Locality");
     let of_node =
@@ -45,7 +45,7 @@ pub static PROXY: LazyLock<Schema> = LazyLock::new(schema_of::<ProxySettings>);
 pub static MEMBER: Schema =
     Schema(&[("Name", Text), ("Addr", Text), ("Port", Int), ("Status", Int), ("Tags", Map(&Text))]);
 
-/// Rows of `/v1/config/KIND`: the fields of all kinds, and those of `service-defaults`.
+/// Rows of `/v1/config/KIND`: the fields of all kinds, and the fields of `service-defaults`.
 pub static CONFIG_ENTRY: LazyLock<Schema> = LazyLock::new(|| {
     let common = [("Kind", Text), ("Name", Text), ("Meta", Map(&Text))];
     let common = common.map(|(name, kind)| (name.to_owned(), kind));

@@ -1,6 +1,6 @@
 //! Network coordinates (Vivaldi). Each node computes its position from the round-trip times of its
 //! probes, which allows estimating the round-trip time between any two nodes. The constants must
-//! equal those of other Serf agents, or the coordinates would not be comparable.
+//! equal the constants of other Serf agents, or the coordinates would not be comparable.
 
 use crate::wire::WireError;
 use crate::wire::msgpack::{Reader, Writer};

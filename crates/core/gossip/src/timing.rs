@@ -1,5 +1,5 @@
-//! Timing of a pool. The presets equal those of HashiCorp's agents, so that mixed clusters agree on
-//! when a member has failed.
+//! Timing of a pool. The presets equal the presets of HashiCorp's agents, so that mixed clusters
+//! agree on when a member has failed.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 /// Signature algorithm. Algorithms with a shared secret are not supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "the names are those of RFC 7518 and RFC 8037")]
+#[expect(missing_docs, reason = "the names come from RFC 7518 and RFC 8037")]
 pub enum Algorithm {
     Rs256,
     Rs384,

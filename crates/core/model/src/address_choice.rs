@@ -54,7 +54,8 @@ impl AddressChoice {
             .unwrap_or(&service.address)
     }
 
-    /// Returns the port of a service instance: that of its WAN address if it applies and has one.
+    /// Returns the port of a service instance: the port of its WAN address if it applies and has
+    /// one.
     #[must_use]
     pub fn port(self, service: &NodeService) -> i64 {
         let wan =

@@ -41,8 +41,8 @@ pub struct AutopilotConfig {
 }
 
 impl Default for AutopilotConfig {
-    /// Returns the values of missing fields when the settings are replaced. They differ from those
-    /// of a new cluster.
+    /// Returns the values of missing fields when the settings are replaced. They differ from the
+    /// defaults of a new cluster.
     fn default() -> Self {
         Self {
             cleanup_dead_servers: false,

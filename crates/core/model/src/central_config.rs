@@ -23,7 +23,7 @@ pub struct MergedProxy {
 }
 
 /// Returns proxy settings with the additions of the `service-defaults` entry of the service, and
-/// then those of `proxy-defaults`. Settings of the instance itself take precedence.
+/// then the additions of `proxy-defaults`. Settings of the instance itself take precedence.
 #[must_use]
 pub fn merge_central_config(
     own: &ProxySettings,
@@ -70,7 +70,7 @@ pub fn merge_central_config(
     proxy.transparent_proxy =
         first_set([&own.transparent_proxy, transparent_proxy, &global.transparent_proxy]);
     proxy.access_logs = first_set([&own.access_logs, &global.access_logs]);
-    // Extensions add up, so that a service cannot remove those of the whole mesh.
+    // Extensions add up, so that a service cannot remove the extensions of the whole mesh.
     let mut extensions: Vec<EnvoyExtension> = Vec::new();
     for level in [&global.envoy_extensions, envoy_extensions, &own.envoy_extensions] {
         let new: Vec<_> =

@@ -1,4 +1,4 @@
-//! Types of fields whose JSON form differs from that of the plain Rust type.
+//! Types of fields whose JSON form differs from the JSON form of the plain Rust type.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -14,7 +14,7 @@ use crate::HealthCheck;
 /// List of checks that several rows can share.
 pub type CheckList = Arc<[Arc<HealthCheck>]>;
 
-/// Checks of a node, followed by those of one of its instances. It is encoded as one list.
+/// Checks of a node, followed by the checks of one of its instances. It is encoded as one list.
 ///
 /// All instances of a node share the first part, and a clone copies neither part, so memory does
 /// not grow with the product of instances and node checks.

@@ -222,8 +222,8 @@ impl Intention {
     /// Returns the intentions as they apply to the callers of a peer, and whether those without one
     /// may connect.
     ///
-    /// Intentions of other sources stay in the list as those of another cluster, because they carry
-    /// the JWT of their entry. An intention that restricts all local callers also closes the
+    /// Intentions of other sources stay in the list as intentions of another cluster, because they
+    /// carry the JWT of their entry. An intention that restricts all local callers also closes the
     /// default for peers.
     #[must_use]
     pub fn for_peer(

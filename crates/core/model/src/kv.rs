@@ -151,7 +151,8 @@ pub enum KvVerb {
 /// Changes of the keys with a prefix since an index.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KvSince {
-    /// Entries written since, in key order; those of a page in the order of their positions.
+    /// Entries written since, in key order; the entries of a page are in the order of their
+    /// positions.
     pub entries: Vec<Arc<KvEntry>>,
     /// Keys deleted since, with the index. After a recursive delete, one key represents all keys
     /// with that prefix.

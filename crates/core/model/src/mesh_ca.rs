@@ -131,7 +131,7 @@ impl MeshCa {
         if self.vault_cert.is_empty() { CaProvider::Consul } else { CaProvider::Vault }
     }
 
-    /// Returns whether the roots are those of another datacenter.
+    /// Returns whether the roots belong to another datacenter.
     #[must_use]
     pub fn is_secondary(&self) -> bool {
         !self.intermediate_cert.is_empty()

@@ -49,7 +49,7 @@ impl MeshTraffic {
         text.finish()
     }
 
-    /// Adds the metrics of a node proxy to those of others.
+    /// Adds the metrics of a node proxy to the metrics of other proxies.
     pub fn add_metrics(&mut self, text: &str) {
         for line in text.lines() {
             let Some((name, labels, count)) = read_line(line) else { continue };
@@ -93,6 +93,6 @@ mod tests {
         read.add_metrics(&format!("envoy_rbac_denied{{local_cluster=\"web\"}} 2\n{text}"));
         assert_eq!(read, traffic);
         read.add_metrics(&text);
-        assert_eq!(read.calls[&pair("web")].allowed, 6, "those of several proxies are added");
+        assert_eq!(read.calls[&pair("web")].allowed, 6, "the metrics of several proxies are added");
     }
 }

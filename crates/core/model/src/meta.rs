@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_room_for_64_pairs() {
+    fn there_is_space_for_64_pairs() {
         let pairs = |count: usize| -> TextMap {
             (0..count).map(|at| (at.to_string(), String::new())).collect()
         };

@@ -469,7 +469,7 @@ impl PeerMeta {
         let rest =
             server_name.strip_prefix(&service.to_lowercase())?.strip_prefix(".default.default.")?;
         let domain = rest.split_once('.')?.1.strip_prefix("external.")?;
-        // Otherwise, the name could also be that of a service with dots in another domain.
+        // Otherwise, the name could also belong to a service with dots in another domain.
         (!domain.contains("external.")).then_some(domain)
     }
 }

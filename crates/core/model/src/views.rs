@@ -28,7 +28,7 @@ pub struct CheckServiceNode {
 }
 
 impl CheckServiceNode {
-    /// Returns the locality of the instance: its own, or else that of its node.
+    /// Returns the locality of the instance: its own, or else the locality of its node.
     #[must_use]
     pub fn locality(&self) -> Option<&Locality> {
         self.service.locality.as_ref().or(self.node.locality.as_ref())

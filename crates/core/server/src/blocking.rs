@@ -24,8 +24,8 @@ use crate::limits::{
 };
 use crate::request::views::HeldView;
 use crate::request::{Body, ErrorKind, Form, Page, Query, ReadOptions, RequestError};
-use crate::result_cache::{QueryResult, ReadKey, Shared};
-use crate::views::{FeedKey, has_differences};
+use crate::result_cache::{QueryResult, ReadKey, ResultCache};
+use crate::views::{FeedKey, has_deltas};
 
 /// Requester of a read. Its permissions are resolved again for each view, because they can change
 /// while a read waits.
@@ -96,7 +96,7 @@ pub fn is_expensive(options: &ReadOptions) -> bool {
 )]
 pub async fn read<S, F>(
     reader: &Reader,
-    shared: &Shared,
+    shared: &ResultCache,
     requester: Requester<'_>,
     options: &ReadOptions,
     query: Query,
@@ -186,7 +186,7 @@ fn has_no_rows(view: &View, query: &Query, source: Source<'_>) -> bool {
 /// Returns an error if the filter is invalid.
 pub fn read_now(
     reader: &Reader,
-    shared: &Shared,
+    shared: &ResultCache,
     requester: Requester<'_>,
     options: &ReadOptions,
     query: Query,
@@ -204,16 +204,16 @@ struct Read<'a> {
     /// The filter if it is cheap. An expensive one is parsed for each evaluation, so that waiting
     /// reads stay small.
     filter: Option<Filter>,
-    shared: &'a Shared,
+    shared: &'a ResultCache,
     form: Form,
     is_waiting: bool,
     held: Option<&'a HeldView>,
-    has_differences: bool,
+    has_deltas: bool,
 }
 
 impl<'a> Read<'a> {
     fn new(
-        shared: &'a Shared,
+        shared: &'a ResultCache,
         requester: Requester<'a>,
         options: &'a ReadOptions,
         query: Query,
@@ -226,7 +226,7 @@ impl<'a> Read<'a> {
             (options.filter.clone(), options.page.clone(), options.form);
         Ok(Self {
             held: options.view.as_deref(),
-            has_differences: options.view.is_some() && has_differences(options, &query),
+            has_deltas: options.view.is_some() && has_deltas(options, &query),
             query,
             filter_text,
             page,
@@ -245,9 +245,9 @@ impl<'a> Read<'a> {
         ReadKey { query, filter, page, scope: caller.scope(), form: self.form }
     }
 
-    /// Returns the feed of the read, if it is permitted and can be answered with a difference.
+    /// Returns the feed of the read, if it is permitted and can be answered with a delta.
     fn listing(&self, caller: &Caller) -> Option<(FeedKey, Listing<'_>)> {
-        if !self.has_differences || crate::acl::table::check_query(caller, &self.query).is_err() {
+        if !self.has_deltas || crate::acl::table::check_query(caller, &self.query).is_err() {
             return None;
         }
         let listing = Listing::new(&self.query, self.filter.as_ref(), self.form, caller)?;
@@ -262,11 +262,11 @@ impl<'a> Read<'a> {
         // The index is taken from this view even if the cached result is from another one. The
         // result is never older than the index.
         let index = view.index_of(source.as_source()).max(1);
-        let difference = match self.held.zip(self.listing(&caller)) {
+        let delta = match self.held.zip(self.listing(&caller)) {
             Some((held, (key, listing))) => self.shared.feeds.answer(view, &key, &listing, held)?,
             None => None,
         };
-        let QueryResult { body, fencing_token, is_filtered } = if let Some(result) = difference {
+        let QueryResult { body, fencing_token, is_filtered } = if let Some(result) = delta {
             result
         } else if self.is_shared() {
             let slot = self.shared.slot(&self.key(&caller));

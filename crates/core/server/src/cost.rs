@@ -60,23 +60,22 @@ pub(crate) fn admit_with_cost(
     Ok((quota.attach(&encoded), cost))
 }
 
-/// Divides an import for which the state has no room, so that a service that grows does not hold up
-/// removals and changes of health. Other commands stay whole.
+/// Divides an import for which the state has no space, so that a service that grows does not hold
+/// up removals and changes of health. Other commands stay whole.
 #[must_use]
 pub fn divide_import(view: &View, command: Command, quota: Quota) -> Vec<Command> {
     let fits = view.cost(&command).is_ok_and(|cost| view.check_quota(&cost, quota).is_ok());
     match command {
         Command::ImportServices(import) if !fits => {
-            let ImportServices { name, id, services, removed, differences } = import;
+            let ImportServices { name, id, services, removed, deltas } = import;
             let empty = ImportServices { name, id, ..ImportServices::default() };
             let removal =
                 (!removed.is_empty()).then(|| ImportServices { removed, ..empty.clone() });
             let whole = services
                 .into_iter()
                 .map(|it| ImportServices { services: vec![it], ..empty.clone() });
-            let changed = differences
-                .into_iter()
-                .map(|it| ImportServices { differences: vec![it], ..empty.clone() });
+            let changed =
+                deltas.into_iter().map(|it| ImportServices { deltas: vec![it], ..empty.clone() });
             removal.into_iter().chain(whole).chain(changed).map(Command::ImportServices).collect()
         }
         whole => vec![whole],

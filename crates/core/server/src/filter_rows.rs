@@ -1,6 +1,6 @@
 //! Access to the data model for `?filter=` expressions, without converting rows to JSON.
 //!
-//! The field names are those of the schemas in the `filter` crate, which validate each path.
+//! The field names come from the schemas in the `filter` crate, which validate each path.
 
 use std::collections::BTreeMap;
 

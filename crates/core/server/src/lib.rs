@@ -27,4 +27,4 @@ pub mod validity;
 pub mod verdicts;
 pub mod views;
 
-pub use result_cache::Shared;
+pub use result_cache::ResultCache;

@@ -36,7 +36,7 @@ pub const CHAIN_DEPTH_MAX: usize = 64;
 /// Maximum number of consecutive redirects between resolvers.
 pub const CHAIN_REDIRECTS_MAX: usize = 64;
 
-/// Maximum number of targets of a splitter, including those of nested splitters.
+/// Maximum number of targets of a splitter, including the targets of nested splitters.
 pub const CHAIN_SPLITS_MAX: usize = 4096;
 
 /// Maximum total size of the cached results, in bytes.
@@ -66,7 +66,7 @@ pub const FEED_STEP_BYTES_MAX: usize = 1 << 20;
 /// Number of sweeps, one per second, after which an unused feed expires.
 pub const FEED_IDLE_SWEEPS: u32 = 180;
 
-/// The same number while feeds take half of their room.
+/// The same number while feeds take half of their capacity.
 pub const FEED_UNUSED_SWEEPS: u32 = 10;
 
 /// Maximum memory of a view on a client agent, in bytes. Larger results are sent as a whole.
@@ -187,7 +187,7 @@ pub const EXPORTED_PART_PER_MESSAGE: u64 = WHOLE_MESSAGE / 16;
 /// Part for a service without its instances, in addition to the bytes of its name.
 pub const EXPORTED_SERVICE_PART_MIN: u64 = 50;
 
-/// Part for the position of a row in a difference.
+/// Part for the position of a row in a delta.
 pub const EXPORTED_POSITION_PART: u64 = 4;
 
 /// Number of sent rows that the leader remembers for each peer, with 24 bytes each. Further services
@@ -349,7 +349,7 @@ pub const CALLER_BYTES_DEFAULT: usize = 256 << 20;
 pub const TOKEN_RULES: Limit =
     Limit { max: 4 << 20, unit: "bytes", fix: "link fewer policies, or use prefix rules" };
 
-/// Text of a token's policies from which they are only compiled if there is room, in bytes.
+/// Text of a token's policies from which they are only compiled if there is capacity, in bytes.
 pub const LARGE_RULES_BYTES: usize = 64 << 10;
 
 /// Size of a token with its roles and policies in a response.

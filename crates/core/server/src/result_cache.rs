@@ -66,7 +66,7 @@ pub(crate) struct Slot {
 }
 
 /// Cache of query results of a server.
-pub struct Shared {
+pub struct ResultCache {
     datacenter: String,
     /// Maximum size of an encoded result, in bytes.
     pub(crate) result_bytes_max: usize,
@@ -89,7 +89,7 @@ impl Drop for SizeGuard {
     }
 }
 
-impl Shared {
+impl ResultCache {
     /// Creates an empty cache for a server in this datacenter.
     #[must_use]
     pub fn new(datacenter: impl Into<String>) -> Self {

@@ -59,7 +59,7 @@ impl Authorization {
 }
 
 impl Tables {
-    /// Returns the links to the policies of a token, including those of its roles.
+    /// Returns the links to the policies of a token, including the policies of its roles.
     fn policy_links<'a>(&'a self, token: &'a AclToken) -> impl Iterator<Item = &'a AclLink> {
         let roles = token.roles.iter().filter_map(|link| self.acl.roles.get(&key([&link.id])));
         token.policies.iter().chain(roles.flat_map(|role| &role.policies))

@@ -17,7 +17,7 @@ use crate::level::Level;
 use crate::limits::NESTING_MAX;
 use crate::migration_step::MigrationStep;
 use crate::restore::{RestoreChange, RestoreStep};
-use crate::service_difference::ServiceDifference;
+use crate::service_delta::ServiceDelta;
 use crate::shared_command::{CheckChanges, Share};
 
 /// Initial buffer size, in bytes. It is sufficient for most commands and avoids repeated
@@ -111,7 +111,7 @@ pub enum Command {
     Txn(Vec<TxnOp>),
     /// Change the autopilot configuration.
     Autopilot(AutopilotChange),
-    /// Execute a step of a restore, which replaces the whole state with that of a snapshot.
+    /// Execute a step of a restore, which replaces the whole state with the state in a snapshot.
     Restore(RestoreChange),
     /// Change the ACL system.
     Acl(AclCommand),
@@ -286,8 +286,8 @@ pub struct ImportServices {
     /// Services that are no longer exported.
     pub removed: Vec<ServiceName>,
     /// Changes of other services. Those that do not fit the stored version are skipped.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub differences: Vec<ServiceDifference>,
+    #[serde(rename = "differences", skip_serializing_if = "Vec::is_empty")]
+    pub deltas: Vec<ServiceDelta>,
 }
 
 #[derive(Serialize, Deserialize)]

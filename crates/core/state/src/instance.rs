@@ -19,7 +19,7 @@ pub struct Instance {
     pub node: Arc<Node>,
     /// Definition of the instance.
     pub service: Arc<NodeService>,
-    /// Checks of the node, followed by those of the instance, each sorted by ID.
+    /// Checks of the node, followed by the checks of the instance, each sorted by ID.
     pub checks: InstanceChecks,
     json: OnceLock<Box<[u8]>>,
 }

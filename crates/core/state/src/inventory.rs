@@ -1,5 +1,5 @@
 //! Contents of snapshots, and errors while reading them. They are shared by the readers for our own
-//! snapshots and those of Consul.
+//! snapshots and Consul's snapshots.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -36,7 +36,7 @@ mod repetition;
 mod restore;
 #[cfg(test)]
 mod round_trip;
-mod service_difference;
+mod service_delta;
 mod shared_command;
 mod size;
 mod snapshot;
@@ -68,7 +68,7 @@ pub use quota::Quota;
 pub use read_limits::ReadLimits;
 pub use repetition::repeats_too_much;
 pub use restore::{RestoreChange, RestoreStep, StoredChunk};
-pub use service_difference::{Positions, ServiceDifference};
+pub use service_delta::{Positions, ServiceDelta};
 pub use shared_command::{CheckChange, CheckChanges, CheckEffect, Share};
 pub use snapshot::Snapshot;
 pub use source::{Source, Table};

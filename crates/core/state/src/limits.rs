@@ -37,7 +37,8 @@ pub const TXN_RESULT_BYTES: usize = 128;
 /// servers continue for a while, and a watcher that moves later must not see a lower index.
 pub const SWITCH_INDEX_MARGIN: u64 = 1_000_000;
 
-/// Number of recorded revocations above which only those of initial management tokens are added.
+/// Number of recorded revocations above which only revocations of initial management tokens are
+/// added.
 pub(crate) const REVOCATIONS_MAX: usize = 4096;
 
 /// Limit on the cost of a request, with the words for its error.
@@ -88,7 +89,7 @@ pub const FREE_NODE_CHECKS: u64 = 16;
 /// Size of a node, an instance, a check, a session or a prepared query.
 pub const OBJECT: Limit = Limit { max: 1 << 20, unit: "bytes in memory", fix: "make it smaller" };
 
-/// Nesting of a service. It leaves room for the enclosing command within [`NESTING_MAX`].
+/// Nesting of a service. It leaves space for the enclosing command within [`NESTING_MAX`].
 pub const DEPTH: Limit = Limit { max: 48, unit: "levels of nesting", fix: "make it flatter" };
 
 /// Keys that the trees of a transaction may read more than twice.
@@ -146,5 +147,5 @@ pub const RESERVE_BYTES_MIN: u64 = 256 << 10;
 /// Maximum that one command can take from the reserve, in bytes.
 pub const RESERVED_WRITE_BYTES_MAX: u64 = 16 << 10;
 
-/// Length of output for which each check has room, even in a full state, in bytes.
+/// Length of output for which each check has space, even in a full state, in bytes.
 pub const RESERVED_OUTPUT_BYTES: usize = 256;

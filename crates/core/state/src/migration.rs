@@ -1,9 +1,9 @@
 //! Copy of the state of a running Consul.
 //!
-//! The leader converts a snapshot of Consul to [`Records`], compares them with those of the copy,
-//! and sends the difference through the log. Each server builds new tables from the result. Objects
-//! keep their IDs and indexes. Until the switch, no other command changes the data, so Consul is
-//! the only writer.
+//! The leader converts a snapshot of Consul to [`Records`], compares them with the records of the
+//! copy, and sends the delta through the log. Each server builds new tables from the result.
+//! Objects keep their IDs and indexes. Until the switch, no other command changes the data, so
+//! Consul is the only writer.
 
 use std::collections::BTreeSet;
 use std::io::{BufReader, Read};
@@ -34,7 +34,7 @@ pub struct Records<'a>(&'a Tables);
 /// Type of a snapshot record, and its key in its table.
 type Id = (u8, Bytes);
 
-/// Type, key and new content of a changed record; no content removes it. A difference is a list of
+/// Type, key and new content of a changed record; no content removes it. A delta is a list of
 /// them. Removals can be at its start, and the rest is sorted by type and key.
 type Change = (u8, Bytes, Option<Bytes>);
 
@@ -108,7 +108,7 @@ impl<'a> Records<'a> {
 
     /// Returns the encoded changes that turn these records into `wanted`; `None` if they are equal.
     #[must_use]
-    pub fn difference(self, wanted: Records<'_>) -> Option<Vec<u8>> {
+    pub fn delta(self, wanted: Records<'_>) -> Option<Vec<u8>> {
         let (mut bytes, mut count) = (vec![rmp::Marker::Array32.to_u8(), 0, 0, 0, 0], 0_u32);
         let mut add = |(kind, at): Id, body: Option<Vec<u8>>| {
             let change: Change = (kind, at, body.map(Bytes::from));
@@ -130,8 +130,8 @@ impl<'a> Records<'a> {
         (count > 0).then_some(bytes)
     }
 
-    /// Builds the tables that result from a difference. Also returns the types that it changes.
-    fn changed_by(self, mut difference: impl Read) -> Result<(Draft, BTreeSet<u8>), SnapshotError> {
+    /// Builds the tables that result from a delta. Also returns the types that it changes.
+    fn changed_by(self, mut delta: impl Read) -> Result<(Draft, BTreeSet<u8>), SnapshotError> {
         let malformed = |error: rmp_serde::decode::Error| SnapshotError::Malformed {
             number: 0,
             source: msgpack::Error::new(&error.to_string()),
@@ -143,10 +143,9 @@ impl<'a> Records<'a> {
         };
         let (mut kinds, mut removed) = (BTreeSet::new(), BTreeSet::new());
         let mut old = self.sorted().peekable();
-        let count = rmp::decode::read_array_len(&mut difference);
+        let count = rmp::decode::read_array_len(&mut delta);
         for _ in 0..count.map_err(|error| malformed(error.into()))? {
-            let (kind, at, body): Change =
-                rmp_serde::from_read(&mut difference).map_err(malformed)?;
+            let (kind, at, body): Change = rmp_serde::from_read(&mut delta).map_err(malformed)?;
             kinds.insert(kind);
             let Some(body) = body else {
                 removed.insert((kind, at));
@@ -180,8 +179,8 @@ impl Tables {
             && self.acl.tokens.len() == 0
     }
 
-    /// Returns whether a command may be applied. While Consul owns the data, only those of the
-    /// migration change it.
+    /// Returns whether a command may be applied. While Consul owns the data, only the commands of
+    /// the migration change it.
     pub(crate) fn admits(&self, command: &Command) -> bool {
         self.migration.is_none_or(|migration| migration.phase == MigrationPhase::Switched)
             || match command {
@@ -315,9 +314,8 @@ mod tests {
 
     fn follow(copy: &mut Store, source: &Store) -> bool {
         let version = copy.reader().load().migration().expect("it has begun").version;
-        let bytes = Records::of(&copy.snapshot())
-            .difference(Records::of(&source.snapshot()))
-            .expect("a change");
+        let bytes =
+            Records::of(&copy.snapshot()).delta(Records::of(&source.snapshot())).expect("a change");
         for step in [RestoreStep::Begin, RestoreStep::Chunk { number: 0, bytes: bytes.into() }] {
             run(copy, &Command::Restore(RestoreChange { id: 1, step }));
         }
@@ -380,8 +378,8 @@ mod tests {
         }
         let (old, new) = (copy.snapshot(), source.snapshot());
         assert!(Records::of(&new).sorted().is_sorted());
-        let difference = Records::of(&old).difference(Records::of(&new)).expect("a change");
-        let mut changes: Vec<Change> = crate::command::decode(&difference).expect("a list");
+        let delta = Records::of(&old).delta(Records::of(&new)).expect("a change");
+        let mut changes: Vec<Change> = crate::command::decode(&delta).expect("a list");
         changes.sort_by_key(|(.., body)| body.is_some());
         let (draft, _) = Records::of(&old).changed_by(&*encode(&changes)).expect("valid changes");
         assert_eq!(Vec::from_iter(Records(&draft.tables).sorted()), records(&source));

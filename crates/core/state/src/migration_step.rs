@@ -20,7 +20,7 @@ pub struct Migration {
 pub enum MigrationStep {
     /// Start a migration in a new cluster.
     Begin,
-    /// Apply the [`crate::Records::difference`] that was staged as the chunks of a restore.
+    /// Apply the [`crate::Records::delta`] that was staged as the chunks of a restore.
     Update {
         /// ID of the restore.
         staged: u64,

@@ -353,7 +353,7 @@ fn peering(a: u8, b: u8, store: &Store) -> Command {
                 ..ImportedService::default()
             };
             let removed = vec![format!("s{}", a % 3).as_str().into()];
-            let difference = crate::ServiceDifference {
+            let delta = crate::ServiceDelta {
                 base: version,
                 added: ImportedService {
                     service: format!("s{}", a / 3 % 3).as_str().into(),
@@ -367,7 +367,7 @@ fn peering(a: u8, b: u8, store: &Store) -> Command {
                 mesh_instances: crate::Positions::default(),
             };
             Command::ImportServices(ImportServices {
-                differences: vec![difference; usize::from(a % 2)],
+                deltas: vec![delta; usize::from(a % 2)],
                 name,
                 id: id(a),
                 services: vec![imported],

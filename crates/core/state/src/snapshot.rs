@@ -49,7 +49,7 @@ const KV_HISTORY: u8 = 60;
 const KEY_HISTORY: u8 = 61;
 const RESTORED: u8 = 63;
 const STAGED: u8 = 64;
-// Same types as those of the ACL commands.
+// Same types as for the ACL commands.
 pub(crate) const ACL_TOKEN: u8 = 36;
 pub(crate) const ACL_POLICY: u8 = 38;
 pub(crate) const ACL_ROLE: u8 = 40;

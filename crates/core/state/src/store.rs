@@ -70,8 +70,8 @@ impl Store {
     }
 
     /// Applies a command from the log. Indexes must increase. After a restore, the indexes of the
-    /// state may be higher than those of the log. This never panics, regardless of the input. The
-    /// change is not visible before [`Self::publish`].
+    /// state may be higher than the indexes of the log. This never panics, regardless of the input.
+    /// The change is not visible before [`Self::publish`].
     pub fn apply(&mut self, index: u64, command: &[u8]) -> Outcome {
         apply::apply(&mut self.draft, index, command)
     }

@@ -161,8 +161,8 @@ impl Export {
                     let is_valid = is_routable(endpoint.ip)
                         && allows(endpoint.ip)
                         && endpoint.host.as_deref().is_none_or(is_label);
-                    let has_room = kept.len() < GROUPS_MAX || kept.contains_key(&name);
-                    if !is_valid || !has_room || count == ENDPOINTS_MAX {
+                    let has_capacity = kept.len() < GROUPS_MAX || kept.contains_key(&name);
+                    if !is_valid || !has_capacity || count == ENDPOINTS_MAX {
                         omitted += 1;
                         continue;
                     }

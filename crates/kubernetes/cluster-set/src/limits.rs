@@ -68,13 +68,13 @@ impl Usage {
     /// Fails without a change if it does not fit.
     pub fn admit(&mut self, key: &Key, export: &Export) -> Result<(), OverLimit> {
         let (new, old) = (cost(export), self.services.get(key).copied().unwrap_or(0));
-        let has_room = |growth: usize| {
+        let has_capacity = |growth: usize| {
             let used: usize = in_namespace(&self.services, key).sum();
             has_place(&self.services, key)
                 && self.bytes + growth <= OBJECTS_BYTES_MAX
                 && used + growth <= namespace_share(OBJECTS_BYTES_MAX)
         };
-        if new > old && !has_room(new - old) {
+        if new > old && !has_capacity(new - old) {
             return Err(OverLimit);
         }
         self.count(key, export);

@@ -37,7 +37,7 @@ const SLICE_MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const SLICE_MANAGER: &str = "cluster-set.concord.dev";
 /// Annotation of a slice with its [`Origin`].
 const ORIGIN: &str = "concord.dev/export";
-/// Characters of the import's name in that of its Service.
+/// Characters of the import's name in the name of its Service.
 const NAME_PART: usize = 38;
 
 /// Data of an export that the fields of a slice lack.

@@ -325,7 +325,8 @@ impl Remote {
         }
     }
 
-    /// Returns whether instances were dropped for lack of room. Only a new list brings them back.
+    /// Returns whether instances were dropped for lack of capacity. Only a new list brings them
+    /// back.
     pub fn is_overfull(&self) -> bool {
         self.is_overfull
     }

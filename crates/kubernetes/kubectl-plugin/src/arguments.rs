@@ -21,7 +21,7 @@ pub struct Arguments {
     /// Context of the kubeconfig.
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Vec<String>,
-    /// Namespace; default: that of the context.
+    /// Namespace; default: the namespace of the context.
     #[arg(long, short, global = true, value_name = "NAME")]
     pub(crate) namespace: Vec<String>,
 }
@@ -45,7 +45,7 @@ pub(crate) enum Command {
         /// File to write.
         file: PathBuf,
     },
-    /// Replace the whole state by that of a file; needs --confirm=CLUSTER.
+    /// Replace the whole state by the state in a file; needs --confirm=CLUSTER.
     Restore {
         /// Snapshot to read.
         file: PathBuf,

@@ -30,7 +30,8 @@ use crate::cluster::Cluster;
 const SETTINGS_FILE: &str = "join.json";
 /// File with the CA certificates.
 const CA_FILE: &str = "ca.pem";
-/// Maximum number of addresses to join. Those of client agents lead to servers that have moved.
+/// Maximum number of addresses to join. The addresses of client agents lead to servers that have
+/// moved.
 const ADDRESSES_MAX: usize = 10;
 /// Maximum length of the name of a node or service.
 const NAME_LENGTH_MAX: usize = 128;
@@ -45,7 +46,8 @@ pub(crate) struct Machine {
     /// Node name of the machine.
     #[arg(value_parser = |text: &str| parse_name(text, '.'))]
     node: String,
-    /// Service that the machine may register; can be repeated. Default: those of its existing token.
+    /// Service that the machine may register; can be repeated. Default: the services of its
+    /// existing token.
     #[arg(long = "service", value_name = "NAME", value_parser = |text: &str| parse_name(text, '_'))]
     services: Vec<String>,
     /// Address to join, such as nodes.example:9301; can be repeated. Default: the current nodes.
@@ -189,7 +191,7 @@ async fn ensure_token(cluster: &Cluster, machine: &Machine, name: &str) -> Resul
                 && old.spec.policies.iter().all(|it| it == CATALOG_READ_POLICY);
             ensure!(
                 is_plain,
-                "the ConsulACLToken {name} has other permissions than those of this machine: delete it, or choose another name"
+                "the ConsulACLToken {name} has other permissions than this machine needs: delete it, or choose another name"
             );
             ensure!(
                 old.metadata.deletion_timestamp.is_none(),

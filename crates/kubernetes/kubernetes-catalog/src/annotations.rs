@@ -11,7 +11,7 @@ use crate::annotation_error::{AnnotationError, Problem};
 use crate::envoy::{self, REQUESTS, RESOURCES, SERVICE_PORT, UPSTREAMS, runs_envoy};
 use crate::identity::SERVICE_NAMES;
 
-/// Annotations that keep a pod out of the mesh, with their values. The second one is that of
+/// Annotations that keep a pod out of the mesh, with their values. The second one comes from
 /// consul-k8s.
 const EXCLUSIONS: [(&str, &str); 2] = [(REQUESTS[0].0, "none"), (REQUESTS[1].0, "false")];
 /// Annotation with the ports that accept callers from outside of the mesh.

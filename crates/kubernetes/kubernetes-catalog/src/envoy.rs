@@ -5,7 +5,7 @@ use kube::ResourceExt as _;
 
 use crate::annotation_error::{AnnotationError, Problem};
 
-/// Annotations that request Envoy, with their values. The second one is that of consul-k8s.
+/// Annotations that request Envoy, with their values. The second one comes from consul-k8s.
 pub const REQUESTS: [(&str, &str); 2] =
     [("concord.dev/proxy", "envoy"), ("consul.hashicorp.com/connect-inject", "true")];
 /// Annotation of pods in which Envoy runs. The operator adds it together with the containers.
@@ -31,7 +31,7 @@ pub struct Upstream {
     pub kind: String,
     /// Name of the service or query.
     pub name: String,
-    /// Datacenter; empty for that of the pod.
+    /// Datacenter; empty for the datacenter of the pod.
     pub datacenter: String,
     /// Port on 127.0.0.1.
     pub port: i64,

@@ -2,7 +2,8 @@
 //! cluster's spec shares it.
 //!
 //! A pod that cannot have the name that it requests gets a private one, which contains its
-//! ServiceAccount and namespace. So each pod has an identity, and no pod affects that of another.
+//! ServiceAccount and namespace. So each pod has an identity, and no pod affects the identity of
+//! another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use operator_api::MeshService;
 
 use crate::pods::takes_part;
 
-/// Annotations with the service that a pod represents; the second one is that of consul-k8s.
+/// Annotations with the service that a pod represents; the second one comes from consul-k8s.
 pub(crate) const SERVICE_NAMES: [&str; 2] =
     ["concord.dev/service-name", "consul.hashicorp.com/connect-service"];
 /// Labels with the name of an application, for pods with the default ServiceAccount.

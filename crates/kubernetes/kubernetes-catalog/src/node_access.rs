@@ -26,7 +26,7 @@ const DIGEST_BYTES: usize = 10;
 /// included.
 pub type NodeServices = BTreeMap<String, BTreeSet<String>>;
 
-/// Adds the services of proxies to those of their nodes. Pods that start have only a proxy.
+/// Adds the services of proxies to the services of their nodes. Pods that start have only a proxy.
 pub fn add_services(all: &mut NodeServices, instances: &Instances) {
     for instance in instances.values() {
         let node = [mesh_pod::KUBERNETES_NODE, mesh_pod::ENVOY_NODE]
@@ -69,7 +69,7 @@ pub fn auth_method(account: &ProxyAccount, issuer: &str, keys: &[String]) -> Acl
     }
 }
 
-/// Policies, or binding rules, by name. The name of a binding rule is that of its policy.
+/// Policies, or binding rules, by name. The name of a binding rule is the name of its policy.
 pub type AclObjects<T> = BTreeMap<String, T>;
 
 /// Returns the policies for the nodes of a datacenter, and the binding rules.
@@ -126,7 +126,7 @@ pub fn present_policies(list: &[AclPolicy], datacenter: &str) -> AclObjects<AclP
     list.iter().filter(is_ours).map(|it| (it.name.clone(), it.clone())).collect()
 }
 
-/// Returns the binding rules in a list of those of the auth method.
+/// Returns the binding rules in a list of the auth method's rules.
 #[must_use]
 pub fn present_rules(list: &[AclBindingRule]) -> AclObjects<AclBindingRule> {
     list.iter().map(|it| (it.bind_name.clone(), it.clone())).collect()
@@ -258,7 +258,7 @@ mod tests {
         assert_eq!(counts, [1, 1, 1], "{changed:?}");
         assert!(
             present_policies(&listed(&before.0), "dc2").is_empty(),
-            "those of another datacenter"
+            "the policies of another datacenter"
         );
     }
 

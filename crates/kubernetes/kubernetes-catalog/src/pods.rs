@@ -185,9 +185,9 @@ fn instance(pod: &Pod, service: &str, routes: &Routes<'_>) -> Option<Instance> {
     })
 }
 
-/// Returns the port of a pod's service: that of the annotation, of the Service with the same name,
-/// of the oldest Service, or the first one of the pod. Another Service for the same pods does not
-/// change it.
+/// Returns the port of a pod's service: the port of the annotation, of the Service with the same
+/// name, of the oldest Service, or the first one of the pod. Another Service for the same pods does
+/// not change it.
 fn service_port(pod: &Pod, routes: &[&Route<'_>]) -> Option<i32> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let declared = containers.flat_map(|container| container.ports.iter().flatten());

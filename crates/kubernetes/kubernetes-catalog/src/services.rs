@@ -11,7 +11,7 @@ use operator_api::catalog_sync::{Choice, ToConsul};
 
 use crate::{Instance, Instances, OWNER};
 
-/// Supported prefixes of annotations; the second one is that of consul-k8s.
+/// Supported prefixes of annotations; the second one comes from consul-k8s.
 const ANNOTATIONS: [&str; 2] = ["concord.dev/service-", "consul.hashicorp.com/service-"];
 /// Maximum length of a service name in DNS.
 const NAME_MAX: usize = 63;

@@ -20,7 +20,7 @@ pub struct Agentless {
     /// Service. Unset, it is on unless an earlier operator has created the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_services: Option<bool>,
-    /// Lets the servers run the checks of external nodes, such as those of `ConsulExternalService`.
+    /// Lets the servers run the checks of external nodes, such as nodes of `ConsulExternalService`.
     /// Unset, it is on unless an earlier operator has created the cluster, or it began with a migration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_checks: Option<bool>,

@@ -119,7 +119,7 @@ fn keep_default() -> u32 {
     derive = "PartialEq",
     category = "consul",
     cel,
-    doc = "Replaces the whole state of a datacenter by that of a backup.",
+    doc = "Replaces the whole state of a datacenter by the state in a backup.",
     validation = kube::core::Rule::new("size(self.metadata.name) <= 52").message("metadata.name must have at most 52 characters"),
     printcolumn = r#"{"name": "Phase", "type": "string", "jsonPath": ".status.phase"}"#,
     printcolumn = r#"{"name": "File", "type": "string", "jsonPath": ".status.file"}"#,

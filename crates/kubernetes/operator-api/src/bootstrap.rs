@@ -39,7 +39,7 @@ pub struct BackupSource {
 pub struct Seeding {
     /// Current stage.
     pub stage: SeedingStage,
-    /// Reports whether the backup is that of `spec.bootstrap`, not that of a `ConsulRestore`.
+    /// Reports whether the backup comes from `spec.bootstrap`, not from a `ConsulRestore`.
     pub from_spec: bool,
     /// Start time of the stage `Form`, in RFC 3339 format.
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -47,7 +47,7 @@ pub struct SharedClusterRef {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1), regex(pattern = r"^[a-z0-9][a-z0-9.-]*$"))]
     pub name: Option<String>,
-    /// Namespace of the `ConsulCluster`. With another one than that of this resource, it can only
+    /// Namespace of the `ConsulCluster`. If this resource is in another namespace, it can only
     /// concern services that the mesh of the cluster delegates to its namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9-]+$"))]

@@ -65,7 +65,7 @@ pub struct ConsulExternalServiceSpec {
 pub struct ExternalCheck {
     /// Protocol.
     pub protocol: CheckProtocol,
-    /// Port to check; defaults to that of the instance.
+    /// Port to check; defaults to the port of the instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: Option<u16>,

@@ -116,7 +116,7 @@ fn schema_of(kind: &str) -> Value {
 }
 
 fn merge(base: &mut Map<String, Value>, changes: &Map<String, Value>) {
-    // Only generated keys have other spellings; those of `node_meta`, for example, do not.
+    // Only generated keys have other spellings; the keys of `node_meta`, for example, do not.
     let mut generated: Vec<String> = base.keys().cloned().collect();
     for (key, change) in changes {
         let known = generated.iter().position(|name| lenient::same_name(name, key));

@@ -130,8 +130,8 @@ pub const SERVERS_MAX: i32 = 7;
     ("self.server.network != 'HostPort' || self.gossip.encrypted && self.tls.mode != 'None' && self.acl.enabled && self.acl.defaultPolicy == 'deny'", "spec.server.network: HostPort opens the servers to the network of the nodes: it needs spec.gossip.encrypted, spec.tls.mode, and spec.acl.enabled with defaultPolicy deny"),
     ("!self.mesh.enabled || self.client.enabled", "spec.mesh needs the client agents: set spec.client.enabled"),
     ("!has(self.federation.primaryDatacenter) || self.federation.primaryDatacenter != self.datacenter", "spec.federation.primaryDatacenter must be another one than spec.datacenter"),
-    ("!has(self.federation.primaryDatacenter) || !(has(self.gossip.secretRef) || has(self.gossip.rotationInterval))", "the gossip key is that of spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there"),
-    ("!has(self.federation.primaryDatacenter) || !(has(self.acl.managementToken) || has(self.acl.agentToken))", "the tokens are those of spec.federation.primaryDatacenter: spec.acl.managementToken and spec.acl.agentToken belong there"),
+    ("!has(self.federation.primaryDatacenter) || !(has(self.gossip.secretRef) || has(self.gossip.rotationInterval))", "the gossip key comes from spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there"),
+    ("!has(self.federation.primaryDatacenter) || !(has(self.acl.managementToken) || has(self.acl.agentToken))", "the tokens come from spec.federation.primaryDatacenter: spec.acl.managementToken and spec.acl.agentToken belong there"),
 ])))]
 pub struct ConsulClusterSpec {
     /// Version of the agents, used as the image tag. Defaults to the operator's version.
@@ -235,10 +235,10 @@ impl ConsulCluster {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct InheritedMetadata {
-    /// Labels. Those of the operator take precedence.
+    /// Labels. The labels of the operator take precedence.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Annotations. Those of the operator take precedence.
+    /// Annotations. The annotations of the operator take precedence.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }
@@ -247,7 +247,7 @@ pub struct InheritedMetadata {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Image {
-    /// Repository without a tag. Defaults to that of the operator's image.
+    /// Repository without a tag. Defaults to the repository of the operator's image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repository: Option<String>,
     /// Digest such as `sha256:...`. Takes precedence over the version.

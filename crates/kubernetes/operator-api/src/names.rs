@@ -156,7 +156,8 @@ impl Names {
         format!("{}-bootstrap-acl-token", self.cluster)
     }
 
-    /// Returns the DNS name through which agents find the servers: that of the headless Service.
+    /// Returns the DNS name through which agents find the servers: the name of the headless
+    /// Service.
     pub fn join(&self) -> String {
         format!("{}.{}.svc", self.server(), self.namespace)
     }

@@ -30,7 +30,7 @@ pub struct Peering {
     /// Service `NAME-peering` for port 8503 of the servers. A cluster that only dials needs none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<PeeringService>,
-    /// Addresses that peers dial, as `HOST:PORT`. Defaults to those of the Service.
+    /// Addresses that peers dial, as `HOST:PORT`. Defaults to the addresses of the Service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),
@@ -139,7 +139,7 @@ pub struct ClusterSet {
         inner(regex(pattern = r"^[0-9a-fA-F:.]{2,45}/[0-9]{1,3}$"))
     )]
     pub endpoint_ranges: Vec<String>,
-    /// Services in the catalog of the peer, such as those of machines, that become imports. The
+    /// Services in the catalog of the peer, such as services on machines, that become imports. The
     /// peer lists them in its `exported-services` entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1024), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["namespace", "name"]))]

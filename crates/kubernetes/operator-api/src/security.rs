@@ -162,7 +162,7 @@ pub struct IssuerRef {
     /// `Issuer` (the default) or `ClusterIssuer`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// API group. Defaults to that of cert-manager.
+    /// API group. Defaults to the group of cert-manager.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
 }
@@ -216,7 +216,7 @@ pub struct Acl {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct DnsToken {
-    /// Existing token with your own permissions, for example that of a `ConsulACLToken`.
+    /// Existing token with your own permissions, for example the token of a `ConsulACLToken`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_ref: Option<SecretKey>,
 }

@@ -24,8 +24,8 @@ pub fn condition() -> String {
 #[error("not an AdmissionReview: request.uid is missing")]
 pub struct NotAReview;
 
-/// Returns the response to an admission request. `settings` are those of the cluster with the mesh,
-/// or why pods cannot join it.
+/// Returns the response to an admission request. `settings` are the settings of the cluster with
+/// the mesh, or why pods cannot join it.
 ///
 /// # Errors
 /// Fails when it is not an admission request.

@@ -33,7 +33,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const WAITING_MAX: usize = 16;
 /// Largest request, bytes. Objects in Kubernetes have at most 1.5 MB.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// Pause when no connection can be accepted.
+/// Delay when no connection can be accepted.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Error for a certificate or key that cannot be used.
@@ -64,7 +64,7 @@ pub fn certificate(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, Ce
 }
 
 /// Serves admission requests at `/pods` until the program ends. `tls` are the current TLS settings,
-/// and `settings` reads those of the cluster with the mesh, or why pods cannot join it.
+/// and `settings` reads the settings of the cluster with the mesh, or why pods cannot join it.
 ///
 /// # Errors
 /// Fails when the server stops.

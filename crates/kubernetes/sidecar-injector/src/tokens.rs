@@ -25,7 +25,7 @@ pub struct AclServers<'a> {
     pub consul: &'a client::Client,
     /// Datacenter of the pods.
     pub datacenter: &'a str,
-    /// Datacenter that keeps the tokens; empty for that of the pods.
+    /// Datacenter that keeps the tokens; empty for the datacenter of the pods.
     pub primary_datacenter: &'a str,
 }
 
@@ -40,8 +40,8 @@ pub enum TokenError {
     Delete(String, client::Error),
 }
 
-/// Creates the tokens of new pods, and deletes those of pods that are gone or have another service
-/// now. Returns the UIDs of the pods whose token cannot be created, with the reasons.
+/// Creates the tokens of new pods, and deletes the tokens of pods that are gone or have another
+/// service now. Returns the UIDs of the pods whose token cannot be created, with the reasons.
 ///
 /// # Errors
 /// Fails when the tokens cannot be listed or deleted.

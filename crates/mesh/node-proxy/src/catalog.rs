@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::{Client, Error};
-use proxy::follow::{Resource, follow_text, pause};
+use proxy::follow::{Resource, backoff, follow_text};
 use tokio::time::{sleep, timeout};
 
 use crate::limits::LISTING_TIME;
@@ -29,7 +29,7 @@ pub(crate) async fn follow(client: &Client, mut take: impl FnMut(Pods)) {
         tracing::warn!(target: "agent::proxy", %error, "the stream of pods has ended, will retry");
         failures = if has_worked { 1 } else { failures + 1 };
         if has_worked || !matches!(error, Error::Broken { .. }) {
-            sleep(pause(failures)).await;
+            sleep(backoff(failures)).await;
             continue;
         }
         // An agent can lack the memory for a stream, and still answer blocking queries.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
-use proxy::follow::{Resource, follow, pause};
+use proxy::follow::{Resource, backoff, follow};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +64,7 @@ impl<'a> PodDestinations<'a> {
                 tracing::warn!(target: "agent::proxy", pod = self.uid, %error, "cannot update the destinations of a pod, will retry");
             }
             failures += 1;
-            stop.run_until_cancelled(sleep(pause(failures))).await;
+            stop.run_until_cancelled(sleep(backoff(failures))).await;
         }
     }
 

@@ -39,8 +39,8 @@ pub struct Plaintext {
     pub node: IpAddr,
     /// Refuse them.
     pub is_refused: bool,
-    /// File of the node's network namespace. Defaults to that of the parent process, which is the
-    /// container runtime.
+    /// File of the node's network namespace. Defaults to the namespace of the parent process, which
+    /// is the container runtime.
     pub node_network: Option<PathBuf>,
 }
 
@@ -165,7 +165,7 @@ pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) 
     }
 }
 
-/// Listens on a Unix socket. Replaces that of an earlier process.
+/// Listens on a Unix socket. Replaces the socket of an earlier process.
 fn listen_at(path: &Path, permissions: u32) -> io::Result<OwnedFd> {
     remove(path)?;
     let socket =
@@ -298,8 +298,8 @@ impl Helper {
         Ok(outgoing.into_iter().zip(incoming).flat_map(<[OwnedFd; 2]>::from).collect())
     }
 
-    /// Returns the addresses with which the node calls the namespace of this thread: its own or that
-    /// of the gateway, depending on the network plugin.
+    /// Returns the addresses with which the node calls the namespace of this thread: its own or the
+    /// address of the gateway, depending on the network plugin.
     fn node_addresses(&self) -> io::Result<Vec<IpAddr>> {
         let Some(plaintext) = &self.plaintext else { return Ok(Vec::new()) };
         Ok([gateways(Family::of(plaintext.node))?, vec![plaintext.node]].concat())

@@ -48,8 +48,8 @@ pub const REMOVAL_DELAY: Duration = Duration::from_secs(2);
 /// Time for which the check for removal is retried while the API server cannot be reached.
 pub const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause between the retries of the check for removal.
-pub const REMOVAL_PAUSE: Duration = Duration::from_millis(500);
+/// Delay between the retries of the check for removal.
+pub const REMOVAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Maximum size of a message between proxy and helper. The longest one names all namespaces that
 /// take part in the mesh.
@@ -63,7 +63,7 @@ pub const PLUGIN_TIMEOUT: Duration = Duration::from_secs(60);
 pub const PROXY_ABSENCE_MAX: Duration = Duration::from_secs(300);
 
 /// Delay before the network plugin retries a request to the proxy.
-pub const PLUGIN_PAUSE: Duration = Duration::from_millis(100);
+pub const PLUGIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Interval for checking that the network plugin is still configured.
 pub const PLUGIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -74,7 +74,7 @@
 //! }
 //! ```
 //!
-//! The messages are those of `linux/netfilter/nf_tables.h`.
+//! The messages are defined in `linux/netfilter/nf_tables.h`.
 
 use std::io;
 use std::net::IpAddr;
@@ -450,7 +450,7 @@ fn accept_ipv6() -> io::Result<()> {
 }
 
 /// Reserves a time to live for connections of root processes, in the namespace of this thread,
-/// which is that of the node.
+/// which is the namespace of the node.
 pub(crate) fn reserve_ttl(family: Family, ttl: u8) -> io::Result<()> {
     let mut messages = empty_chain(POSTROUTING, HOOK_POSTROUTING);
     // Forwarded packets have no socket in this namespace.

@@ -1,4 +1,4 @@
-//! Serves one pod: its outgoing connections, and those of other proxies to it.
+//! Serves one pod: its outgoing connections, and the connections of other proxies to it.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::RwLock;
-use proxy::follow::pause;
+use proxy::follow::backoff;
 use proxy::limits::TRIES_MAX;
 use proxy::metrics::Purpose;
 use proxy::{AccessLog, Candidates, ConnectionError, Identity, Monitor, inbound, outbound, tunnel};
@@ -91,7 +91,7 @@ async fn join(
         }
         failures += 1;
         drop(joining.take());
-        sleep(pause(failures)).await;
+        sleep(backoff(failures)).await;
     }
 }
 

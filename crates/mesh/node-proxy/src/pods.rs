@@ -33,7 +33,8 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// Returns the rules that redirect all connections of the pod, except those of its Envoy.
+    /// Returns the rules that redirect all connections of the pod, except the connections of its
+    /// Envoy.
     pub(crate) fn redirection(&self, has_ipv6: bool) -> Redirection {
         let direct = self.envoy.into_iter().flat_map(|envoy| [mesh_pod::PORT, envoy]).collect();
         Redirection { direct, is_selective: false, has_ipv6 }
@@ -224,7 +225,7 @@ impl Pods {
         })
     }
 
-    /// Returns whether the pods of a namespace only start when they are registered. Those of the
+    /// Returns whether the pods of a namespace only start when they are registered. The pods of the
     /// operator must not wait for it.
     pub(crate) fn holds_back(&self, namespace: &str) -> bool {
         let operator =

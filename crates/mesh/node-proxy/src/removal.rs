@@ -8,7 +8,7 @@ use model::mesh_pod::SERVICE_VARIABLE;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{DNS_CACHE_MAX, REMOVAL_DELAY, REMOVAL_PAUSE, REMOVAL_TIMEOUT};
+use crate::limits::{DNS_CACHE_MAX, REMOVAL_DELAY, REMOVAL_RETRY_DELAY, REMOVAL_TIMEOUT};
 
 /// Directory with the credentials of the pod's ServiceAccount.
 const CREDENTIALS: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -40,7 +40,7 @@ async fn is_service_deleted() -> bool {
         {
             return true;
         }
-        sleep(REMOVAL_PAUSE).await;
+        sleep(REMOVAL_RETRY_DELAY).await;
     }
     false
 }
@@ -67,6 +67,6 @@ async fn is_token_refused() -> bool {
         if Instant::now() >= end {
             return false;
         }
-        sleep(REMOVAL_PAUSE).await;
+        sleep(REMOVAL_RETRY_DELAY).await;
     }
 }

@@ -6,7 +6,7 @@
 //! ip rule add priority 167 fwmark 0x434f4e49 lookup 167
 //! ```
 //!
-//! The messages are those of `linux/rtnetlink.h` and `linux/fib_rules.h`.
+//! The messages are defined in `linux/rtnetlink.h` and `linux/fib_rules.h`.
 
 use std::io;
 use std::os::fd::AsRawFd as _;

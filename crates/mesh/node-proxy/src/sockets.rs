@@ -69,8 +69,8 @@ pub(crate) enum Task<'a> {
     Uninstall(u64),
 }
 
-/// Returns whether a pod has a UID as API servers choose them. Nodes choose that of static pods,
-/// which cannot take part in the mesh.
+/// Returns whether a pod has a UID as API servers choose them. Nodes choose the UIDs of static
+/// pods, which cannot take part in the mesh.
 pub(crate) fn is_uid(text: &str) -> bool {
     text.len() == 36 && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
 }
@@ -262,7 +262,7 @@ impl Sockets {
         self.send_request(Task::ReleaseNode, Vec::new()).await.map(drop)
     }
 
-    /// Uses a network namespace for a pod from now on. Without it, the namespace is that of the
+    /// Uses a network namespace for a pod from now on. Without it, it uses the namespace of the
     /// pod's processes. Returns whether the pod refuses plain connections.
     pub(crate) async fn enter(&self, pod: &str, namespace: OwnedFd) -> io::Result<bool> {
         self.request(Task::Enter(pod), vec![namespace]).await.map(|(text, _)| text == REFUSES)
@@ -295,7 +295,7 @@ fn listener(socket: OwnedFd) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Connects to a Unix socket. `timeout` is that of each response.
+/// Connects to a Unix socket. `timeout` applies to each response.
 pub(crate) fn dial(path: &Path, timeout: Duration) -> io::Result<OwnedFd> {
     let socket =
         socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;

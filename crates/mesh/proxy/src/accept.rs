@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::limits::{ACCEPT_PAUSE, CONNECTIONS_MAX};
+use crate::limits::{ACCEPT_RETRY_DELAY, CONNECTIONS_MAX};
 
 /// Accepts connections until `stop` is cancelled. Each is handled in a separate task, and at most
 /// [`CONNECTIONS_MAX`] are open at a time.
@@ -46,9 +46,9 @@ pub async fn accept<F>(
                 });
             }
             Err(error) => {
-                // Out of file descriptors, most likely: without a pause this loop would spin.
+                // Out of file descriptors, most likely: without a delay this loop would spin.
                 tracing::warn!(target: "agent::proxy", %error, "cannot accept a connection");
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }

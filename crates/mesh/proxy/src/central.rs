@@ -34,7 +34,8 @@ struct Documents {
 /// Shared result of decoding.
 pub(crate) type Decoded<T> = Result<Arc<T>, DecodeError>;
 
-/// JSON of entries by their names in lower case. Only those of the proxy's services are decoded.
+/// JSON of entries by their names in lower case. Only the entries of the proxy's services are
+/// decoded.
 type ByName = HashMap<String, Vec<u8>>;
 
 /// The entries at one time. Those that do not exist have default values.

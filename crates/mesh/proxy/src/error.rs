@@ -146,8 +146,8 @@ pub enum ConnectionError {
     /// The certificate of the other end has no identity, or several.
     #[error("its certificate does not have exactly one URI")]
     AmbiguousCertificate,
-    /// This identity of the other end is not that of a service.
-    #[error("its certificate is not that of a service: {0}")]
+    /// This identity of the other end does not belong to a service.
+    #[error("its certificate does not belong to a service: {0}")]
     NotAService(String),
     /// This identity of the caller has another trust domain.
     #[error("{0} belongs to another mesh")]

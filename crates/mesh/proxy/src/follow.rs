@@ -17,12 +17,12 @@ pub struct Resource<'a> {
     pub name: &'a str,
     /// Parameters of the query.
     pub parameters: &'a [(&'a str, &'a str)],
-    /// Datacenter; empty for that of the agent.
+    /// Datacenter; empty for the datacenter of the agent.
     pub datacenter: &'a str,
 }
 
-/// Returns the pause after a number of failures in a row.
-pub fn pause(failures: u32) -> Duration {
+/// Returns the backoff after a number of failures in a row.
+pub fn backoff(failures: u32) -> Duration {
     (RETRY_FIRST * 2_u32.saturating_pow(failures.saturating_sub(1).min(10)))
         .min(RETRY_MAX)
         .mul_f64(rand::random_range(0.75..1.0))
@@ -73,7 +73,7 @@ pub async fn follow_text(client: &Client, resource: Resource<'_>, mut take: impl
             }
             Err(error) => {
                 failures += 1;
-                let retry_in = pause(failures);
+                let retry_in = backoff(failures);
                 tracing::warn!(target: "agent::proxy", path, name, %error, ?retry_in, "cannot ask the agent, will retry");
                 sleep(retry_in).await;
             }

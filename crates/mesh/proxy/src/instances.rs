@@ -1,5 +1,5 @@
-//! The instances of an upstream, kept current: those of all targets of its discovery chain, or of a
-//! prepared query. Those in other datacenters can be behind mesh gateways.
+//! The instances of an upstream, kept current: the instances of all targets of its discovery chain,
+//! or of a prepared query. Those in other datacenters can be behind mesh gateways.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::central::decode_text;
 use crate::chain::{self, ChainResponse};
-use crate::follow::{Resource, follow, follow_text, pause, rows};
+use crate::follow::{Resource, backoff, follow, follow_text, rows};
 use crate::limits::{EJECTION, LOCAL_CONNECT_TIMEOUT, QUERY_INTERVAL, TRIES_MAX};
 use crate::server_name::Destination;
 use crate::settings::join;
@@ -243,7 +243,7 @@ impl Instances {
                 Err(error) => {
                     failures += 1;
                     tracing::warn!(target: "agent::proxy", query = upstream.name, %error, "cannot execute a prepared query, will retry");
-                    sleep(pause(failures)).await;
+                    sleep(backoff(failures)).await;
                 }
             }
         }
@@ -318,7 +318,7 @@ enum Row {
     Invalid(IgnoredAny),
 }
 
-/// Reads rows of `/v1/health`, or those of an executed query. `names_of` returns the service and
+/// Reads rows of `/v1/health`, or the rows of an executed query. `names_of` returns the service and
 /// server name of a row.
 fn read_rows(
     rows: impl Iterator<Item = CheckServiceNode>,

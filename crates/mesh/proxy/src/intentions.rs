@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::ConnectionError;
-use crate::follow::pause;
+use crate::follow::backoff;
 use crate::limits::{HANDSHAKE_TIMEOUT, RETRY_FIRST};
 
 /// Status of a response to a token that may not read the intentions.
@@ -141,7 +141,7 @@ impl Intentions {
                     if error.status() == Some(FORBIDDEN) {
                         self.lock().policy = None;
                     }
-                    let (service, retry_in) = (&self.service, pause(failures));
+                    let (service, retry_in) = (&self.service, backoff(failures));
                     tracing::warn!(target: "agent::proxy", service, %error, ?retry_in, "cannot read the intentions, will retry");
                     sleep(retry_in).await;
                 }

@@ -21,14 +21,14 @@ pub const TRIES_MAX: usize = 4;
 /// Time for which an instance that could not be reached is used only when there is no other.
 pub const EJECTION: Duration = Duration::from_secs(10);
 
-/// First pause after a failed request to the agent; doubled with each further one.
+/// First backoff after a failed request to the agent; doubled with each further one.
 pub const RETRY_FIRST: Duration = Duration::from_millis(200);
 
-/// Longest such pause.
+/// Longest such backoff.
 pub const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// Pause between requests that find out whether the servers know a new token.
-pub const TOKEN_KNOWN_PAUSE: Duration = Duration::from_millis(50);
+/// Interval between requests that find out whether the servers know a new token.
+pub const TOKEN_KNOWN_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Time for the servers to learn of a new token.
 pub const TOKEN_KNOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,8 +45,8 @@ pub const KEEPALIVE: Duration = Duration::from_secs(30);
 /// Buffer for each direction of a connection, bytes.
 pub const BUFFER_BYTES: usize = 16 * 1024;
 
-/// Pause after a connection could not be accepted.
-pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Delay after a connection could not be accepted.
+pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Length of the first TLS message that a mesh gateway reads, bytes. Envoy accepts as much.
 pub const HELLO_BYTES_MAX: usize = 64 * 1024;

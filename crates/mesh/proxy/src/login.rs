@@ -12,8 +12,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::LoginError;
-use crate::follow::pause;
-use crate::limits::{LOGOUT_TIMEOUT, TOKEN_KNOWN_PAUSE, TOKEN_KNOWN_TIMEOUT};
+use crate::follow::backoff;
+use crate::limits::{LOGOUT_TIMEOUT, TOKEN_KNOWN_INTERVAL, TOKEN_KNOWN_TIMEOUT};
 
 /// Login with an auth method.
 pub struct Login {
@@ -100,7 +100,7 @@ impl Login {
                 Ok(token) => return renewal(&token),
                 Err(error) => {
                     failures += 1;
-                    let (method, retry_in) = (&self.method, pause(failures));
+                    let (method, retry_in) = (&self.method, backoff(failures));
                     tracing::warn!(target: "agent::proxy", method, %error, ?retry_in, "cannot log in, will retry");
                     sleep(retry_in).await;
                 }
@@ -127,7 +127,7 @@ async fn until_known(client: &Client) {
     let options = QueryOptions { stale: true, ..QueryOptions::default() };
     let read = || client.read_text("/v1/acl/token/self", "", &[], &options);
     while !read().await.is_ok_and(|found| found.rows != "null") {
-        sleep(TOKEN_KNOWN_PAUSE).await;
+        sleep(TOKEN_KNOWN_INTERVAL).await;
     }
 }
 

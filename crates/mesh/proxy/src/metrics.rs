@@ -76,7 +76,7 @@ pub enum Purpose {
     Upstream {
         /// Name of the service or prepared query.
         service: String,
-        /// Datacenter; empty for that of the agent.
+        /// Datacenter; empty for the datacenter of the agent.
         datacenter: String,
     },
 }

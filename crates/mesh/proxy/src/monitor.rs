@@ -102,7 +102,7 @@ impl Record {
         self.entry.details = cause.to_string();
     }
 
-    /// Counts the bytes of a connection that was copied elsewhere: its first ones, and those of
+    /// Counts the bytes of a connection that was copied elsewhere: its first ones, and the bytes of
     /// both directions.
     pub(crate) fn add_bytes(&self, first: u64, copied: io::Result<(u64, u64)>) {
         let (received, sent) = copied.unwrap_or_default();

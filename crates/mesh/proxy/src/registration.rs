@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::central::decode_text;
-use crate::follow::pause;
+use crate::follow::backoff;
 use crate::{DecodeError, ProxyConfig, ProxyError};
 
 /// Interval after which a proxy that registers itself does so again, for agents that have lost it.
@@ -30,7 +30,7 @@ pub struct Registration {
     pub id: String,
     /// Name of the proxy's own service.
     pub service: String,
-    /// Address; empty for that of the node.
+    /// Address; empty for the address of the node.
     pub address: String,
     /// Port for incoming connections.
     pub port: i64,
@@ -115,7 +115,7 @@ pub(crate) async fn datacenter(client: &Client) -> String {
             Err(error) => {
                 failures += 1;
                 tracing::warn!(target: "agent::proxy", %error, "cannot ask the agent for its datacenter, will retry");
-                sleep(pause(failures)).await;
+                sleep(backoff(failures)).await;
             }
         }
     }
@@ -195,7 +195,7 @@ pub async fn settings_of(
                 Err(cause) => {
                     failures += 1;
                     tracing::warn!(target: "agent::proxy", %cause, "cannot follow the registration of this proxy, will retry");
-                    sleep(pause(failures)).await;
+                    sleep(backoff(failures)).await;
                 }
             }
         }
@@ -268,7 +268,7 @@ impl SelfRegistration {
                 Err(error) => {
                     failures += 1;
                     tracing::warn!(target: "agent::proxy", %error, "cannot register this proxy, will retry");
-                    sleep(pause(failures)).await;
+                    sleep(backoff(failures)).await;
                 }
             }
         }

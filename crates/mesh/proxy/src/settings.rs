@@ -49,12 +49,12 @@ pub struct Upstream {
     pub kind: UpstreamKind,
     /// Name of the service or prepared query.
     pub name: String,
-    /// Datacenter; empty for that of the agent.
+    /// Datacenter; empty for the datacenter of the agent.
     pub datacenter: String,
     /// Address to listen on, `host:port`.
     pub listen: String,
-    /// Use of mesh gateways for other datacenters: `local`, `remote` or `none`; empty for that of
-    /// the service.
+    /// Use of mesh gateways for other datacenters: `local`, `remote` or `none`; empty for the mode
+    /// of the service.
     pub mesh_gateway: String,
 }
 

@@ -316,8 +316,8 @@ fn requests(snapshot: &Snapshot<'_>, bindings: Vec<Binding>) -> Traffic {
     Traffic::Requests { guards, hosts: hosts.into_iter().map(virtual_host).collect() }
 }
 
-/// Returns the requirements that all requests of a rule must meet. Those of the rule replace the
-/// listener's `Default`.
+/// Returns the requirements that all requests of a rule must meet. The requirements of the rule
+/// replace the listener's `Default`.
 fn required_tokens<'e>(listener: &'e ApiListener, rule: &'e HttpRule) -> Vec<&'e JwtRequirement> {
     let own =
         JwtRequirement::given(rule.filters.jwt.as_ref()).or(token_of(listener.default.as_ref()));
@@ -345,7 +345,7 @@ struct Rule {
     route: Json,
 }
 
-/// Returns the routes of a rule: those of each of its services, for each way to match it.
+/// Returns the routes of a rule: the routes of each of its services, for each way to match it.
 fn envoy_routes(
     snapshot: &Snapshot<'_>,
     gateway: &ApiGateway,

@@ -43,8 +43,8 @@ pub struct Bootstrap {
     /// Node name of the agent, if the token may read it. Without it, the certificate of any agent
     /// is accepted.
     pub agent_node: Option<String>,
-    /// Address that answers `/ready`; `None` if health checks connect to the listener, as those of
-    /// sidecars do.
+    /// Address that answers `/ready`; `None` if health checks connect to the listener, as the
+    /// checks of sidecars do.
     pub ready: Option<SocketAddr>,
     /// Address of Envoy's administration interface.
     pub admin: SocketAddr,
@@ -81,7 +81,7 @@ pub struct Prometheus {
 /// TLS of the listener for Prometheus.
 #[derive(Clone, Debug)]
 pub struct PrometheusTls {
-    /// CA certificates for those of clients, PEM.
+    /// CA certificates that verify client certificates, PEM.
     pub ca: String,
     /// File with the certificate.
     pub cert_file: String,

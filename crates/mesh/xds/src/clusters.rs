@@ -293,8 +293,8 @@ impl TargetInputs {
     }
 }
 
-/// Returns the healthy mesh gateways in an input. Those of this datacenter are called at their
-/// local address.
+/// Returns the healthy mesh gateways in an input. The gateways of this datacenter are called at
+/// their local address.
 fn gateway_endpoints<'s>(snapshot: &'s Snapshot<'_>, gateways: &InputKey) -> Vec<Endpoint<'s>> {
     let is_remote =
         *gateways != InputKey::Gateways { datacenter: snapshot.proxy.datacenter.clone() };

@@ -73,7 +73,7 @@ pub(crate) struct Instance {
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct QueryResult {
     pub service: String,
-    /// Empty for that of the proxy.
+    /// Empty for the datacenter of the proxy.
     pub datacenter: String,
     /// Services whose certificates the instances have.
     pub identities: BTreeSet<String>,

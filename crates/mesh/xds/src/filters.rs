@@ -90,7 +90,7 @@ impl Inbound<'_> {
         if let Some(kilobytes) = limit(&self.settings.proxy.config, "max_request_headers_kb") {
             manager["max_request_headers_kb"] = kilobytes.min(HEADERS_KB_MAX).into();
         }
-        // Callers cannot claim another identity than that of their certificate.
+        // Callers cannot claim another identity than the identity in their certificate.
         let forwards = !snapshot.mesh.hides_client_certificates();
         manager["forward_client_cert_details"] =
             if forwards { "SANITIZE_SET" } else { "SANITIZE" }.into();

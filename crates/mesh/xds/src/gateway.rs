@@ -51,7 +51,7 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// Reads the limits of a service; those of the gateway apply where it has none.
+    /// Reads the limits of a service; the limits of the gateway apply where it has none.
     pub(crate) fn new(
         service: &str,
         own: Option<&UpstreamLimits>,
@@ -120,7 +120,7 @@ pub(crate) fn external_certificate(
 pub(crate) struct Resolver(pub ServiceResolver);
 
 impl Resolver {
-    /// Returns the subsets by name, after that of all instances, whose name is empty.
+    /// Returns the subsets by name, after the subset with all instances, whose name is empty.
     pub(crate) fn all_subsets(&self) -> impl Iterator<Item = (&str, &Subset)> {
         static ALL: LazyLock<Subset> = LazyLock::new(Subset::default);
         let named = self.0.subsets.iter().map(|(name, subset)| (name.as_str(), subset));

@@ -194,8 +194,8 @@ fn domains(link: &GatewayLink) -> Vec<String> {
     }
 }
 
-/// Returns the names in the certificate for callers: those of the services, and those that DNS
-/// answers for gateways.
+/// Returns the names in the certificate for callers: the names of the services, and the names that
+/// DNS answers for gateways.
 pub(crate) fn host_names(snapshot: &Snapshot<'_>) -> Vec<String> {
     let entry: IngressGateway = gateway::entry(snapshot);
     if !entry

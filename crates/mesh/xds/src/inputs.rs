@@ -96,7 +96,8 @@ pub enum InputKey {
     },
     /// Peered clusters with their roots.
     Peers {
-        /// True if it lists all exported and imported services, and not only that of the proxy.
+        /// True if it lists all exported and imported services, and not only the service of the
+        /// proxy.
         is_complete: bool,
     },
     /// Mesh endpoints of a service that a peer exports (`/v1/health/connect?peer`).
@@ -255,11 +256,11 @@ pub struct ChainKey {
     pub service: String,
     /// Datacenter.
     pub datacenter: String,
-    /// Protocol; empty for that of the service.
+    /// Protocol; empty for the protocol of the service.
     pub protocol: Open<Protocol>,
-    /// Time to connect to an instance, milliseconds; 0 for that of the service.
+    /// Time to connect to an instance, milliseconds; 0 for the timeout of the service.
     pub connect_timeout_ms: u64,
-    /// Mode of mesh gateways; empty for that of the service.
+    /// Mode of mesh gateways; empty for the mode of the service.
     pub mesh_gateway: String,
 }
 

@@ -23,8 +23,8 @@ const AUTHORITY: &str = ":authority";
 /// are split.
 const FLAT_PERMISSIONS_MAX: usize = 16;
 
-/// Returns the name of the filter for requests or connections, which is also that of the resource
-/// with its settings.
+/// Returns the name of the filter for requests or connections, which is also the name of the
+/// resource with its settings.
 pub(crate) fn filter_name(is_http: bool) -> &'static str {
     if is_http { "intentions-http" } else { "intentions-tcp" }
 }
@@ -298,7 +298,7 @@ fn header_rule(header: &HeaderPermission, allows: bool) -> Json {
     if header.invert && !allows { json!({"not_rule": rule(&plain)}) } else { rule(header) }
 }
 
-/// Returns whether a name is that of the header `Host`.
+/// Returns whether a name denotes the header `Host`.
 pub(crate) fn is_host(header: &str) -> bool {
     header.eq_ignore_ascii_case("host") || header.eq_ignore_ascii_case(AUTHORITY)
 }

@@ -27,7 +27,7 @@
 //! - Listeners and routes are sent when Envoy has acknowledged their clusters, and clusters are
 //!   removed last.
 //! - Certificates and intentions are resources of their own, so that no listener changes when they
-//!   do. Versions are digests, so that a restarted agent sends only the difference.
+//!   do. Versions are digests, so that a restarted agent sends only the delta.
 //! - `crates/mesh/xds/src/meter.rs` counts all that is decoded and built, so one limit bounds the
 //!   ways in which a configuration repeats its inputs. Each destination is computed alone, and the
 //!   largest ones are closed if they do not fit. Inputs are reduced to what proxies need when they

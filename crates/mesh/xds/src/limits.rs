@@ -61,20 +61,20 @@ pub const AUTHORIZE_INTERVAL: Duration = Duration::from_secs(30);
 /// serve other requests.
 pub const REQUESTS_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// First pause before rejected listeners and clusters are sent again.
+/// First backoff before rejected listeners and clusters are sent again.
 pub const RESEND_INTERVAL: Duration = Duration::from_secs(2);
-/// Longest such pause, as a multiple of the first.
+/// Longest such backoff, as a multiple of the first.
 pub(crate) const RESEND_TICKS_MAX: u64 = 16;
-/// Number of failed retries after which the others wait for the end of the next pause.
+/// Number of failed retries after which the others wait for the end of the next backoff.
 pub(crate) const RESEND_FAILURES_MAX: usize = 4;
 
 /// Interval between executions of a prepared query, and between requests for the datacenters.
 pub const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// First pause after a failed query; doubled with each further one.
+/// First backoff after a failed query; doubled with each further one.
 pub const RETRY_FIRST: Duration = Duration::from_millis(500);
 
-/// Longest such pause.
+/// Longest such backoff.
 pub const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Connections of one agent; others are closed.

@@ -131,7 +131,7 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
                 &listener.name,
                 guards.clone(),
             );
-            // Callers cannot control Envoy with its headers, but those of a load balancer are
+            // Callers cannot control Envoy with its headers, but the headers of a load balancer are
             // passed on.
             manager["use_remote_address"] = true.into();
             manager["xff_num_trusted_hops"] = 1.into();

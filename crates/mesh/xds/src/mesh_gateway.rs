@@ -57,7 +57,8 @@ fn imported<'s>(snapshot: &'s Snapshot<'_>) -> BTreeMap<&'s str, Imported<'s>> {
     all.filter_map(|service| Some((service.server_name()?, service))).collect()
 }
 
-/// Returns the server names for the traffic of peers. Those of exported services have that service.
+/// Returns the server names for the traffic of peers. The name of an exported service maps to that
+/// service.
 fn peer_routes<'s>(snapshot: &'s Snapshot<'_>) -> BTreeMap<String, Option<&'s str>> {
     let mut routes: BTreeMap<String, Option<&'s str>> =
         imported(snapshot).into_keys().map(|name| (name.to_owned(), None)).collect();

@@ -128,7 +128,7 @@ pub(crate) fn counted(value: Json) -> Json {
 
 /// Returns a copy of a value, which counts.
 pub(crate) fn copy(value: &Json) -> Json {
-    // The copy of a small object has room for three fields.
+    // The copy of a small object has space for three fields.
     charge(2 * size(value));
     value.clone()
 }
@@ -149,7 +149,7 @@ pub(crate) fn measured<T>(compute: impl FnOnce() -> T) -> (T, usize) {
 }
 
 /// Returns the limit of the whole computation divided by `part`, in bytes.
-pub(crate) fn room(part: usize) -> usize {
+pub(crate) fn space(part: usize) -> usize {
     METER.get().limit / part
 }
 
@@ -172,8 +172,8 @@ pub(crate) fn each<'i, I, T>(
     if !outer.may_omit {
         return items.iter().map(|item| Some(scope(|| compute(item), &bytes))).collect();
     }
-    let room = room(part).min((outer.live_max - outer.live) / 2);
-    let allowance_max = outer.live_max - outer.live - room;
+    let space = space(part).min((outer.live_max - outer.live) / 2);
+    let allowance_max = outer.live_max - outer.live - space;
     let mut results: Vec<Option<T>> = items.iter().map(|_| None).collect();
     let (mut sizes, mut total) = (BinaryHeap::new(), 0);
     let mut waiting = Vec::from_iter(0..items.len());
@@ -191,7 +191,7 @@ pub(crate) fn each<'i, I, T>(
             results[*at] = Some(result);
             sizes.push((size, *at));
             total += size;
-            while total > room
+            while total > space
                 && let Some((size, largest)) = sizes.pop()
             {
                 results[largest] = None;
@@ -248,8 +248,8 @@ impl<'s, T> Part<'s, T> {
     }
 }
 
-/// The resources of a kind: those of the proxy itself, and those of its destinations, which are
-/// computed one at a time.
+/// The resources of a kind: the proxy's own resources, and the resources of its destinations, which
+/// are computed one at a time.
 #[derive(Default)]
 pub(crate) struct Plan<'s> {
     pub own: Vec<Json>,

@@ -44,7 +44,7 @@ pub(crate) fn nest(route: &mut Json, outer: &Json) {
     append_header_changes(route, outer);
 }
 
-/// Adds the header changes of `later` after those of a route.
+/// Adds the header changes of `later` after the header changes of a route.
 pub(crate) fn append_header_changes(route: &mut Json, later: &Json) {
     for (add, remove) in [
         ("request_headers_to_add", "request_headers_to_remove"),

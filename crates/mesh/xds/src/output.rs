@@ -92,7 +92,7 @@ impl Snapshot<'_> {
         // Envoy keeps routes that are removed.
         if kind == Kind::Routes && last == OnRejection::Remove {
             // Each is about as large as the routes. The last one has none.
-            let count = meter::room(RESULTS_PART) / resource.bytes.len().max(1);
+            let count = meter::space(RESULTS_PART) / resource.bytes.len().max(1);
             let replacements = route_tables::replacements(name, document).rev().take(count.max(1));
             return with_replacements(kind, resource, replacements, last);
         }
@@ -152,12 +152,13 @@ fn encoded_bytes(resource: &Result<Resource, EncodeError>) -> usize {
     error + all.map(|it| size_of::<Resource>() + it.name.len() + it.bytes.len()).sum::<usize>()
 }
 
-/// Returns the part of the room for all destinations that some resources take, in bytes. Small ones
-/// take more than their memory, because the proxy must be able to name them all in one request.
+/// Returns the part of the space for all destinations that some resources take, in bytes. Small
+/// ones take more than their memory, because the proxy must be able to name them all in one
+/// request.
 fn share(resources: &[Encoded]) -> usize {
     // An eighth of a request remains for the rest of it.
     let per_kib =
-        meter::room(RESULTS_PART).min(u32::MAX as usize) / (REQUEST_BYTES_MAX / 1024 / 8 * 7);
+        meter::space(RESULTS_PART).min(u32::MAX as usize) / (REQUEST_BYTES_MAX / 1024 / 8 * 7);
     let of = |(name, resource): &Encoded| {
         let named = (2 * name.len() + NAME_OVERHEAD_BYTES).max(REQUEST_BYTES_MAX / NAMES_MAX);
         encoded_bytes(resource).max(named * per_kib / 1024)

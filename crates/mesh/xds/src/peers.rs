@@ -148,7 +148,7 @@ pub(crate) fn chain(
     let exported =
         Imported::new(snapshot, peer, service).meta.map_or(&Open::Unset, |meta| &meta.protocol);
     let protocol = if config.protocol.is_empty() { exported } else { &config.protocol };
-    // Each map has room for eleven values.
+    // Each map has capacity for eleven values.
     meter::charge(
         11 * (size_of::<ChainNode>() + size_of::<ChainTarget>()) + protocol.as_str().len(),
     );

@@ -25,7 +25,7 @@ fn is_essential(extension: &Extension) -> bool {
 }
 
 impl Snapshot<'_> {
-    /// Returns this proxy with settings: its own, or those of a service behind it.
+    /// Returns this proxy with settings: its own, or the settings of a service behind it.
     pub(crate) fn enforcer<'s>(&'s self, settings: &'s MergedProxy) -> Enforcer<'s> {
         let kind = self.proxy.service.kind.known().unwrap_or(ServiceKind::ConnectProxy);
         // Each of its checks copies the extensions.
@@ -103,7 +103,7 @@ impl Snapshot<'_> {
                         .as_str()
                         .is_some_and(|name| name.starts_with(jwt::CLUSTER_PREFIX))
             }
-            // Those of a gateway decide what callers outside of the mesh can reach.
+            // The routes of a gateway decide what callers outside of the mesh can reach.
             Kind::Routes => is_gateway,
             Kind::Endpoints | Kind::Secret | Kind::Filter => false,
         };

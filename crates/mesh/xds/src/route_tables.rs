@@ -59,7 +59,7 @@ fn of_gateway(listener: gateway::GatewayListener) -> Option<Json> {
     if hosts.len() > 1 {
         hosts.iter_mut().for_each(refuse_ambiguous_hosts);
     }
-    // A `Host` header has the port, unless it is that of the protocol.
+    // A `Host` header has the port, unless it is the default port of the protocol.
     let routes = json!({"name": listener.name, "ignore_port_in_host_matching": true});
     Some(with(routes, "virtual_hosts", hosts))
 }

@@ -32,7 +32,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Returns the service whose identity the proxy has: that of a gateway is its own.
+    /// Returns the service whose identity the proxy has: a gateway has its own identity.
     #[must_use]
     pub fn identity(&self) -> String {
         if self.role() != Role::Sidecar {

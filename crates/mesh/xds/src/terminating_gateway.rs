@@ -263,8 +263,8 @@ impl<'s> Outside<'s> {
         self.snapshot.policies(&self.intentions(), self.service(), callers, self.config.is_http())
     }
 
-    /// Returns the part of the listener for connections to a subset. `entry` is that of the
-    /// gateway.
+    /// Returns the part of the listener for connections to a subset. `entry` is the config entry of
+    /// the gateway.
     fn chain(&self, subset: &str, callers: Callers<'_>, entry: &TerminatingGateway) -> Json {
         let Self { snapshot, settings, config, resolver, link: _ } = self;
         let (service, name) = (self.service(), self.server_name(subset));

@@ -60,8 +60,8 @@ pub(crate) fn lacks_addresses(inputs: &Inputs) -> bool {
     })
 }
 
-/// Returns the services that the proxy recognizes. An address belongs to one of them, and those of
-/// the servers come first.
+/// Returns the services that the proxy recognizes. An address belongs to one of them, and addresses
+/// from the servers come first.
 pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
     let global: ProxyDefaults = snapshot.inputs.entry(&InputKey::ProxyDefaults);
     let with_addresses = |service: String| {

@@ -59,7 +59,7 @@ struct CachedPermissions {
 }
 
 impl CachedPermissions {
-    /// Returns its weight in the cache, in which one token of any size has room.
+    /// Returns its weight in the cache, in which one token of any size fits.
     fn weight(&self) -> usize {
         let caller = self.permissions.as_ref().ok().and_then(|it| it.caller.as_ref().ok());
         let max = SizeLimits::get().permissions_bytes_max;

@@ -111,7 +111,8 @@ pub enum CachedBody {
     Rows(Arc<Rows>),
 }
 
-/// Returns the size of instances from that of an earlier version. Shared rows are not weighed again.
+/// Returns the size of instances from the size of an earlier version. Shared rows are not weighed
+/// again.
 fn bytes_after(
     mut old: &[CheckServiceNode],
     mut bytes: usize,
@@ -348,8 +349,8 @@ impl Follower {
                     if self.is_large() {
                         let now = Instant::now();
                         paced_until = paced_until.max(now) + PACE;
-                        if let Some(pause) = (paced_until - now).checked_sub(PACE_BURST) {
-                            sleep(pause).await;
+                        if let Some(delay) = (paced_until - now).checked_sub(PACE_BURST) {
+                            sleep(delay).await;
                         }
                     }
                 }
@@ -358,10 +359,10 @@ impl Follower {
                 (Err(error), Some((_, arrived))) if !is_refusal(&error) => {
                     is_current = false;
                     self.lose(NOTICE_MAX.min(arrived.elapsed()));
-                    let pause = crate::retry::pause(failures, RETRY_FIRST, RETRY_MAX);
+                    let delay = crate::retry::backoff(failures, RETRY_FIRST, RETRY_MAX);
                     failures += 1;
                     tokio::select! {
-                        () = sleep(pause) => {}
+                        () = sleep(delay) => {}
                         () = self.idle() => return,
                     }
                 }

@@ -250,9 +250,9 @@ impl Renewer {
                     }
                     // Fetch the CA roots again instead of waiting for a change.
                     roots_index = 0;
-                    let pause = crate::retry::pause(failures, RETRY_FIRST, RETRY_MAX);
+                    let backoff = crate::retry::backoff(failures, RETRY_FIRST, RETRY_MAX);
                     failures += 1;
-                    sleep(pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
+                    sleep(backoff.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
                 }
             }
         }
@@ -327,8 +327,8 @@ impl Renewer {
         };
         let mut signed =
             ca_client::sign(&self.backend, &self.token, &identity, &self.host_names, &[]).await?;
-        // The index must increase even if that of the state does not, so that blocking queries see
-        // the new certificate.
+        // The index must increase even if the index of the state does not, so that blocking queries
+        // see the new certificate.
         let index = signed.issued.modify_index.max(last_index + 1);
         signed.issued.modify_index = index;
         let json = model::to_json(&signed.issued).map_err(|error| {
@@ -336,7 +336,7 @@ impl Renewer {
         })?;
         let now = SystemTime::now();
         if signed.ends <= now {
-            // The servers have no better certificate, and asking them without a pause would
+            // The servers have no better certificate, and asking them without a delay would
             // overload them.
             tracing::warn!(target: "agent::leaf", "a new certificate has already expired: synchronize the clocks of this agent and the servers");
             (signed.renew_at, signed.ends) = (now + RETRY_MAX, now + 2 * RETRY_MAX);

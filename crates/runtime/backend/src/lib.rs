@@ -89,7 +89,8 @@ impl Backend {
     /// # Errors
     /// Returns the error with the exact text for the client.
     pub fn call(&self, request: Request) -> impl Future<Output = Result<Response, RequestError>> {
-        // An `async fn` would keep room for two copies of the request while a blocking query waits.
+        // An `async fn` would keep space for two copies of the request while a blocking query
+        // waits.
         let started = lazy(move |_| {
             CALLS.count();
             match self.0.respond_immediately(&request) {

@@ -25,7 +25,7 @@ const BACKLOG: i32 = 65_535;
 const RESERVED_FILES: u64 = 256;
 
 /// Delay after a failure to accept a connection, which usually lasts until a descriptor is free.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Failures to accept a connection, for all ports together.
 static FAILURES: Failures = Failures::new();
@@ -81,7 +81,7 @@ impl Callers {
             if let Some(failures) = FAILURES.add(Instant::now()) {
                 tracing::warn!(target: "agent::agent", %error, protocol, failures, "cannot accept connections");
             }
-            tokio::time::sleep(ACCEPT_PAUSE).await;
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
         }
     }
 }

@@ -10,9 +10,9 @@ pub fn is_refusal(error: &RequestError) -> bool {
     matches!(error.kind, ErrorKind::BadRequest | ErrorKind::Denied | ErrorKind::NotFound)
 }
 
-/// Returns the pause after a failure that follows a number of others: `first`, doubled with each of
-/// them, but at most `longest`.
+/// Returns the backoff after a failure that follows a number of others: `first`, doubled with each
+/// of them, but at most `longest`.
 #[must_use]
-pub fn pause(earlier_failures: u32, first: Duration, longest: Duration) -> Duration {
+pub fn backoff(earlier_failures: u32, first: Duration, longest: Duration) -> Duration {
     first.saturating_mul(1 << earlier_failures.min(10)).min(longest)
 }

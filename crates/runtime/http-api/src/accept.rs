@@ -29,7 +29,7 @@ fn range(text: &str) -> (&str, f32) {
     (name, quality.unwrap_or(1.0))
 }
 
-/// Returns the quality of a format: that of the most specific matching range.
+/// Returns the quality of a format: the quality of the most specific matching range.
 fn quality(format: &str, ranges: &[(&str, f32)]) -> f32 {
     let kind = format.split('/').next().unwrap_or_default();
     let precision = |name: &str| match name.split_once('/') {

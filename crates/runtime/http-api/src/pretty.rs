@@ -6,13 +6,13 @@ use crate::limits::{INDENTATION_BYTES_FREE, INDENTATION_BYTES_MAX, INDENTATION_F
 /// on one line. JSON that would grow too much stays compact.
 #[must_use]
 pub fn render_pretty(json: &[u8]) -> Vec<u8> {
-    let room =
+    let space =
         (INDENTATION_BYTES_FREE + INDENTATION_FACTOR * json.len()).min(INDENTATION_BYTES_MAX);
-    let mut out = Vec::with_capacity(json.len() + json.len().min(room) + 1);
+    let mut out = Vec::with_capacity(json.len() + json.len().min(space) + 1);
     let mut depth = 0_usize;
     let mut at = 0;
     while let Some(&byte) = json.get(at) {
-        if out.len() > at + room {
+        if out.len() > at + space {
             out.clear();
             out.extend_from_slice(json);
             break;

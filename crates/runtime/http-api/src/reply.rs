@@ -337,7 +337,7 @@ pub async fn render(
 }
 
 /// Renders a response for which no endpoint was called. The future is boxed, so that it adds
-/// nothing to those of waiting requests.
+/// nothing to the futures of waiting requests.
 pub fn render_plain(response: HttpResult) -> BoxFuture<'static, Response> {
     Box::pin(render(response, RenderOptions { pretty: false, gzip: false, is_read: true }, &|| {
         None

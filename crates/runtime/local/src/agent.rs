@@ -388,7 +388,7 @@ impl LocalAgent {
             )?;
             let mut dropped = if replace_checks { registry.checks_of(&id) } else { Vec::new() };
             dropped.retain(|old| !checks.iter().any(|new| new.check.check_id == *old));
-            registry.check_room(Some(&service), &checks, &dropped)?;
+            registry.check_capacity(Some(&service), &checks, &dropped)?;
             Ok::<_, LocalError>(dropped)
         })?;
         let stored =
@@ -537,7 +537,7 @@ impl LocalAgent {
         self.allow_script(&built.spec, source)?;
         let owner = service.as_ref().map(|(service, _)| &**service);
         self.with_registry(|registry| {
-            registry.check_room(owner, std::slice::from_ref(&built), &[])
+            registry.check_capacity(owner, std::slice::from_ref(&built), &[])
         })?;
         let token = match service {
             Some((_, token)) if spec.token == Token::default() => token,

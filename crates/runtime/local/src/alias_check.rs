@@ -12,7 +12,7 @@ use model::{CheckId, HealthCheck, NodeName, ServiceId, Status, Token};
 use server::request::{Action, Body, Query, ReadOptions, Request, RequestError, Response, Rows};
 
 use crate::checks::Outcome;
-use crate::limits::{ALIAS_PAUSE_MIN, ALIAS_RETRY, OUTPUT_EXTRA_BYTES};
+use crate::limits::{ALIAS_DELAY_MIN, ALIAS_RETRY, OUTPUT_EXTRA_BYTES};
 use crate::{LocalAgent, ServerCall};
 
 /// Start of the output of an alias check that fails.
@@ -30,8 +30,8 @@ pub struct Alias {
 }
 
 impl Alias {
-    /// Returns the worst status of the aliased checks, with those of the service before those of
-    /// the node.
+    /// Returns the worst status of the aliased checks, with the service's checks before the node's
+    /// checks.
     pub fn evaluate<'a>(
         &self,
         service_exists: bool,
@@ -77,12 +77,12 @@ impl Alias {
         loop {
             let found = self.wait_for_checks(&send_request, &token, &node, index).await;
             let Some(local) = local.upgrade() else { return };
-            let pause = match found {
+            let delay = match found {
                 Ok((outcome, at)) => {
                     report(&local, &outcome);
                     // A lower index means different servers or a restored snapshot: start from 0.
                     index = if at < index { 0 } else { at };
-                    ALIAS_PAUSE_MIN
+                    ALIAS_DELAY_MIN
                 }
                 Err(error) => {
                     tracing::warn!(target: "agent::checks", check = %self.id, %error, "cannot query the aliased checks");
@@ -91,7 +91,7 @@ impl Alias {
                 }
             };
             drop(local);
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
         }
     }
 

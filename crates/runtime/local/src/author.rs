@@ -64,7 +64,7 @@ pub(crate) struct LocalNode<'a> {
     pub(crate) node: &'a NodeName,
     pub(crate) registry: &'a Registry,
     pub(crate) added: &'a [&'a NodeService],
-    /// True once the change includes a check that runs a program, or replaces that of gossip.
+    /// True once the change includes a check that runs a program, or replaces the gossip check.
     pub(crate) is_privileged: Cell<bool>,
 }
 

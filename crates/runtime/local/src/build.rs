@@ -161,7 +161,7 @@ pub(crate) fn check_copies(service: &NodeService, checks: usize) -> Result<(), E
     COPIED.check("the size of the names and tags that these checks repeat", copied)
 }
 
-/// Returns the size of what each check copies from a service, with room for the name of the node.
+/// Returns the size of what each check copies from a service, with space for the name of the node.
 fn copied_bytes(service: &NodeService) -> u64 {
     2 * weight(&service.service) + weight(&service.tags) + NODE_NAME_BYTES
 }

@@ -20,7 +20,7 @@ use crate::alias_check::{self, Alias};
 use crate::checks::ttl::Ttl;
 use crate::checks::{CheckContext, Outcome};
 use crate::limits::{
-    ALIAS_PAUSE_FACTOR, ALIAS_PAUSE_MAX, EXPOSE_DELAY, FIRST_RESULTS_WAIT, FIRST_RUN_SPACING,
+    ALIAS_DELAY_FACTOR, ALIAS_DELAY_MAX, EXPOSE_DELAY, FIRST_RESULTS_WAIT, FIRST_RUN_SPACING,
     REMOTE_ALIASES_MAX,
 };
 use crate::{Action, CheckSpec, LocalAgent, Probe, ServerCall, Timing};
@@ -29,7 +29,7 @@ use crate::{Action, CheckSpec, LocalAgent, Probe, ServerCall, Timing};
 pub struct Runner {
     local: Weak<LocalAgent>,
     /// Checks start and report under this lock, so that no result is lost or replaces a newer one.
-    /// It is taken before that of the registry.
+    /// It is taken before the lock of the registry.
     running: Mutex<BTreeMap<CheckId, RunningCheck>>,
     /// Notifies the TTL task about a check that may expire before all others.
     ttl_started: Notify,
@@ -50,7 +50,7 @@ enum RunningCheck {
     Ttl(Ttl),
     LocalAlias(Alias),
     Task {
-        /// Distinguishes its results from those of replaced tasks.
+        /// Distinguishes its results from the results of replaced tasks.
         generation: u64,
         /// True for a check of a previous run that has not reached a status yet.
         is_undecided: bool,
@@ -218,7 +218,7 @@ impl Runner {
         while changes.changed().await.is_ok() {
             let started = tokio::time::Instant::now();
             self.update_aliases();
-            tokio::time::sleep((started.elapsed() * ALIAS_PAUSE_FACTOR).min(ALIAS_PAUSE_MAX)).await;
+            tokio::time::sleep((started.elapsed() * ALIAS_DELAY_FACTOR).min(ALIAS_DELAY_MAX)).await;
         }
     }
 
@@ -234,7 +234,7 @@ impl Runner {
         }
     }
 
-    /// Sets whether the checks that start from now on are those of a previous run of the agent.
+    /// Sets whether the checks that start from now on come from a previous run of the agent.
     pub fn set_restoring(&self, is_restoring: bool) {
         self.is_restoring.store(is_restoring, Ordering::Relaxed);
     }

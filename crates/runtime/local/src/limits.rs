@@ -39,13 +39,13 @@ pub const UDP_SILENCE: Duration = Duration::from_secs(1);
 /// Time to wait for remaining output after a script has exited.
 pub const SCRIPT_LINGER: Duration = Duration::from_millis(200);
 /// Minimum delay between two queries of an alias check for another node.
-pub const ALIAS_PAUSE_MIN: Duration = Duration::from_secs(1);
+pub const ALIAS_DELAY_MIN: Duration = Duration::from_secs(1);
 /// Maximum number of running alias checks for other nodes. Each gets all checks of its node.
 pub const REMOTE_ALIASES_MAX: usize = 1024;
-/// Pause after an evaluation of the local aliases, in multiples of its duration.
-pub const ALIAS_PAUSE_FACTOR: u32 = 9;
-/// Longest such pause. The evaluation can be slow only because the process was stalled.
-pub const ALIAS_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Delay after an evaluation of the local aliases, in multiples of its duration.
+pub const ALIAS_DELAY_FACTOR: u32 = 9;
+/// Longest such delay. The evaluation can be slow only because the process was stalled.
+pub const ALIAS_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Delay after a failed query of an alias check, and the maximum wait time of its blocking queries.
 pub const ALIAS_RETRY: Duration = Duration::from_secs(60);
 

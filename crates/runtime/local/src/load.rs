@@ -47,9 +47,9 @@ pub enum OpenError {
 }
 
 impl LocalAgent {
-    /// Loads the registrations stored in `data_dir` (`None` disables storage) and those of the
-    /// configuration files, and starts their checks. `send_request` sends requests to the servers,
-    /// for aliases of other nodes. The caller must also spawn [`LocalAgent::run`] and
+    /// Loads the registrations stored in `data_dir` (`None` disables storage) and the registrations
+    /// in the configuration files, and starts their checks. `send_request` sends requests to the
+    /// servers, for aliases of other nodes. The caller must also spawn [`LocalAgent::run`] and
     /// [`super::sync::run`].
     ///
     /// # Errors

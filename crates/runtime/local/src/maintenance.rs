@@ -104,7 +104,7 @@ impl LocalAgent {
         let _alone = self.alone().await;
         self.authorize(&author.caller, &[], |written, node| written.put_check(node, &check))?;
         let built = BuiltCheck { check: check.clone(), spec: Default::default() };
-        self.with_registry(|registry| registry.check_room(None, &[built], &[]))?;
+        self.with_registry(|registry| registry.check_capacity(None, &[built], &[]))?;
         if self.with_registry(|registry| registry.checks().contains_key(&check.check_id)) {
             return Ok(());
         }

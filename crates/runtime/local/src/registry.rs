@@ -108,9 +108,9 @@ impl Registry {
         of_service.map(|entry| entry.check.check_id.clone()).collect()
     }
 
-    /// Checks that the agent has room for new or replaced checks and for the service that they belong
-    /// to. The checks in `dropped` are removed at the same time.
-    pub(crate) fn check_room(
+    /// Checks that the agent has capacity for new or replaced checks and for the service that they
+    /// belong to. The checks in `dropped` are removed at the same time.
+    pub(crate) fn check_capacity(
         &self,
         service: Option<&NodeService>,
         checks: &[BuiltCheck],

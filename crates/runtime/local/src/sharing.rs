@@ -192,16 +192,16 @@ impl Sharing {
         call: ServerCall,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (mut pause, mut changes) = (MOVE_INTERVAL, local.watch());
+            let (mut delay, mut changes) = (MOVE_INTERVAL, local.watch());
             loop {
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(delay).await;
                 changes.borrow_and_update();
                 let mut is_done = true;
                 for id in local.with_registry(|it| Vec::from_iter(it.services().keys().cloned())) {
                     is_done &= self.move_one(&local, &call, &id).await;
                     tokio::task::yield_now().await;
                 }
-                pause = if is_done { MOVE_INTERVAL } else { (pause * 2).min(MOVE_INTERVAL_MAX) };
+                delay = if is_done { MOVE_INTERVAL } else { (delay * 2).min(MOVE_INTERVAL_MAX) };
                 if is_done && changes.changed().await.is_err() {
                     return;
                 }

@@ -210,7 +210,7 @@ impl Store {
     }
 }
 
-/// Repairs the files of a folder, reads them, and copies those of other programs.
+/// Repairs the files of a folder, reads them, and copies the files of other programs.
 fn load_repaired<T: DeserializeOwned>(
     dir: &Path,
     id: impl Fn(&T) -> &str,

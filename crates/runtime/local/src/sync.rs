@@ -115,7 +115,7 @@ async fn sync_full(
     let own = local.node();
     let stored_id = dump.as_ref().map(|(stored, _)| &stored.node.id);
     if stored_id.is_some_and(|id| !id.is_empty() && !id.eq_ignore_ascii_case(&own.id)) {
-        // The records are those of another agent with this name. The servers only give the name
+        // The records belong to another agent with this name. The servers only give the name
         // away if that one has failed.
         let action = Action::Write(super::compare::node_registration(&own));
         call(Request { datacenter: String::new(), token: local.agent_token(), action }).await?;
@@ -290,7 +290,7 @@ fn full_wait(cluster_size: usize, random: f64) -> Duration {
 
 /// Returns the retry delay after `failures` failures; `random` (0 to 1) adds jitter.
 fn retry_wait(failures: u32, random: f64) -> Duration {
-    backend::retry::pause(failures, SYNC_RETRY_FIRST, SYNC_RETRY_MAX).mul_f64(0.5 + random / 2.0)
+    backend::retry::backoff(failures, SYNC_RETRY_FIRST, SYNC_RETRY_MAX).mul_f64(0.5 + random / 2.0)
 }
 
 #[cfg(test)]

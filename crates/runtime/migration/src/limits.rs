@@ -2,25 +2,25 @@
 
 use std::time::Duration;
 
-/// Shortest pause between two comparisons with Consul.
-pub const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Shortest delay between two comparisons with Consul.
+pub const DELAY_MIN: Duration = Duration::from_secs(1);
 
-/// Pause after a comparison, in multiples of its duration. Consul spends at most a fifth of its
+/// Delay after a comparison, in multiples of its duration. Consul spends at most a fifth of its
 /// time on snapshots.
-pub const PAUSE_FACTOR: u32 = 4;
+pub const DELAY_FACTOR: u32 = 4;
 
-/// Longest pause between two comparisons.
-pub const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Longest delay between two comparisons.
+pub const DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// Timeout for a request to Consul, besides the wait time of a blocking query. It is below that of
-/// RPC.
+/// Timeout for a request to Consul, besides the wait time of a blocking query. It is below the RPC
+/// timeout.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Timeout for the download of a snapshot.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Number of times that the data must fit into the memory for restores: the copy, Consul's state,
-/// their difference, and the next copy.
+/// their delta, and the next copy.
 pub const COPIES: u64 = 4;
 
 /// Time for which a large response of Consul waits for memory. It is below [`REQUEST_TIMEOUT`].

@@ -40,7 +40,7 @@ pub enum SourceError {
     /// The token is missing or too weak.
     #[error("Consul refuses the token ({0}): it must be a management token")]
     Denied(String),
-    /// The address is not that of a Consul server.
+    /// The address does not belong to a Consul server.
     #[error("the address belongs to {0}: use the addresses of Consul's servers")]
     NoServer(&'static str),
     /// A setting of Consul is missing on this server.

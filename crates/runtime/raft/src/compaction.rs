@@ -64,9 +64,9 @@ async fn run(
     loop {
         // The random interval prevents servers that were started together from writing their
         // snapshots at the same time.
-        let pause =
+        let delay =
             settings.borrow().interval.max(INTERVAL_MIN).mul_f64(rand::random_range(1.0..2.0));
-        if let Ok(changed) = timeout(pause, settings.changed()).await {
+        if let Ok(changed) = timeout(delay, settings.changed()).await {
             changed.ok()?;
         }
         let Compaction { threshold, trailing_logs, .. } = *settings.borrow();

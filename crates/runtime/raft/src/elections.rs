@@ -1,5 +1,5 @@
-//! Timer for elections. It replaces that of openraft, whose timeouts are constant and which wakes
-//! five times per heartbeat.
+//! Timer for elections. It replaces the timer of openraft, whose timeouts are constant and which
+//! wakes five times per heartbeat.
 //!
 //! On a quiet machine, a follower starts an election after 0.9 to 1.2 s without a leader. A server
 //! that has recently stalled itself, has a slow disk, or has seen a slow leader return, waits longer.

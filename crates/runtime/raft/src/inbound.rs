@@ -26,13 +26,13 @@ use super::network::{AppendResponse, Network, SnapshotPiece};
 use super::settings::READ_LEASE;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
+use super::status_poll_state::{Link, PeerStatusPoll, Status};
 use super::storage::Storage;
 use super::storage::rejoin::Rejoin;
-use super::survey_state::{Link, Status, Survey};
 use super::types::{LogId, TypeConfig, Vote};
 use super::{blocking, metrics};
 
-/// Number of log entries that a server which started empty must apply before its state is that of
+/// Number of log entries that a server which started empty must apply before it has the state of
 /// the cluster. The log stores it, so that a restart does not reveal an incomplete state.
 pub(super) struct CatchUp {
     needed: AtomicU64,
@@ -44,13 +44,13 @@ impl CatchUp {
     /// has no cluster.
     fn new(log: LogStore, applied: Option<u64>) -> Self {
         // A stored number that was never reached is outdated. With it, stale reads would go back
-        // from the state of the leader to that of the time when this server first joined.
+        // from the state of the leader to the state at the time when this server first joined.
         let stored = log.needed();
         let needed = if applied.is_some_and(|it| it >= stored) { stored } else { u64::MAX };
         Self { needed: AtomicU64::new(needed), log }
     }
 
-    /// Lowers the number to that of the entries which a leader has committed.
+    /// Lowers the number to the number of entries which a leader has committed.
     pub fn lower_to(&self, entries: u64) {
         self.log.set_needed(self.needed.fetch_min(entries, Ordering::Relaxed).min(entries));
     }
@@ -67,7 +67,7 @@ impl CatchUp {
 }
 
 /// Minimum time between two errors in the log about another cluster.
-const OTHER_CLUSTER_PAUSE: Duration = Duration::from_secs(30);
+const OTHER_CLUSTER_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Response of a server that cannot store anything.
 const DISK_FULL: &str = "the disk of this server is full";
@@ -96,7 +96,7 @@ pub struct Inbound {
     started: Instant,
     rejoin: Rejoin,
     log: LogStore,
-    survey: Arc<Survey>,
+    status_poll: Arc<PeerStatusPoll>,
     pub(super) cluster: OwnCluster,
     /// Time of the last error in the log about another cluster.
     other_cluster_logged: Arc<Mutex<Option<Instant>>>,
@@ -108,7 +108,7 @@ impl Inbound {
         raft: Raft<TypeConfig, StateMachine>,
         Storage { log, snapshots }: Storage,
         rejoin: Rejoin,
-        survey: Arc<Survey>,
+        status_poll: Arc<PeerStatusPoll>,
         network: &Network,
         leadership: Leadership,
     ) -> Self {
@@ -124,7 +124,7 @@ impl Inbound {
             started: Instant::now(),
             rejoin,
             log,
-            survey,
+            status_poll,
             cluster,
             other_cluster_logged: Arc::default(),
             catch_up,
@@ -142,7 +142,7 @@ impl Inbound {
         let sender = ClusterId::detach(&mut payload);
         if let Err(error) = self.check_cluster(method, sender) {
             let mut logged = self.other_cluster_logged.lock();
-            if logged.is_none_or(|at| at.elapsed() >= OTHER_CLUSTER_PAUSE) {
+            if logged.is_none_or(|at| at.elapsed() >= OTHER_CLUSTER_LOG_INTERVAL) {
                 *logged = Some(Instant::now());
                 tracing::error!(target: "agent::server", "{error}");
             }
@@ -194,8 +194,8 @@ impl Inbound {
         }
     }
 
-    /// Checks the cluster of a request. A server without one joins that of the first leader that
-    /// sends it data.
+    /// Checks the cluster of a request. A server without one joins the cluster of the first leader
+    /// that sends it data.
     fn check_cluster(&self, method: Method, sender: ClusterId) -> Result<(), OtherCluster> {
         match method {
             Method::Append | Method::SnapshotPiece => self.cluster.join(sender),
@@ -206,7 +206,7 @@ impl Inbound {
     }
 
     fn status(&self) -> Status {
-        self.survey.was_asked.store(true, Ordering::Relaxed);
+        self.status_poll.was_asked.store(true, Ordering::Relaxed);
         let state = self.leadership.clone().current();
         let link = match self.cluster.get() {
             Some(cluster) if state.is_connected() => Link::Connected(cluster),
@@ -214,7 +214,7 @@ impl Inbound {
             _ => Link::None,
         };
         let can_store = !self.log.is_full() && self.log.pending_write() < WRITE_TIME_MAX;
-        Status { link, can_store, last: self.log.last(), ..self.survey.status() }
+        Status { link, can_store, last: self.log.last(), ..self.status_poll.status() }
     }
 
     async fn append(&self, payload: Bytes, sender: ClusterId) -> Bytes {

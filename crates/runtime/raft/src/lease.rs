@@ -39,8 +39,8 @@ impl Lease {
     }
 
     /// Returns whether this leader can answer reads without contacting the other servers: its lease
-    /// is valid, and it has applied all acknowledged writes, including those of earlier leaders,
-    /// which precede the first entry of its term.
+    /// is valid, and it has applied all acknowledged writes, including the writes of earlier
+    /// leaders, which precede the first entry of its term.
     ///
     /// A consistent read must not depend on clocks, so the lease only applies to it if this server
     /// is the only voter. Other servers cannot be elected until this server has committed a

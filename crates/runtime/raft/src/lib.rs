@@ -49,12 +49,12 @@ pub mod settings;
 pub mod snapshot;
 mod staging;
 pub mod state_machine;
+pub mod status_poll;
+pub mod status_poll_state;
 pub mod storage;
 #[cfg(test)]
 mod store_tests;
 mod supervisor;
-pub mod survey;
-pub mod survey_state;
 pub mod types;
 pub mod wal;
 

@@ -25,11 +25,11 @@ use super::group_commit::GroupCommit;
 use super::metrics;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use super::wal::WalError;
+use super::wal::durability_marker::Owner;
 use super::wal::files::LogDir;
-use super::wal::receipt::Owner;
 use super::wal::record::LogMetadata;
 use super::wal::recovery::{Position, VerifiedLog, read_entry};
-use super::wal::space::{RETRY_PAUSE, Space};
+use super::wal::space::{RETRY_DELAY, Space};
 use super::wal::writer::Writer;
 
 /// Maximum size of the entries in memory, in bytes.
@@ -197,7 +197,7 @@ impl LogStore {
     }
 
     /// Continues a log and starts the writer thread. On a full disk, the log can be read at once,
-    /// and is written when there is room.
+    /// and is written when there is space.
     ///
     /// # Errors
     /// Returns an error if its files cannot be written for another reason.
@@ -268,12 +268,12 @@ impl LogStore {
         done.await.map_err(|_| stopped())?
     }
 
-    /// Returns whether the log is waiting for room on its disk.
+    /// Returns whether the log is waiting for space on its disk.
     pub(crate) fn is_full(&self) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.space.is_full())
     }
 
-    /// Returns whether the log is waiting for a file descriptor, and not for room.
+    /// Returns whether the log is waiting for a file descriptor, and not for space.
     pub(crate) fn lacks_descriptors(&self) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.space.lacks_descriptors())
     }
@@ -572,7 +572,7 @@ impl StartingWriter {
         Ok(())
     }
 
-    /// Runs as a task of a simulated server. It cannot block its thread, so it waits for room
+    /// Runs as a task of a simulated server. It cannot block its thread, so it waits for space
     /// before each batch.
     async fn run_in_simulation(mut self) -> Result<(), WalError> {
         let (space, dir) = (self.space.clone(), self.log.dir.clone());
@@ -580,7 +580,7 @@ impl StartingWriter {
             if let Some(writer) = self.writer.take() {
                 break self.with_writer(writer);
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             self.writer = space.unless_full(Writer::open(&mut self.log))?;
         };
         while let Some(job) = log_writer.queue.recv().await {
@@ -588,7 +588,7 @@ impl StartingWriter {
             wait_for_simulated_disk().await;
             while fault_injection::is_disk_full(dir.path()) {
                 space.set_full(Some(&"the simulated disk is full"));
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             space.set_full(None);
             if log_writer.write_batch(job).is_break() {

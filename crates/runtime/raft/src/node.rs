@@ -37,9 +37,9 @@ use super::proposals::Proposals;
 use super::settings::{READ_LEASE, RaftSettings};
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
+use super::status_poll_state::PeerStatusPoll;
 use super::storage::rejoin::Rejoin;
 use super::storage::{RaftFiles, Storage, StorageError};
-use super::survey_state::Survey;
 use super::types::{Command, Peer, PeerId, TypeConfig};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 
@@ -131,7 +131,7 @@ pub struct RaftNode {
     changing: Arc<tokio::sync::Mutex<()>>,
     pub(super) lease: Arc<Lease>,
     pub(super) rejoin: Rejoin,
-    pub(super) survey: Arc<Survey>,
+    pub(super) status_poll: Arc<PeerStatusPoll>,
     pub(super) memory: HealthHistory,
     /// Allows one restore at a time.
     pub(super) restoring: Arc<tokio::sync::Mutex<()>>,
@@ -167,8 +167,8 @@ impl RaftNode {
                 .map_err(|error| StartError::Raft(error.to_string()))?;
             let lease = Arc::new(Lease::new(READ_LEASE));
             let reader = store.reader();
-            let survey = Survey::new(settings.level, pool.clone());
-            let machine = StateMachine::new(store, snapshots.clone(), survey.clone());
+            let status_poll = PeerStatusPoll::new(settings.level, pool.clone());
+            let machine = StateMachine::new(store, snapshots.clone(), status_poll.clone());
             let (staging, replay_ms) = (machine.staging.clone(), machine.replay_ms.clone());
             let cluster = OwnCluster::default();
             let contact = Arc::<Contact>::default();
@@ -191,7 +191,7 @@ impl RaftNode {
                 raft.clone(),
                 Storage { log: log.clone(), snapshots: snapshots.clone() },
                 rejoin.clone(),
-                survey.clone(),
+                status_poll.clone(),
                 &network,
                 leadership.clone(),
             );
@@ -217,7 +217,7 @@ impl RaftNode {
                 changing: Arc::default(),
                 lease,
                 rejoin,
-                survey,
+                status_poll,
                 memory: Arc::default(),
                 restoring: Arc::default(),
                 staging,
@@ -228,7 +228,7 @@ impl RaftNode {
                 node.start_upkeep(RaftFiles::new(dir));
             }
             node.start_supervisor(publisher);
-            node.start_surveys();
+            node.start_status_polls();
             Ok(node)
         })
     }
@@ -304,15 +304,15 @@ impl RaftNode {
         self.rejoin.is_active()
     }
 
-    /// Returns whether this server started without data and has not received that of a cluster yet.
-    /// It must not answer from its state, where everything would seem to be deleted.
+    /// Returns whether this server started without data and has not received the data of a cluster
+    /// yet. It must not answer from its state, where everything would seem to be deleted.
     #[must_use]
     pub fn lacks_state(&self) -> bool {
         let applied = || self.raft.metrics().borrow_watched().last_applied.next_index();
         self.is_rejoining() || self.inbound.catch_up.is_behind(applied)
     }
 
-    /// Returns whether this server is waiting for room on its disk.
+    /// Returns whether this server is waiting for space on its disk.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.log.is_full()
@@ -387,7 +387,7 @@ impl RaftNode {
             match timeout_at(give_up.min(Instant::now() + CHECK_INTERVAL), &mut write).await {
                 Err(_) if self.is_disk_full() => {
                     let text = format!(
-                        "{}. This write may be applied when there is room",
+                        "{}. This write may be applied when there is space",
                         self.disk_is_full()
                     );
                     return Err(ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text)));
@@ -533,7 +533,7 @@ impl RaftNode {
                     return Ok(());
                 }
                 Ok(Err(error)) if is_in_progress(&error) && Instant::now() < give_up => {
-                    pause(tries).await;
+                    back_off(tries).await;
                 }
                 Ok(Err(error)) => return Err(to_propose_error(error)),
                 Err(_) => {
@@ -682,7 +682,7 @@ impl RaftNode {
         let mut targets: Vec<PeerId> = others.filter(|id| to.is_none_or(|to| to == id.0)).collect();
         // In an idle cluster, a failed server has all entries too.
         let heard = metrics.heartbeat.unwrap_or_default();
-        let unfit = self.survey.unfit.lock().clone();
+        let unfit = self.status_poll.unfit.lock().clone();
         targets.sort_by_key(|id| {
             let heard = heard.get(id).copied().flatten();
             let is_fit = !unfit.contains(id)
@@ -803,7 +803,7 @@ fn to_propose_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) 
 
 /// Waits before the next attempt. The first delays are short, because a new leader is available a
 /// few milliseconds after its election.
-pub async fn pause(tries: u32) {
-    let pause = Duration::from_millis(1 << tries.min(5));
-    sleep(pause.min(limits::HOLD_RETRY)).await;
+pub async fn back_off(tries: u32) {
+    let backoff = Duration::from_millis(1 << tries.min(5));
+    sleep(backoff.min(limits::HOLD_RETRY)).await;
 }

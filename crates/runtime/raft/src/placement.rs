@@ -12,26 +12,26 @@ use std::time::Duration;
 use futures::future::join_all;
 use openraft::{LogIdOptionExt as _, RaftMetrics};
 use rpc::frame::ConnectionKind;
-use rpc::limits::SURVEY_INTERVAL;
+use rpc::limits::STATUS_POLL_INTERVAL;
 use rpc::pool::Target;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
 use crate::cluster_id::ClusterId;
 use crate::node::{ProposeError, RaftNode};
-use crate::survey_state::{Link, Reach, Status};
+use crate::status_poll_state::{Link, Reach, Status};
 use crate::types::{PeerId, StoredMembership, TypeConfig};
 
-/// Number of surveys in a row that must call for a transfer. The counts of other servers can be one
-/// interval and one timeout old.
-const SURVEYS_MIN: u32 = 3;
+/// Number of status polls in a row that must call for a transfer. The counts of other servers can
+/// be one interval and one timeout old.
+const POLLS_MIN: u32 = 3;
 
-/// Number of surveys in a row without a leader after which a poor one is better than none.
-const LEADERLESS_SURVEYS: u32 = 2;
+/// Number of status polls in a row without a leader after which a poor one is better than none.
+const LEADERLESS_POLLS: u32 = 2;
 
 /// Maximum time after a failed transfer in which a working leader tries no other one. It grows with
 /// each failure, because each attempt delays requests.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Returns the link of a member to the leader of `cluster`. A member that was emptied can have
 /// another cluster.
@@ -91,7 +91,7 @@ impl RaftNode {
             let Some(address) = address.filter(|_| id.0 != self.settings.id) else { return false };
             let connection_kind = ConnectionKind::LargeProbes;
             let target = Target { address, server: Some(id.0), connection_kind };
-            self.survey.pool.loses_large_packets(target).await
+            self.status_poll.pool.loses_large_packets(target).await
         };
         let responding = (members.nodes().zip(responses))
             .filter(|((id, _), it)| it.is_some() && members.voter_ids().any(|it| it == **id));
@@ -100,13 +100,13 @@ impl RaftNode {
             && !is_majority(losses.iter().filter(|it| !**it).count(), members)
     }
 
-    /// Surveys the members regularly. Never returns.
+    /// Polls the status of the members regularly. Never returns.
     pub(crate) async fn place_leader(&self) {
-        let (own, mut surveys, mut retry) = (self.settings.id, 0, Instant::now());
-        let (mut position, mut blocked, mut pause) = (None, 0, SURVEY_INTERVAL);
+        let (own, mut polls, mut retry) = (self.settings.id, 0, Instant::now());
+        let (mut position, mut blocked, mut backoff) = (None, 0, STATUS_POLL_INTERVAL);
         let (mut unasked, mut leaderless) = (0, 0);
         loop {
-            let next = Instant::now() + SURVEY_INTERVAL;
+            let next = Instant::now() + STATUS_POLL_INTERVAL;
             let metrics = self.metrics();
             let members = &metrics.membership_config;
             let ids: Vec<_> = members.nodes().map(|(id, _)| id.to_server_id()).collect();
@@ -116,13 +116,13 @@ impl RaftNode {
             }
             let is_voter = members.voter_ids().any(|id| id.0 == own);
             let has_loss = is_voter && self.loses_large_packets(members, &reached).await;
-            let is_asked = self.survey.was_asked.swap(false, Ordering::Relaxed);
+            let is_asked = self.status_poll.was_asked.swap(false, Ordering::Relaxed);
             let responses = reached.iter().flatten();
             unasked = if !is_asked && responses.clone().count() > 1 { unasked + 1 } else { 0 };
             let has_leader = responses.clone().any(|it| it.link != Link::None);
             leaderless = if has_leader || metrics.state.is_leader() { 0 } else { leaderless + 1 };
-            let defers = (has_loss || unasked >= SURVEYS_MIN) && leaderless < LEADERLESS_SURVEYS;
-            self.survey.lets_others_lead.store(defers, Ordering::Relaxed);
+            let defers = (has_loss || unasked >= POLLS_MIN) && leaderless < LEADERLESS_POLLS;
+            self.status_poll.lets_others_lead.store(defers, Ordering::Relaxed);
 
             let now = (metrics.vote, metrics.local_committed);
             let has_progress = position.replace(now) != Some(now);
@@ -131,36 +131,36 @@ impl RaftNode {
                 .any(|it| it.server != own && is_majority(it.members, members));
             let is_unfit = has_loss && has_successor && metrics.state.is_leader();
             blocked = if is_unfit || (!has_progress && blocks) { blocked + 1 } else { 0 };
-            *self.survey.stuck.lock() = (blocked >= SURVEYS_MIN).then_some(metrics.vote);
+            *self.status_poll.stuck.lock() = (blocked >= POLLS_MIN).then_some(metrics.vote);
 
             let unfit = (members.nodes().zip(&reached))
                 .filter(|(_, status)| status.as_ref().is_some_and(|it| it.reach.is_none()));
-            *self.survey.unfit.lock() = unfit.map(|((id, _), _)| *id).collect();
+            *self.status_poll.unfit.lock() = unfit.map(|((id, _), _)| *id).collect();
 
             let mut reached: Vec<Status> = reached.into_iter().flatten().collect();
             reached.iter_mut().for_each(|it| it.reach = it.reach.filter(|it| it.server != own));
             let is_able = is_voter
                 && !(has_loss || self.is_lagging() || self.is_disk_full() || self.is_rejoining());
-            *self.survey.reach.lock() =
+            *self.status_poll.reach.lock() =
                 is_able.then_some(Reach { server: own, members: reached.len() });
 
             let misses_member = self.members().iter().any(|member| member.silence.is_some());
             let better =
                 better_leader(&reached).filter(|_| misses_member && Instant::now() >= retry);
             let is_misplaced = self.is_leader() && (better.is_some() || is_unreachable(&reached));
-            surveys = if is_misplaced { surveys + 1 } else { 0 };
-            if surveys == SURVEYS_MIN {
-                surveys = 0;
+            polls = if is_misplaced { polls + 1 } else { 0 };
+            if polls == POLLS_MIN {
+                polls = 0;
                 tracing::warn!(
                     target: "agent::server",
                     "transferring leadership because of broken links; check the RPC port between all servers"
                 );
                 if let Err(ProposeError::Failed(error)) = self.transfer_leader(better).await {
                     tracing::warn!(target: "agent::server", %error, "failed to transfer leadership");
-                    retry = Instant::now() + pause;
-                    pause = (4 * pause).min(RETRY_PAUSE_MAX);
+                    retry = Instant::now() + backoff;
+                    backoff = (4 * backoff).min(BACKOFF_MAX);
                 } else {
-                    pause = SURVEY_INTERVAL;
+                    backoff = STATUS_POLL_INTERVAL;
                 }
             }
             sleep_until(next).await;

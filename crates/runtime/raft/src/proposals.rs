@@ -1,5 +1,6 @@
-//! Batching of proposals. Each message to openraft wakes its thread and that of the log, which costs
-//! more than a small write itself. So the requests that are ready at the same time send one message.
+//! Batching of proposals. Each message to openraft wakes its thread and the thread of the log,
+//! which costs more than a small write itself. So the requests that are ready at the same time send
+//! one message.
 //!
 //! No timer is involved: a single writer is only delayed by the tasks that are ready to run. Each
 //! command keeps its own entry and its own result.
@@ -69,7 +70,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::node::{NewServer, RaftNode, pause};
+    use crate::node::{NewServer, RaftNode, back_off};
     use crate::settings::RaftSettings;
 
     #[tokio::test]
@@ -81,7 +82,7 @@ mod tests {
         let node = RaftNode::start(settings, state::Store::new(), directory, pool).await.unwrap();
         node.bootstrap(&[NewServer { id, name: "a".into(), address }]).await.unwrap();
         while !node.is_ready_to_read(Consistency::Default) {
-            pause(0).await;
+            back_off(0).await;
         }
         let proposals = Proposals::default();
         let create = |key: &str| {

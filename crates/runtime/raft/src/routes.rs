@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::leadership::{LeaderState, Publisher, Route};
 use crate::node::RaftNode;
-use crate::survey_state::Link;
+use crate::status_poll_state::Link;
 
 impl RaftNode {
     /// Keeps the route up to date while this server is not the leader.
@@ -41,7 +41,7 @@ impl RaftNode {
         {
             let (server, connection_kind) = (leader.parse().ok(), ConnectionKind::Requests);
             let target = Target { address: *address, server, connection_kind };
-            if self.survey.pool.check(target, state.route != Route::Direct).await.is_some() {
+            if self.status_poll.pool.check(target, state.route != Route::Direct).await.is_some() {
                 return Route::Direct;
             }
             last_resort = Route::Direct;

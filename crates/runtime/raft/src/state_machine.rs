@@ -16,7 +16,7 @@ use telemetry::Timer;
 
 use super::snapshot::{SnapshotData, SnapshotStore};
 use super::staging::Staging;
-use super::survey_state::Survey;
+use super::status_poll_state::PeerStatusPoll;
 use super::types::{Applied, Command, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use super::{blocking, metrics};
 
@@ -33,7 +33,7 @@ static APPLIED: Timer = Timer::new("raft.fsm.apply");
 const BATCH_ENTRIES: usize = 4096;
 
 /// Delay before a snapshot that did not fit on the disk is written again.
-const FULL_DISK_PAUSE: Duration = Duration::from_secs(10);
+const FULL_DISK_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// State store with the metadata that Raft needs.
 pub struct StateMachine {
@@ -43,14 +43,18 @@ pub struct StateMachine {
     membership: StoredMembership,
     snapshots: SnapshotStore,
     pub(crate) staging: Arc<Staging>,
-    survey: Arc<Survey>,
+    status_poll: Arc<PeerStatusPoll>,
     /// Time of the slow commands since the last snapshot, in milliseconds.
     pub(crate) replay_ms: Arc<AtomicU64>,
 }
 
 impl StateMachine {
     /// Creates a state machine for an empty store.
-    pub(crate) fn new(store: Store, snapshots: SnapshotStore, survey: Arc<Survey>) -> Self {
+    pub(crate) fn new(
+        store: Store,
+        snapshots: SnapshotStore,
+        status_poll: Arc<PeerStatusPoll>,
+    ) -> Self {
         // Simulated disks have no files without a name.
         let dir = snapshots.dir().filter(|_| !fault_injection::is_simulated());
         Self {
@@ -59,7 +63,7 @@ impl StateMachine {
             applied: None,
             membership: StoredMembership::default(),
             snapshots,
-            survey,
+            status_poll,
             replay_ms: Arc::default(),
         }
     }
@@ -67,13 +71,13 @@ impl StateMachine {
     /// Applies a command. Long-running commands are applied on another thread, so that heartbeats
     /// and other requests are not delayed.
     async fn apply_command(&mut self, index: u64, bytes: Bytes) -> io::Result<Outcome> {
-        self.survey.level().admit(Level::of(&bytes)).map_err(io::Error::other)?;
+        self.status_poll.level().admit(Level::of(&bytes)).map_err(io::Error::other)?;
         let takes_long = state::Command::takes_long(&bytes);
         if !takes_long && !state::Command::is_restore(&bytes) {
             let outcome = self.store()?.apply(index, &bytes);
             if state::Command::is_checkpoint(&bytes) && self.membership.nodes().count() > 1 {
                 let state = self.store()?.snapshot();
-                self.survey.checkpoint(state);
+                self.status_poll.checkpoint(state);
             }
             return Ok(outcome);
         }
@@ -247,7 +251,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 // Each attempt starts with a new file, so it does not depend on an earlier sync.
                 Err(error) if crate::wal::space::is_full(&error) => {
                     tracing::error!(target: "agent::server", %error, "failed to write a snapshot, will retry");
-                    tokio::time::sleep(FULL_DISK_PAUSE).await;
+                    tokio::time::sleep(FULL_DISK_RETRY_DELAY).await;
                 }
                 built => break built?,
             }

@@ -7,13 +7,14 @@ use tempfile::TempDir;
 use super::log_store::LogStore;
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
+use super::status_poll_state::PeerStatusPoll;
 use super::storage::{RaftFiles, Storage};
-use super::survey_state::Survey;
 use super::types::TypeConfig;
 
 fn machine(snapshots: SnapshotStore) -> StateMachine {
-    let survey = Survey::new(state::Level::SUPPORTED, rpc::pool::ConnectionPool::new());
-    StateMachine::new(state::Store::new(), snapshots, survey)
+    let status_poll =
+        PeerStatusPoll::new(state::Level::SUPPORTED, rpc::pool::ConnectionPool::new());
+    StateMachine::new(state::Store::new(), snapshots, status_poll)
 }
 
 struct OnDisk;

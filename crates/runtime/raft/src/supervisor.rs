@@ -223,7 +223,7 @@ impl Supervisor<'_> {
         if is_due
             && may_lead
             && !is_storing
-            && !node.survey.lets_others_lead.load(Ordering::Relaxed)
+            && !node.status_poll.lets_others_lead.load(Ordering::Relaxed)
             && now >= self.passive_until
             && !node.inbound().may_have_granted_lease()
         {
@@ -250,7 +250,7 @@ impl Supervisor<'_> {
         let silence_max = self.timeouts.doubt + self.timer.added(now) + first_writes;
         let is_cut_off = node.contact.overdue(sample.vote) >= silence_max;
         let is_stalled = node.log.pending_write() >= DISK_STALL_MAX && !node.log.is_full();
-        let is_stuck = *node.survey.stuck.lock() == Some(sample.vote);
+        let is_stuck = *node.status_poll.stuck.lock() == Some(sample.vote);
         if sample.is_alone
             || !(is_cut_off || is_stalled || is_stuck)
             || fault_injection::has(InjectedBug::EndlessLeader)

@@ -94,7 +94,7 @@ struct Items {
     structs: usize,
     /// Length of the longest text or binary value.
     longest: usize,
-    /// Memory that small maps need beyond that of their entries, in bytes.
+    /// Memory that small maps need beyond the memory for their entries, in bytes.
     spare: usize,
 }
 

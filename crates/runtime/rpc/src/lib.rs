@@ -4,8 +4,8 @@
 //! Consul's RPC. A connection carries length-prefixed frames with call numbers, so thousands of
 //! blocking queries can share one socket. Raft entries, heartbeats with votes, and snapshots use
 //! separate connections ([`frame::ConnectionKind`]), so they do not delay each other. This crate
-//! does not interpret the calls: `server-runtime` handles them on servers, and `router` sends those
-//! of clients.
+//! does not interpret the calls: `server-runtime` handles them on servers, and `router` sends the
+//! calls of clients.
 
 pub mod auto_config;
 pub mod calls;

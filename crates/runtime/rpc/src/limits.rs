@@ -12,7 +12,7 @@ pub const FRAME_TO_SERVER_MAX: usize = 32 * 1024 * 1024;
 /// Maximum size of a response that a client accepts, in bytes.
 pub const FRAME_TO_CLIENT_MAX: usize = 512 * 1024 * 1024;
 
-/// Maximum nesting depth of lists and maps in a message: that of an HTTP request body plus the
+/// Maximum nesting depth of lists and maps in a message: the depth of an HTTP request body plus the
 /// enclosing structures. It bounds the recursion of the decoder.
 pub const NESTING_MAX: usize = 160;
 
@@ -158,10 +158,10 @@ pub const LAG_MAX: Duration = Duration::from_secs(5);
 pub const SERVER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Interval at which the leader asks all servers for their feature levels and digests.
-pub const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
+pub const STATUS_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Timeout for the response of a server to a survey.
-pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for the response of a server to a status poll.
+pub const STATUS_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval at which the servers compare their states.
 pub const STATE_COMPARE_INTERVAL: Duration = Duration::from_secs(300);
@@ -173,7 +173,7 @@ pub const BLOCKING_CALL_EXTRA: Duration = Duration::from_secs(15);
 pub const COPY_WAIT: Duration = Duration::from_secs(10);
 
 /// Delay after a successful replication request, so that several changes are combined.
-pub const COPY_PAUSE: Duration = Duration::from_millis(100);
+pub const COPY_DELAY: Duration = Duration::from_millis(100);
 
 /// Delay before retrying a failed replication request.
 pub const COPY_RETRY: Duration = Duration::from_secs(1);
@@ -202,7 +202,7 @@ pub const VIEWS_FOLLOWED_MAX: usize = 256;
 /// Memory of a view without its key and its result, in bytes.
 pub const VIEW_BYTES: usize = 1024;
 
-/// Maximum size of a result without differences that is followed in the background, in bytes.
+/// Maximum size of a result without deltas that is followed in the background, in bytes.
 pub const VIEW_FOLLOWED_WHOLE_BYTES_MAX: usize = 16 << 10;
 
 /// Time after which an unused view expires.
@@ -220,11 +220,11 @@ pub const VIEW_ATTEMPTS_MAX: usize = 5;
 /// Time after which a view answers a stale read that no server has answered.
 pub const VIEW_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Longest pause between two background queries of a view. It doubles with each failure.
-pub const VIEW_FOLLOW_PAUSE: Duration = Duration::from_secs(1);
+/// Longest delay between two background queries of a view. It doubles with each failure.
+pub const VIEW_FOLLOW_DELAY: Duration = Duration::from_secs(1);
 
-/// Maximum of that pause after failures.
-pub const VIEW_FOLLOW_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Maximum of that delay after failures.
+pub const VIEW_FOLLOW_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Duration of a background query.
 pub const VIEW_FOLLOW_WAIT: Duration = Duration::from_secs(120);

@@ -281,7 +281,7 @@ async fn refuse<H>(mut stream: TcpStream, shared: &Shared<H>) -> io::Result<()> 
     timeout(limits::CLOSE_TIMEOUT, tell).await.unwrap_or(Ok(()))
 }
 
-/// Handles the TLS and RPC handshakes. `permit` is that of a client agent, if there was one.
+/// Handles the TLS and RPC handshakes. `permit` is the permit for a client agent, if there was one.
 /// Returns `None` if the connection is rejected.
 async fn handshake<H: Handler>(
     stream: TcpStream,

@@ -222,9 +222,9 @@ impl RequestHandler for Router {
 /// Waits before the next round of attempts, at most until `give_up`. The delays grow and vary,
 /// because all agents lose their servers at once, and would keep them busy while they start.
 async fn back_off(rounds: &mut u32, give_up: Instant) {
-    let pause = backend::retry::pause(*rounds, limits::HOLD_RETRY, limits::HOLD_RETRY_MAX);
+    let backoff = backend::retry::backoff(*rounds, limits::HOLD_RETRY, limits::HOLD_RETRY_MAX);
     *rounds += 1;
-    let end = Instant::now() + pause.mul_f64(rand::random_range(0.5..1.0));
+    let end = Instant::now() + backoff.mul_f64(rand::random_range(0.5..1.0));
     sleep_until(give_up.min(end)).await;
 }
 
@@ -308,7 +308,7 @@ mod tests {
         let options = ReadOptions { min_index: 7, ..ReadOptions::default() };
         let action = Action::Read(options, Query::Sessions);
         let request = Request { datacenter: String::new(), token: Token::default(), action };
-        // This timer ends after those of the checks, however slow the machine is.
+        // This timer ends after the timers of the checks, however slow the machine is.
         let waited = tokio::time::timeout(12 * limits::SERVER_CHECK_INTERVAL, router.call(request));
         assert!(waited.await.expect("the query ends").is_err());
     }
@@ -327,7 +327,7 @@ mod tests {
         let read = Forwarded { method: "GET".to_owned(), min_index: 7, ..Forwarded::default() };
         let action = Action::Cluster(Cluster::Migration(Box::new(MigrationRequest::Forward(read))));
         let request = Request { datacenter: String::new(), token: Token::default(), action };
-        // This timer ends before that of the first regular check, however slow the machine is.
+        // This timer ends before the timer of the first regular check, however slow the machine is.
         let waited = tokio::time::timeout(2 * limits::ROUTE_CHECK_INTERVAL, router.call(request));
         assert!(waited.await.is_err());
         assert_eq!(CHECKS.load(Ordering::Relaxed), 0);

@@ -8,7 +8,7 @@ use gossip::{Member, PoolEvent};
 use tokio::sync::broadcast::Receiver;
 use tokio::time::{Instant, sleep_until};
 
-use crate::shared::Shared;
+use crate::shared::PoolState;
 
 /// Shortest time between two notifications, for each member. Reading the list then takes a constant
 /// share of the time, whatever the size of the pool and the rate of its events.
@@ -19,13 +19,13 @@ const GAP_MAX: Duration = Duration::from_secs(2);
 
 /// Subscription to the members of a pool, in which a burst of events is one change.
 pub struct MemberChanges {
-    shared: Arc<Shared>,
+    shared: Arc<PoolState>,
     events: Receiver<PoolEvent>,
     earliest: Instant,
 }
 
 impl MemberChanges {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: Arc<PoolState>) -> Self {
         Self { events: shared.events.subscribe(), shared, earliest: Instant::now() }
     }
 

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::shared::Shared;
+use super::shared::PoolState;
 use super::{known_peers, metrics, streams};
 
 /// Maximum size of a datagram in bytes.
@@ -21,10 +21,10 @@ const BATCH_MAX: usize = 64;
 /// Size of the socket's receive buffer in bytes, for datagrams that arrive while the task is busy.
 const RECEIVE_BUFFER: usize = 2 * 1024 * 1024;
 /// Delay after a receive error, to avoid a busy loop.
-const ERROR_PAUSE: Duration = Duration::from_millis(50);
+const ERROR_DELAY: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(
-    shared: Arc<Shared>,
+    shared: Arc<PoolState>,
     (tcp, requests): (TcpListener, Handle),
     udp: UdpSocket,
     snapshot: Option<PathBuf>,
@@ -41,7 +41,7 @@ pub(super) async fn run(
         snapshot.map(|path| tokio::spawn(known_peers::persist(shared.clone(), path, rejoins)));
     let mut buffer = vec![0; DATAGRAM_MAX];
     while !shared.stop.is_cancelled() {
-        let (outputs, next) = shared.turn();
+        let (outputs, next) = shared.tick();
         for output in outputs {
             put_out(&shared, &udp, &mut tasks, output).await;
         }
@@ -56,7 +56,7 @@ pub(super) async fn run(
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot receive gossip");
-                    sleep(ERROR_PAUSE).await;
+                    sleep(ERROR_DELAY).await;
                 }
             },
             () = shared.wake.notified() => {}
@@ -66,7 +66,7 @@ pub(super) async fn run(
         }
     }
     // Send the remaining messages, such as the end of a leave.
-    let (outputs, _) = shared.turn();
+    let (outputs, _) = shared.tick();
     for output in outputs {
         put_out(&shared, &udp, &mut tasks, output).await;
     }
@@ -87,14 +87,19 @@ async fn until(at: Option<Instant>) {
     }
 }
 
-fn receive(shared: &Shared, from: std::net::SocketAddr, bytes: &[u8]) {
+fn receive(shared: &PoolState, from: std::net::SocketAddr, bytes: &[u8]) {
     metrics::UDP_RECEIVED.add(bytes.len() as u64);
     if let Err(error) = shared.receive(from, bytes) {
         tracing::debug!(%from, %error, "invalid gossip datagram");
     }
 }
 
-async fn put_out(shared: &Arc<Shared>, udp: &UdpSocket, tasks: &mut JoinSet<()>, output: Output) {
+async fn put_out(
+    shared: &Arc<PoolState>,
+    udp: &UdpSocket,
+    tasks: &mut JoinSet<()>,
+    output: Output,
+) {
     match output {
         Output::Datagram { to, bytes } => {
             metrics::UDP_SENT.add(bytes.len() as u64);

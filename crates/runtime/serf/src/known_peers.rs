@@ -14,23 +14,23 @@ use rand::seq::SliceRandom as _;
 use stored_file::Durability;
 
 use super::changes::MemberChanges;
-use super::shared::Shared;
+use super::shared::PoolState;
 
 /// Maximum number of addresses in the file.
 const ADDRESSES_MAX: usize = 256;
 /// Maximum number of bytes read from a file.
 const FILE_BYTES_MAX: usize = 64 * 1024;
 /// Delay after a write, so that several members that join at once cause only one more write.
-const WRITE_PAUSE: Duration = Duration::from_millis(100);
+const WRITE_DELAY: Duration = Duration::from_millis(100);
 /// Number of members for which that delay is added again. The more addresses the file has, the
 /// less a missing one matters.
-const WRITE_PAUSE_MEMBERS: usize = 8;
+const WRITE_DELAY_MEMBERS: usize = 8;
 /// Number of peers that are asked at once. Each attempt exchanges the whole list of members.
 const BATCH: usize = 8;
 /// Delay before the next peers are asked, if none has responded.
-const BATCH_PAUSE: Duration = Duration::from_millis(200);
+const BATCH_DELAY: Duration = Duration::from_millis(200);
 /// Delay between rounds of join attempts.
-const ROUND_PAUSE: Duration = Duration::from_secs(3);
+const ROUND_DELAY: Duration = Duration::from_secs(3);
 
 /// Reads the file. A missing or damaged file counts as empty.
 pub(super) async fn read(path: &Path) -> Vec<SocketAddr> {
@@ -51,7 +51,7 @@ pub(super) async fn read(path: &Path) -> Vec<SocketAddr> {
 /// Updates the file when members change, until the pool stops. The first members are written
 /// immediately, because a node that is killed shortly after joining has no other way to rejoin.
 /// Runs in a separate task, so that gossip never waits for the disk.
-pub(super) async fn persist(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
+pub(super) async fn persist(shared: Arc<PoolState>, path: PathBuf, rejoins: bool) {
     let mut changes = MemberChanges::new(shared.clone());
     let mut written: Arc<Vec<_>> = Arc::default();
     loop {
@@ -65,8 +65,8 @@ pub(super) async fn persist(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
             return;
         }
         let news = async {
-            let pauses = written.len().div_ceil(WRITE_PAUSE_MEMBERS).min(ADDRESSES_MAX);
-            tokio::time::sleep(WRITE_PAUSE * pauses as u32).await;
+            let delays = written.len().div_ceil(WRITE_DELAY_MEMBERS).min(ADDRESSES_MAX);
+            tokio::time::sleep(WRITE_DELAY * delays as u32).await;
             changes.next().await;
         };
         tokio::select! {
@@ -79,7 +79,7 @@ pub(super) async fn persist(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
 /// Writes the members that may be reachable after a restart. The file is cleared after a leave,
 /// unless `rejoins` is set, so that the node does not rejoin by itself. A node without other
 /// members keeps the previous addresses.
-async fn write(shared: &Shared, path: &Path, members: Arc<Vec<Arc<Member>>>, rejoins: bool) {
+async fn write(shared: &PoolState, path: &Path, members: Arc<Vec<Arc<Member>>>, rejoins: bool) {
     let is_here = rejoins || shared.read(|core| core.local().status == Status::Alive);
     if is_here && members.len() < 2 {
         return;
@@ -104,13 +104,13 @@ fn write_now(path: &Path, members: &[Arc<Member>]) -> Result<(), (PathBuf, std::
 }
 
 /// Tries to join through the known peers until one responds.
-pub(super) async fn rejoin(shared: Arc<Shared>, mut known: Vec<SocketAddr>) {
+pub(super) async fn rejoin(shared: Arc<PoolState>, mut known: Vec<SocketAddr>) {
     loop {
         known.shuffle(&mut rand::rng());
         let attempt = |(number, addr): (usize, SocketAddr)| {
             let shared = &shared;
             async move {
-                tokio::time::sleep(BATCH_PAUSE * (number / BATCH) as u32).await;
+                tokio::time::sleep(BATCH_DELAY * (number / BATCH) as u32).await;
                 matches!(shared.join(addr).await, Ok(Ok(())))
             }
         };
@@ -121,7 +121,7 @@ pub(super) async fn rejoin(shared: Arc<Shared>, mut known: Vec<SocketAddr>) {
         }
         tokio::select! {
             () = shared.stop.cancelled() => return,
-            () = tokio::time::sleep(ROUND_PAUSE) => {}
+            () = tokio::time::sleep(ROUND_DELAY) => {}
         }
     }
 }

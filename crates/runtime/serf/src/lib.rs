@@ -37,7 +37,7 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::{broadcast, oneshot};
 use tokio::task::JoinHandle;
 
-use shared::Shared;
+use shared::PoolState;
 
 /// Identity and addresses of this node in a pool.
 #[derive(Clone, Debug)]
@@ -122,7 +122,7 @@ pub struct Pool(Arc<PoolTasks>);
 
 #[derive(Debug)]
 struct PoolTasks {
-    shared: Arc<Shared>,
+    shared: Arc<PoolState>,
     task: tokio::sync::Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -166,7 +166,7 @@ impl Pool {
             };
             let mut core = GossipCore::new(&core_config, encryption, Time::ZERO)?;
             core.allow_only(config.networks);
-            let shared = Arc::new(Shared::new(core, config.bind.ip(), keyring_file));
+            let shared = Arc::new(PoolState::new(core, config.bind.ip(), keyring_file));
             let runtime = budget::threads::Protocol::Gossip.runtime();
             let udp = udp.into_std().and_then(|udp| {
                 let _entered = runtime.enter();

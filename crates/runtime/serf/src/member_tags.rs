@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// Tag with the port for connections from peered clusters.
 const PEERS_TAG: &str = "grpc_tls_port";
 
-/// Tag with the address for these connections, if it is not that of the member.
+/// Tag with the address for these connections, if it is not the address of the member.
 const PEERS_ADDRESS_TAG: &str = "grpc_tls_addr";
 
 /// Tag that replaces `role` on the servers of a migration.

@@ -22,7 +22,7 @@ use super::{keyring_file, metrics};
 const EVENTS_MAX: usize = 1024;
 
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct PoolState {
     inner: Mutex<Inner>,
     pub(super) events: broadcast::Sender<PoolEvent>,
     /// Notifies the driver about new messages or an earlier deadline.
@@ -47,8 +47,12 @@ pub(super) struct Inner {
     pub(super) forced: Vec<(String, oneshot::Sender<()>)>,
 }
 
-impl Shared {
-    pub(super) fn new(core: GossipCore, bind_ip: IpAddr, keyring_file: Option<PathBuf>) -> Shared {
+impl PoolState {
+    pub(super) fn new(
+        core: GossipCore,
+        bind_ip: IpAddr,
+        keyring_file: Option<PathBuf>,
+    ) -> PoolState {
         let inner = Inner {
             core,
             outbox: Vec::new(),
@@ -58,7 +62,7 @@ impl Shared {
             leaves: Vec::new(),
             forced: Vec::new(),
         };
-        Shared {
+        PoolState {
             inner: Mutex::new(inner),
             events: broadcast::Sender::new(EVENTS_MAX),
             wake: Notify::new(),
@@ -93,8 +97,8 @@ impl Shared {
         result
     }
 
-    /// Handles a datagram. The next [`Shared::turn`] publishes its effects, once per batch instead
-    /// of once per datagram.
+    /// Handles a datagram. The next [`PoolState::tick`] publishes its effects, once per batch
+    /// instead of once per datagram.
     pub(super) fn receive(&self, from: SocketAddr, bytes: &[u8]) -> Result<(), WireError> {
         let now = Time::from(self.origin.elapsed());
         self.lock().core.on_datagram(now, from, bytes)
@@ -157,7 +161,7 @@ impl Shared {
         let file = self.keyring_file.lock().await;
         let result = match file.clone() {
             Some(path) => {
-                // Write the latest keys, including those of concurrent changes.
+                // Write the latest keys, including keys from concurrent changes.
                 let keys = self.read(GossipCore::keys);
                 let written =
                     tokio::task::spawn_blocking(move || keyring_file::write(&path, &keys)).await;
@@ -177,7 +181,7 @@ impl Shared {
     }
 
     /// Runs the timers. Returns the messages to send and the time of the next call.
-    pub(super) fn turn(&self) -> (Vec<Output>, Option<Instant>) {
+    pub(super) fn tick(&self) -> (Vec<Output>, Option<Instant>) {
         let mut inner = self.lock();
         let now = Time::from(self.origin.elapsed());
         let is_due = inner.core.next_deadline().is_some_and(|at| at <= now);

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::metrics;
-use super::shared::Shared;
+use super::shared::PoolState;
 
 /// Limits of incoming streams. A regular stream takes milliseconds.
 const STREAMS: PendingLimits =
@@ -30,7 +30,7 @@ const UNVERIFIED_BYTES_MAX: usize = 64 * 1024;
 const DISCARDED_BYTES_MAX: u64 = 1024 * 1024;
 /// Buffer size for reading.
 const READ_BYTES: usize = 8 * 1024;
-pub(super) async fn accept(shared: Arc<Shared>, tcp: TcpListener) {
+pub(super) async fn accept(shared: Arc<PoolState>, tcp: TcpListener) {
     let mut tasks = JoinSet::new();
     let (open, memory) =
         (PendingConnections::new(STREAMS), AdmissionController::isolated(FRAME_BYTES_MAX));
@@ -60,7 +60,11 @@ pub(super) async fn accept(shared: Arc<Shared>, tcp: TcpListener) {
     }
 }
 
-async fn serve(shared: &Shared, mut stream: TcpStream, reservation: Reservation) -> io::Result<()> {
+async fn serve(
+    shared: &PoolState,
+    mut stream: TcpStream,
+    reservation: Reservation,
+) -> io::Result<()> {
     let mut first = [0];
     if stream.peek(&mut first).await? == 0 {
         return Ok(());
@@ -95,7 +99,7 @@ async fn serve(shared: &Shared, mut stream: TcpStream, reservation: Reservation)
 
 /// Sends the reason for a rejection. Closing the socket with unread data would reset the connection
 /// and discard it.
-async fn refuse(shared: &Shared, mut stream: TcpStream, error: &WireError) -> io::Result<()> {
+async fn refuse(shared: &PoolState, mut stream: TcpStream, error: &WireError) -> io::Result<()> {
     let response = shared.write(|inner, now| inner.core.on_invalid_stream(now, error));
     stream.write_all(&response).await?;
     metrics::TCP_SENT.add(response.len() as u64);

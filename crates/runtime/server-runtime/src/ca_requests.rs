@@ -25,8 +25,8 @@ impl Server {
             .map(|ca| CaSettings::read(&ca.config).unwrap_or_default());
         let settings = settings.ok_or(CaError::NoRoot)?;
         let busy = || RequestError::new(ErrorKind::Busy, "rate limit reached, try again later");
-        match self.authority.turn(&settings, Instant::now()) {
-            Some(turn) => tokio::time::sleep_until(turn).await,
+        match self.authority.permit(&settings, Instant::now()) {
+            Some(permit) => tokio::time::sleep_until(permit).await,
             None => return Err(busy()),
         }
         let view = self.raft.reader().view();

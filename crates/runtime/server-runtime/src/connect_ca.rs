@@ -12,14 +12,14 @@ use tokio::time::Instant;
 use vault_ca::{Vault, VaultConnector, VaultError};
 
 /// Maximum time that a signing request waits because of the rate limit.
-const TURN_WAIT_MAX: Duration = Duration::from_millis(500);
+const PERMIT_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// State of the certificate authority on this server, besides the replicated state.
 #[derive(Default)]
 pub(super) struct ConnectCa {
     enabled: bool,
     /// Earliest time of the next signature.
-    next_turn: Mutex<Option<Instant>>,
+    next_permit: Mutex<Option<Instant>>,
     /// Has one more reference for each signature in progress.
     pub(super) signing: Arc<()>,
     pub(super) vault: VaultConnector,
@@ -69,19 +69,19 @@ impl ConnectCa {
 
     /// Returns the earliest time of the next signature, or `None` if it is too far in the future.
     /// Bursts of one second are allowed.
-    pub(super) fn turn(&self, settings: &CaSettings, now: Instant) -> Option<Instant> {
+    pub(super) fn permit(&self, settings: &CaSettings, now: Instant) -> Option<Instant> {
         if settings.requests_per_second <= 0.0 {
             return Some(now);
         }
         let gap = Duration::try_from_secs_f64(settings.requests_per_second.recip()).ok()?;
-        let mut next = self.next_turn.lock();
+        let mut next = self.next_permit.lock();
         let saved = now.checked_sub(Duration::from_secs(1)).unwrap_or(now);
-        let turn = next.unwrap_or(saved).max(saved);
-        if turn > now + TURN_WAIT_MAX {
+        let permit = next.unwrap_or(saved).max(saved);
+        if permit > now + PERMIT_WAIT_MAX {
             return None;
         }
-        *next = Some(turn + gap);
-        Some(turn)
+        *next = Some(permit + gap);
+        Some(permit)
     }
 }
 
@@ -90,20 +90,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signatures_take_turns() {
+    fn signatures_are_rate_limited() {
         let authority = ConnectCa::new(true);
         let settings = CaSettings { requests_per_second: 2.0, ..CaSettings::default() };
         let now = Instant::now() + Duration::from_secs(10);
-        let turns: Vec<_> = (0..5).map(|_| authority.turn(&settings, now)).collect();
+        let permits: Vec<_> = (0..5).map(|_| authority.permit(&settings, now)).collect();
         let later = |millis| Some(now + Duration::from_millis(millis));
         assert!(
-            turns[..2].iter().all(|turn| turn.is_some_and(|turn| turn < now)),
+            permits[..2].iter().all(|permit| permit.is_some_and(|permit| permit < now)),
             "a burst of one second is allowed"
         );
-        assert_eq!(turns[2..], [later(0), later(500), None]);
+        assert_eq!(permits[2..], [later(0), later(500), None]);
         let unlimited = CaSettings { requests_per_second: 0.0, ..CaSettings::default() };
-        assert_eq!(authority.turn(&unlimited, now), Some(now));
-        assert_eq!(authority.turn(&settings, now + Duration::from_secs(60)), later(59_000));
+        assert_eq!(authority.permit(&unlimited, now), Some(now));
+        assert_eq!(authority.permit(&settings, now + Duration::from_secs(60)), later(59_000));
     }
 
     #[test]

@@ -28,7 +28,7 @@ use crate::server::Server;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Delay after an offer that was not accepted by all servers, and after a failed step.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Time after which a removed server that is still present in gossip is added again, because it did
 /// not intend to leave.
@@ -121,7 +121,7 @@ impl MembershipManager {
                 BootstrapAction::Offer(servers) => {
                     let Err(reason) = self.offer(&servers, &known).await else { return };
                     *self.bootstrap_obstacle.lock() = reason;
-                    sleep(RETRY_PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 }
                 BootstrapAction::Wait(reason) => *self.bootstrap_obstacle.lock() = reason,
@@ -268,7 +268,7 @@ impl MembershipManager {
             changes.mark_unchanged();
             match self.step().await {
                 Some(Ok(())) => continue,
-                Some(Err(())) => sleep(RETRY_PAUSE).await,
+                Some(Err(())) => sleep(RETRY_DELAY).await,
                 None => {}
             }
             tokio::select! {

@@ -109,7 +109,7 @@ fn is_empty(body: &Body) -> bool {
     match body {
         Body::Json { json, .. } => **json == *b"[]",
         Body::Rows(Rows::Health(rows)) => rows.is_empty(),
-        Body::Rows(Rows::Difference(difference)) => difference.version.rows == 0,
+        Body::Rows(Rows::Delta(delta)) => delta.version.rows == 0,
         Body::Rows(_) => false,
     }
 }

@@ -17,7 +17,7 @@ pub(crate) struct Migrator {
     pub(crate) hold: RwLock<()>,
     /// Notified after the switch.
     pub(crate) switched: Notify,
-    /// Notified when the copy should be updated without the usual pause.
+    /// Notified when the copy should be updated without the usual delay.
     pub(crate) outdated: Notify,
     /// Requests for the switch. The task that follows Consul executes them, so that no client can
     /// cancel one halfway.

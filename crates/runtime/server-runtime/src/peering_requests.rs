@@ -185,19 +185,19 @@ impl Server {
             Err(reply) => return Ok(reply),
         };
         self.peer_contacts.note(&known.id);
-        let _turn = self.peer_contacts.turn(&known.id).await;
+        let _permit = self.peer_contacts.permit(&known.id).await;
         match &call.message {
             PeerMessage::Versions => Ok(PeerReply::Versions(self.imported_versions(&known))),
-            PeerMessage::Pull(versions) | PeerMessage::PullDifferences(versions) => {
+            PeerMessage::Pull(versions) | PeerMessage::PullDeltas(versions) => {
                 let new = || ExportSession::new(&self.datacenter, &known.name, rpc::message::share);
                 let mut session = self.peer_contacts.take_session(&known.id).unwrap_or_else(new);
                 session.set_known(versions.clone());
-                session.sends_differences = matches!(call.message, PeerMessage::PullDifferences(_));
+                session.sends_deltas = matches!(call.message, PeerMessage::PullDeltas(_));
                 Ok(self.wait_for_exports(&known, session).await)
             }
             PeerMessage::PullNext(digest) => match self.peer_contacts.take_session(&known.id) {
                 Some(mut session) if session.digest() == *digest => {
-                    session.sends_differences = true;
+                    session.sends_deltas = true;
                     Ok(self.wait_for_exports(&known, session).await)
                 }
                 Some(session) => {
@@ -237,7 +237,7 @@ impl Server {
                     self.peer_contacts.keep_session(&peering.id, session);
                 }
                 let server_addresses = self.peer_addresses();
-                let exports = Exports { server_addresses, knows_differences: true, ..exports };
+                let exports = Exports { server_addresses, knows_deltas: true, ..exports };
                 return PeerReply::Exports(Box::new(exports));
             }
         }
@@ -261,9 +261,9 @@ impl Server {
         id: &str,
         exports: Exports,
     ) -> Result<PeerReply, ProposeError> {
-        // Concurrent messages would each see room below the limits.
+        // Concurrent messages would each see capacity below the limits.
         let alone = Arc::new(Arc::clone(&self.imports).lock_owned().await);
-        let changed = exports.differences.iter().map(|it| &it.added);
+        let changed = exports.deltas.iter().map(|it| &it.added);
         let services = exports.services.iter().chain(changed).map(|it| &it.service);
         let named = Vec::from_iter(services.chain(&exports.removed).cloned());
         let import = {
@@ -295,8 +295,7 @@ impl Server {
         }
         result?;
         self.deferred_imports.add(id, import.deferred);
-        let reply =
-            if import.skips_differences { PeerReply::OtherVersions } else { PeerReply::Done };
+        let reply = if import.skips_deltas { PeerReply::OtherVersions } else { PeerReply::Done };
         import.refused.map_or(Ok(reply), |refusal| Err(ProposeError::failed(refusal.to_string())))
     }
 

@@ -6,7 +6,7 @@ use backend::{Pending, RequestHandler};
 use bytes::Bytes;
 use model::{ServerId, Token};
 use raft::leadership::{LeaderState, Leadership, Route};
-use raft::node::pause;
+use raft::node::back_off;
 use rpc::connection::CallError;
 use rpc::frame::ConnectionKind;
 use rpc::hold::Hold;
@@ -86,7 +86,7 @@ impl Server {
                     if Instant::now() >= give_up {
                         return Err(error);
                     }
-                    pause(tries).await;
+                    back_off(tries).await;
                     tries += 1;
                 }
                 response => return response,
@@ -344,7 +344,7 @@ impl Server {
     }
 
     /// Sends an internal request, for example for replication, to another datacenter or the local
-    /// one. The remote servers check `token` like that of any other caller.
+    /// one. The remote servers check `token` like the token of any other caller.
     ///
     /// # Errors
     /// See [`Server::call`].
@@ -379,11 +379,11 @@ async fn wait_for_change(
     tries: u32,
     give_up: Instant,
 ) {
-    let pause = async {
-        if has_leader { pause(tries).await } else { tokio::time::sleep_until(give_up).await }
+    let backoff = async {
+        if has_leader { back_off(tries).await } else { tokio::time::sleep_until(give_up).await }
     };
     tokio::select! {
-        () = pause => {}
+        () = backoff => {}
         // If the sender was dropped, Raft has stopped. The delay prevents this loop from spinning.
         Ok(()) = leadership.changed() => {}
     }

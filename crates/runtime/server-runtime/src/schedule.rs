@@ -1,8 +1,8 @@
-//! Holder of the [`Board`] of the current term.
+//! Holder of the [`CheckScheduler`] of the current term.
 
 use std::sync::Arc;
 
-use agentless::{Board, Settings};
+use agentless::{CheckScheduler, Settings};
 use model::NodeName;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -13,9 +13,9 @@ pub struct Schedule {
     pub(crate) settings: Arc<Settings>,
     /// Node name of this server.
     pub(crate) node: NodeName,
-    /// Board with its term, while this server is the leader.
-    board: Mutex<Option<(u64, Board)>>,
-    /// Notified when the board has changes to write.
+    /// Check scheduler with its term, while this server is the leader.
+    scheduler: Mutex<Option<(u64, CheckScheduler)>>,
+    /// Notified when the check scheduler has changes to write.
     pub(crate) changed: Notify,
     /// Notified when a runner offers to run the checks of external nodes.
     pub(crate) offered: Notify,
@@ -30,28 +30,34 @@ impl Schedule {
         Self { settings: Arc::new(settings), node, ..Self::default() }
     }
 
-    /// Runs a function on the board. A later term starts with a new one, so all TTLs start again.
-    pub(crate) fn with_board<T>(&self, term: u64, work: impl FnOnce(&mut Board) -> T) -> T {
-        let mut slot = self.board.lock();
+    /// Runs a function on the check scheduler. A later term starts with a new one, so all TTLs
+    /// start again.
+    pub(crate) fn with_scheduler<T>(
+        &self,
+        term: u64,
+        work: impl FnOnce(&mut CheckScheduler) -> T,
+    ) -> T {
+        let mut slot = self.scheduler.lock();
         slot.take_if(|(own, _)| *own < term);
-        let (_, board) = slot.get_or_insert_with(|| (term, Board::new(Arc::clone(&self.settings))));
-        let result = work(board);
-        if board.has_changes() {
+        let (_, scheduler) =
+            slot.get_or_insert_with(|| (term, CheckScheduler::new(Arc::clone(&self.settings))));
+        let result = work(scheduler);
+        if scheduler.has_changes() {
             self.changed.notify_one();
         }
         result
     }
 
-    /// Drops the board at the end of a leadership.
+    /// Drops the check scheduler at the end of a leadership.
     pub(crate) fn clear(&self) {
-        self.board.lock().take();
+        self.scheduler.lock().take();
         self.written.send_replace(());
     }
 
-    /// Returns the number of checks that this server schedules, and that of their runners.
+    /// Returns the number of checks that this server schedules, and the number of their runners.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
-        let slot = self.board.lock();
-        slot.as_ref().map_or((0, 0), |(_, board)| board.counts())
+        let slot = self.scheduler.lock();
+        slot.as_ref().map_or((0, 0), |(_, scheduler)| scheduler.counts())
     }
 }

@@ -17,7 +17,7 @@ use rpc::limits;
 use rpc::pool::ConnectionPool;
 use rpc::tls::AgentTls;
 use serf::Pool;
-use server::Shared;
+use server::ResultCache;
 use server::acl::{AclSettings, Caller, Guard};
 use server::leader::coordinates::CoordinateBatch;
 use server::request::{ErrorKind, Request, RequestError, Response};
@@ -44,7 +44,7 @@ pub struct Server {
     /// LAN gossip pool, once it has started.
     pub(super) lan: OnceLock<Pool>,
     pub(super) raft: RaftNode,
-    pub(super) shared: Shared,
+    pub(super) shared: ResultCache,
     pub(super) pool: ConnectionPool,
     pub(super) directory: Directory,
     pub(super) offer: Mutex<AcceptedOffer>,
@@ -165,7 +165,7 @@ impl Server {
         directory: Directory,
     ) -> Self {
         Self {
-            shared: Shared::new(config.datacenter.clone())
+            shared: ResultCache::new(config.datacenter.clone())
                 .with_result_bytes_max(SizeLimits::get().response_bytes_max),
             datacenter: config.datacenter,
             datacenters: Arc::new(config.datacenters.with_admission(pool.admission().clone())),

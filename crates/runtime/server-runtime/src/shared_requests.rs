@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::server::{Attempt, Server};
 
-/// Returns the time for the board.
+/// Returns the time for the check scheduler.
 pub(crate) fn now() -> std::time::Instant {
     Instant::now().into_std()
 }
@@ -64,11 +64,11 @@ impl Server {
             Request::Change(origin, change) => {
                 self.change_shared(term, token, origin, change).await?
             }
-            Request::Exchange(report) => self.schedule.with_board(term, |board| {
-                if report.takes_external && !board.has_external() {
+            Request::Exchange(report) => self.schedule.with_scheduler(term, |scheduler| {
+                if report.takes_external && !scheduler.has_external() {
                     self.schedule.offered.notify_one();
                 }
-                Reply::Work(board.exchange(report, now()))
+                Reply::Work(scheduler.exchange(report, now()))
             }),
             Request::Runs { service, node } => {
                 let caller = failed(self.caller(token))?;
@@ -79,8 +79,8 @@ impl Server {
                 };
                 let list = async {
                     let mut bytes = 0;
-                    let all: Result<Vec<_>, _> = self.schedule.with_board(term, |board| {
-                        let counted = board.runs(is_wanted, now()).map(|run| {
+                    let all: Result<Vec<_>, _> = self.schedule.with_scheduler(term, |scheduler| {
+                        let counted = scheduler.runs(is_wanted, now()).map(|run| {
                             bytes += state::weight(&run);
                             RUNS.check("the list of checks", bytes).map(|()| run)
                         });
@@ -108,20 +108,20 @@ impl Server {
         if !self.owns_data() || !has_level {
             return Ok(Reply::NotShared);
         }
-        let action = failed(self.schedule.with_board(term, |board| {
-            // A view from before the lock could be older than the versions on the board.
+        let action = failed(self.schedule.with_scheduler(term, |scheduler| {
+            // A view from before the lock could be older than the versions in the check scheduler.
             let view = self.raft.reader().load();
             let caller = self.resolve(&view, token)?;
             let action = resolve(
                 &view,
                 (&caller, origin),
                 change,
-                board.departures(),
+                scheduler.departures(),
                 &self.schedule.settings,
             )?;
             match &action {
                 Action::Heartbeat(check, status, output)
-                    if !board.beat(check, (*status, output), &self.schedule.node, now()) =>
+                    if !scheduler.beat(check, (*status, output), &self.schedule.node, now()) =>
                 {
                     let id = check.check_id.as_str();
                     return Err(RequestError::failed(format!(
@@ -130,11 +130,12 @@ impl Server {
                 }
                 Action::Remove(Deregistration { node, service_id, check_id, .. }) => {
                     view.check(node, check_id)
-                        .inspect(|it| board.departures().add_check(&view, it, &origin.caller));
-                    view.instance(node, service_id).inspect(|it| board.departures().add(&view, it));
+                        .inspect(|it| scheduler.departures().add_check(&view, it, &origin.caller));
+                    view.instance(node, service_id)
+                        .inspect(|it| scheduler.departures().add(&view, it));
                 }
                 Action::Share(share, _) => {
-                    board.departures().add_replaced(&view, share, &origin.caller);
+                    scheduler.departures().add_replaced(&view, share, &origin.caller);
                 }
                 _ => {}
             }
@@ -145,13 +146,13 @@ impl Server {
             Action::Nothing => {}
             Action::Share(share, succeeded) => {
                 self.share(token, (*share).clone()).await?;
-                self.schedule.with_board(term, |board| {
+                self.schedule.with_scheduler(term, |scheduler| {
                     let view = self.raft.reader().load();
                     let stored = share
                         .checks
                         .iter()
                         .filter_map(|it| view.check(&share.node, &it.check.check_id));
-                    stored.for_each(|check| board.restart(check, now()));
+                    stored.for_each(|check| scheduler.restart(check, now()));
                 });
                 for earlier in succeeded {
                     self.remove_shared(token, earlier).await?;
@@ -221,7 +222,7 @@ impl Server {
         let mut written = self.schedule.written.subscribe();
         let is_done = || {
             self.leading_term() != Some(term)
-                || !self.schedule.with_board(term, |board| board.awaits(check, status))
+                || !self.schedule.with_scheduler(term, |scheduler| scheduler.awaits(check, status))
         };
         if !is_done() {
             if timeout(self.hold, written.wait_for(|()| is_done())).await.is_err() {

@@ -92,18 +92,18 @@ async fn restore(
     let failed = |text: String| RequestError::failed(text);
     let thread = Arc::new(RestoreThread::start().map_err(|error| failed(error.to_string()))?);
     thread.run(platform::release_freed_memory).await.map_err(|error| failed(error.to_string()))?;
-    let room = free_memory(raft);
-    let no_room = || {
+    let space = free_memory(raft);
+    let no_space = || {
         failed(format!(
-            "not enough memory: restoring takes more than the {room} bytes that are available beside the \
+            "not enough memory: restoring takes more than the {space} bytes that are available beside the \
              current data; restart the leader, add memory to all servers, or restore into new ones; nothing \
              was changed"
         ))
     };
-    let limits = ReadLimits { data_bytes: size_max, memory_bytes: room };
+    let limits = ReadLimits { data_bytes: size_max, memory_bytes: space };
     let opened = thread.run(move || archive::read_within(pieces, limits)).await;
     let opened = match opened.map_err(|error| failed(error.to_string()))? {
-        Err(ArchiveError::State(SnapshotError::OutOfMemory(_))) => Err(no_room()),
+        Err(ArchiveError::State(SnapshotError::OutOfMemory(_))) => Err(no_space()),
         opened => opened.map_err(|error| failed(error.to_string())),
     }?;
     for (name, row) in opened.inventory.rows.iter().filter(|(_, row)| row.is_left_out) {
@@ -114,8 +114,8 @@ async fn restore(
     }
     let size: u64 = opened.inventory.rows.values().map(|row| row.bytes).sum();
     // Without a data directory, the log and the state each keep a copy of the chunks.
-    if raft.is_in_memory() && opened.state.size() + 2 * size > room {
-        return Err(no_room());
+    if raft.is_in_memory() && opened.state.size() + 2 * size > space {
+        return Err(no_space());
     }
     let (id, index) = (opened.meta.id, opened.state.index());
     tracing::info!(target: "agent::server", id, index, size, "restoring a snapshot");

@@ -86,8 +86,8 @@ impl Server {
             .0
     }
 
-    /// Estimates the memory for the result of a write. That of a transaction has the rows that it
-    /// writes, and the trees that it reads.
+    /// Estimates the memory for the result of a write. The result of a transaction has the rows
+    /// that it writes, and the trees that it reads.
     fn result_bytes(&self, write: &Write, cost: &Cost) -> u64 {
         let Write::Txn(operations) = write else { return 0 };
         let is_tree = |operation: &TxnOp| matches!(operation, TxnOp::Read(TxnRead::KvTree { .. }));
@@ -140,7 +140,8 @@ impl Server {
             Err(error) => return Attempt::Done(Err(error)),
         };
         if let Write::Coordinate(coordinate) = write {
-            // Validated like any write, but proposed later in a batch with those of other nodes.
+            // Validated like any write, but proposed later in a batch with the coordinates of other
+            // nodes.
             self.coordinates.lock().push(coordinate.clone());
             return Attempt::Done(Ok(Response::Written(true)));
         }

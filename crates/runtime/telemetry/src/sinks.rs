@@ -21,7 +21,7 @@ use super::series::{Kind, Series};
 /// Maximum time that a value waits for others in the same packet.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay before reconnecting.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Line format and transport of a sink.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,13 +90,13 @@ pub async fn run_sink(registry: &'static Registry, sink: Sink) {
             Ok(transport) => transport,
             Err(error) => {
                 tracing::warn!(address = sink.address, %error, "cannot reach the metrics sink");
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             }
         };
         if let Err(error) = feed(registry, &sink, &mut transport, &mut events, &mut gauges).await {
             tracing::debug!(address = sink.address, %error, "lost the connection to the metrics sink");
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }

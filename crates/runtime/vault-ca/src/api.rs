@@ -107,12 +107,12 @@ impl VaultConnector {
 impl Lease {
     /// Returns the lease of a token that is valid for some seconds; 0 if it does not expire.
     fn new(token: String, seconds: u64) -> Self {
-        let pause = if seconds == 0 {
+        let delay = if seconds == 0 {
             LEASE_MAX
         } else {
             (Duration::from_secs(seconds) / 2).min(LEASE_MAX)
         };
-        Self { token, renew_at: Instant::now() + pause }
+        Self { token, renew_at: Instant::now() + delay }
     }
 }
 
@@ -142,8 +142,8 @@ impl Vault {
         Ok(())
     }
 
-    /// Returns the configured token, or that of a login. A new login replaces it after half of its
-    /// lifetime.
+    /// Returns the configured token, or the token from a login. A new login replaces it after half
+    /// of its lifetime.
     async fn token(&self) -> Result<String, VaultError> {
         let login = match &self.settings.access.credential {
             Credential::Token(token) => return Ok(token.clone()),

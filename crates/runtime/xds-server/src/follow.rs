@@ -26,7 +26,7 @@ use xds::limits::{
 };
 use xds::{ChainKey, Document, InputKey, Value, Wanted};
 
-use crate::Shared;
+use crate::XdsContext;
 use crate::ledger::{Item, Ledger};
 
 /// Duration of one wait for a change.
@@ -52,7 +52,7 @@ impl FollowedInputs {
     /// Returns an input. Starts its query if no other stream follows it.
     fn get(
         &self,
-        shared: &Arc<Shared>,
+        shared: &Arc<XdsContext>,
         source: &Source,
         account: &Account,
         class: Class,
@@ -166,7 +166,7 @@ impl InputState {
 
 /// The inputs of one proxy.
 pub(crate) struct Followers {
-    shared: Arc<Shared>,
+    shared: Arc<XdsContext>,
     service: Arc<str>,
     token: Token,
     account: Account,
@@ -180,7 +180,12 @@ pub(crate) struct Followers {
 }
 
 impl Followers {
-    pub(crate) fn new(shared: Arc<Shared>, service: &str, token: Token, account: Account) -> Self {
+    pub(crate) fn new(
+        shared: Arc<XdsContext>,
+        service: &str,
+        token: Token,
+        account: Account,
+    ) -> Self {
         Self {
             shared,
             service: service.into(),
@@ -261,7 +266,7 @@ fn changed((key, (input, seen)): (&Arc<InputKey>, &mut (Arc<Input>, u64))) -> Op
 
 /// Keeps one input current.
 struct InputQuery {
-    shared: Arc<Shared>,
+    shared: Arc<XdsContext>,
     source: Source,
     state: Arc<Mutex<InputState>>,
     /// Its document in the ledger.
@@ -319,9 +324,9 @@ impl InputQuery {
                         let streams = self.state.lock().fail(last.is_old);
                         self.shared.inputs.wake(&streams).await;
                     }
-                    let pause = retry::pause(failures, RETRY_FIRST, RETRY_MAX);
+                    let backoff = retry::backoff(failures, RETRY_FIRST, RETRY_MAX);
                     failures += 1;
-                    sleep(pause.mul_f64(rand::random_range(0.75..1.0))).await;
+                    sleep(backoff.mul_f64(rand::random_range(0.75..1.0))).await;
                 }
             }
         }

@@ -37,7 +37,7 @@ pub use status::Proxies;
 pub const SUPPORTED_VERSIONS: [&str; 1] = [model::ENVOY_VERSION];
 
 /// Parts of the agent that the streams of all proxies share.
-pub struct Shared {
+pub struct XdsContext {
     /// The servers.
     pub backend: Backend,
     /// ACL resolution of this agent.
@@ -60,7 +60,7 @@ pub struct Shared {
     pub proxies: Arc<Proxies>,
 }
 
-impl Shared {
+impl XdsContext {
     /// Returns a proxy that is registered with this agent, with the paths that checks of its
     /// service request.
     fn local_proxy(&self, id: &str) -> Result<Proxy, Status> {

@@ -28,7 +28,7 @@ use xds::limits::{
 
 use crate::grpc::{self, Requests};
 use crate::inbox::Inbox;
-use crate::{Shared, refusal, stream};
+use crate::{XdsContext, refusal, stream};
 
 /// The only method.
 const DELTA: &str =
@@ -54,7 +54,7 @@ pub struct Listeners<S> {
 
 /// State that all connections share.
 struct Port {
-    shared: Arc<Shared>,
+    shared: Arc<XdsContext>,
     pending_connections: Arc<PendingConnections>,
     connections: Semaphore,
     streams: Semaphore,
@@ -66,7 +66,7 @@ struct Port {
 /// # Errors
 /// Fails when a socket cannot be used.
 pub async fn serve<S>(
-    shared: Arc<Shared>,
+    shared: Arc<XdsContext>,
     listeners: Listeners<S>,
     stop: CancellationToken,
 ) -> io::Result<()>
@@ -216,7 +216,7 @@ async fn serve_connection(
 }
 
 /// Checks a call by its path and token.
-async fn authenticate(shared: &Shared, path: &str, token: Token) -> Result<Token, Status> {
+async fn authenticate(shared: &XdsContext, path: &str, token: Token) -> Result<Token, Status> {
     match path {
         DELTA => {}
         STATE_OF_THE_WORLD => {

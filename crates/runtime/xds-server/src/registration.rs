@@ -1,5 +1,5 @@
-//! The registration of a proxy: with this agent, or only in the catalog, as those of pods in
-//! Kubernetes.
+//! The registration of a proxy: with this agent, or only in the catalog, as for the proxies of pods
+//! in Kubernetes.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use xds::discovery::Node;
 use xds::limits::REGISTRATION_TIMEOUT;
 use xds::{Document, InputKey, Proxy, Value, Wanted};
 
-use crate::Shared;
+use crate::XdsContext;
 use crate::follow::Followers;
 use crate::grpc::exhausted;
 
@@ -21,7 +21,7 @@ pub(crate) const NODE_NAME: &str = "node_name";
 
 /// Follows the registration of a proxy.
 pub(crate) struct Registration {
-    shared: Arc<Shared>,
+    shared: Arc<XdsContext>,
     id: String,
     source: Source,
 }
@@ -36,7 +36,7 @@ impl Registration {
     /// `node_name`, it is registered in the catalog, on that node, and the token must be valid for
     /// its service.
     pub(crate) async fn new(
-        shared: &Arc<Shared>,
+        shared: &Arc<XdsContext>,
         token: &Token,
         account: &Account,
         proxy: &Node,

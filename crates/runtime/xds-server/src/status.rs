@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use xds::{Kind, Session, Snapshot, TooLarge};
 
 /// A request for the configuration of a proxy.
-pub(crate) type View = oneshot::Sender<Result<Json, TooLarge>>;
+pub(crate) type ConfigRequest = oneshot::Sender<Result<Json, TooLarge>>;
 
 /// Connected proxies.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ struct Entry {
     service: String,
     version: String,
     rejections: Vec<Json>,
-    views: mpsc::Sender<View>,
+    views: mpsc::Sender<ConfigRequest>,
 }
 
 /// Entry of one stream; removed when dropped.
@@ -46,7 +46,7 @@ impl Connected {
         proxy: &str,
         service: &str,
         version: String,
-    ) -> (Self, mpsc::Receiver<View>) {
+    ) -> (Self, mpsc::Receiver<ConfigRequest>) {
         let (views, receiver) = mpsc::channel(1);
         let (proxy, service) = (proxy.to_owned(), service.to_owned());
         let mut streams = proxies.lock();

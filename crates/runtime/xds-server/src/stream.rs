@@ -21,17 +21,17 @@ use xds::{
     affected, leads_to_others, required_inputs,
 };
 
-use crate::Shared;
+use crate::XdsContext;
 use crate::follow::{Change, Followers};
 use crate::grpc::{Requests, Responses, exhausted};
 use crate::registration::{NODE_NAME, Registration};
-use crate::status::{Connected, View, configuration};
+use crate::status::{ConfigRequest, Connected, configuration};
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// Serves a stream until the proxy or an error ends it.
 pub(crate) async fn serve(
-    shared: &Arc<Shared>,
+    shared: &Arc<XdsContext>,
     token: Token,
     account: Account,
     requests: Requests,
@@ -49,7 +49,7 @@ pub(crate) async fn serve(
 
 /// State of a stream.
 struct Stream {
-    shared: Arc<Shared>,
+    shared: Arc<XdsContext>,
     token: Token,
     account: Account,
     proxy: Proxy,
@@ -130,7 +130,7 @@ impl Log {
 }
 
 async fn run(
-    shared: &Arc<Shared>,
+    shared: &Arc<XdsContext>,
     token: Token,
     account: Account,
     mut requests: Requests,
@@ -242,7 +242,7 @@ fn version(node: &Node) -> String {
 
 impl Stream {
     fn new(
-        shared: Arc<Shared>,
+        shared: Arc<XdsContext>,
         token: Token,
         account: Account,
         proxy: Proxy,
@@ -459,7 +459,7 @@ impl Stream {
 
     /// Answers a request for the current configuration. As JSON, it needs more memory than for the
     /// proxy.
-    async fn show(&mut self, view: View) {
+    async fn show(&mut self, view: ConfigRequest) {
         let show = |stream: &mut Self| {
             let compute = || configuration(&Snapshot::new(&stream.proxy, &stream.inputs));
             let shown = Limit::Full(SizeLimits::get().proxy_bytes_max).run(compute);

@@ -28,7 +28,7 @@ pub enum InjectedBug {
     /// Blocking queries miss some changes.
     LostWakeUp,
     /// Damage in the last segment of the log counts as an interrupted write.
-    NoReceipt,
+    NoDurabilityMarker,
     /// A server that has lost its log votes for any candidate.
     ForgetfulVote,
     /// A leader is reported until another one is known.

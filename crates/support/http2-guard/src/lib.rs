@@ -2,8 +2,8 @@
 //!
 //! An entry of the library's table for compression keeps the whole buffer in which it has arrived, so
 //! a table of 4 KiB can hold megabytes. The filter has its own table (`hpack.rs`), and passes on
-//! complete heads that do not use that of the library. It removes the fields of trailers. Other
-//! frames are unchanged, and the library decides whether they are valid.
+//! complete heads that do not use the table of the library. It removes the fields of trailers.
+//! Other frames are unchanged, and the library decides whether they are valid.
 
 mod hpack;
 mod stalled;
@@ -25,9 +25,9 @@ pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Size of the read buffer until a larger frame arrives, in bytes.
 const BUFFER_BYTES: usize = 2048;
 /// Number of frames after which a connection lets its requests run.
-const TURN_FRAMES: usize = 8;
+const TIME_SLICE_FRAMES: usize = 8;
 /// Size of a frame from which it does so at once, in bytes.
-const TURN_BYTES: usize = 512;
+const TIME_SLICE_BYTES: usize = 512;
 /// Number of copies of a large head, here and in the library.
 const HEAD_COPIES: usize = 3;
 
@@ -87,7 +87,7 @@ impl Guard {
 /// Interrupts the library, which decodes all available frames before it hands over a request.
 async fn pace((number, piece): (usize, io::Result<Bytes>)) -> io::Result<Bytes> {
     let piece = piece?;
-    if piece.len() >= TURN_BYTES || (number + 1).is_multiple_of(TURN_FRAMES) {
+    if piece.len() >= TIME_SLICE_BYTES || (number + 1).is_multiple_of(TIME_SLICE_FRAMES) {
         // Another thread can finish the task below before it is awaited, which interrupts nothing.
         tokio::task::yield_now().await;
         // Yielding alone is not enough, because the library polls again for each request.

@@ -1,4 +1,4 @@
-//! Implementation for Linux. All errors are those of the system.
+//! Implementation for Linux. All errors come from the system.
 
 use std::fs::{self, File};
 use std::io::{self, IoSlice, IoSliceMut, Write as _};
@@ -88,8 +88,8 @@ pub async fn splice(first: &mut TcpStream, second: &mut TcpStream) -> io::Result
 /// Buffers for a batch of packets from one socket.
 pub struct Inbox {
     buffers: Vec<Vec<u8>>,
-    /// The system shortens their lengths to those of the last address and control message, which
-    /// are the same for all packets of a socket.
+    /// The system shortens their lengths to the lengths of the last address and control message,
+    /// which are the same for all packets of a socket.
     headers: MultiHeaders<SockaddrStorage>,
 }
 

@@ -1,4 +1,4 @@
-//! Implementation for macOS, with calls that Linux has too. All errors are those of the system.
+//! Implementation for macOS, with calls that Linux has too. All errors come from the system.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, Seek as _, Write as _};

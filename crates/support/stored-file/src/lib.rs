@@ -1,7 +1,7 @@
 //! Small files in the data directory that an agent can repair: registrations, tokens, keyrings and
 //! the node ID.
 //!
-//! The files keep Consul's formats, which have no room for a checksum. Each therefore has a copy
+//! The files keep Consul's formats, which have no space for a checksum. Each therefore has a copy
 //! with a checksum, in the folder `copies` beside it. The copy is removed before the file changes
 //! and written afterwards, so that it can be missing after a crash, but never outdated.
 //!

@@ -124,8 +124,8 @@ pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
         settings.insert("migration".to_owned(), source);
     }
     if let Some(tls) = settings.get_mut("tls").filter(|_| spec.accepts_peers()) {
-        // The port for peers also serves proxies, but those of pods use the client agents. Peers
-        // need no certificate. This covers the servers that have not restarted with the same
+        // The port for peers also serves proxies, but the proxies of pods use the client agents.
+        // Peers need no certificate. This covers the servers that have not restarted with the same
         // setting as an argument, because a load balancer of the user may reach them.
         tls["grpc"] = json!({"verify_incoming": true});
     }

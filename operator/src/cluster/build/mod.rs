@@ -108,7 +108,8 @@ fn belongs_to_servers(object: &Value) -> bool {
         && object["kind"] != "NetworkPolicy"
 }
 
-/// Adds the user's labels and annotations, also to pods. Those of the operator take precedence.
+/// Adds the user's labels and annotations, also to pods. The labels and annotations of the operator
+/// take precedence.
 pub fn inherit(object: &mut Value, inherited: &InheritedMetadata) {
     let add = |metadata: &mut Value| {
         for (field, values) in

@@ -1,4 +1,5 @@
-//! CA certificates in pods: those of the agents, and the user's additions to the public ones.
+//! CA certificates in pods: the CA certificates of the agents, and the user's additions to the
+//! public ones.
 
 use k8s_openapi::api::core::v1::{KeyToPath, PodSpec, SecretVolumeSource, Volume};
 use operator_api::ConsulClusterSpec;

@@ -152,7 +152,8 @@ pub fn recovery(inputs: &PlanInputs<'_>) -> RaftRecovery {
 }
 
 /// Restarts all servers of a cluster that was never bootstrapped if they have outdated settings: they
-/// wait for another number of servers, or a backup tool has started them with those of the old cluster.
+/// wait for another number of servers, or a backup tool has started them with the settings of the
+/// old cluster.
 fn start_over(inputs: &PlanInputs<'_>) -> Option<Step> {
     let (desired, state) = (inputs.desired, inputs.plan_state);
     let waits = inputs.observed.pods.iter().any(|pod| pod.address.is_none());

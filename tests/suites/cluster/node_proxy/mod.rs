@@ -584,7 +584,11 @@ fn a_pod_starts_when_its_connections_are_redirected() {
     let output = plugin.wait_with_output().expect("it ends");
     let result: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert!(output.status.success(), "{result}");
-    assert_eq!(result, json!({"cniVersion": "1.0.0", "ips": []}), "that of the plugin before");
+    assert_eq!(
+        result,
+        json!({"cniVersion": "1.0.0", "ips": []}),
+        "the result of the plugin before"
+    );
     eventually("the called pod to join", TIMEOUT, || {
         // The last step of joining creates this chain.
         let list = || Command::new("nft").arg("list chain ip concord-mesh output").output();

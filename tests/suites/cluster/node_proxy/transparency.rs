@@ -15,7 +15,7 @@ use super::{
     register_proxy, serve, wait_until_accepted,
 };
 
-/// Addresses that lead to the port 8080 of the second pod: its own, and those of a Service.
+/// Addresses that lead to the port 8080 of the second pod: its own, and the addresses of a Service.
 const ADDRESSES: [&str; 4] = ["10.88.0.3:8080", "[fd00::3]:8080", "10.96.0.7:80", "[fd96::7]:80"];
 /// More bytes than the buffers of all sockets on the way hold at first.
 const LARGE: usize = 4 << 20;
@@ -178,7 +178,7 @@ fn programs_can_listen_on_the_ports_of_the_mesh_before_and_after_the_proxy() {
     for port in PORTS {
         serve(&api, port);
     }
-    // Only two ports remain, so a second proxy must share those of the first.
+    // Only two ports remain, so a second proxy must share the ports of the first.
     let _taken: Vec<_> = (65_102..65_500).map(|port| listen(&api, port)).collect();
     let mesh = RefusingNode::start(&node);
     mesh.list("kubernetes-mesh-members", &["shop"]);

@@ -206,7 +206,7 @@ fn no_route_reveals_a_peer_or_its_services() {
     let queries = ["peer=east", "peer=east&passing&limit=1"];
     let before = responses(&agent, &token, &queries);
     let east = tests::Agent::server(&tests::Program::ours(), &["-datacenter=dc2"]);
-    // Rules for local names do not apply to those of a peer.
+    // Rules for local names do not apply to the names of a peer.
     let node = json!({"Node": "shown", "Address": "10.0.0.1", "Service": {"Service": "shown"}});
     east.put_with_retry("/v1/catalog/register", &node.to_string());
     let services = json!([{"Name": "shown", "Consumers": [{"Peer": "west"}]}]);

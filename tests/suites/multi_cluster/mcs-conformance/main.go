@@ -1,5 +1,5 @@
 // The conformance suite of the Multi-Cluster Services API as a program.
-// Its modules have the same versions as those of CoreDNS, so that Go compiles them once.
+// Its modules have the same versions as in CoreDNS, so that Go compiles them once.
 package main
 
 import (

@@ -26,12 +26,12 @@ const FILE_BYTES_MAX: usize = 8 << 20;
 /// CA certificates and the client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// PEM file with CA certificates. If neither this nor `ca_path` is set, those of the system are
-    /// used.
+    /// PEM file with CA certificates. If neither this nor `ca_path` is set, the CA certificates of
+    /// the system are used.
     pub ca_file: Option<PathBuf>,
     /// Directory of PEM files with CA certificates.
     pub ca_path: Option<PathBuf>,
-    /// CA certificates in PEM format, instead of the files and those of the system.
+    /// CA certificates in PEM format, instead of the files and the system's certificates.
     pub ca_pem: Option<String>,
     /// PEM file with the client certificate and its chain.
     pub cert_file: Option<PathBuf>,
@@ -173,7 +173,8 @@ fn system_authorities() -> Authorities {
 }
 
 impl TlsSettings {
-    /// Returns the trusted CA certificates. Those of the system never extend configured ones.
+    /// Returns the trusted CA certificates. The certificates of the system never extend configured
+    /// ones.
     fn authorities(&self) -> Result<Authorities, TlsError> {
         match (&self.ca_pem, &self.ca_file, &self.ca_path) {
             (Some(pem), ..) => parse_authorities(pem),

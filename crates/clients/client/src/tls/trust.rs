@@ -93,7 +93,7 @@ impl Authorities {
             return Err(refused);
         }
         if !self.certificates.iter().any(|known| known == presented) {
-            let text = "the certificate is that of an authority, and it is not itself in ca_file; give the agent a \
+            let text = "the certificate belongs to an authority, and it is not itself in ca_file; give the agent a \
                         certificate of its own, made without CA:TRUE";
             return Err(Error::General(text.to_owned()));
         }

@@ -9,7 +9,8 @@ const fn row(key: &'static str, kind: Kind, default: &'static str, doc: &'static
 }
 
 const DNS_NAMES: &str = "Additional DNS names for the certificate, besides localhost.";
-const ADDRESSES: &str = "Additional IP addresses for the certificate, besides those of localhost.";
+const ADDRESSES: &str =
+    "Additional IP addresses for the certificate, besides the addresses of localhost.";
 
 /// The rows.
 pub(super) static INTRODUCTION: &[Setting] = &[

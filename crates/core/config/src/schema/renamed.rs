@@ -1,4 +1,4 @@
-//! Old names of settings, and how their values become those of today's settings.
+//! Old names of settings, and how their values become the values of today's settings.
 
 use serde_json::{Map, Value};
 

@@ -3,7 +3,7 @@
 use super::Kind::{Bool, Text};
 use super::{Kind, Setting, Support};
 
-const AUTO_CERT: &str = "if tls.grpc has no certificate, servers show one of the mesh on ports.grpc_tls, and clients that of auto_encrypt";
+const AUTO_CERT: &str = "if tls.grpc has no certificate, servers show one of the mesh on ports.grpc_tls, and clients the certificate of auto_encrypt";
 
 const fn row(key: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
     Setting::new(key, kind, default, doc).reloadable()

@@ -85,8 +85,8 @@ fn source(host: &Host, words: &[&str]) -> Option<Value> {
     })
 }
 
-/// Returns the reachable private or public addresses: those of the default route first, and IPv4
-/// before IPv6.
+/// Returns the reachable private or public addresses: the addresses of the default route first, and
+/// IPv4 before IPv6.
 fn usable(host: &Host, private: bool) -> Vec<Interface> {
     let wanted = |found: &&Interface| {
         address_has(found.ip, "forwardable") && is_private_network(found.ip) == private

@@ -33,7 +33,7 @@ const CLOUDS: &str = "
 ## Joining through a cloud provider
 
 An entry of `retry_join` can be a cloud provider instead of an address, for example `provider=aws tag_key=role tag_value=consul`. The
-arguments and their defaults are those of Consul. Missing credentials are read from the environment, files and instance metadata
+arguments and their defaults are the same as in Consul. Missing credentials are read from the environment, files and instance metadata
 that the provider's own tools use. `endpoint` replaces the URL of the provider's API.
 
 | provider | arguments |

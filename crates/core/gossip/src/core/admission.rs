@@ -30,7 +30,7 @@ pub enum Admission {
     Servers,
 }
 
-/// Returns whether a `build` tag is that of Concord, which reports version 2 or later without a
+/// Returns whether a `build` tag comes from Concord, which reports version 2 or later without a
 /// revision. Consul has a revision after the colon, except in some packages of old versions.
 #[must_use]
 pub fn is_concord(build: &str) -> bool {

@@ -12,7 +12,7 @@ use crate::member::PoolEvent;
 use crate::wire::serf::SerfMessage;
 
 /// Minimum time between two votes, because any node can claim a name.
-const VOTE_PAUSE: Duration = Duration::from_secs(60);
+const VOTE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Name of Serf's query for the address that members know for a name.
 pub(super) const CONFLICT_QUERY: &str = "_serf_conflict";
@@ -21,7 +21,7 @@ impl GossipCore {
     /// Starts a vote because another node at `claimed` uses this node's name.
     pub(super) fn call_vote(&mut self, claimed: SocketAddr) {
         let now = self.now;
-        let recent = self.voted_at.is_some_and(|at| now - at < VOTE_PAUSE);
+        let recent = self.voted_at.is_some_and(|at| now - at < VOTE_INTERVAL);
         if self.vote.is_some() || recent || !self.has_live_peers() {
             return;
         }

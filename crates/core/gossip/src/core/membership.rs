@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Minimum time between two reports of a name conflict, per member.
-const CONFLICT_PAUSE: Duration = Duration::from_secs(30);
+const CONFLICT_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Number of times a new address is announced within the reclaim time.
 const ADDRESS_ANNOUNCEMENTS: u32 = 10;
 
@@ -180,7 +180,7 @@ impl GossipCore {
     fn report_conflict(&mut self, name: &str, claimed: SocketAddr) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(name) else { return };
-        if peer.conflict_logged.is_some_and(|logged| now - logged < CONFLICT_PAUSE) {
+        if peer.conflict_logged.is_some_and(|logged| now - logged < CONFLICT_LOG_INTERVAL) {
             return;
         }
         peer.conflict_logged = Some(now);

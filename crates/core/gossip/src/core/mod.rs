@@ -12,11 +12,11 @@ mod membership;
 mod outgoing_queries;
 mod peer;
 mod pending;
+mod preflight;
 mod probe;
 mod query;
 mod serf;
 mod streams;
-mod survey;
 
 pub use admission::{Admission, is_concord};
 pub use encryption::Encryption;

@@ -38,7 +38,7 @@ pub(super) enum StreamPurpose {
     /// Join requested by a user; the result is reported.
     Join,
     /// Request for the state of this node, before a join through it.
-    Survey(SocketAddr),
+    Preflight(SocketAddr),
     /// Ping of the address at which the pool knows this node, before a join through `to`.
     PingTwin { to: Option<SocketAddr>, twin: SocketAddr, seq: u32 },
     /// Periodic state exchange.

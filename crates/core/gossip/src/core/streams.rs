@@ -21,8 +21,8 @@ impl GossipCore {
         if self.streams.len() >= STREAMS_MAX {
             let result = Err("too many streams are open; try again".to_owned());
             self.out.push(Output::Joined { stream, result });
-        } else if self.needs_survey() {
-            self.survey(stream, to);
+        } else if self.needs_preflight() {
+            self.preflight(stream, to);
         } else {
             self.announce_to(stream, to);
         }
@@ -102,15 +102,15 @@ impl GossipCore {
                 if let Some(rejection_reason) = self.state_rejection_reason(&state) {
                     self.warn_about_peer(&rejection_reason);
                     // A clone with another name is rejected for its ID.
-                    let is_clone = matches!(purpose, StreamPurpose::Survey(_))
+                    let is_clone = matches!(purpose, StreamPurpose::Preflight(_))
                         && self.ping_twin(stream, None, &state);
                     if purpose != StreamPurpose::PushPull && !is_clone {
                         self.out.push(Output::Joined { stream, result: Err(rejection_reason) });
                     }
                     return;
                 }
-                if let StreamPurpose::Survey(to) = purpose {
-                    return self.on_survey(stream, to, &state);
+                if let StreamPurpose::Preflight(to) = purpose {
+                    return self.on_preflight(stream, to, &state);
                 }
                 let is_news_to_nobody =
                     self.peers.len() == 1 && state.nodes.len() > QUIET_JOIN_MEMBERS;
@@ -126,7 +126,7 @@ impl GossipCore {
                     self.out.push(Output::Joined { stream, result: Ok(()) });
                 }
             }
-            (StreamPurpose::Join | StreamPurpose::Survey(_), response) => {
+            (StreamPurpose::Join | StreamPurpose::Preflight(_), response) => {
                 let reason = match response {
                     Ok(Frame::Message(Message::Error(text))) => format!("peer refused: {text}"),
                     Ok(_) => "unexpected response from peer: expected its state".to_owned(),

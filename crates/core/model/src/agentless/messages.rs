@@ -16,9 +16,9 @@ pub enum Request {
     Exchange(Report),
     /// Last runs of the checks.
     Runs {
-        /// Only those of this service; empty for all.
+        /// Only the checks of this service; empty for all.
         service: ServiceName,
-        /// Only those of this node; empty for all.
+        /// Only the checks of this node; empty for all.
         node: NodeName,
     },
 }
@@ -45,7 +45,8 @@ pub struct Origin {
     pub caller: String,
     /// `?address`: registered address of the instance; empty if it is not given.
     pub selected: String,
-    /// True if the caller has a local instance with this ID, so that those of others are not meant.
+    /// True if the caller has a local instance with this ID, so that the instances of other callers
+    /// are not meant.
     pub has_local: bool,
 }
 

@@ -14,7 +14,7 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceDefaults {
-    /// `tcp`, `http`, `http2` or `grpc`; empty for that of `proxy-defaults`.
+    /// `tcp`, `http`, `http2` or `grpc`; empty for the protocol of `proxy-defaults`.
     #[serde(deserialize_with = "lowercase")]
     pub protocol: Open<Protocol>,
     /// Way in which the service reaches its proxy.
@@ -145,7 +145,7 @@ pub struct UpstreamOverride {
     /// Cluster in Envoy's JSON.
     #[serde(rename = "EnvoyClusterJSON", skip_serializing_if = "is_default")]
     pub envoy_cluster_json: String,
-    /// Protocol; empty for that of the upstream service.
+    /// Protocol; empty for the protocol of the upstream service.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "lowercase")]
     pub protocol: Open<Protocol>,
     /// Timeout for connecting, in milliseconds.

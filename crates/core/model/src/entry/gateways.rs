@@ -92,7 +92,7 @@ pub struct IngressListener {
     pub protocol: Open<Protocol>,
     /// Services that it exposes.
     pub services: List<IngressService>,
-    /// TLS settings that replace those of the gateway.
+    /// TLS settings that replace the settings of the gateway.
     #[serde(rename = "TLS", skip_serializing_if = "is_default")]
     pub tls: Option<GatewayTls>,
 }

@@ -127,19 +127,19 @@ pub struct RetryPolicy {
     /// Number of retries.
     #[serde(skip_serializing_if = "is_default")]
     pub num_retries: i64,
-    /// Pauses between them.
+    /// Backoff between them.
     #[serde(skip_serializing_if = "is_default")]
     pub retry_policy_back_off: Option<BackOff>,
 }
 
-/// Pauses between retries.
+/// Backoff between retries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BackOff {
-    /// First pause.
+    /// First delay.
     #[serde(skip_serializing_if = "is_default")]
     pub base_interval: Nanos,
-    /// Longest pause.
+    /// Longest delay.
     #[serde(skip_serializing_if = "is_default")]
     pub max_interval: Nanos,
 }

@@ -24,7 +24,7 @@ pub struct Split {
     /// Percentage.
     #[serde(deserialize_with = "Decimal::single_precision")]
     pub weight: Decimal,
-    /// Service that gets them; empty for that of the entry.
+    /// Service that gets them; empty for the service of the entry.
     #[serde(skip_serializing_if = "is_default")]
     pub service: String,
     /// Its subset.
@@ -168,7 +168,7 @@ pub struct RouteDestination {
     /// Timeout for a request without activity.
     #[serde(skip_serializing_if = "is_default", serialize_with = "Nanos::as_text")]
     pub idle_timeout: Nanos,
-    /// Service; empty for that of the entry.
+    /// Service; empty for the service of the entry.
     #[serde(skip_serializing_if = "is_default")]
     pub service: String,
     /// Its subset.

@@ -123,7 +123,7 @@ pub struct AuthorizationRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct AuthorizationResponse {
-    /// Headers that replace those of the request.
+    /// Headers that replace the headers of the request.
     pub allowed_upstream_headers: Vec<NameMatcher>,
     /// Headers that are appended to the request.
     pub allowed_upstream_headers_to_append: Vec<NameMatcher>,

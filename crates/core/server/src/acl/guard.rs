@@ -355,7 +355,8 @@ impl Guard {
         &self.settings
     }
 
-    /// Returns the permissions of a token, or those of the anonymous token if the secret is empty.
+    /// Returns the permissions of a token, or the permissions of the anonymous token if the secret
+    /// is empty.
     ///
     /// # Errors
     /// Returns `ACL not found` if the token does not exist or has expired.

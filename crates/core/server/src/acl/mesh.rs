@@ -89,8 +89,8 @@ pub(crate) fn can_read_service(caller: &Caller, name: &str) -> bool {
 }
 
 /// Authorizes access to a config entry. Entries of a service require access to the service, and
-/// those of the mesh require access to the mesh, which operators have. Settings for all proxies are
-/// readable by everyone.
+/// entries of the mesh require access to the mesh, which operators have. Settings for all proxies
+/// are readable by everyone.
 pub(super) fn entry(
     caller: &Caller,
     kind: EntryKind,

@@ -46,7 +46,7 @@ fn size(response: &Rows) -> usize {
         Rows::Execution(found) => found.nodes.len(),
         // Internal results, or results that already depend on the caller.
         Rows::KvHistory(..) | Rows::KvSince(_) | Rows::NodeDump(_) | Rows::SourceChanges(_) => 0,
-        Rows::Acl(_) | Rows::Document(_) | Rows::Difference(_) | Rows::PreparedQueries(_) => 0,
+        Rows::Acl(_) | Rows::Document(_) | Rows::Delta(_) | Rows::PreparedQueries(_) => 0,
     }
 }
 
@@ -76,7 +76,7 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Rows) {
             since.entries.retain(|entry| caller.allows(Key, &entry.key, Read));
             let hidden: Vec<_> =
                 since.deleted.extract_if(.., |(key, _)| !caller.allows(Key, &*key, Read)).collect();
-            // A hidden deletion can be that of a tree with visible keys.
+            // A hidden deletion can concern a tree with visible keys.
             let trees = hidden.iter().map(|(key, _)| key.as_bytes());
             since.is_complete &= hidden.is_empty() || !caller.allows_some_below(Key, trees, Read);
         }
@@ -120,7 +120,7 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Rows) {
         Rows::SourceChanges(_)
         | Rows::Acl(_)
         | Rows::Document(_)
-        | Rows::Difference(_)
+        | Rows::Delta(_)
         | Rows::PreparedQueries(_) => {}
     }
 }

@@ -45,8 +45,8 @@ pub fn datacenters(view: &View, datacenter: &str) -> Vec<DatacenterCoordinates> 
 /// Validates a coordinate before it is queued.
 ///
 /// # Errors
-/// Returns an error if the coordinate has other dimensions than those of the agents or is otherwise
-/// invalid.
+/// Returns an error if the coordinate has other dimensions than the coordinates of the agents or is
+/// otherwise invalid.
 pub fn check_coordinate(given: &NodeCoordinate) -> Result<(), RequestError> {
     if given.coord.is_valid() {
         Ok(())

@@ -31,7 +31,7 @@ use crate::output::{Document, Output};
 use crate::request::{
     ErrorKind, MeshQuery, Page, Query, RequestError, Response, Rows, UiQuery, Write,
 };
-use crate::result_cache::{QueryResult, Shared};
+use crate::result_cache::{QueryResult, ResultCache};
 use crate::{mesh, peering, replication};
 
 pub use coordinate::{check_coordinate, datacenters as datacenter_coordinates};
@@ -220,8 +220,8 @@ pub fn parse_filter(query: &Query, text: &str) -> Result<Option<Filter>, Request
     Filter::parse(text, schema).map(Some).map_err(wrong)
 }
 
-/// Returns the result of a query, without rows that the caller cannot read. `datacenter` is that of
-/// the server.
+/// Returns the result of a query, without rows that the caller cannot read. `datacenter` is the
+/// datacenter of the server.
 ///
 /// # Errors
 /// Returns an error if the caller lacks the permission for the query, or if the query fails.
@@ -394,7 +394,7 @@ pub(crate) fn render(
     query: &Query,
     filter: Option<&Filter>,
     page: &Page,
-    shared: &Shared,
+    shared: &ResultCache,
 ) -> Result<QueryResult, RequestError> {
     let (datacenter, max) = (shared.datacenter(), shared.result_bytes_max);
     acl::table::check_query(caller, query)?;
@@ -462,7 +462,7 @@ fn encode(response: &Rows, query: &Query, max: usize) -> Result<QueryResult, Req
         Rows::Coordinates(rows) => (!rows.is_empty(), Output::json(max, rows)),
         Rows::PreparedQueries(queries) => (true, Output::json(max, queries)),
         Rows::Execution(execution) => (true, Output::json(max, execution)),
-        Rows::Difference(difference) => (true, Output::json(max, difference)),
+        Rows::Delta(delta) => (true, Output::json(max, delta)),
         Rows::SourceChanges(originals) => (true, Output::json(max, originals)),
     };
     Ok(QueryResult::json(found, json?))

@@ -20,7 +20,8 @@ use crate::verdicts::{health, topology};
 /// Metadata key with the name of the tool that synchronized a service from an external source.
 const EXTERNAL_SOURCE: &str = "external-source";
 
-/// Returns the result of a query in at most `bytes_max` of JSON. `datacenter` is that of the servers.
+/// Returns the result of a query in at most `bytes_max` of JSON. `datacenter` is the datacenter of
+/// the servers.
 pub(super) fn evaluate(
     view: &View,
     caller: &Caller,

@@ -20,8 +20,8 @@ impl CoordinateBatch {
         let key = (coordinate.node.to_lowercase(), coordinate.segment.clone());
         let own = self.waiting.range((key.0.clone(), String::new())..);
         let segments = own.take_while(|((node, _), _)| *node == key.0).count() as u64;
-        let has_room = self.waiting.len() < COORDINATES_WAITING_MAX && segments < SEGMENTS.max;
-        if has_room || self.waiting.contains_key(&key) {
+        let has_capacity = self.waiting.len() < COORDINATES_WAITING_MAX && segments < SEGMENTS.max;
+        if has_capacity || self.waiting.contains_key(&key) {
             self.waiting.insert(key, coordinate);
         }
     }

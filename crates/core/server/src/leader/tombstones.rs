@@ -1,7 +1,7 @@
 //! Removal of tombstones 15 minutes after the deletion, in batches of 30 seconds.
 //!
 //! The leader records when it first saw the index of a tombstone. A new leader starts from zero, so
-//! tombstones may be kept longer but, unless the state needs the room, never shorter.
+//! tombstones may be kept longer but, unless the state needs the space, never shorter.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -57,7 +57,7 @@ impl TombstoneReaper {
 }
 
 /// Returns the command that removes all tombstones if they take too much of the quota, or more than
-/// the room that is left in it.
+/// the space that is left in it.
 #[must_use]
 pub fn reap_early(view: &View, quota: Quota) -> Option<Command> {
     let allowed = quota.0.saturating_sub(view.size()).min(quota.0 / TOMBSTONES_PART);

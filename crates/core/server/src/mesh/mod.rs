@@ -72,8 +72,8 @@ pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
     }
 }
 
-/// Returns the result of a query. Lists have at most `bytes_max` of JSON. `own_datacenter` is that of
-/// the servers.
+/// Returns the result of a query. Lists have at most `bytes_max` of JSON. `own_datacenter` is the
+/// datacenter of the servers.
 pub(crate) fn evaluate(
     view: &View,
     caller: &Caller,

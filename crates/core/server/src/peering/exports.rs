@@ -20,7 +20,7 @@ impl Exports {
     /// Returns whether no service has changed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.services.is_empty() && self.differences.is_empty() && self.removed.is_empty()
+        self.services.is_empty() && self.deltas.is_empty() && self.removed.is_empty()
     }
 }
 
@@ -103,8 +103,8 @@ pub struct ExportSession {
     sent: BTreeMap<ServiceName, Sent>,
     /// Number of rows in `sent`.
     sent_rows: usize,
-    /// The peer accepts differences.
-    pub sends_differences: bool,
+    /// The peer accepts deltas.
+    pub sends_deltas: bool,
 }
 
 impl ExportSession {
@@ -120,7 +120,7 @@ impl ExportSession {
             known: ImportedVersions::new(),
             sent: BTreeMap::new(),
             sent_rows: 0,
-            sends_differences: false,
+            sends_deltas: false,
         }
     }
 
@@ -181,19 +181,19 @@ impl ExportSession {
         self.sent.remove(name).inspect(|sent| self.sent_rows -= sent.rows())
     }
 
-    /// Adds a service to a message, as a difference if possible. Returns the number of added rows,
+    /// Adds a service to a message, as a delta if possible. Returns the number of added rows,
     /// and the part of the message that they take.
     fn add(&mut self, service: &Selection<'_>, exports: &mut Exports) -> (usize, u64) {
         let base = self.take_sent(service.service);
-        let base = base.filter(|sent| self.sends_differences && sent.meta == service.meta);
+        let base = base.filter(|sent| self.sends_deltas && sent.meta == service.meta);
         let changed = base.and_then(|mut sent| {
-            let (difference, part) = sent.advance(service, self.share);
-            let part = part + part_of_positions(&difference);
-            (part <= EXPORTED_SERVICE_PART_MAX).then_some((sent, difference, part))
+            let (delta, part) = sent.advance(service, self.share);
+            let part = part + part_of_positions(&delta);
+            (part <= EXPORTED_SERVICE_PART_MAX).then_some((sent, delta, part))
         });
-        let (sent, rows, part) = if let Some((sent, difference, part)) = changed {
-            let rows = difference.added.instances.len() + difference.added.mesh_instances.len();
-            exports.differences.push(difference);
+        let (sent, rows, part) = if let Some((sent, delta, part)) = changed {
+            let rows = delta.added.instances.len() + delta.added.mesh_instances.len();
+            exports.deltas.push(delta);
             (sent, rows, part)
         } else {
             let mut sent = Sent::default();

@@ -9,7 +9,7 @@ use model::{
     CheckServiceNode, ExportVersion, HealthCheck, ImportedService, PeerMeta, Peering, Status,
     same_name,
 };
-use state::{Command, ImportServices, Imported, Instance, Quota, ServiceDifference, View};
+use state::{Command, ImportServices, Imported, Instance, Quota, ServiceDelta, View};
 
 use super::rules::put;
 use crate::limits::{
@@ -62,13 +62,13 @@ pub struct Import {
     pub commands: Vec<Command>,
     /// First service that is stored without some of its instances, with the reason.
     pub incomplete: Option<(String, Refusal)>,
-    /// Services that are missing or incomplete for lack of room. Until a retry is due, the peer must
-    /// take them for stored, or it would send them again instead of the others.
+    /// Services that are missing or incomplete for lack of space. Until a retry is due, the peer
+    /// must take them for stored, or it would send them again instead of the others.
     pub deferred: ImportedVersions,
     /// First other reason for ignoring a service or the roots. The peer will send them again.
     pub refused: Option<Refusal>,
-    /// A difference is not stored. After a comparison of versions, the peer sends its service whole.
-    pub skips_differences: bool,
+    /// A delta is not stored. After a comparison of versions, the peer sends its service whole.
+    pub skips_deltas: bool,
 }
 
 /// Takes the valid ones of the server addresses that a peer reports. Returns whether the peering has
@@ -99,7 +99,7 @@ fn follow_servers(peering: &mut Peering, reported: &[String]) -> bool {
 /// Validates the changes that a peer has sent.
 #[must_use]
 pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) -> Import {
-    let Exports { services, mut differences, mut removed, roots, server_addresses, .. } = exports;
+    let Exports { services, mut deltas, mut removed, roots, server_addresses, .. } = exports;
     let (mut result, mut peering) = (Import::default(), peering.clone());
     let mut is_changed = follow_servers(&mut peering, &server_addresses);
     if !roots.is_empty() && roots != peering.peer_ca_pems {
@@ -112,7 +112,7 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
     if is_changed {
         result.commands.push(put(view, peering.clone()));
     }
-    if services.is_empty() && differences.is_empty() && removed.is_empty() {
+    if services.is_empty() && deltas.is_empty() && removed.is_empty() {
         return result;
     }
     let stored = view.imported_services(&peering.name);
@@ -133,9 +133,9 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
         (Domains::of(view, &peering), BTreeSet::new(), Vec::new());
     for mut service in services {
         let name = service.service.to_lowercase();
-        let has_room = names.contains(&name) || names.len() < EXPORTED_SERVICES_MAX;
+        let has_space = names.contains(&name) || names.len() < EXPORTED_SERVICES_MAX;
         let refusal = valid::name("service name", &name).err().map(Refusal::from);
-        if let Some(refusal) = refusal.or((!has_room).then_some(Refusal::Services)) {
+        if let Some(refusal) = refusal.or((!has_space).then_some(Refusal::Services)) {
             result.refused.get_or_insert(refusal);
             continue;
         }
@@ -147,20 +147,20 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
         }
         // A service can always keep its size, so that its health stays current.
         let old = if names.contains(&name) { bytes_of(&name) } else { 0 };
-        let room = old + free;
-        if Imported::bytes_of(&service) > room {
+        let space = old + free;
+        if Imported::bytes_of(&service) > space {
             result.incomplete.get_or_insert((valid::shown(&name), Refusal::Size));
             result.deferred.insert(service.service.clone(), service.version);
             service.version = ExportVersion::default();
             if !shrink(
                 &mut service,
                 view.imported_service(&peering.name, &name).map(|it| &**it),
-                room,
+                space,
             ) {
                 continue;
             }
         }
-        // Room that a service gives up may be above the quota, so others cannot count on it.
+        // Space that a service gives up may be above the quota, so others cannot count on it.
         free -= Imported::bytes_of(&service).saturating_sub(old);
         // The oldest claim of a server name gets its route, so a new name makes a new service.
         let claim = service.mesh_instances.first().and_then(|row| row.service.peer_server_name());
@@ -173,33 +173,33 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
         names.insert(name);
         accepted.push(service);
     }
-    differences.retain_mut(|difference| {
-        let name = difference.added.service.to_lowercase();
+    deltas.retain_mut(|delta| {
+        let name = delta.added.service.to_lowercase();
         let is_untouched = names.contains(&name) && seen.insert(name);
-        let growth = is_untouched.then(|| growth_by(difference, &domains)).flatten();
+        let growth = is_untouched.then(|| growth_by(delta, &domains)).flatten();
         let left = growth.and_then(|growth| free.checked_sub(growth));
         free = left.unwrap_or(free);
-        result.skips_differences |= left.is_none();
+        result.skips_deltas |= left.is_none();
         left.is_some()
     });
-    if !accepted.is_empty() || !differences.is_empty() || !removed.is_empty() {
+    if !accepted.is_empty() || !deltas.is_empty() || !removed.is_empty() {
         let Peering { name, id, .. } = peering;
         result.commands.push(Command::ImportServices(ImportServices {
             name,
             id,
             services: accepted,
             removed,
-            differences,
+            deltas,
         }));
     }
     result
 }
 
-/// Validates a difference, and returns the bytes by which its service grows. Returns `None` unless
+/// Validates a delta, and returns the bytes by which its service grows. Returns `None` unless
 /// all of it can be stored: the rules for anything else need the whole service.
-fn growth_by(difference: &mut ServiceDifference, domains: &Domains<'_>) -> Option<u64> {
+fn growth_by(delta: &mut ServiceDelta, domains: &Domains<'_>) -> Option<u64> {
     let (view, peer) = (domains.view, &domains.peering.name);
-    let ServiceDifference { added, instances, mesh_instances, base: _ } = &mut *difference;
+    let ServiceDelta { added, instances, mesh_instances, base: _ } = &mut *delta;
     let stored = view.imported_service(peer, &added.service)?;
     let is_valid = added.service == stored.service.service
         && instances.new_length().max(mesh_instances.new_length()) <= EXPORTED_INSTANCES_MAX
@@ -208,31 +208,31 @@ fn growth_by(difference: &mut ServiceDifference, domains: &Domains<'_>) -> Optio
             .iter()
             .all(|it| it.service.peer_server_name() == stored.server_name())
         && retain_valid(added, peer, domains).is_none();
-    let bytes = stored.bytes_after(difference).filter(|_| is_valid)?;
+    let bytes = stored.bytes_after(delta).filter(|_| is_valid)?;
     Some(bytes.saturating_sub(stored.bytes()))
 }
 
 /// Makes a service fit: it leaves out new instances, and then the growth of the stored ones. Returns
 /// false if it never fits.
-fn shrink(service: &mut ImportedService, stored: Option<&Imported>, room: u64) -> bool {
+fn shrink(service: &mut ImportedService, stored: Option<&Imported>, space: u64) -> bool {
     let instances: &[_] = stored.map_or(&[], |it| &it.instances);
     let endpoints: &[_] = stored.map_or(&[], |it| &it.mesh_instances);
     let known = [
         sort_known_first(&mut service.instances, instances),
         sort_known_first(&mut service.mesh_instances, endpoints),
     ];
-    if truncate(service, known, room) {
+    if truncate(service, known, space) {
         return true;
     }
     undo_growth(&mut service.instances, instances);
     undo_growth(&mut service.mesh_instances, endpoints);
     // Only a peer that repeats an instance still needs more.
-    truncate(service, [0, 0], room)
+    truncate(service, [0, 0], space)
 }
 
 /// Removes instances and mesh endpoints, down to these numbers. Returns whether the service fits.
-fn truncate(service: &mut ImportedService, [instances, endpoints]: [usize; 2], room: u64) -> bool {
-    while Imported::bytes_of(service) > room {
+fn truncate(service: &mut ImportedService, [instances, endpoints]: [usize; 2], space: u64) -> bool {
+    while Imported::bytes_of(service) > space {
         let (rows, min) = std::cmp::max_by_key(
             (&mut service.mesh_instances, endpoints),
             (&mut service.instances, instances),
@@ -336,7 +336,7 @@ impl<'a> Domains<'a> {
         Self { view, peering, own: trust_domain(peering), others: std::cell::OnceCell::new() }
     }
 
-    /// Returns whether the domain is that of the peer, or of nobody: a root that users provide need
+    /// Returns whether the domain belongs to the peer, or to nobody: a root that users provide need
     /// not name the domain of its mesh.
     fn allows(&self, domain: &str) -> bool {
         self.own.as_deref() == Some(domain)
@@ -344,7 +344,8 @@ impl<'a> Domains<'a> {
     }
 }
 
-/// Removes invalid instances, and marks the others as those of the peer. Returns the first reason.
+/// Removes invalid instances, and marks the others as instances of the peer. Returns the first
+/// reason.
 fn retain_valid(
     service: &mut ImportedService,
     peer: &str,

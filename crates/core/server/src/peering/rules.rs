@@ -8,7 +8,7 @@ use super::token::{PeeringToken, Remote};
 use crate::limits::{PEERING_ADDRESSES_MAX, PEERINGS_MAX};
 use crate::request::{ErrorKind, RequestError};
 
-/// Maximum length of a peering name, in bytes: that of a DNS label.
+/// Maximum length of a peering name, in bytes: the length of a DNS label.
 const NAME_BYTES_MAX: usize = 63;
 
 /// The leader's inputs for a change.

@@ -1,4 +1,4 @@
-//! Record of the rows that a peer has received, and the difference to the current ones.
+//! Record of the rows that a peer has received, and the delta to the current ones.
 //!
 //! The state replaces an instance whenever it changes, so a row is unchanged if its instance has the
 //! same address. A weak reference reserves that address without keeping the data.
@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use model::{CheckServiceNode, ExportVersion, ImportedService, PeerMeta};
-use state::{Instance, Positions, ServiceDifference};
+use state::{Instance, Positions, ServiceDelta};
 
 use crate::limits::{EXPORTED_POSITION_PART, EXPORTED_SERVICE_PART_MAX};
 use crate::mesh::views::exports::{RowForm, RowSource, Selection};
@@ -44,14 +44,10 @@ impl Sent {
         self.instances.len() + self.mesh_instances.len()
     }
 
-    /// Moves to the current version. Returns the difference, and the part of a message that its rows
+    /// Moves to the current version. Returns the delta, and the part of a message that its rows
     /// take. Rows that would not fit if the service were sent whole are left out, because the peer
     /// would then get no other service either.
-    pub(super) fn advance(
-        &mut self,
-        new: &Selection<'_>,
-        share: PartOfRow,
-    ) -> (ServiceDifference, u64) {
+    pub(super) fn advance(&mut self, new: &Selection<'_>, share: PartOfRow) -> (ServiceDelta, u64) {
         let mut parts = Parts::default();
         let (mesh_instances, added_endpoints) = advance(
             &mut self.mesh_instances,
@@ -71,14 +67,14 @@ impl Sent {
         };
         self.meta.clone_from(&new.meta);
         let base = std::mem::replace(&mut self.version, new.version);
-        (ServiceDifference { base, added, instances, mesh_instances }, parts.added)
+        (ServiceDelta { base, added, instances, mesh_instances }, parts.added)
     }
 }
 
-/// Returns the part of a message that the positions of a difference take.
-pub(super) fn part_of_positions(difference: &ServiceDifference) -> u64 {
+/// Returns the part of a message that the positions of a delta take.
+pub(super) fn part_of_positions(delta: &ServiceDelta) -> u64 {
     let count = |it: &Positions| (it.added.len() + it.removed.len()) as u64;
-    (count(&difference.instances) + count(&difference.mesh_instances)) * EXPORTED_POSITION_PART
+    (count(&delta.instances) + count(&delta.mesh_instances)) * EXPORTED_POSITION_PART
 }
 
 /// Replaces a list of sent rows. Returns the changed positions and the added rows.

@@ -12,7 +12,7 @@ pub struct PeeringToken {
     /// Root certificates for the servers' certificates, in PEM format.
     #[serde(rename = "CA")]
     pub ca: Vec<String>,
-    /// Addresses given by the operator, which take precedence over those of the servers.
+    /// Addresses given by the operator, which take precedence over the addresses of the servers.
     pub manual_server_addresses: Vec<String>,
     /// Addresses of the servers.
     pub server_addresses: Vec<String>,

@@ -14,7 +14,7 @@ use crate::request::{Action, MeshWrite, Query, RequestError, Write};
 pub struct Primary {
     /// Name of the datacenter.
     pub datacenter: String,
-    /// True if tokens are replicated. If not, all tokens are those of the primary datacenter.
+    /// True if tokens are replicated. If not, all tokens belong to the primary datacenter.
     pub copies_tokens: bool,
 }
 

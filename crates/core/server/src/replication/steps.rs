@@ -100,7 +100,7 @@ fn key_steps(
     steps
 }
 
-/// Returns the part of a command for which the state has room: of keys that do not fit, only the
+/// Returns the part of a command for which the state has space: of keys that do not fit, only the
 /// deletions. ACL objects and config entries always pass, because each can take access away.
 pub fn within_quota(
     view: &View,
@@ -108,9 +108,9 @@ pub fn within_quota(
     quota: Quota,
 ) -> (Option<Command>, Result<(), QuotaExceeded>) {
     let Command::Txn(mut operations) = command else { return (Some(command), Ok(())) };
-    let room = view.check_replicated(&operations, quota);
-    if room.is_err() {
+    let space = view.check_replicated(&operations, quota);
+    if space.is_err() {
         operations.retain(|it| matches!(it, TxnOp::Kv(change) if change.verb == KvVerb::Delete));
     }
-    ((!operations.is_empty()).then_some(Command::Txn(operations)), room)
+    ((!operations.is_empty()).then_some(Command::Txn(operations)), space)
 }

@@ -42,7 +42,7 @@ pub enum AclQuery {
     Roles { policy: String },
     /// Binding rule by ID.
     BindingRule { id: String },
-    /// All binding rules, or those of an auth method.
+    /// All binding rules, or the rules of an auth method.
     BindingRules { auth_method: String },
     /// Auth method by name.
     AuthMethod { name: String },

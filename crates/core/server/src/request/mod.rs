@@ -38,7 +38,7 @@ use replication::{Changes, SourceChanges};
 /// Request of a client, an agent or another server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
-    /// Destination datacenter; empty for that of the receiving server.
+    /// Destination datacenter; empty for the datacenter of the receiving server.
     pub datacenter: String,
     /// Secret ID of the caller's token.
     pub token: Token,
@@ -101,7 +101,7 @@ pub struct ReadOptions {
     /// True if Consul must answer during a migration, because the copy may be too old.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_source: bool,
-    /// View of the client agent, which lets the server answer with [`Rows::Difference`].
+    /// View of the client agent, which lets the server answer with [`Rows::Delta`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub view: Option<Box<views::HeldView>>,
     /// True if a client agent that reaches no server may answer a stale read from its view.
@@ -638,7 +638,8 @@ pub enum Rows {
     /// Result of [`Query::Changes`].
     SourceChanges(SourceChanges),
     /// Update of the view in [`ReadOptions::view`], in either format.
-    Difference(Box<views::Difference>),
+    #[serde(rename = "Difference")]
+    Delta(Box<views::Delta>),
 }
 
 /// Error of a request. `Display` returns the exact text that the client receives.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{ExportVersion, ImportedService, ServiceName, TextMap, Token};
 use serde::{Deserialize, Serialize};
-use state::ServiceDifference;
+use state::ServiceDelta;
 
 /// Peering queries. Their results are JSON documents.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub enum PeeringRequest {
         name: String,
         /// Metadata pairs of the peering.
         meta: TextMap,
-        /// Addresses that the other cluster uses instead of those of the servers.
+        /// Addresses that the other cluster uses instead of the addresses of the servers.
         addresses: Vec<String>,
     },
     /// Establish a peering with the token of another cluster.
@@ -78,9 +78,10 @@ pub enum PeerMessage {
     Push(Exports),
     /// Notify the receiver that the peering is being deleted.
     Terminate,
-    /// Like [`Self::Pull`], and the response can have differences. Needs [`Exports::knows_differences`].
-    PullDifferences(ImportedVersions),
-    /// Like [`Self::PullDifferences`], with only a digest of the versions, which the receiver knows
+    /// Like [`Self::Pull`], and the response can have deltas. Needs [`Exports::knows_deltas`].
+    #[serde(rename = "PullDifferences")]
+    PullDeltas(ImportedVersions),
+    /// Like [`Self::PullDeltas`], with only a digest of the versions, which the receiver knows
     /// from the previous messages.
     PullNext(VersionsDigest),
 }
@@ -102,7 +103,7 @@ pub enum PeerReply {
     /// The request failed, with the error message.
     Failed(String),
     /// The versions must be compared again. Response to a [`PeerMessage::PullNext`] with another
-    /// digest, and to a [`PeerMessage::Push`] with differences that were not all stored.
+    /// digest, and to a [`PeerMessage::Push`] with deltas that were not all stored.
     OtherVersions,
 }
 
@@ -113,11 +114,11 @@ pub struct Exports {
     /// New and changed services with all their instances.
     pub services: Vec<ImportedService>,
     /// Changed services of which the peer has the previous version.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub differences: Vec<ServiceDifference>,
-    /// All servers of the accepting cluster can send, forward and store differences.
-    #[serde(skip_serializing_if = "model::is_default")]
-    pub knows_differences: bool,
+    #[serde(rename = "differences", skip_serializing_if = "Vec::is_empty")]
+    pub deltas: Vec<ServiceDelta>,
+    /// All servers of the accepting cluster can send, forward and store deltas.
+    #[serde(rename = "knows_differences", skip_serializing_if = "model::is_default")]
+    pub knows_deltas: bool,
     /// Services that are no longer exported.
     pub removed: Vec<ServiceName>,
     /// Root certificates of the exporting cluster, in PEM format.

@@ -34,7 +34,7 @@ pub struct HeldView {
     pub summary: Option<Bytes>,
     /// Memory that the agent has for the view, in bytes.
     pub bytes_max: usize,
-    /// True if the server that forwards the read to the leader can decode a [`Difference`]. Older
+    /// True if the server that forwards the read to the leader can decode a [`Delta`]. Older
     /// ones pass the request on unchanged.
     pub can_forward: bool,
     /// Hash of the policies with which the rows were read. If they have changed, a read does not wait.
@@ -56,7 +56,7 @@ pub struct EncodedRow {
 /// Key of a row, and the new row unless it was removed.
 pub type RowChange = (Bytes, Option<EncodedRow>);
 
-/// Rows of a view to which the changes of a [`Difference`] are applied.
+/// Rows of a view to which the changes of a [`Delta`] are applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Base {
     /// All rows.
@@ -71,7 +71,7 @@ pub enum Base {
 
 /// Update of a view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Difference {
+pub struct Delta {
     /// Rows that the agent keeps.
     pub base: Base,
     /// Changes, at most one for each key.

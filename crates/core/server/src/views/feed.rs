@@ -13,7 +13,7 @@ use crate::limits::{
     VIEW_RESET_BYTES_MAX, VIEW_ROW_BYTES,
 };
 use crate::request::RequestError;
-use crate::request::views::{Base, Difference, EncodedRow, HeldView, RowChange, Version};
+use crate::request::views::{Base, Delta, EncodedRow, HeldView, RowChange, Version};
 
 /// Changes from one version to the next.
 struct Step {
@@ -43,9 +43,9 @@ pub(super) struct Feed {
     log_bytes: usize,
 }
 
-/// Difference whose remaining rows can be encoded without the lock of the feed.
+/// Delta whose remaining rows can be encoded without the lock of the feed.
 pub(super) struct Draft {
-    difference: Difference,
+    delta: Delta,
     stored: Arc<RowSet>,
     missing: Vec<(Bytes, (u128, usize))>,
 }
@@ -191,7 +191,7 @@ impl Feed {
     /// Returns the update for a view. Large ones need a summary, by which the runtime paces them.
     pub(super) fn update(&self, held: &HeldView) -> Draft {
         let draft = |base, changes, missing| Draft {
-            difference: Difference { base, changes, version: self.version },
+            delta: Delta { base, changes, version: self.version },
             stored: Arc::clone(&self.stored),
             missing,
         };
@@ -219,12 +219,12 @@ impl Feed {
 
 impl Draft {
     /// Encodes the remaining rows.
-    pub(super) fn finish(mut self, listing: &Listing<'_>) -> Result<Difference, RequestError> {
+    pub(super) fn finish(mut self, listing: &Listing<'_>) -> Result<Delta, RequestError> {
         for (key, (hash, size)) in self.missing {
             let data = self.stored.get(&key).map(|row| listing.encode(row)).transpose()?;
             let row = data.map(|data| EncodedRow { hash, size, data: data.into() });
-            self.difference.changes.push((key, row));
+            self.delta.changes.push((key, row));
         }
-        Ok(self.difference)
+        Ok(self.delta)
     }
 }

@@ -1,4 +1,5 @@
-//! Feeds of a server, within a memory limit. Reads for which there is no room get ordinary results.
+//! Feeds of a server, within a memory limit. Reads for which there is no capacity get ordinary
+//! results.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -50,8 +51,8 @@ impl FeedSlot {
     /// Changes the feed within the memory that is left of `bytes_max`, and drops it if that fails.
     fn change(&mut self, bytes_max: usize, change: impl FnOnce(&mut Feed, usize) -> bool) {
         let others = self.total.load(Ordering::Relaxed) - self.counted;
-        let room = bytes_max.saturating_sub(others + self.own_bytes).min(bytes_max / 4);
-        self.feed.take_if(|feed| !change(feed, room) || feed.bytes() > room);
+        let capacity = bytes_max.saturating_sub(others + self.own_bytes).min(bytes_max / 4);
+        self.feed.take_if(|feed| !change(feed, capacity) || feed.bytes() > capacity);
         let bytes = self.own_bytes + self.feed.as_ref().map_or(0, Feed::bytes);
         self.total.fetch_add(bytes, Ordering::Relaxed);
         self.total.fetch_sub(std::mem::replace(&mut self.counted, bytes), Ordering::Relaxed);
@@ -98,7 +99,7 @@ impl Feeds {
         if let Some(slot) = self.slots.lock().get(key) {
             return Some(Arc::clone(slot));
         }
-        // A difference of one row saves nothing, and unknown names must not take room.
+        // A delta of one row saves nothing, and unknown names must not take memory.
         if key_bytes(key) > KEY_BYTES_MAX || !view.row_set(listing.source).exceeds(1) {
             return None;
         }
@@ -118,8 +119,8 @@ impl Feeds {
         if slot.feed.is_some() {
             slot.idle = 0;
         }
-        slot.change(self.bytes_max, |feed, room| {
-            feed.rebase(view, listing.source, source, room)
+        slot.change(self.bytes_max, |feed, capacity| {
+            feed.rebase(view, listing.source, source, capacity)
                 && feed.evaluate(listing, index, self.view_bytes_max) == Ok(true)
         });
     }
@@ -137,7 +138,8 @@ impl Feeds {
         Some(slot)
     }
 
-    /// Returns the update of a view to the result in a state; `None` if either side has no room.
+    /// Returns the update of a view to the result in a state; `None` if either side has no
+    /// capacity.
     pub(crate) fn answer(
         &self,
         view: &View,
@@ -157,7 +159,7 @@ impl Feeds {
         };
         let (draft, is_filtered) = (feed.update(held), feed.is_filtered());
         drop(slot);
-        let body = Body::Rows(Rows::Difference(Box::new(draft.finish(listing)?)));
+        let body = Body::Rows(Rows::Delta(Box::new(draft.finish(listing)?)));
         Ok(Some(QueryResult { body, fencing_token, is_filtered }))
     }
 
@@ -168,9 +170,9 @@ impl Feeds {
         for (key, shared) in all {
             // A read that has the lock does the same work.
             let Some(mut slot) = shared.try_lock() else { continue };
-            slot.change(self.bytes_max, |feed, room| {
+            slot.change(self.bytes_max, |feed, capacity| {
                 row_source(&key.query, key.form)
-                    .is_some_and(|rows| feed.rebase(&reader.load(), rows, key.source(), room))
+                    .is_some_and(|rows| feed.rebase(&reader.load(), rows, key.source(), capacity))
             });
             // The map and its copy hold two references.
             let is_held = slot.feed.is_some() && Arc::strong_count(&shared) > 2;

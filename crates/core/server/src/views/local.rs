@@ -8,7 +8,7 @@ use model::CheckServiceNode;
 
 use super::summary::{is_kept, summarize};
 use crate::limits::SUMMARY_BUCKETS_MAX;
-use crate::request::views::{Base, Difference, EncodedRow, Version};
+use crate::request::views::{Base, Delta, EncodedRow, Version};
 use crate::request::{Body, Form, Query, RequestError, Rows, failure};
 
 /// Limit on the nesting of a row, which wraps a service that is within the limit for commands.
@@ -25,7 +25,7 @@ struct Row {
     data: Data,
 }
 
-/// Result of a query, which differences update in a time that depends on their size.
+/// Result of a query, which deltas update in a time that depends on their size.
 pub struct LocalView {
     form: Form,
     /// True if an empty result means that nothing was found.
@@ -71,25 +71,25 @@ impl LocalView {
         summarize(self.rows.values().map(|row| row.hash), buckets).into()
     }
 
-    /// Applies a difference. Returns false and changes nothing if that would not yield its version,
+    /// Applies a delta. Returns false and changes nothing if that would not yield its version,
     /// for example because the reply to another read has overtaken it.
     ///
     /// # Errors
     /// Returns an error if a row cannot be decoded. Nothing is changed.
-    pub fn apply(&mut self, difference: Difference) -> Result<bool, RequestError> {
+    pub fn apply(&mut self, delta: Delta) -> Result<bool, RequestError> {
         let dropped = |equal: &[u8]| {
             let rows = self.rows.iter().filter(|(_, row)| !is_kept(row.hash, equal));
             rows.map(|(key, _)| (key.clone(), None)).collect()
         };
-        let mut changes: BTreeMap<Bytes, Option<EncodedRow>> = match &difference.base {
-            _ if difference.version == self.version => return Ok(true),
+        let mut changes: BTreeMap<Bytes, Option<EncodedRow>> = match &delta.base {
+            _ if delta.version == self.version => return Ok(true),
             Base::Unknown => return Ok(false),
             Base::Held => BTreeMap::new(),
             Base::Buckets(equal) => dropped(equal),
             Base::Empty => dropped(&[]),
         };
-        changes.extend(difference.changes);
-        let mut version = Version { index: difference.version.index, ..self.version };
+        changes.extend(delta.changes);
+        let mut version = Version { index: delta.version.index, ..self.version };
         let mut decoded = Vec::new();
         for (key, row) in changes {
             let (old, new) =
@@ -100,7 +100,7 @@ impl LocalView {
                 decoded.push((key, row.map(|row| self.decode(row)).transpose()?));
             }
         }
-        if version != difference.version {
+        if version != delta.version {
             return Ok(false);
         }
         self.version = version;

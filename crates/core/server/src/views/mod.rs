@@ -1,4 +1,4 @@
-//! Views: results that client agents keep, and that servers update with differences.
+//! Views: results that client agents keep, and that servers update with deltas.
 //!
 //! A read names the version of the agent's [`LocalView`]. It is authorized, routed and blocked like
 //! any other read; only its body is shorter. So servers keep nothing for a subscriber, writes do no
@@ -19,9 +19,9 @@ pub use local::LocalView;
 
 use crate::request::{Page, Query, ReadOptions};
 
-/// Returns whether servers can answer a read with a difference.
+/// Returns whether servers can answer a read with a delta.
 #[must_use]
-pub fn has_differences(options: &ReadOptions, query: &Query) -> bool {
+pub fn has_deltas(options: &ReadOptions, query: &Query) -> bool {
     // The limit on the steps of an expensive filter applies to a whole evaluation.
     crate::endpoint::listing::row_source(query, options.form).is_some()
         && options.page == Page::default()

@@ -293,7 +293,7 @@ fn no_wake_up_is_lost_between_threads() {
     }
 }
 
-fn follow(reader: &state::Reader, shared: &server::Shared, query: &Query, form: Form) -> u64 {
+fn follow(reader: &state::Reader, shared: &server::ResultCache, query: &Query, form: Form) -> u64 {
     let mut index = 0;
     loop {
         let reading = block_on(read(

@@ -8,7 +8,7 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use model::{Key, KvChange, KvVerb, Registration, Timestamp, Token};
-use server::Shared;
+use server::ResultCache;
 use server::acl::{AclSettings, Caller, Guard};
 use server::blocking::{Reading, Requester, read};
 use server::endpoint::{self, Prepared, WriteContext, finish_write, prepare_write};
@@ -56,7 +56,7 @@ pub fn poll_once<F: Future>(future: F) -> Option<F::Output> {
 pub struct Fixture {
     pub store: Store,
     pub reader: Reader,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<ResultCache>,
     pub index: u64,
     pub locks: LockClock,
     pub now: Duration,
@@ -71,7 +71,7 @@ impl Fixture {
         Self {
             store,
             reader,
-            shared: Arc::new(Shared::new("dc1")),
+            shared: Arc::new(ResultCache::new("dc1")),
             index: 0,
             locks: LockClock::new(),
             now: Duration::ZERO,

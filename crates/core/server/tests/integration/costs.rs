@@ -373,7 +373,7 @@ fn maintenance_and_denials_use_the_reserve() {
 }
 
 #[test]
-fn other_keys_cannot_take_the_room_of_a_lock() {
+fn other_keys_cannot_take_the_space_of_a_lock() {
     let (mut fixture, id) = (fixture(), "00000000-0000-4000-8000-000000000000");
     let session = Session { id: id.into(), node: "n".into(), ..Session::default() };
     fixture.write(&Write::SessionCreate(session)).unwrap();
@@ -497,7 +497,7 @@ fn a_list_of_intentions_is_limited_while_it_is_collected() {
     let sources = (0..1000).map(|at| json!({"Name": format!("s{at}"), "Action": "allow"}));
     let fields = json!({"Sources": Vec::from_iter(sources)});
     fixture.write(&entry(EntryKind::ServiceIntentions, "web", &fields)).unwrap();
-    fixture.shared = server::Shared::new("dc1").with_result_bytes_max(10_000).into();
+    fixture.shared = server::ResultCache::new("dc1").with_result_bytes_max(10_000).into();
     let options = ReadOptions { form: Form::Json, ..ReadOptions::default() };
     assert_refused(
         fixture.read(&options, Query::Mesh(MeshQuery::Intentions)),

@@ -417,7 +417,7 @@ fn a_peer_replaces_only_the_addresses_of_its_servers_and_only_with_remote_ones()
     }
 }
 
-/// Two clusters that exchange differences.
+/// Two clusters that exchange deltas.
 struct Link {
     from: Fixture,
     to: Fixture,
@@ -429,7 +429,7 @@ impl Link {
     fn new(rows: usize) -> Self {
         let session = ExportSession::new("dc1", "east", share);
         let mut link = Self { from: peered("east"), to: peered("west"), session };
-        link.session.sends_differences = true;
+        link.session.sends_deltas = true;
         for fixture in [&mut link.from, &mut link.to] {
             fixture.apply(&Command::Checkpoint(state::Level::BASELINE).encode());
         }
@@ -472,7 +472,7 @@ impl Link {
         let exports = self.changes();
         let sent = model::to_json(&exports).unwrap().len();
         let import = self.import(exports, state::Quota::UNLIMITED);
-        assert!(!import.skips_differences);
+        assert!(!import.skips_deltas);
         import.commands.iter().for_each(|command| apply(&mut self.to, command));
         [sent, import.commands.iter().map(|it| it.encode().len()).sum()]
     }
@@ -505,7 +505,7 @@ fn one_changed_instance_costs_the_same_in_a_large_service() {
 }
 
 #[test]
-fn differences_add_up_to_the_whole_services_despite_lost_messages() {
+fn deltas_add_up_to_the_whole_services_despite_lost_messages() {
     use rand::{Rng as _, SeedableRng as _};
     let (mut link, mut random) = (Link::new(4), rand::rngs::StdRng::seed_from_u64(1));
     for _ in 0..1500 {
@@ -532,20 +532,20 @@ fn differences_add_up_to_the_whole_services_despite_lost_messages() {
 #[test]
 fn older_peers_get_whole_services() {
     let mut link = Link::new(3);
-    link.session.sends_differences = false;
+    link.session.sends_deltas = false;
     link.put(0, "web", "", "critical");
     let exports = link.changes();
-    assert_eq!((exports.services[0].instances.len(), exports.differences.len()), (3, 0));
+    assert_eq!((exports.services[0].instances.len(), exports.deltas.len()), (3, 0));
 }
 
 #[test]
-fn a_difference_cannot_bypass_the_rules_for_imports() {
+fn a_delta_cannot_bypass_the_rules_for_imports() {
     use std::sync::Arc;
     let mut link = Link::new(3);
     link.put(6, "web", "", "passing");
     link.put(7, "proxy", "connect-proxy", "passing");
     let valid = link.changes();
-    let attacks: [fn(&mut state::ServiceDifference); 9] = [
+    let attacks: [fn(&mut state::ServiceDelta); 9] = [
         |it| it.base.0 += 1,
         |it| it.added.service = "db".into(),
         |it| it.instances.old_length = usize::MAX,
@@ -560,13 +560,12 @@ fn a_difference_cannot_bypass_the_rules_for_imports() {
             it.instances.added = (0..count).collect();
         },
     ];
-    let is_skipped =
-        |import: peering::Import| import.skips_differences && import.commands.is_empty();
+    let is_skipped = |import: peering::Import| import.skips_deltas && import.commands.is_empty();
     assert!(!is_skipped(link.import(valid.clone(), state::Quota::UNLIMITED)));
     assert!(is_skipped(link.import(valid.clone(), state::Quota(1))));
     for (number, attack) in attacks.iter().enumerate() {
         let mut exports = valid.clone();
-        attack(&mut exports.differences[0]);
+        attack(&mut exports.deltas[0]);
         assert!(is_skipped(link.import(exports, state::Quota::UNLIMITED)), "attack {number}");
     }
     link.deliver();

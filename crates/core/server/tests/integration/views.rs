@@ -5,11 +5,11 @@ use std::sync::Arc;
 use model::{AclLink, AclPolicy, AclToken, Blob, EntryKind, KvVerb, TextMap, Timestamp, Token};
 use proptest::prelude::*;
 use serde_json::json;
-use server::Shared;
+use server::ResultCache;
 use server::acl::{AclSettings, Caller, Guard};
 use server::blocking::{Reading, Requester, read_now};
 use server::endpoint::Prepared;
-use server::request::views::{Base, Difference, HeldView};
+use server::request::views::{Base, Delta, HeldView};
 use server::request::{Body, Form, Query, ReadOptions, RequestError, Rows, Write};
 use server::views::LocalView;
 use state::{AclCommand, Command, RestoreChange, RestoreStep};
@@ -163,15 +163,15 @@ impl Subscriber {
             .read(&ReadOptions { view: Some(Box::new(held)), ..self.options.clone() }, &self.query)
     }
 
-    /// Updates the view, and compares it with the ordinary result. Returns the difference, if any.
-    fn update(&mut self, server: &Server, with_summary: bool) -> Option<Difference> {
+    /// Updates the view, and compares it with the ordinary result. Returns the delta, if any.
+    fn update(&mut self, server: &Server, with_summary: bool) -> Option<Delta> {
         let mut found = self.ask(server, with_summary);
-        let difference = found.as_ref().ok().and_then(difference_of);
-        if let (Some(difference), Ok(found)) = (&difference, &mut found) {
-            if difference.base == Base::Unknown && !with_summary {
+        let delta = found.as_ref().ok().and_then(delta_of);
+        if let (Some(delta), Ok(found)) = (&delta, &mut found) {
+            if delta.base == Base::Unknown && !with_summary {
                 return self.update(server, true);
             }
-            assert_eq!(self.view.apply(difference.clone()), Ok(true), "{:?}", self.query);
+            assert_eq!(self.view.apply(delta.clone()), Ok(true), "{:?}", self.query);
             found.body = self.view.body();
         }
         let comparable = |it: Reading| {
@@ -180,13 +180,13 @@ impl Subscriber {
         };
         let expected = server.read(&self.options, &self.query);
         assert_eq!(found.map(comparable), expected.map(comparable), "{:?}", self.query);
-        difference
+        delta
     }
 }
 
-fn difference_of(reading: &Reading) -> Option<Difference> {
-    let Body::Rows(Rows::Difference(difference)) = &reading.body else { return None };
-    Some((**difference).clone())
+fn delta_of(reading: &Reading) -> Option<Delta> {
+    let Body::Rows(Rows::Delta(delta)) = &reading.body else { return None };
+    Some((**delta).clone())
 }
 
 fn imported(query: Query) -> Query {
@@ -329,7 +329,9 @@ fn run(event: Event, cluster: &mut Cluster, subscribers: &mut [Subscriber]) {
         Event::Sweep(at) => {
             cluster.servers[at].fixture.shared.sweep(&cluster.servers[at].fixture.reader);
         }
-        Event::Restart(at) => cluster.servers[at].fixture.shared = Arc::new(Shared::new("dc1")),
+        Event::Restart(at) => {
+            cluster.servers[at].fixture.shared = Arc::new(ResultCache::new("dc1"))
+        }
         Event::LostReply(at) => {
             subscribers.iter().for_each(|it| drop(it.ask(&cluster.servers[at], false)));
         }
@@ -378,20 +380,20 @@ fn a_change_of_a_hidden_row_does_not_reveal_its_name() {
 }
 
 #[test]
-fn an_overtaken_difference_changes_nothing() {
+fn an_overtaken_delta_changes_nothing() {
     let (mut cluster, mut subscriber) = large();
     cluster.write(&instance(1, 0, 0, 1));
-    let late = difference_of(&subscriber.ask(&cluster.servers[0], false).expect("a reply"));
+    let late = delta_of(&subscriber.ask(&cluster.servers[0], false).expect("a reply"));
     cluster.write(&instance(2, 0, 0, 1));
     subscriber.update(&cluster.servers[0], false);
-    assert_eq!(subscriber.view.apply(late.expect("a difference")), Ok(false));
+    assert_eq!(subscriber.view.apply(late.expect("a delta")), Ok(false));
     assert_eq!(subscriber.update(&cluster.servers[0], false).expect("a view").changes, []);
 }
 
 #[test]
 fn feeds_stay_within_their_memory_release_old_rows_and_expire() {
     let (mut cluster, _) = large();
-    let shared = Arc::new(Shared::new("dc1").with_result_bytes_max(2 << 20));
+    let shared = Arc::new(ResultCache::new("dc1").with_result_bytes_max(2 << 20));
     cluster.servers[0].fixture.shared = Arc::clone(&shared);
     let has_feed = |number: &usize| {
         let query = Query::Nodes { near: "".into(), meta: TextMap::new() };

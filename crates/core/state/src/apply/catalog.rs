@@ -77,7 +77,8 @@ fn check_check(
         .service
         .as_ref()
         .is_some_and(|service| service.id.eq_ignore_ascii_case(service_id));
-    // A renamed node loses the services and checks of its old name, but keeps those of the new one.
+    // A renamed node loses the services and checks of its old name, but keeps the services and
+    // checks of its new name.
     let exists = tables
         .instance(node, service_id)
         .is_some_and(|instance| !is_renamed || instance.node.id != registration.id);

@@ -7,8 +7,8 @@ use model::NodeCoordinate;
 use crate::source::Table;
 use crate::tables::Draft;
 
-/// Writes the coordinates of registered nodes. Those of unknown nodes are ignored, because
-/// coordinates are deleted with their node.
+/// Writes the coordinates of registered nodes. The coordinates of unknown nodes are ignored,
+/// because coordinates are deleted with their node.
 pub(crate) fn apply_coordinates(draft: &mut Draft, index: u64, coordinates: Vec<NodeCoordinate>) {
     let mut is_changed = false;
     for coordinate in coordinates {

@@ -81,7 +81,8 @@ fn unlock(draft: &mut Draft, index: u64, change: KvChange) -> Outcome {
 }
 
 /// Copies or moves the keys under a prefix. Returns false if there are none. Values, flags and
-/// expiration times are copied. Locks are not transferred, and those of moved keys are released.
+/// expiration times are copied. Locks are not transferred, and the locks of moved keys are
+/// released.
 pub(crate) fn apply_copy(draft: &mut Draft, index: u64, copy: &KvCopy) -> Result<bool, Rejection> {
     let KvCopy { from, to, is_move, time } = copy;
     copy.validate().map_err(|error| Rejection::Invalid(error.to_string()))?;

@@ -56,7 +56,7 @@ fn admit(draft: &mut Draft, command: &Command, quota: Option<Quota>) -> bool {
     draft.is_full = false;
     let Some(quota) = quota else { return true };
     let Ok(cost) = Cost::of(&draft.tables, command) else { return false };
-    draft.is_full = cost.lacks_room_for_checks(&draft.tables, quota);
+    draft.is_full = cost.lacks_space_for_checks(&draft.tables, quota);
     cost.check_quota(&draft.tables, quota).is_ok()
 }
 

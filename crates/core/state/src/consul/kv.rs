@@ -42,7 +42,7 @@ pub(super) fn tombstone(draft: &mut Draft, record: &Value) {
 }
 
 /// Converts an index. Consul calls the index of a service `service.NAME`. All other names are the
-/// same. Since version 1.13, those of the local catalog can have a prefix.
+/// same. Since version 1.13, the index names of the local catalog can have a prefix.
 pub(super) fn index(draft: &mut Draft, record: &Value) {
     let (name, index) = (record.get("Key").text(), record.get("Value").number());
     let name = name.strip_prefix("peer.~:").unwrap_or(&name);

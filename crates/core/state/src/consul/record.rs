@@ -18,7 +18,7 @@ pub(super) enum RecordHandling {
 pub type EntryReader = fn(&Json) -> Result<ConfigEntry, Box<dyn std::error::Error + Send + Sync>>;
 
 /// Refuses data of another namespace or partition of Consul Enterprise, which would be merged with
-/// that of `default`.
+/// the data of `default`.
 pub(super) fn refuse_tenancy(record: &Value) -> std::io::Result<()> {
     for field in ["Namespace", "Partition"] {
         let name = record.get(field).text();

@@ -1,5 +1,5 @@
-//! Tests with records of Consul 1.9 and later. They are written by hand, in the layout of those of
-//! Consul 1.8.
+//! Tests with records of Consul 1.9 and later. They are written by hand, in the layout of Consul
+//! 1.8's records.
 
 use model::{ConfigEntry, Json};
 use serde_json::json;

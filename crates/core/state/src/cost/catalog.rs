@@ -84,7 +84,7 @@ struct Added {
     instances: u64,
     checks: u64,
     session_checks: u64,
-    /// Checks by the ID of their service, which is empty for those of the node.
+    /// Checks by the ID of their service, which is empty for the checks of the node.
     attached: BTreeMap<Bytes, u64>,
     /// Size of what a check copies, by the ID of its service.
     inherited: BTreeMap<Bytes, Inherited>,
@@ -254,7 +254,7 @@ impl<'a> Catalog<'a> {
         let (mut new, old) =
             (check.size() - own.name - own.tags + name + tags, stored.map_or(0, |it| it.size()));
         let is_in_place = stored.is_some_and(|it| it.service_id == *service);
-        // Without room, a stored check keeps its tags and gets a part of the output.
+        // Without space, a stored check keeps its tags and gets a part of the output.
         if let Some(stored) = stored.filter(|_| is_in_place && !self.has_deleted) {
             let mut optional = size::of_output(check).saturating_sub(size::of_output(stored));
             // The name of the service decides who can read the check, so it is always updated.

@@ -79,7 +79,7 @@ impl Cost {
                 let whole =
                     whole.map(|it| (it.size(), stored(&it.service).map_or(0, |old| old.size())));
                 // The whole result counts as written, so that no service outgrows that limit in steps.
-                let changed = import.differences.iter().filter_map(|it| {
+                let changed = import.deltas.iter().filter_map(|it| {
                     let old = stored(&it.added.service)?;
                     Some((old.bytes_after(it)?, old.size()))
                 });
@@ -235,7 +235,7 @@ impl Cost {
         )
     }
 
-    /// Adds a change of a key. Earlier operations may have used `spent` bytes of the room of the
+    /// Adds a change of a key. Earlier operations may have used `spent` bytes of the space of the
     /// stored key.
     fn change_key(
         &mut self,
@@ -255,7 +255,7 @@ impl Cost {
                 Some(Need::Semaphore)
             }
             KvVerb::Set | KvVerb::Cas => {
-                // A key that stops being a lock must not keep room that it got from the reserve.
+                // A key that stops being a lock must not keep space that it got from the reserve.
                 if stored.is_some_and(|it| it.is_essential() && (has_deleted || it.lock_index == 0))
                 {
                     old = 0;
@@ -276,7 +276,7 @@ impl Cost {
         self.put(new, old.saturating_sub(spent), need)
     }
 
-    /// Adds a result of a check. Without room, the check gets a part of the output.
+    /// Adds a result of a check. Without space, the check gets a part of the output.
     fn change_check(&mut self, tables: &Tables, change: &CheckChange) -> Result<(), Excess> {
         let Some(stored) = tables.check(&change.node, &change.check_id) else { return Ok(()) };
         let added = match &change.effect {

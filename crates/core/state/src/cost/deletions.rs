@@ -1,4 +1,4 @@
-//! Keys that a transaction deletes and writes again. Their tombstones stay, so the room of such a
+//! Keys that a transaction deletes and writes again. Their tombstones stay, so the space of such a
 //! key is not entirely free for its new value.
 
 use std::collections::BTreeSet;

@@ -19,8 +19,8 @@
 //! - The command carries the leader's quota into the log. Each server computes the cost again, and
 //!   skips the command if it no longer fits; the leader then returns the error. So the settings of
 //!   a server never affect a replay, and a restore brings no foreign quota. Commands without a
-//!   quota, those of old logs and of the leader's tasks, are always applied. The leader checks
-//!   restores, migrated data and replicated keys before it proposes them.
+//!   quota, which come from old logs and from the leader's tasks, are always applied. The leader
+//!   checks restores, migrated data and replicated keys before it proposes them.
 
 mod catalog;
 mod commands;

@@ -27,7 +27,7 @@ impl Limit {
     }
 }
 
-/// Error of a write for which the state has no room.
+/// Error of a write for which the state has no space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "state quota exceeded: this write would grow the data of the cluster beyond {0} bytes; delete data, or raise \
@@ -69,7 +69,8 @@ pub struct Cost {
     pub(super) repeatable: u64,
     /// Bytes that are added to the state.
     growth: u64,
-    /// Further bytes for which a command is not refused. Checks leave them out if there is no room.
+    /// Further bytes for which a command is not refused. Checks leave them out if there is no
+    /// space.
     pub(super) optional: u64,
     /// Need that all of the growth has in common.
     need: Option<Need>,
@@ -131,10 +132,10 @@ impl Cost {
         STEPS.check("the work for this write", self.steps)
     }
 
-    /// Checks that the state has room for the command.
+    /// Checks that the state has space for the command.
     pub(crate) fn check_quota(&self, tables: &Tables, quota: Quota) -> Result<(), QuotaExceeded> {
         let above = (tables.size() + self.growth).saturating_sub(quota.0);
-        // Each need has separate room, which neither the others nor a lowered quota can take.
+        // Each need has separate space, which neither the others nor a lowered quota can take.
         let used = |need| match need {
             Need::Session => tables.sessions.size(),
             Need::Holder => tables.held_locks.size() + tables.lock_delays.size(),
@@ -166,7 +167,7 @@ impl Cost {
     }
 
     /// Returns whether existing checks must not grow. They can use half of the reserve.
-    pub(crate) fn lacks_room_for_checks(&self, tables: &Tables, quota: Quota) -> bool {
+    pub(crate) fn lacks_space_for_checks(&self, tables: &Tables, quota: Quota) -> bool {
         (tables.size() + self.growth()).saturating_sub(quota.0) > quota.reserve() / 2
     }
 }

@@ -12,7 +12,7 @@ use crate::size;
 use crate::source::Table;
 use crate::weight::{escaped_char_len, weight};
 
-/// Returns whether the status of a check is that of a session.
+/// Returns whether the status of a check follows a session.
 pub(crate) fn follows_session(check: &HealthCheck) -> bool {
     check.kind == "session" && !check.definition.session_name.is_empty()
 }
@@ -20,11 +20,11 @@ pub(crate) fn follows_session(check: &HealthCheck) -> bool {
 /// Leaves out what makes a check larger than the stored one, so that its status can change in a
 /// full state.
 fn shorten(check: &mut HealthCheck, stored: &HealthCheck) {
-    let room = size::of_output(stored) as usize;
+    let space = size::of_output(stored) as usize;
     let mut used = 0;
     let fits = |character: &char| {
         used += escaped_char_len(*character);
-        used <= room
+        used <= space
     };
     check.output = check.output.chars().take_while(fits).collect();
     if !check.service_id.is_empty() && weight(&check.service_tags) > weight(&stored.service_tags) {

@@ -6,7 +6,7 @@ use model::{CheckServiceNode, ImportedService};
 
 use crate::instance::Instance;
 use crate::radix::Stamp;
-use crate::service_difference::{Positions, ServiceDifference};
+use crate::service_delta::{Positions, ServiceDelta};
 use crate::size::Row;
 
 /// Imported service with its joined instances.
@@ -45,11 +45,11 @@ impl Imported {
         Self { service, instances, mesh_instances, size }
     }
 
-    /// Returns the service after a difference; `None` if that does not fit. Both share their
+    /// Returns the service after a delta; `None` if that does not fit. Both share their
     /// unchanged rows.
-    pub(super) fn after(&self, difference: ServiceDifference, index: u64) -> Option<Self> {
-        let size = self.bytes_after(&difference)?;
-        let ServiceDifference { added, instances, mesh_instances, base: _ } = difference;
+    pub(super) fn after(&self, delta: ServiceDelta, index: u64) -> Option<Self> {
+        let size = self.bytes_after(&delta)?;
+        let ServiceDelta { added, instances, mesh_instances, base: _ } = delta;
         let version = added.version;
         Some(Self {
             service: ImportedService { version, modify_index: index, ..self.service.clone() },
@@ -60,11 +60,11 @@ impl Imported {
         })
     }
 
-    /// Returns the bytes that it takes from the quota after a difference; `None` if that does not
+    /// Returns the bytes that it takes from the quota after a delta; `None` if that does not
     /// fit this version.
     #[must_use]
-    pub fn bytes_after(&self, difference: &ServiceDifference) -> Option<u64> {
-        let ServiceDifference { base, added, instances, mesh_instances } = difference;
+    pub fn bytes_after(&self, delta: &ServiceDelta) -> Option<u64> {
+        let ServiceDelta { base, added, instances, mesh_instances } = delta;
         if *base != self.service.version
             || !instances.fit(self.instances.len(), added.instances.len())
             || !mesh_instances.fit(self.mesh_instances.len(), added.mesh_instances.len())

@@ -67,7 +67,7 @@ impl Draft {
     /// Updates and removes imported services. Returns false if the peering does not exist or has
     /// ended.
     pub(crate) fn import_services(&mut self, index: u64, import: ImportServices) -> bool {
-        let ImportServices { name, id, services, removed, differences } = import;
+        let ImportServices { name, id, services, removed, deltas } = import;
         let name = name.as_str();
         if self
             .tables
@@ -76,10 +76,10 @@ impl Draft {
         {
             return false;
         }
-        // Like their cost, all differences refer to the state before the command.
-        let changed = Vec::from_iter(differences.into_iter().filter_map(|difference| {
-            let key = key([name, &difference.added.service]);
-            let changed = self.tables.imported_services.get(&key)?.after(difference, index)?;
+        // Like their cost, all deltas refer to the state before the command.
+        let changed = Vec::from_iter(deltas.into_iter().filter_map(|delta| {
+            let key = key([name, &delta.added.service]);
+            let changed = self.tables.imported_services.get(&key)?.after(delta, index)?;
             Some((key, changed))
         }));
         for (key, service) in changed {

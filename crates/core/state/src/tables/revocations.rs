@@ -38,8 +38,8 @@ impl Draft {
         if self.tables.level < Level::BASELINE || !is_revoked || !old.auth_method.is_empty() {
             return;
         }
-        let has_room = self.tables.indexes.prefix(&key([REVOKED])).count() < REVOCATIONS_MAX;
-        if has_room || is_initial {
+        let has_capacity = self.tables.indexes.prefix(&key([REVOKED])).count() < REVOCATIONS_MAX;
+        if has_capacity || is_initial {
             self.tables.indexes.insert(&name_of(&old.secret_id), index, &mut self.changes);
         }
     }

@@ -29,7 +29,8 @@ impl Draft {
         }
     }
 
-    /// Adds virtual addresses to the instances of a snapshot that has none, as those of Consul.
+    /// Adds virtual addresses to the instances of a snapshot that has none, such as a snapshot of
+    /// Consul.
     pub(crate) fn add_missing_virtual_addresses(&mut self) {
         let is_untagged = |instance: &&Arc<Instance>| {
             !instance.service.tagged_addresses.contains_key(VIRTUAL_ADDRESS_TAG)
@@ -179,8 +180,8 @@ impl Draft {
         self.tables.attached_checks.prefix(&key([node, service_id])).cloned().collect()
     }
 
-    /// Returns the checks of an instance. It shares those of the node with the first instance there,
-    /// which [`Self::join_node`] updates first.
+    /// Returns the checks of an instance. It shares the checks of the node with the first instance
+    /// there, which [`Self::join_node`] updates first.
     fn checks_of(&self, node: &str, service_id: &str) -> InstanceChecks {
         let list = |id: &str| match self.checks_attached_to(node, id) {
             checks if checks.is_empty() => CheckList::default(),

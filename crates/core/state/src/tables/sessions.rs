@@ -107,8 +107,8 @@ impl Draft {
         self.bump(Table::Sessions, index);
     }
 
-    /// Sets the status of the checks that follow a session: those of type `session` on its node
-    /// that refer to it.
+    /// Sets the status of the checks that follow a session: the checks of type `session` on its
+    /// node that refer to it.
     fn refresh_session_checks(&mut self, index: u64, session: &Session, status: Status) {
         let follows = |check: &&Arc<HealthCheck>| check.definition.session_name == session.name;
         let found: Vec<Arc<HealthCheck>> = self

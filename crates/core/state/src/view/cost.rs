@@ -13,8 +13,8 @@ impl View {
         self.tables.size()
     }
 
-    /// Returns the maximum size of a snapshot that can replace this state. That of a full cluster
-    /// includes what was written to its reserve.
+    /// Returns the maximum size of a snapshot that can replace this state. The snapshot of a full
+    /// cluster includes what was written to its reserve.
     #[must_use]
     pub fn replacement_size_max(&self, quota: Quota) -> u64 {
         quota.0.saturating_add(2 * quota.reserve()).max(self.size())
@@ -50,8 +50,8 @@ impl View {
         Cost::check_trees(&self.tables, reads.iter())
     }
 
-    /// Checks that this state has room for keys from another datacenter. The limits for new names do
-    /// not apply to them.
+    /// Checks that this state has space for keys from another datacenter. The limits for new names
+    /// do not apply to them.
     ///
     /// # Errors
     /// Returns an error if the keys would grow the state beyond the quota.
@@ -71,7 +71,7 @@ impl View {
         if size <= self.size().max(quota.0) { Ok(()) } else { Err(QuotaExceeded(quota.0)) }
     }
 
-    /// Checks that this state has room for a command.
+    /// Checks that this state has space for a command.
     ///
     /// # Errors
     /// Returns an error if the command would grow the state beyond the quota.

@@ -19,7 +19,7 @@ impl View {
         self.tables.shared_checks.prefix(&key([id]))
     }
 
-    /// Returns the checks of an instance, or those of the node itself for an empty ID.
+    /// Returns the checks of an instance, or the checks of the node itself for an empty ID.
     pub fn checks_at(
         &self,
         node: &str,

@@ -214,18 +214,18 @@ fn import() -> ImportServices {
         id,
         services: vec![service],
         removed: vec!["db".into()],
-        differences: Vec::new(),
+        deltas: Vec::new(),
     }
 }
 
-fn import_differences() -> ImportServices {
-    let difference = state::ServiceDifference {
+fn import_deltas() -> ImportServices {
+    let delta = state::ServiceDelta {
         base: ExportVersion(8, 7),
         added: import().services.remove(0),
         instances: state::Positions { old_length: 2, removed: vec![1], added: Vec::new() },
         mesh_instances: state::Positions::default(),
     };
-    ImportServices { differences: vec![difference], ..ImportServices::default() }
+    ImportServices { deltas: vec![delta], ..ImportServices::default() }
 }
 
 fn transaction() -> Vec<TxnOp> {
@@ -425,7 +425,7 @@ fn first_samples() -> Vec<(&'static str, Command)> {
             }),
         ),
         ("import_services", Command::ImportServices(import())),
-        ("import_differences", Command::ImportServices(import_differences())),
+        ("import_differences", Command::ImportServices(import_deltas())),
         (
             "put_data_id",
             Command::PutDataId(PutDataId {

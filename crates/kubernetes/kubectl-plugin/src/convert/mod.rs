@@ -1,5 +1,5 @@
-//! `kubectl consul convert`: turns the Helm values and the resources of consul-k8s into those of
-//! Concord. Pure functions.
+//! `kubectl consul convert`: turns the Helm values and the resources of consul-k8s into their
+//! equivalents for Concord. Pure functions.
 //!
 //! Each input is either converted or reported as a [`Loss`].
 

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::PluginConfig;
-use crate::limits::{PLUGIN_PAUSE, PLUGIN_TIMEOUT, PROXY_ABSENCE_MAX};
+use crate::limits::{PLUGIN_RETRY_DELAY, PLUGIN_TIMEOUT, PROXY_ABSENCE_MAX};
 use crate::sockets::{DONE, dial, is_uid, receive, send};
 
 /// Versions of the interface whose results this plugin passes on.
@@ -129,7 +129,7 @@ fn wait_for_proxy(settings: &PluginConfig, pod: &str, namespace: OwnedFd) -> io:
             // The last request can end before the proxy responds.
             return Err(reason.map_or(error, io::Error::other));
         }
-        std::thread::sleep(PLUGIN_PAUSE);
+        std::thread::sleep(PLUGIN_RETRY_DELAY);
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use proxy::follow::pause;
+use proxy::follow::backoff;
 use rustix::net::{SocketFlags, accept_with, sockopt};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -45,7 +45,7 @@ pub(crate) async fn serve(
             }
         }
         failures += 1;
-        sleep(pause(failures)).await;
+        sleep(backoff(failures)).await;
     };
     tokio::join!(install(sockets, namespaces), handle(accept(listener), serving));
 }
@@ -58,7 +58,7 @@ async fn install(sockets: &Sockets, mut namespaces: watch::Receiver<BTreeSet<Str
         let current = namespaces.borrow_and_update().clone();
         if let Err(error) = sockets.install(&current).await {
             failures += 1;
-            let retry_in = pause(failures);
+            let retry_in = backoff(failures);
             tracing::warn!(
                 target: "agent::proxy", %error, ?retry_in,
                 "cannot install the network plugin: pods join the mesh only after their start"

@@ -44,7 +44,7 @@ pub struct Rejection {
 /// State of a stream.
 #[derive(Debug, Default)]
 pub struct Session {
-    /// Boxed, because the map reserves room for eleven values.
+    /// Boxed, because the map reserves capacity for eleven values.
     subscriptions: BTreeMap<Kind, Box<Subscription>>,
     responses: u64,
     bytes: usize,
@@ -80,7 +80,7 @@ struct Retries {
     attempts: u64,
     /// Versions to try. The last one is next.
     queue: Vec<(String, Version)>,
-    /// Number of retries that may still fail before the next pause.
+    /// Number of retries that may still fail before the next backoff.
     failures_left: usize,
     /// The retry in the pending response.
     pending: Option<(String, Version)>,
@@ -327,7 +327,7 @@ impl Subscription {
         rejections
     }
 
-    /// Starts a round of retries, after pauses that double up to a limit.
+    /// Starts a round of retries, after backoffs that double up to a limit.
     fn tick(&mut self) {
         let retries = &mut self.retries;
         retries.ticks += 1;
@@ -377,7 +377,8 @@ impl Subscription {
         None
     }
 
-    /// Forgets the rejections of a version that the proxy now has, and those of its replacements.
+    /// Forgets the rejections of a version that the proxy now has, and the rejections of its
+    /// replacements.
     fn accept_retry(&mut self, name: String, version: Version) {
         if let Some(all) = self.rejected.get_mut(&name) {
             let earlier = all.iter().take_while(|it| it.version != version).count();

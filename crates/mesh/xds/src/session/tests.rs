@@ -224,7 +224,7 @@ fn the_roots_of_each_peer_are_sent_alone_after_the_other_secrets() {
 }
 
 #[test]
-fn a_rejected_listener_is_retried_with_growing_pauses_until_it_is_accepted() {
+fn a_rejected_listener_is_retried_with_growing_backoffs_until_it_is_accepted() {
     let mut stream = Stream::default();
     let listener =
         Resource { on_rejection: OnRejection::Remove, ..resource(Kind::Listener, "a", "") };

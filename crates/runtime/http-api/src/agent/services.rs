@@ -247,7 +247,7 @@ pub async fn service_health_by_name(call: &Call<'_>) -> HttpResult {
     answer_health(call, worst.unwrap_or("passing"), Reply::json_of(&all)?)
 }
 
-/// Returns instances of this agent, with their checks and those of the node.
+/// Returns instances of this agent, with their checks and the checks of the node.
 fn local_instances(
     call: &Call<'_>,
     is_wanted: impl Fn(&NodeService) -> bool,
@@ -310,8 +310,8 @@ fn answer_health(call: &Call<'_>, status: &'static str, json: Reply) -> HttpResu
     reasoned(reply.with_status(code), status)
 }
 
-/// Returns the health of an instance: its own checks, then those of the node. Hidden checks of the
-/// node only count for the status, so that load balancers still notice its maintenance.
+/// Returns the health of an instance: its own checks, then the checks of the node. Hidden checks of
+/// the node only count for the status, so that load balancers still notice its maintenance.
 fn health_of<'a>(
     row: &'a CheckServiceNode,
     caller: &Caller,

@@ -349,7 +349,7 @@ pub enum Wanted<'a> {
     Name(&'a str),
 }
 
-/// Returns shared instances, those of the caller first.
+/// Returns shared instances, the caller's instances first.
 pub async fn instances(
     call: &Call<'_>,
     wanted: Wanted<'_>,

@@ -25,7 +25,7 @@ pub struct HealthView<'a> {
     pub aggregated_status: &'static str,
     /// Service instance.
     pub service: Option<AgentService<'a>>,
-    /// Checks of the instance, then those of the node.
+    /// Checks of the instance, then the checks of the node.
     pub checks: Option<Vec<Json>>,
 }
 

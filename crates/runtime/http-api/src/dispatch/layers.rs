@@ -16,7 +16,8 @@ use crate::redirect::redirect;
 use crate::reply::{Failure, Reply, render_plain};
 use crate::routes::Route;
 
-/// Length of the start of a path that selects the route, in bytes. It exceeds that of each pattern.
+/// Length of the start of a path that selects the route, in bytes. It exceeds the length of each
+/// pattern.
 pub(super) const ROUTED_BYTES: usize = 128;
 
 /// Request for the next layer, or the response that ends it.

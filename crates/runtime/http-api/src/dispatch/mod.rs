@@ -203,7 +203,7 @@ fn render_options(
     }
 }
 
-/// Returns the response of the handler, or that of Consul during a migration.
+/// Returns the response of the handler, or Consul's response during a migration.
 async fn answer(
     endpoint: &Endpoint,
     call: &mut Call<'_>,

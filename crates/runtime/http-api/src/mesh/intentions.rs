@@ -145,7 +145,7 @@ pub async fn put_exact(call: &mut Call<'_>) -> HttpResult {
         || differs(&intention.destination_name, &destination)
     {
         return Err(Failure::bad_request(
-            "the names in the body are others than those of source and destination",
+            "the names in the body differ from source and destination",
         ));
     }
     (intention.source_name, intention.destination_name) = (source, destination);

@@ -62,7 +62,7 @@ type ByName<T> = BTreeMap<String, T>;
 /// List that can be `null` if it is empty.
 type Rows<T> = Option<Vec<T>>;
 
-/// Declares a schema that is not that of one Rust type.
+/// Declares a schema that does not correspond to one Rust type.
 macro_rules! schema {
     ($name:ident, |$generator:pat_param| $schema:expr) => {
         struct $name;
@@ -156,7 +156,7 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("connect", "boolean", "Returns only instances in the service mesh."),
     ("consistent", FLAG, "Confirms the leadership before the read."),
     ("copy-from", "string", "Copies all keys with this prefix to the prefix in the path."),
-    ("dc", "string", "Datacenter; the default is that of the agent."),
+    ("dc", "string", "Datacenter; the default is the datacenter of the agent."),
     ("destination", "string", "Name of the called service."),
     ("enable", "boolean", "Switches the mode on or off."),
     ("filter", "string", "Expression that rows must match."),

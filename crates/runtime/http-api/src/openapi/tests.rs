@@ -9,7 +9,7 @@ use serde_json::{Map, json};
 use super::operations::{Content, OPERATIONS, Operation, PARAMETERS};
 use crate::routes::ROUTES;
 
-const INTRODUCTION: &str = "The HTTP API of Concord, which is that of Consul with some additions. Requests may also spell \
+const INTRODUCTION: &str = "The HTTP API of Concord, which is the API of Consul with some additions. Requests may also spell \
     the names of fields in any case or with underscores, and numbers and booleans as strings. Errors are plain text.";
 
 /// Returns the pattern of the route that handles a path: the longest one that matches.

@@ -1,7 +1,7 @@
 //! HTTP and HTTPS checks: status 2xx is passing, 429 is warning, everything else is critical.
 //!
-//! Requests behave like those of Go's HTTP client, which Consul uses: credentials in the URL, proxy
-//! environment variables, gzip and redirects.
+//! Requests behave like requests of Go's HTTP client, which Consul uses: credentials in the URL,
+//! proxy environment variables, gzip and redirects.
 
 use std::io::Write as _;
 use std::time::Duration;

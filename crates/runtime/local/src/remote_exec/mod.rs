@@ -23,7 +23,7 @@ const RUNNING_MAX: usize = 16;
 /// Number of attempts to read the command, which may not be replicated to the contacted server yet.
 const READ_TRIES: u32 = 5;
 /// Delay between attempts.
-const READ_PAUSE: Duration = Duration::from_millis(200);
+const READ_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum size of a command's output in bytes.
 const OUTPUT_MAX: usize = 16 << 20;
 /// Exit status reported if the command cannot be started.
@@ -105,7 +105,7 @@ impl RemoteExec {
                     tracing::warn!(target: "agent::exec", %error, "cannot read a remote execution");
                 }
             }
-            tokio::time::sleep(READ_PAUSE).await;
+            tokio::time::sleep(READ_RETRY_DELAY).await;
         }
         tracing::error!(target: "agent::exec", key, "remote execution not found");
         None

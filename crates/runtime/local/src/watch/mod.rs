@@ -14,7 +14,7 @@ pub use self::error::{HandlerError, InvalidWatch, PlanError};
 
 /// Watched query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum View {
+pub enum WatchedQuery {
     /// One key.
     Key(String),
     /// All keys below a prefix.
@@ -50,7 +50,7 @@ pub enum View {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watch {
     /// Watched query.
-    pub view: View,
+    pub view: WatchedQuery,
     /// Datacenter; empty for the agent's own.
     pub datacenter: String,
     /// Token; defaults to the token of the client.
@@ -77,11 +77,11 @@ pub fn parse(parameters: &mut Map<String, Value>) -> Result<Watch, InvalidWatch>
     };
     let view = match kind.as_str() {
         "" => return Err(InvalidWatch::MissingType),
-        "key" => View::Key(needed("key", "key")?),
-        "keyprefix" => View::KeyPrefix(needed("prefix", "prefix")?),
-        "services" => View::Services,
-        "nodes" => View::Nodes,
-        "service" => View::Service {
+        "key" => WatchedQuery::Key(needed("key", "key")?),
+        "keyprefix" => WatchedQuery::KeyPrefix(needed("prefix", "prefix")?),
+        "services" => WatchedQuery::Services,
+        "nodes" => WatchedQuery::Nodes,
+        "service" => WatchedQuery::Service {
             name: needed("service", "service")?,
             tags: take_texts(parameters, "tag")?,
             passing_only: take_bool(parameters, "passingonly")?,
@@ -90,14 +90,14 @@ pub fn parse(parameters: &mut Map<String, Value>) -> Result<Watch, InvalidWatch>
             (service, state) if !service.is_empty() && !state.is_empty() => {
                 return Err(InvalidWatch::ServiceAndState);
             }
-            (service, _) if !service.is_empty() => View::ChecksOf(service),
-            (_, state) if state.is_empty() => View::ChecksIn("any".to_owned()),
-            (_, state) => View::ChecksIn(state),
+            (service, _) if !service.is_empty() => WatchedQuery::ChecksOf(service),
+            (_, state) if state.is_empty() => WatchedQuery::ChecksIn("any".to_owned()),
+            (_, state) => WatchedQuery::ChecksIn(state),
         },
-        "event" => View::Event(take_text(parameters, "name")?),
-        "connect_roots" => View::ConnectRoots,
-        "connect_leaf" => View::ConnectLeaf(needed("service", "service")?),
-        "agent_service" => View::AgentService(needed("service_id", "service ID")?),
+        "event" => WatchedQuery::Event(take_text(parameters, "name")?),
+        "connect_roots" => WatchedQuery::ConnectRoots,
+        "connect_leaf" => WatchedQuery::ConnectLeaf(needed("service", "service")?),
+        "agent_service" => WatchedQuery::AgentService(needed("service_id", "service ID")?),
         other => return Err(InvalidWatch::UnknownType(other.to_owned())),
     };
     Ok(Watch { view, datacenter, token, stale, filter })
@@ -158,14 +158,14 @@ impl Watch {
                 Ok((found.index, shape(&found.rows)))
             };
         match &self.view {
-            View::Key(key) => read("/v1/kv", key, &[], shape::first_entry).await,
-            View::KeyPrefix(prefix) => {
+            WatchedQuery::Key(key) => read("/v1/kv", key, &[], shape::first_entry).await,
+            WatchedQuery::KeyPrefix(prefix) => {
                 read("/v1/kv", prefix, &[("recurse", "")], |rows| shape::list(rows, shape::entry))
                     .await
             }
-            View::Services => read("/v1/catalog/services", "", &[], shape::compact).await,
-            View::Nodes => read("/v1/catalog/nodes", "", &[], shape::compact).await,
-            View::Service { name, tags, passing_only } => {
+            WatchedQuery::Services => read("/v1/catalog/services", "", &[], shape::compact).await,
+            WatchedQuery::Nodes => read("/v1/catalog/nodes", "", &[], shape::compact).await,
+            WatchedQuery::Service { name, tags, passing_only } => {
                 let mut pairs: Vec<(&str, &str)> =
                     tags.iter().map(|tag| ("tag", tag.as_str())).collect();
                 if *passing_only {
@@ -174,13 +174,13 @@ impl Watch {
                 read("/v1/health/service", name, &pairs, |rows| shape::list(rows, shape::instance))
                     .await
             }
-            View::ChecksOf(name) => {
+            WatchedQuery::ChecksOf(name) => {
                 read("/v1/health/checks", name, &[], |rows| shape::list(rows, shape::check)).await
             }
-            View::ChecksIn(state) => {
+            WatchedQuery::ChecksIn(state) => {
                 read("/v1/health/state", state, &[], |rows| shape::list(rows, shape::check)).await
             }
-            View::Event(name) => {
+            WatchedQuery::Event(name) => {
                 let by_name = [("name", name.as_str())];
                 read(
                     "/v1/event/list",
@@ -190,11 +190,13 @@ impl Watch {
                 )
                 .await
             }
-            View::ConnectRoots => read("/v1/agent/connect/ca/roots", "", &[], shape::compact).await,
-            View::ConnectLeaf(service) => {
+            WatchedQuery::ConnectRoots => {
+                read("/v1/agent/connect/ca/roots", "", &[], shape::compact).await
+            }
+            WatchedQuery::ConnectLeaf(service) => {
                 read("/v1/agent/connect/ca/leaf", service, &[], shape::compact).await
             }
-            View::AgentService(id) => {
+            WatchedQuery::AgentService(id) => {
                 let by_hash = [("hash", hash)];
                 let pairs: &[(&str, &str)] = if hash.is_empty() { &[] } else { &by_hash };
                 read("/v1/agent/service", id, pairs, shape::compact).await
@@ -237,7 +239,7 @@ impl Follower {
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
             let (index, mut body) = self.watch.read(&self.client, self.index, &self.hash).await?;
-            let is_event = matches!(self.watch.view, View::Event(_));
+            let is_event = matches!(self.watch.view, WatchedQuery::Event(_));
             let before = self.index;
             // A lower index means that the servers were reset. Indexes of events are not ordered.
             self.index = if index < before && !is_event { 0 } else { index };
@@ -248,7 +250,7 @@ impl Follower {
             let value = || serde_json::from_slice::<Value>(&body).unwrap_or_default();
             if is_event {
                 body = model::to_json(&new_events(value(), before)).unwrap_or_default();
-            } else if let View::AgentService(_) = self.watch.view {
+            } else if let WatchedQuery::AgentService(_) = self.watch.view {
                 value()["ContentHash"].as_str().unwrap_or_default().clone_into(&mut self.hash);
             }
             let digest = model::digest::sha256(&body).as_ref().to_vec();
@@ -288,7 +290,7 @@ mod tests {
         let service = parsed(
             &json!({"type": "service", "service": "web", "tag": ["a", "b"], "passingonly": true}),
         );
-        let wanted = View::Service {
+        let wanted = WatchedQuery::Service {
             name: "web".into(),
             tags: vec!["a".into(), "b".into()],
             passing_only: true,

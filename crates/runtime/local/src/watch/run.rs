@@ -14,16 +14,16 @@ use super::handler::{self, Handler};
 use super::{Follower, InvalidWatch, PlanError, Watch, parse};
 
 /// Delay after the first failure; it grows with the square of the number of failures.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const BACKOFF_FIRST: Duration = Duration::from_secs(5);
 /// Maximum delay.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(180);
+const BACKOFF_MAX: Duration = Duration::from_secs(180);
 /// Timeout of a request. Blocking queries take up to ten minutes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(660);
 
 /// Returns the delay after this number of consecutive failures.
 #[must_use]
-pub fn pause(failures: u32) -> Duration {
-    (RETRY_PAUSE * failures.saturating_mul(failures).min(1000)).min(RETRY_PAUSE_MAX)
+pub fn backoff(failures: u32) -> Duration {
+    (BACKOFF_FIRST * failures.saturating_mul(failures).min(1000)).min(BACKOFF_MAX)
 }
 
 /// Running watches of an agent.
@@ -101,9 +101,9 @@ async fn follow(mut follower: Follower, handler: Handler, tls: Arc<CheckTls>) {
             }
             Err(error) => {
                 failures += 1;
-                let pause = pause(failures);
-                tracing::error!(target: "agent::watch", %error, retry = ?pause, "Watch errored");
-                tokio::time::sleep(pause).await;
+                let backoff = backoff(failures);
+                tracing::error!(target: "agent::watch", %error, retry = ?backoff, "Watch errored");
+                tokio::time::sleep(backoff).await;
             }
         }
     }

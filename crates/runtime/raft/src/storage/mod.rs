@@ -27,8 +27,8 @@ use crate::log_store::{LogStore, tail_bytes_max};
 use crate::private;
 use crate::snapshot::{self, SnapshotStore};
 use crate::types::LogId;
+use crate::wal::durability_marker::DurabilityMarker;
 use crate::wal::files::{LogDir, failed};
-use crate::wal::receipt::Receipt;
 use crate::wal::recovery::{VerifiedLog, verify};
 use crate::wal::{Damage, WalError};
 
@@ -61,7 +61,7 @@ pub enum StorageError {
     OtherServer {
         /// Data directory.
         dir: PathBuf,
-        /// ID in the receipt.
+        /// ID in the durability marker.
         stored: Uuid,
         /// ID of this agent.
         own: Uuid,
@@ -105,14 +105,14 @@ impl RaftFiles {
         self.snapshots().join(snapshot::CURRENT)
     }
 
-    pub(crate) fn receipt(&self) -> PathBuf {
+    pub(crate) fn durability_marker(&self) -> PathBuf {
         self.dir.join("raft.receipt")
     }
 
     /// Returns whether a server has used the directory.
     #[must_use]
-    pub fn has_receipt(&self) -> bool {
-        self.receipt().exists()
+    pub fn has_durability_marker(&self) -> bool {
+        self.durability_marker().exists()
     }
 
     /// Returns whether the log and the snapshots were removed as a whole, which damage does not do.
@@ -143,7 +143,7 @@ impl RaftFiles {
 
     /// Verifies all files without changing them.
     fn verify(&self) -> Result<VerifiedLog, WalError> {
-        let log = verify(self.log(), &self.receipt(), tail_bytes_max())?;
+        let log = verify(self.log(), &self.durability_marker(), tail_bytes_max())?;
         if log.found.segments.is_empty() && self.snapshot().exists() {
             // The log is created before any snapshot, and may have had later entries.
             return Err(WalError::damaged(
@@ -197,9 +197,12 @@ impl RaftFiles {
     /// an earlier start.
     pub(crate) fn open(&self, own: Uuid) -> Result<(Storage, Option<Forgotten>), StorageError> {
         self.refuse_consul()?;
-        for path in
-            [self.dir.join("raft"), self.dir.join("raft.lock"), self.receipt(), self.rejoin()]
-        {
+        for path in [
+            self.dir.join("raft"),
+            self.dir.join("raft.lock"),
+            self.durability_marker(),
+            self.rejoin(),
+        ] {
             if let Err(error) = private::restrict(&path) {
                 tracing::warn!(target: "agent::server", path = %path.display(), %error, "failed to restrict the access to Raft files");
             }
@@ -208,7 +211,10 @@ impl RaftFiles {
         if let Some(forgotten) = forgotten.as_ref().filter(|_| self.dir.join(ASIDE).exists()) {
             self.set_aside(forgotten)?;
         }
-        let owner = Receipt::read(&self.receipt()).ok().flatten().and_then(|receipt| receipt.owner);
+        let owner = DurabilityMarker::read(&self.durability_marker())
+            .ok()
+            .flatten()
+            .and_then(|marker| marker.owner);
         if let Some(owner) = owner.filter(|owner| owner.id != own) {
             return Err(StorageError::OtherServer { dir: self.dir.clone(), stored: owner.id, own });
         }
@@ -248,13 +254,14 @@ impl RaftFiles {
         format!("{ASIDE}-{number}")
     }
 
-    /// Records what is forgotten, moves the log, the snapshot and the receipt to a new folder, and
-    /// returns its path. After an interruption, a second call completes the move.
+    /// Records what is forgotten, moves the log, the snapshot and the durability marker to a new
+    /// folder, and returns its path. After an interruption, a second call completes the move.
     fn set_aside(&self, forgotten: &Forgotten) -> Result<PathBuf, WalError> {
         forgotten.write(self)?;
         let (staged, target) = (Self::new(&self.dir.join(ASIDE)), self.dir.join(self.next_aside()));
-        let paths =
-            |files: &Self| [files.log().path().to_owned(), files.snapshots(), files.receipt()];
+        let paths = |files: &Self| {
+            [files.log().path().to_owned(), files.snapshots(), files.durability_marker()]
+        };
         let move_all = || -> io::Result<()> {
             private::create_dir(&staged.dir.join("raft"))?;
             for (from, to) in

@@ -2,10 +2,10 @@
 //!
 //! Raft relies on two promises of each server: it does not follow a leader older than its last
 //! vote, and it does not vote for a candidate that lacks entries which it has acknowledged. The
-//! server keeps the first one, because the receipt and the log both contain the vote. To keep the
-//! second one, it does not start elections, and only votes if it knows the last entry that it had
-//! and the candidate's log is at least as new. This lasts until a leader has sent it all committed
-//! entries, also across restarts.
+//! server keeps the first one, because the durability marker and the log both contain the vote. To
+//! keep the second one, it does not start elections, and only votes if it knows the last entry that
+//! it had and the candidate's log is at least as new. This lasts until a leader has sent it all
+//! committed entries, also across restarts.
 //!
 //! The promises only concern the former cluster. If an administrator has removed the files, the
 //! server can take part in a new one.
@@ -21,8 +21,8 @@ use super::RaftFiles;
 use super::salvage::Salvage;
 use crate::cluster_id::ClusterId;
 use crate::types::{LogId, Vote};
+use crate::wal::durability_marker::{DurabilityMarker, Owner, encode_checked, read_checked};
 use crate::wal::files::failed;
-use crate::wal::receipt::{Owner, Receipt, encode_checked, read_checked};
 use crate::wal::{Damage, WalError};
 use crate::{blocking, private};
 
@@ -82,19 +82,19 @@ impl Forgotten {
         earlier: Option<Self>,
     ) -> Result<Option<Self>, WalError> {
         let folder = files.next_aside();
-        let (now, has_peers) = match Receipt::read(&files.receipt()) {
-            Ok(Some(receipt)) => (
+        let (now, has_peers) = match DurabilityMarker::read(&files.durability_marker()) {
+            Ok(Some(marker)) => (
                 Self {
-                    vote: receipt.vote,
-                    last: receipt.last,
-                    is_exact: receipt.is_exact(),
+                    vote: marker.vote,
+                    last: marker.last,
+                    is_exact: marker.is_exact(),
                     folder,
-                    owner: receipt.owner,
+                    owner: marker.owner,
                     is_disposable: false,
                 },
-                receipt.owner.is_some_and(|owner| owner.has_peers),
+                marker.owner.is_some_and(|owner| owner.has_peers),
             ),
-            Ok(None) | Err(WalError::Damaged(_)) if damage.path == files.receipt() => {
+            Ok(None) | Err(WalError::Damaged(_)) if damage.path == files.durability_marker() => {
                 let found = Salvage::read(files)?;
                 if found.vote.is_none()
                     || found.damages.iter().any(|other| other.path != damage.path)
@@ -190,8 +190,8 @@ impl Rejoin {
     /// Returns whether an append request that ends at `last` completes the log, once it is durable.
     ///
     /// The leader has seen the empty log by then, and no longer counts earlier acknowledgments of
-    /// this server. Its committed position covers those that it did count, and those of earlier
-    /// terms if it is from its own term.
+    /// this server. Its committed position covers those that it did count, and the acknowledgments
+    /// of earlier terms if it is from its own term.
     pub fn is_completed_by(
         &self,
         leader: &Vote,

@@ -20,7 +20,7 @@ use crate::recover::{RecoverError, replay};
 use crate::types::{
     Command, Membership, Peer, PeerId, SnapshotMeta, StoredMembership, Vote, log_id,
 };
-use crate::wal::receipt::{Receipt, read_checked};
+use crate::wal::durability_marker::{DurabilityMarker, read_checked};
 use crate::wal::{Damage, WalError};
 
 /// Damage in a data directory, and the result of its repair.
@@ -34,8 +34,8 @@ pub struct Repair {
     pub entries_kept: u64,
     /// Indexes of the lost entries.
     pub lost: Vec<RangeInclusive<u64>>,
-    /// True if the receipt is intact. Otherwise, entries after the last readable one can be lost as
-    /// well.
+    /// True if the durability marker is intact. Otherwise, entries after the last readable one can
+    /// be lost as well.
     pub is_end_known: bool,
     /// True if the cluster has other voters, which may have an intact copy.
     pub has_peers: bool,
@@ -80,8 +80,10 @@ pub async fn repair(
     let report = describe(&found, own, data_dir.join(&folder));
     if !is_dry {
         // The current files of a server that was fetching the state can have a later vote.
-        let current =
-            Receipt::read(&files.receipt()).ok().flatten().and_then(|receipt| receipt.vote);
+        let current = DurabilityMarker::read(&files.durability_marker())
+            .ok()
+            .flatten()
+            .and_then(|marker| marker.vote);
         let votes = [found.vote, current, earlier.and_then(|it| it.vote)];
         let terms = votes.into_iter().flatten().map(|vote| vote.leader_id.term);
         let term = terms.chain(found.last().map(|last| last.leader_id.term)).max().unwrap_or(0) + 1;
@@ -106,9 +108,9 @@ fn describe(found: &Salvage, own: Uuid, folder: PathBuf) -> Repair {
         snapshot_index: found.in_snapshot().index(),
         entries_kept: kept.len() as u64,
         lost,
-        is_end_known: found.receipt.is_some(),
+        is_end_known: found.marker.is_some(),
         has_peers: found
-            .receipt
+            .marker
             .as_ref()
             .and_then(|it| it.owner)
             .map_or_else(in_log, |owner| owner.has_peers),
@@ -136,7 +138,7 @@ async fn rebuild(
     let last = log_id(vote.leader_id.term, found.last().next_index().max(store.index() + 1));
     store.advance(last.index);
     let own = vote.leader_id.voted_for;
-    // The repaired log differs from those of the other servers, so it starts a new cluster.
+    // The repaired log differs from the logs of the other servers, so it starts a new cluster.
     let peer = Peer {
         cluster: ClusterId::random(),
         ..found.membership().get_node(&own).cloned().unwrap_or_default()

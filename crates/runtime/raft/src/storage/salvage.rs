@@ -8,8 +8,8 @@ use openraft::EntryPayload;
 use super::RaftFiles;
 use crate::snapshot::{self, SnapshotData};
 use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
+use crate::wal::durability_marker::DurabilityMarker;
 use crate::wal::files::failed;
-use crate::wal::receipt::Receipt;
 use crate::wal::record::{self, BadRecord, HEADER_BYTES, Header, Record};
 use crate::wal::{Damage, WalError};
 
@@ -18,7 +18,7 @@ use crate::wal::{Damage, WalError};
 pub(super) struct Salvage {
     /// Damaged parts, in the order of the files.
     pub damages: Vec<Damage>,
-    pub receipt: Option<Receipt>,
+    pub marker: Option<DurabilityMarker>,
     pub snapshot: Option<(SnapshotMeta, SnapshotData)>,
     /// Entries by index, possibly with gaps.
     pub entries: BTreeMap<u64, Entry>,
@@ -29,7 +29,8 @@ pub(super) struct Salvage {
 impl Salvage {
     pub fn read(files: &RaftFiles) -> Result<Self, WalError> {
         let mut found = Self::default();
-        found.receipt = found.unless_damaged(Receipt::read(&files.receipt()))?.flatten();
+        found.marker =
+            found.unless_damaged(DurabilityMarker::read(&files.durability_marker()))?.flatten();
         found.snapshot = found.unless_damaged(snapshot::verify_file(&files.snapshot()))?.flatten();
         let sequences = files.log().segments()?;
         for sequence in &sequences {
@@ -59,8 +60,8 @@ impl Salvage {
     fn segment(&mut self, files: &RaftFiles, sequence: u64, is_last: bool) -> Result<(), WalError> {
         let path = files.log().segment(sequence);
         let bytes = Bytes::from(std::fs::read(&path).map_err(failed("read", &path))?);
-        let in_receipt =
-            self.receipt.as_ref().filter(|it| it.sequence == sequence).map(|it| it.nonce);
+        let in_marker =
+            self.marker.as_ref().filter(|it| it.sequence == sequence).map(|it| it.nonce);
         let header = Header::decode(&bytes).filter(|header| header.sequence == sequence);
         let damage = |offset: usize, cause: String| Damage {
             path: path.clone(),
@@ -72,7 +73,7 @@ impl Salvage {
         }
         // A valid header with another number belongs to a reused file, whose records are outdated.
         let guessed = || Header::decode(&bytes).is_none().then(|| record::guess_nonce(&bytes))?;
-        let Some(nonce) = header.map(|header| header.nonce).or(in_receipt).or_else(guessed) else {
+        let Some(nonce) = header.map(|header| header.nonce).or(in_marker).or_else(guessed) else {
             return Ok(());
         };
         let mut offset = HEADER_BYTES.min(bytes.len());
@@ -129,7 +130,7 @@ impl Salvage {
         in_log
             .max(self.purged)
             .max(self.in_snapshot())
-            .max(self.receipt.as_ref().and_then(|receipt| receipt.last))
+            .max(self.marker.as_ref().and_then(|marker| marker.last))
     }
 
     /// Returns the last readable Raft configuration.

@@ -10,7 +10,7 @@ use super::rejoin::Rejoin;
 use super::*;
 use crate::cluster_id::ClusterId;
 use crate::types::{Entry, PeerId, SnapshotMeta, Vote, log_id};
-use crate::wal::receipt::Owner;
+use crate::wal::durability_marker::Owner;
 use crate::wal::writer::Writer;
 
 const OWN: Uuid = Uuid::from_u128(1);
@@ -70,7 +70,7 @@ fn a_single_server_refuses_each_kind_of_damage_and_names_the_file() {
     let cases: [Case; 9] = [
         ("the log is missing", |files| {
             fs::remove_dir_all(files.log().path()).unwrap();
-            fs::remove_file(files.receipt()).unwrap();
+            fs::remove_file(files.durability_marker()).unwrap();
         }),
         ("1.wal at byte", |files| flip(&files.log().segment(1), 1)),
         ("1.wal at byte 0", |files| {
@@ -80,8 +80,8 @@ fn a_single_server_refuses_each_kind_of_damage_and_names_the_file() {
         ("current.snap", |files| flip(&files.snapshot(), 6)),
         ("current.snap", |files| fs::write(files.snapshot(), b"").unwrap()),
         ("current.snap", |files| fs::remove_file(files.snapshot()).unwrap()),
-        ("raft.receipt", |files| flip(&files.receipt(), 430)),
-        ("raft.receipt", |files| fs::remove_file(files.receipt()).unwrap()),
+        ("raft.receipt", |files| flip(&files.durability_marker(), 430)),
+        ("raft.receipt", |files| fs::remove_file(files.durability_marker()).unwrap()),
         ("raft.rejoin", |files| fs::write(files.rejoin(), b"").unwrap()),
     ];
     for (name, damage) in cases {
@@ -148,7 +148,7 @@ async fn removed_files_allow_a_new_cluster_but_keep_the_promises_to_the_old_one(
 fn a_server_that_has_lost_both_copies_of_its_vote_does_not_start() {
     let (_dir, files) = filled(true);
     flip(&files.log().segment(1), 300);
-    fs::remove_file(files.receipt()).unwrap();
+    fs::remove_file(files.durability_marker()).unwrap();
     assert!(matches!(files.open(OWN), Err(StorageError::Damaged { .. })));
 }
 
@@ -209,7 +209,7 @@ async fn new_and_existing_files_are_private() {
     let (dir, files) = filled(false);
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     let folders = [dir.path().join("raft"), files.log().path().to_owned(), files.snapshots()];
-    let plain = [files.log().segment(1), files.snapshot(), files.receipt()];
+    let plain = [files.log().segment(1), files.snapshot(), files.durability_marker()];
     for _ in 0..2 {
         assert!(
             folders.iter().all(|path| mode(path) == 0o700)

@@ -9,11 +9,11 @@ use tokio::time::sleep;
 use super::RaftFiles;
 use crate::blocking::run_blocking;
 use crate::node::RaftNode;
-use crate::wal::receipt::Owner;
+use crate::wal::durability_marker::Owner;
 use crate::wal::{Damage, WalError};
 
-/// Interval at which the receipt is synced while the log grows, and at which a leader checks for a
-/// full disk.
+/// Interval at which the durability marker is synced while the log grows, and at which a leader
+/// checks for a full disk.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum interval between two verifications of the files.
@@ -31,14 +31,15 @@ impl RaftNode {
                 biased;
                 _ = node.stopped() => {}
                 () = node.record_owner() => {}
-                () = node.sync_receipt(&files) => {}
+                () = node.sync_marker(&files) => {}
                 () = node.step_down_when_full() => {}
                 () = node.verify_regularly() => {}
             }
         });
     }
 
-    /// Records in the receipt whether there are other voters, which a damaged log cannot tell.
+    /// Records in the durability marker whether there are other voters, which a damaged log cannot
+    /// tell.
     async fn record_owner(&self) {
         let mut metrics = self.raft.server_metrics();
         let mut recorded = None;
@@ -55,9 +56,10 @@ impl RaftNode {
         }
     }
 
-    /// Syncs the receipt beside the writer, so that writes do not wait for it. When the log becomes
-    /// idle, writes the committed position, up to which a restarted server has data without a leader.
-    async fn sync_receipt(&self, files: &RaftFiles) {
+    /// Syncs the durability marker beside the writer, so that writes do not wait for it. When the
+    /// log becomes idle, writes the committed position, up to which a restarted server has data
+    /// without a leader.
+    async fn sync_marker(&self, files: &RaftFiles) {
         let (mut synced, mut flushed) = (None, None);
         loop {
             sleep(DISK_INTERVAL).await;
@@ -70,7 +72,7 @@ impl RaftNode {
                 // If the log has stopped, so does Raft.
                 drop(self.log.flush().await);
             }
-            let path = files.receipt();
+            let path = files.durability_marker();
             let done = run_blocking(move || std::fs::File::open(path)?.sync_data()).await;
             if let Err(error) = done.and_then(|done| done) {
                 tracing::warn!(target: "agent::server", %error, "failed to sync raft.receipt");

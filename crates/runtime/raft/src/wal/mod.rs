@@ -6,15 +6,15 @@
 //! are never considered valid. A single thread writes the log: it drains its queue, executes one
 //! write and one `fdatasync`, and then notifies all waiting callers (group commit). Each segment
 //! starts with the vote and the committed and purged positions, so purging deletes or reuses whole
-//! files. An invalid record after the position in the [`receipt`] is an incomplete write that was
-//! never acknowledged. Anywhere else, it is damage, and the log cannot be opened.
+//! files. An invalid record after the position in the [`durability_marker`] is an incomplete write
+//! that was never acknowledged. Anywhere else, it is damage, and the log cannot be opened.
 //!
 //! Compared with the `raft-log` crate, using 256-byte entries, this implementation achieved 560 k
 //! instead of 286 k durable appends per second with 256 writers, and 5.7 k instead of 4.6 k with
 //! one writer, with half of the processor time.
 
+pub mod durability_marker;
 pub mod files;
-pub mod receipt;
 pub mod record;
 pub mod recovery;
 pub mod space;

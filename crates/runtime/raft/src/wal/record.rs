@@ -28,8 +28,8 @@ pub struct Header {
     pub sequence: u64,
     /// Random number that is generated each time the file is used for a segment.
     pub nonce: u64,
-    /// True if the writer kept a receipt, which early versions did not.
-    pub has_receipt: bool,
+    /// True if the writer kept a durability marker, which early versions did not.
+    pub has_durability_marker: bool,
 }
 
 impl Header {
@@ -40,7 +40,7 @@ impl Header {
         bytes[..8].copy_from_slice(&MAGIC);
         bytes[8..16].copy_from_slice(&self.sequence.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.nonce.to_le_bytes());
-        bytes[24] = u8::from(self.has_receipt);
+        bytes[24] = u8::from(self.has_durability_marker);
         let checksum = crc32fast::hash(&bytes[..28]);
         bytes[28..].copy_from_slice(&checksum.to_le_bytes());
         bytes
@@ -58,7 +58,7 @@ impl Header {
         Some(Self {
             sequence: bytes.get_u64_le(),
             nonce: bytes.get_u64_le(),
-            has_receipt: bytes.get_u8() & 1 != 0,
+            has_durability_marker: bytes.get_u8() & 1 != 0,
         })
     }
 }

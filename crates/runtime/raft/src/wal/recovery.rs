@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use openraft::LogIdOptionExt;
 
+use super::durability_marker::DurabilityMarker;
 use super::files::{LogDir, failed, read_at};
-use super::receipt::Receipt;
 use super::record::{BadRecord, HEADER_BYTES, Header, LogMetadata, Record, get};
 use super::{Damage, WalError};
 use crate::types::{Entry, LogId};
@@ -39,8 +39,8 @@ pub struct Segment {
     pub last_index: Option<u64>,
     /// End of its valid records.
     pub end: u64,
-    /// True if its writer kept a receipt.
-    pub has_receipt: bool,
+    /// True if its writer kept a durability marker.
+    pub has_durability_marker: bool,
 }
 
 /// Content of the log after a restart.
@@ -63,56 +63,56 @@ pub struct Recovered {
     pub headless: Option<u64>,
 }
 
-/// Log that contains everything that its receipt covers.
+/// Log that contains everything that its durability marker covers.
 #[derive(Debug)]
 pub struct VerifiedLog {
     pub(crate) dir: LogDir,
-    pub(crate) receipt_path: PathBuf,
-    pub(crate) receipt: Option<Receipt>,
+    pub(crate) marker_path: PathBuf,
+    pub(crate) marker: Option<DurabilityMarker>,
     pub(crate) found: Recovered,
 }
 
-/// Reads a log and compares it with its receipt. Changes nothing.
+/// Reads a log and compares it with its durability marker. Changes nothing.
 ///
 /// # Errors
 /// Returns an error if a file cannot be read, or if durable data is damaged or missing.
 pub fn verify(
     dir: LogDir,
-    receipt_path: &Path,
+    marker_path: &Path,
     tail_bytes_max: usize,
 ) -> Result<VerifiedLog, WalError> {
-    let receipt = Receipt::read(receipt_path)?;
+    let marker = DurabilityMarker::read(marker_path)?;
     let found = recover(&dir, tail_bytes_max)?;
-    match &receipt {
-        Some(_) if fault_injection::has(fault_injection::InjectedBug::NoReceipt) => {}
-        Some(receipt) => compare(&dir, &found, receipt)?,
-        None if found.segments.iter().any(|segment| segment.has_receipt) => {
-            return Err(WalError::damaged(receipt_path, 0, "the file is missing"));
+    match &marker {
+        Some(_) if fault_injection::has(fault_injection::InjectedBug::NoDurabilityMarker) => {}
+        Some(marker) => compare(&dir, &found, marker)?,
+        None if found.segments.iter().any(|segment| segment.has_durability_marker) => {
+            return Err(WalError::damaged(marker_path, 0, "the file is missing"));
         }
         None => {}
     }
-    Ok(VerifiedLog { dir, receipt_path: receipt_path.to_owned(), receipt, found })
+    Ok(VerifiedLog { dir, marker_path: marker_path.to_owned(), marker, found })
 }
 
-fn compare(dir: &LogDir, found: &Recovered, receipt: &Receipt) -> Result<(), WalError> {
-    let path = dir.segment(receipt.sequence);
+fn compare(dir: &LogDir, found: &Recovered, marker: &DurabilityMarker) -> Result<(), WalError> {
+    let path = dir.segment(marker.sequence);
     let last = found.segments.last().map_or(0, |segment| segment.sequence);
-    match found.segments.iter().find(|segment| segment.sequence == receipt.sequence) {
-        Some(segment) if segment.nonce != receipt.nonce => {
+    match found.segments.iter().find(|segment| segment.sequence == marker.sequence) {
+        Some(segment) if segment.nonce != marker.nonce => {
             Err(WalError::damaged(&path, 0, "the file was replaced with one of another log"))
         }
-        Some(segment) if segment.end < receipt.offset => {
+        Some(segment) if segment.end < marker.offset => {
             let cause = format!(
                 "a record is damaged or missing; the file was synced up to byte {}",
-                receipt.offset
+                marker.offset
             );
             Err(WalError::damaged(&path, segment.end, cause))
         }
-        None if found.headless == Some(receipt.sequence) => {
+        None if found.headless == Some(marker.sequence) => {
             Err(WalError::damaged(&path, 0, "it has no valid header"))
         }
-        None if last < receipt.sequence => Err(WalError::damaged(&path, 0, "the file is missing")),
-        // An outdated receipt can name a segment that was purged since.
+        None if last < marker.sequence => Err(WalError::damaged(&path, 0, "the file is missing")),
+        // An outdated durability marker can name a segment that was purged since.
         Some(_) | None => Ok(()),
     }
 }
@@ -181,7 +181,7 @@ impl Scan<'_> {
             nonce: header.nonce,
             last_index: None,
             end: 0,
-            has_receipt: header.has_receipt,
+            has_durability_marker: header.has_durability_marker,
         };
         let mut offset = HEADER_BYTES;
         let mut sealed = false;

@@ -1,4 +1,4 @@
-//! Waiting for room on a full disk.
+//! Waiting for space on a full disk.
 //!
 //! A write that fails for lack of space can be repeated at the same offset. A failed sync cannot,
 //! because the system may have discarded the data, so it always stops the log.
@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use super::WalError;
 
 /// Delay before a write to a full disk is repeated.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// State of the disk, shared by the writer and the Raft node.
 #[derive(Debug, Default)]
@@ -23,22 +23,22 @@ pub struct Space {
 }
 
 impl Space {
-    /// Returns whether the writer is waiting for room.
+    /// Returns whether the writer is waiting for space.
     pub fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the writer is waiting for a file descriptor, and not for room.
+    /// Returns whether the writer is waiting for a file descriptor, and not for space.
     pub fn lacks_descriptors(&self) -> bool {
         self.is_full() && self.lacks_descriptors.load(Ordering::Relaxed)
     }
 
-    /// Sets whether the writer waits for room. It does not while the server stops.
+    /// Sets whether the writer waits for space. It does not while the server stops.
     pub fn set_may_wait(&self, may_wait: bool) {
         self.may_wait.store(may_wait, Ordering::Relaxed);
     }
 
-    /// Records whether the writer is waiting for room.
+    /// Records whether the writer is waiting for space.
     pub(crate) fn set_full(&self, cause: Option<&dyn std::fmt::Display>) {
         match (self.is_full.swap(cause.is_some(), Ordering::Relaxed), cause) {
             (false, Some(error)) => {
@@ -49,7 +49,7 @@ impl Space {
         }
     }
 
-    /// Takes the result of an operation. Returns `None` if it must be repeated when there is room.
+    /// Takes the result of an operation. Returns `None` if it must be repeated when there is space.
     pub(crate) fn unless_full<T>(
         &self,
         result: Result<T, WalError>,
@@ -80,7 +80,7 @@ impl Space {
             if let Some(done) = self.unless_full(operation())? {
                 return Ok(done);
             }
-            std::thread::sleep(RETRY_PAUSE);
+            std::thread::sleep(RETRY_DELAY);
         }
     }
 
@@ -94,7 +94,7 @@ impl Space {
                 Err(error)
                     if error.lacks_descriptors() && self.may_wait.load(Ordering::Relaxed) =>
                 {
-                    std::thread::sleep(RETRY_PAUSE);
+                    std::thread::sleep(RETRY_DELAY);
                 }
                 result => return result,
             }

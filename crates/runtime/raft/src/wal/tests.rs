@@ -47,7 +47,7 @@ fn entry(random: &mut StdRng, term: u64, index: u64) -> Entry {
 }
 
 fn open(path: &Path) -> Result<(Writer, recovery::Recovered), WalError> {
-    let mut log = recovery::verify(LogDir::at(path), &path.join("receipt"), TAIL_BYTES_MAX)?;
+    let mut log = recovery::verify(LogDir::at(path), &path.join("marker"), TAIL_BYTES_MAX)?;
     Ok((Writer::open_sized(&mut log, 2000)?, log.found))
 }
 
@@ -284,30 +284,30 @@ fn every_changed_byte_and_every_truncation_of_the_last_segment_is_detected() {
 }
 
 #[test]
-fn an_outdated_receipt_loses_nothing() {
+fn an_outdated_marker_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).unwrap());
-    let outdated = std::fs::read(dir.path().join("receipt")).unwrap();
+    let outdated = std::fs::read(dir.path().join("marker")).unwrap();
     let model = filled(dir.path());
-    std::fs::write(dir.path().join("receipt"), outdated).unwrap();
+    std::fs::write(dir.path().join("marker"), outdated).unwrap();
     assert_eq!(read_all(dir.path(), &open(dir.path()).unwrap().1), model.entries);
 }
 
 #[test]
-fn a_log_from_before_receipts_is_readable_and_gets_one() {
+fn a_log_from_before_markers_is_readable_and_gets_one() {
     let dir = tempfile::tempdir().unwrap();
     let (model, log) = (filled(dir.path()), LogDir::at(dir.path()));
-    std::fs::remove_file(dir.path().join("receipt")).unwrap();
+    std::fs::remove_file(dir.path().join("marker")).unwrap();
     assert!(
         matches!(open(dir.path()), Err(WalError::Damaged(_))),
-        "these segments require a receipt"
+        "these segments require a durability marker"
     );
     for path in log.segments().unwrap().into_iter().map(|sequence| log.segment(sequence)) {
         let mut bytes = std::fs::read(&path).unwrap();
-        let header = Header { has_receipt: false, ..Header::decode(&bytes).unwrap() };
+        let header = Header { has_durability_marker: false, ..Header::decode(&bytes).unwrap() };
         bytes[..HEADER_BYTES].copy_from_slice(&header.encode());
         std::fs::write(&path, bytes).unwrap();
     }
     assert_eq!(read_all(dir.path(), &open(dir.path()).unwrap().1), model.entries);
-    assert!(dir.path().join("receipt").exists());
+    assert!(dir.path().join("marker").exists());
 }

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::durability_marker::{DurabilityMarker, Owner, boot_id};
 use super::files::{LogDir, failed, write_at};
-use super::receipt::{Owner, Receipt, boot_id};
 use super::record::{self, HEADER_BYTES, Header, LogMetadata, Record};
 use super::recovery::{Position, VerifiedLog};
 use super::space::Space;
@@ -33,32 +33,33 @@ pub struct Writer {
     closed: VecDeque<(u64, Option<u64>)>,
     last_index: Option<u64>,
     segment_bytes: u64,
-    receipt: ReceiptFile,
+    marker: MarkerFile,
     space: Arc<Space>,
     #[cfg(test)]
     pub(super) synced: u64,
 }
 
-/// Open receipt.
-struct ReceiptFile {
+/// Open durability marker.
+struct MarkerFile {
     file: File,
     path: PathBuf,
     /// Content after the next commit.
-    content: Receipt,
+    content: DurabilityMarker,
     /// True if the next update must be synced.
     needs_sync: bool,
 }
 
-impl ReceiptFile {
-    fn open(path: PathBuf, stored: Option<Receipt>) -> Result<Self, WalError> {
+impl MarkerFile {
+    fn open(path: PathBuf, stored: Option<DurabilityMarker>) -> Result<Self, WalError> {
         if stored.is_none() {
-            private::replace(&path, &Receipt::default().encode())
+            private::replace(&path, &DurabilityMarker::default().encode())
                 .map_err(failed("create", &path))?;
         }
         // The process that created the file may have been killed before it synced the name.
         private::sync_parent(&path).map_err(failed("sync the folder of", &path))?;
         let file = private::options().open(&path).map_err(failed("open", &path))?;
-        let content = Receipt { boot: boot_id(), is_closed: false, ..stored.unwrap_or_default() };
+        let content =
+            DurabilityMarker { boot: boot_id(), is_closed: false, ..stored.unwrap_or_default() };
         Ok(Self { file, path, content, needs_sync: true })
     }
 
@@ -87,10 +88,10 @@ impl Writer {
     }
 
     pub(super) fn open_sized(log: &mut VerifiedLog, segment_bytes: u64) -> Result<Self, WalError> {
-        let VerifiedLog { dir, receipt_path, receipt, found } = log;
+        let VerifiedLog { dir, marker_path, marker, found } = log;
         let dir = LogDir::open(dir.path())?;
-        let mut receipt = ReceiptFile::open(receipt_path.clone(), receipt.clone())?;
-        receipt.content.last = receipt.content.last.max(found.last);
+        let mut marker = MarkerFile::open(marker_path.clone(), marker.clone())?;
+        marker.content.last = marker.content.last.max(found.last);
         if let Some(path) = found.headless.map(|sequence| dir.segment(sequence)) {
             std::fs::remove_file(&path).map_err(failed("remove", &path))?;
             found.headless = None;
@@ -117,31 +118,33 @@ impl Writer {
                 .collect(),
             last_index: None,
             segment_bytes,
-            receipt,
+            marker,
             space: Arc::default(),
             #[cfg(test)]
             synced: 0,
         };
         writer.put(&Record::LogMetadata(writer.marks.clone()));
         writer.commit()?;
-        // The receipt names the new segment by now, so nothing may fail for lack of space.
+        // The durability marker names the new segment by now, so nothing may fail for lack of
+        // space.
         writer.discard_purged()?;
         Ok(writer)
     }
 
-    /// Makes the writer wait for room as `space` allows, and report it there.
+    /// Makes the writer wait for space as `space` allows, and report it there.
     pub fn set_space(&mut self, space: Arc<Space>) {
         self.space = space;
     }
 
-    /// Continues with a new segment and a new receipt, because the current files may be damaged.
+    /// Continues with a new segment and a new durability marker, because the current files may be
+    /// damaged.
     ///
     /// # Errors
     /// Returns an error if they cannot be written.
     pub fn start_new_files(&mut self) -> Result<(), WalError> {
         self.next_segment()?;
         self.commit()?;
-        let ReceiptFile { file, path, content, .. } = &mut self.receipt;
+        let MarkerFile { file, path, content, .. } = &mut self.marker;
         self.space
             .retry(|| private::replace(path, &content.encode()).map_err(failed("replace", path)))?;
         *file =
@@ -157,7 +160,7 @@ impl Writer {
         self.reserve()?;
         let offset = self.offset + self.buffer.len() as u64;
         let index = entry.log_id.index;
-        self.receipt.content.last = self.receipt.content.last.max(Some(entry.log_id));
+        self.marker.content.last = self.marker.content.last.max(Some(entry.log_id));
         let before = self.buffer.len();
         self.put(&Record::Entry(entry));
         let length = (self.buffer.len() - before) as u32;
@@ -184,7 +187,7 @@ impl Writer {
     pub fn set_vote(&mut self, vote: Vote) -> Result<(), WalError> {
         self.reserve()?;
         self.marks.vote = Some(vote);
-        self.receipt.needs_sync = true;
+        self.marker.needs_sync = true;
         self.put(&Record::LogMetadata(self.marks.clone()));
         Ok(())
     }
@@ -207,12 +210,12 @@ impl Writer {
 
     /// Sets the server that the log belongs to. The next commit writes it.
     pub fn set_owner(&mut self, owner: Owner) {
-        self.receipt.needs_sync |= self.receipt.content.owner.replace(owner) != Some(owner);
+        self.marker.needs_sync |= self.marker.content.owner.replace(owner) != Some(owner);
     }
 
     /// Marks the log as closed with the next commit, after which nothing may be added.
     pub fn set_closed(&mut self) {
-        (self.receipt.content.is_closed, self.receipt.needs_sync) = (true, true);
+        (self.marker.content.is_closed, self.marker.needs_sync) = (true, true);
     }
 
     /// Removes the entries up to and including `upto`, deletes the segments that contain no other
@@ -225,8 +228,8 @@ impl Writer {
         self.marks.purged = self.marks.purged.max(Some(upto));
         self.marks.next = self.marks.next.max(upto.index + 1);
         self.put(&Record::LogMetadata(self.marks.clone()));
-        self.receipt.content.last = self.receipt.content.last.max(Some(upto));
-        self.receipt.needs_sync = true;
+        self.marker.content.last = self.marker.content.last.max(Some(upto));
+        self.marker.needs_sync = true;
         // A segment may only be deleted once the log durably states that its entries are purged.
         self.commit()?;
         self.discard_purged()
@@ -249,18 +252,18 @@ impl Writer {
         }
         if !self.buffer.is_empty() {
             self.write_and_sync()?;
-        } else if !self.receipt.needs_sync {
+        } else if !self.marker.needs_sync {
             return Ok(());
         }
         #[cfg(test)]
         {
             self.synced = self.offset;
         }
-        let receipt = &mut self.receipt.content;
-        (receipt.sequence, receipt.nonce, receipt.offset) =
+        let marker = &mut self.marker.content;
+        (marker.sequence, marker.nonce, marker.offset) =
             (self.header.sequence, self.header.nonce, self.offset);
-        receipt.vote = self.marks.vote;
-        self.receipt.write(&self.space)
+        marker.vote = self.marks.vote;
+        self.marker.write(&self.space)
     }
 
     pub(super) fn write(&mut self) -> Result<(), WalError> {
@@ -302,7 +305,7 @@ impl Writer {
         (self.file, self.path, self.header) =
             self.space.retry(|| begin(&self.dir, self.header.sequence + 1))?;
         self.offset = HEADER_BYTES as u64;
-        self.receipt.needs_sync = true;
+        self.marker.needs_sync = true;
         self.put(&Record::LogMetadata(self.marks.clone()));
         Ok(())
     }
@@ -339,7 +342,7 @@ impl Writer {
 fn begin(dir: &LogDir, sequence: u64) -> Result<(File, PathBuf, Header), WalError> {
     let path = dir.segment(sequence);
     let file = dir.create(sequence)?;
-    let header = Header { sequence, nonce: rand::random(), has_receipt: true };
+    let header = Header { sequence, nonce: rand::random(), has_durability_marker: true };
     write_at(&file, &path, 0, &header.encode())?;
     file.sync_data().map_err(failed("sync", &path))?;
     Ok((file, path, header))

@@ -72,7 +72,7 @@ struct Current {
     grpc: Option<Arc<ServerConfig>>,
     grpc_clients: Option<Arc<dyn ClientCertVerifier>>,
     rpc_in: Option<Arc<ServerConfig>>,
-    /// Verifier with only the authorities from the files, which are those of servers.
+    /// Verifier with only the authorities from the files, which sign the certificates of servers.
     of_servers: Option<Arc<dyn ClientCertVerifier>>,
     rpc_out: Option<Arc<ClientConfig>>,
     presented: Vec<PresentedCertificate>,

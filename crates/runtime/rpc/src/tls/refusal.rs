@@ -44,11 +44,11 @@ pub enum Refusal {
     NoServerCertificate(String),
     /// The client acts as a server with a certificate of the service mesh.
     #[error(
-        "its certificate is not that of a server: the authority of the service mesh has signed it"
+        "its certificate does not belong to a server: the authority of the service mesh has signed it"
     )]
     MeshCertificate,
     /// The client acts as a server with a certificate that lacks this name.
-    #[error("its certificate is not that of a server: it is not for {0}")]
+    #[error("its certificate does not belong to a server: it is not for {0}")]
     WrongName(String),
 }
 

@@ -1,4 +1,4 @@
-//! Views of a client agent: it keeps the results of reads, so that servers only send differences
+//! Views of a client agent: it keeps the results of reads, so that servers only send deltas
 //! (see [`server::views`]), and so that discovery survives the loss of all servers.
 //!
 //! This layer is below `Backend::call`, so it serves HTTP, DNS, streams and proxies alike. Each read
@@ -7,12 +7,12 @@
 //! # Design: views of client agents
 //!
 //! - `crates/runtime/rpc/src/views` is below `Backend::call`. It adds the version of the agent's
-//!   view to an ordinary read, and turns the difference in the reply into the ordinary body. So
+//!   view to an ordinary read, and turns the delta in the reply into the ordinary body. So
 //!   tokens, consistency and forwarding have no second path, and a server has no queue for a
 //!   subscriber.
 //! - Equal reads share a feed (`crates/core/server/src/views`). A read compares the feed's subtree
-//!   with that of the current state, and evaluates the changed rows. Writes do nothing for feeds; a
-//!   sweep releases their old subtrees each second.
+//!   with the subtree of the current state, and evaluates the changed rows. Writes do nothing for
+//!   feeds; a sweep releases their old subtrees each second.
 //! - A version is the index and a sum of the hashes of the rows. If a feed does not know it, both
 //!   sides compare digests of buckets of rows. So servers keep no history of states, and a restore
 //!   or new permissions need no special case.
@@ -40,17 +40,17 @@ use server::request::{
     Action, Body, Consistency, ErrorKind, Page, Query, ReadMeta, ReadOptions, Request,
     RequestError, Response, Rows, Write,
 };
-use server::views::has_differences;
+use server::views::has_deltas;
 use telemetry::Counter;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::limits::{
-    HOLD_RETRY_MAX, LAG_MAX, VIEW_ATTEMPTS_MAX, VIEW_FOLLOW_PAUSE, VIEW_FOLLOW_PAUSE_MAX,
+    HOLD_RETRY_MAX, LAG_MAX, VIEW_ATTEMPTS_MAX, VIEW_FOLLOW_DELAY, VIEW_FOLLOW_DELAY_MAX,
     VIEW_FOLLOW_WAIT, VIEW_IDLE_MAX, VIEW_PATIENCE, VIEWS_FOLLOWED_MAX,
 };
 use crate::router::Router;
-use table::{Contents, OpenView, View, ViewKey, ViewTable};
+use table::{CachedView, Contents, OpenView, ViewKey, ViewTable};
 
 static OFFLINE_READS: Counter = Counter::new("client.view.offline_reads");
 
@@ -112,7 +112,7 @@ impl Views {
     fn open(&self, request: &Request) -> Option<OpenView> {
         let Action::Read(options, query) = &request.action else { return None };
         let may_create = match query {
-            _ if has_differences(options, query) => true,
+            _ if has_deltas(options, query) => true,
             _ if !accepts_view(options) || options.page != Page::default() => return None,
             Query::KvGet { .. } => options.min_index > 0,
             Query::NodeServices { .. } | Query::Services { .. } => true,
@@ -172,7 +172,7 @@ impl Views {
     /// Updates a view from a server, and returns what `take` makes of exactly that result.
     async fn refresh<T>(
         &self,
-        view: &View,
+        view: &CachedView,
         mut options: ReadOptions,
         take: fn(&mut Contents) -> T,
     ) -> Result<(ReadMeta, T), RequestError> {
@@ -199,13 +199,11 @@ impl Views {
                 self.table.lock().remove(key);
             }
             let Response::Read(meta, body) = response? else { break };
-            needs_summary =
-                matches!(&body, Body::Rows(Rows::Difference(it)) if it.base != Base::Held);
-            let is_whole =
-                !matches!(&body, Body::Rows(Rows::Difference(it)) if it.base != Base::Empty);
+            needs_summary = matches!(&body, Body::Rows(Rows::Delta(it)) if it.base != Base::Held);
+            let is_whole = !matches!(&body, Body::Rows(Rows::Delta(it)) if it.base != Base::Empty);
             let mut contents = view.contents.lock();
-            // A late reply only goes to its caller. That of a blocking query is new even if its index
-            // has decreased.
+            // A late reply only goes to its caller. The reply to a blocking query is new even if
+            // its index has decreased.
             if is_whole && options.min_index == 0 && contents.has_overtaken(sent, meta.index) {
                 let mut late = Contents::new(key);
                 if late.update(key, meta, body)? {
@@ -223,7 +221,11 @@ impl Views {
     }
 
     /// Keeps the age of a view low while a blocking query waits on a server that passes its checks.
-    async fn confirm_while_waiting(&self, view: &View, index: u64) -> std::convert::Infallible {
+    async fn confirm_while_waiting(
+        &self,
+        view: &CachedView,
+        index: u64,
+    ) -> std::convert::Infallible {
         // The checks say nothing about other datacenters.
         if index > 0 && view.key.datacenter.is_empty() {
             let (start, mut checks) = (Instant::now(), self.router.selection.passed_checks());
@@ -241,7 +243,7 @@ impl Views {
     /// Executes a stale read, from the view alone if no server answers.
     async fn read_stale(
         &self,
-        view: &Arc<View>,
+        view: &Arc<CachedView>,
         options: ReadOptions,
     ) -> Result<(ReadMeta, Body), RequestError> {
         let end = Instant::now() + wait_time(options.wait_ms, 0);
@@ -282,7 +284,7 @@ impl Views {
     /// the view must not be used.
     async fn read_offline(
         &self,
-        view: &Arc<View>,
+        view: &Arc<CachedView>,
         options: &ReadOptions,
         end: Instant,
     ) -> (ReadMeta, Body) {
@@ -315,7 +317,7 @@ impl Views {
     }
 
     /// Repeats an abandoned read in the background. Otherwise, slow servers would never update the view.
-    fn catch_up(&self, view: &Arc<View>, options: ReadOptions) {
+    fn catch_up(&self, view: &Arc<CachedView>, options: ReadOptions) {
         if std::mem::replace(&mut view.usage.lock().is_catching_up, true) {
             return;
         }
@@ -348,11 +350,11 @@ impl Views {
     }
 
     /// Keeps a view current between the reads of its callers, so that it is recent in an outage.
-    fn start_following(&self, view: &Arc<View>) {
+    fn start_following(&self, view: &Arc<CachedView>) {
         if !is_narrow(&view.key.query) || self.index_to_follow(view).is_none() {
             return;
         }
-        // Queries for arbitrary tags must leave room for results with rows.
+        // Queries for arbitrary tags must leave space for results with rows.
         if self.followers.available_permits() <= VIEWS_FOLLOWED_MAX / 2
             && view.contents.lock().is_empty()
         {
@@ -371,19 +373,19 @@ impl Views {
         });
     }
 
-    fn index_to_follow(&self, view: &View) -> Option<u64> {
+    fn index_to_follow(&self, view: &CachedView) -> Option<u64> {
         let contents = view.contents.lock();
         let meta = contents.meta().filter(|meta| self.outlasts_servers(meta))?;
         contents.is_worth_following().then_some(meta.index)
     }
 
-    async fn follow(&self, view: &View) {
+    async fn follow(&self, view: &CachedView) {
         let mut failures = 0;
         while view.idle() < VIEW_IDLE_MAX {
-            let pause = retry::pause(failures, VIEW_FOLLOW_PAUSE, VIEW_FOLLOW_PAUSE_MAX);
-            sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+            let delay = retry::backoff(failures, VIEW_FOLLOW_DELAY, VIEW_FOLLOW_DELAY_MAX);
+            sleep(delay.mul_f64(rand::random_range(0.5..1.0))).await;
             let watched = view.watched.notified();
-            if view.idle() < VIEW_FOLLOW_PAUSE / 4 {
+            if view.idle() < VIEW_FOLLOW_DELAY / 4 {
                 continue;
             }
             let Some(index) = self.index_to_follow(view) else { return };

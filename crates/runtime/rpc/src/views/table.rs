@@ -21,7 +21,7 @@ use crate::limits::{
     VIEWS_MAX,
 };
 
-static DIFFERENCES: Counter = Counter::new("client.view.differences");
+static DELTAS: Counter = Counter::new("client.view.differences");
 static RESUMES: Counter = Counter::new("client.view.resumes");
 static RESETS: Counter = Counter::new("client.view.resets");
 static BYTES: Counter = Counter::new("client.view.bytes");
@@ -38,7 +38,7 @@ pub(super) struct ViewKey {
 }
 
 /// Last result of a query.
-pub(super) struct View {
+pub(super) struct CachedView {
     pub key: Arc<ViewKey>,
     pub contents: Mutex<Contents>,
     pub usage: Mutex<Usage>,
@@ -57,7 +57,7 @@ pub(super) struct Usage {
 }
 
 /// Read of a caller in progress.
-pub(super) struct OpenView(pub Arc<View>);
+pub(super) struct OpenView(pub Arc<CachedView>);
 
 impl Drop for OpenView {
     fn drop(&mut self) {
@@ -66,7 +66,7 @@ impl Drop for OpenView {
     }
 }
 
-impl View {
+impl CachedView {
     /// Returns the time since the last read of a caller ended.
     pub fn idle(&self) -> Duration {
         let usage = self.usage.lock();
@@ -82,7 +82,7 @@ impl View {
 /// Rows of a view, and their age.
 pub(super) struct Contents {
     rows: LocalView,
-    /// Result that did not come as a difference, with its size. It replaces `rows`.
+    /// Result that did not come as a delta, with its size. It replaces `rows`.
     whole: Option<(Body, usize)>,
     /// Metadata of the result, and the time at which its `last_contact_ms` was true.
     meta: Option<(ReadMeta, Instant)>,
@@ -113,7 +113,7 @@ impl Contents {
         Self { rows, whole: None, meta: None, permissions, own_bytes: 0, counted: 0, total }
     }
 
-    /// Returns whether a server has reported other permissions than those of the result.
+    /// Returns whether a server has reported other permissions than the permissions of the result.
     pub fn has_outdated_permissions(&self) -> bool {
         let latest = self.permissions.load(Ordering::Relaxed);
         self.meta.and_then(|(meta, _)| meta.permissions).is_some_and(|it| it != latest)
@@ -136,7 +136,7 @@ impl Contents {
         }
     }
 
-    /// Stores a reply. Returns false if it is a difference that does not fit the rows. The caller
+    /// Stores a reply. Returns false if it is a delta that does not fit the rows. The caller
     /// must call [`Self::settle`] when it has taken the body.
     pub fn update(
         &mut self,
@@ -144,19 +144,19 @@ impl Contents {
         meta: ReadMeta,
         body: Body,
     ) -> Result<bool, RequestError> {
-        if let Body::Rows(Rows::Difference(difference)) = body {
-            let counter = match difference.base {
-                Base::Held if !difference.changes.is_empty() => Some(&DIFFERENCES),
+        if let Body::Rows(Rows::Delta(delta)) = body {
+            let counter = match delta.base {
+                Base::Held if !delta.changes.is_empty() => Some(&DELTAS),
                 Base::Held | Base::Unknown => None,
                 Base::Buckets(_) => Some(&RESUMES),
                 Base::Empty => Some(&RESETS),
             };
             if let Some(counter) = counter {
                 counter.count();
-                let rows = difference.changes.iter().filter_map(|(_, row)| row.as_ref());
+                let rows = delta.changes.iter().filter_map(|(_, row)| row.as_ref());
                 BYTES.add(rows.map(|row| row.data.len() as u64).sum());
             }
-            if !self.rows.apply(*difference)? {
+            if !self.rows.apply(*delta)? {
                 return Ok(false);
             }
             self.whole = None;
@@ -171,8 +171,8 @@ impl Contents {
         Ok(true)
     }
 
-    /// Counts the result, and drops it if it must not be kept or there is no room.
-    pub fn settle(&mut self, view: &View) {
+    /// Counts the result, and drops it if it must not be kept or there is no space.
+    pub fn settle(&mut self, view: &CachedView) {
         if self.count() > bytes_max() || view.removed.is_cancelled() {
             self.clear(&view.key);
         }
@@ -222,7 +222,7 @@ impl Contents {
         }
     }
 
-    /// Returns whether the result is not that of an unknown name, and its updates are small.
+    /// Returns whether the result is not for an unknown name, and its updates are small.
     pub fn is_worth_following(&self) -> bool {
         match &self.whole {
             None => self.meta.is_some(),
@@ -234,7 +234,7 @@ impl Contents {
 /// Views by query and token.
 #[derive(Default)]
 pub(super) struct ViewTable {
-    views: HashMap<Arc<ViewKey>, Arc<View>>,
+    views: HashMap<Arc<ViewKey>, Arc<CachedView>>,
     bytes: Arc<AtomicUsize>,
     /// Latest hashes of policies, by datacenter and token.
     permissions: HashMap<(String, Token), Arc<AtomicU64>>,
@@ -248,7 +248,7 @@ impl ViewTable {
             self.evicted_at = Some(Instant::now());
             self.remove_if(|view| view.idle() > VIEW_IDLE_MAX);
             if may_create {
-                self.make_room();
+                self.make_space();
             }
         }
         let view = match self.views.get(&key) {
@@ -260,7 +260,7 @@ impl ViewTable {
         Some(OpenView(view))
     }
 
-    fn create(&mut self, key: ViewKey) -> Option<Arc<View>> {
+    fn create(&mut self, key: ViewKey) -> Option<Arc<CachedView>> {
         let own_bytes = VIEW_BYTES + key_bytes(&key);
         if self.views.len() >= VIEWS_MAX
             || own_bytes > VIEW_BYTES + KEY_BYTES_MAX
@@ -276,7 +276,7 @@ impl ViewTable {
         contents.permissions = Arc::clone(self.permissions.entry(caller).or_default());
         (contents.own_bytes, contents.total) = (own_bytes, Arc::clone(&self.bytes));
         contents.count();
-        let view = Arc::new(View {
+        let view = Arc::new(CachedView {
             key: Arc::new(key),
             contents: Mutex::new(contents),
             usage: Mutex::new(Usage {
@@ -309,7 +309,7 @@ impl ViewTable {
 
     /// Removes views without callers while the table is crowded. Empty ones go first, however new they
     /// are, because anybody can ask for unknown names. Followed ones go last, and only for memory.
-    pub fn make_room(&mut self) {
+    pub fn make_space(&mut self) {
         if self.is_crowded() {
             self.remove_if(|view| {
                 let is_unused = {
@@ -344,7 +344,7 @@ impl ViewTable {
     }
 
     /// Removes the views that meet a condition.
-    pub fn remove_if(&mut self, condition: impl Fn(&View) -> bool) {
+    pub fn remove_if(&mut self, condition: impl Fn(&CachedView) -> bool) {
         self.views.extract_if(|_, view| condition(view)).for_each(|(_, view)| view.remove());
     }
 }

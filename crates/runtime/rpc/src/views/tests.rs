@@ -84,7 +84,7 @@ async fn an_outage_does_not_revive_a_token_that_another_request_found_revoked() 
 }
 
 #[tokio::test]
-async fn a_result_without_room_is_returned_but_not_kept() {
+async fn a_result_without_space_is_returned_but_not_kept() {
     let agent = agent();
     reply_with(budget::SizeLimits::get().cache_bytes_max / 2, NEVER);
     for node in ["a", "b"] {
@@ -121,7 +121,7 @@ async fn queries_for_unknown_names_give_way_to_results_with_rows() {
     for number in 0..crate::limits::VIEWS_MAX {
         read(&agent, &number.to_string(), 0).await.expect("an empty result");
     }
-    agent.table.lock().make_room();
+    agent.table.lock().make_space();
     reply_with(1, NEVER);
     read(&agent, "after", 0).await.expect("a result");
     REPLY.set(None);

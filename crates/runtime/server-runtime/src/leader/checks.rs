@@ -15,12 +15,12 @@ use crate::server::Server;
 use crate::shared_requests::now;
 
 const CATALOG: Source<'static> = Source::Tables(&[Table::Nodes, Table::Services, Table::Checks]);
-/// Pause after a comparison with the state, in multiples of its duration.
-const COMPARE_PAUSE_FACTOR: u32 = 30;
-/// Longest such pause. A comparison can be slow only because the process was stalled.
-const COMPARE_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Delay after a comparison with the state, in multiples of its duration.
+const COMPARE_DELAY_FACTOR: u32 = 30;
+/// Longest such delay. A comparison can be slow only because the process was stalled.
+const COMPARE_DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// Drops the board when the task ends.
+/// Drops the check scheduler when the task ends.
 struct Leading<'a>(&'a Schedule);
 
 impl Drop for Leading<'_> {
@@ -50,25 +50,28 @@ async fn keep_time(server: &Server) {
     loop {
         sleep(TICK).await;
         let Some(term) = certain_term(server).await else { continue };
-        let unused = schedule.with_board(term, |board| {
+        let unused = schedule.with_scheduler(term, |scheduler| {
             let view = reader.load();
-            if view.shared_check_count() == 0 && !board.has_external() && board.counts().0 == 0 {
+            if view.shared_check_count() == 0
+                && !scheduler.has_external()
+                && scheduler.counts().0 == 0
+            {
                 return Some(view.watches(Source::Tables(&[Table::Checks])));
             }
             let version =
-                (term, view.index_of(CATALOG), view.restore_index(), board.has_external());
+                (term, view.index_of(CATALOG), view.restore_index(), scheduler.has_external());
             let started = Instant::now();
             if compared != Some(version)
                 && started >= next_comparison
                 && view.level() >= Level::BASELINE
             {
-                let notices = board.compare(&view, now());
+                let notices = scheduler.compare(&view, now());
                 report(std::mem::replace(&mut known, notices), notices);
                 compared = Some(version);
                 next_comparison =
-                    started + (started.elapsed() * COMPARE_PAUSE_FACTOR).min(COMPARE_PAUSE_MAX);
+                    started + (started.elapsed() * COMPARE_DELAY_FACTOR).min(COMPARE_DELAY_MAX);
             }
-            board.tick(now());
+            scheduler.tick(now());
             None
         });
         if let Some(watches) = unused {
@@ -98,8 +101,9 @@ async fn write_changes(server: &Server) {
             sleep(TICK).await;
             continue;
         };
-        let changes = schedule
-            .with_board(term, |board| board.take_changes(&server.raft.reader().load(), now()));
+        let changes = schedule.with_scheduler(term, |scheduler| {
+            scheduler.take_changes(&server.raft.reader().load(), now())
+        });
         schedule.written.send_replace(());
         if changes.is_empty() {
             continue;

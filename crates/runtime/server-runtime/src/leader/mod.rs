@@ -109,7 +109,7 @@ async fn lead(context: &LeaderContext) {
         sleep(READY_INTERVAL).await;
     }
     // A new cluster must record revocations from its first token on. If a server does not respond,
-    // the regular survey raises the level later.
+    // the regular status poll raises the level later.
     let _ = timeout(RETRY_INTERVAL, context.raft.supports(Level::BASELINE)).await;
     // Before all other writes, because it creates the secret that authorizes the servers' internal
     // writes.

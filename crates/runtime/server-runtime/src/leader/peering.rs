@@ -100,7 +100,7 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
         PeeringState::Establishing => sleep(limits::FIRST_DIAL_DELAY).await,
         _ => {}
     }
-    let mut pause = limits::RETRY_FIRST;
+    let mut backoff = limits::RETRY_FIRST;
     let mut last_contact = Instant::now();
     let mut is_lost = false;
     loop {
@@ -112,7 +112,7 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
             Err(cause) => DisconnectReason::Lost(cause.to_string()),
         };
         if last_contact > before {
-            (pause, is_lost) = (limits::RETRY_FIRST, false);
+            (backoff, is_lost) = (limits::RETRY_FIRST, false);
         }
         let is_rejected = matches!(ended, DisconnectReason::Rejected(_));
         match ended {
@@ -139,8 +139,8 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
         if peering.state == PeeringState::Active && last_contact.elapsed() > PEERING_SILENCE_MAX {
             set_state(&context, &peering.id, PeeringState::Failing).await;
         }
-        sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-        pause = (pause * 2).min(limits::RETRY_MAX);
+        sleep(backoff.mul_f64(rand::random_range(0.5..1.0))).await;
+        backoff = (backoff * 2).min(limits::RETRY_MAX);
     }
 }
 
@@ -156,10 +156,10 @@ async fn replicate(
     last_contact: &mut Instant,
 ) -> DisconnectReason {
     // Each response to a request for changes reports this about the other cluster.
-    let knows_differences = AtomicBool::new(false);
+    let knows_deltas = AtomicBool::new(false);
     tokio::select! {
-        ended = pull(context, peering, connection, &knows_differences, last_contact) => ended,
-        ended = push(context, peering, connection, &knows_differences) => ended,
+        ended = pull(context, peering, connection, &knows_deltas, last_contact) => ended,
+        ended = push(context, peering, connection, &knows_deltas) => ended,
     }
 }
 
@@ -169,16 +169,16 @@ async fn pull(
     context: &LeaderContext,
     peering: &Peering,
     connection: &PeerConnection,
-    knows_differences: &AtomicBool,
+    knows_deltas: &AtomicBool,
     last_contact: &mut Instant,
 ) -> DisconnectReason {
     let mut needs_versions = false;
     loop {
         let known = context.local.imported_versions(peering);
-        let message = if !knows_differences.load(Ordering::Relaxed) {
+        let message = if !knows_deltas.load(Ordering::Relaxed) {
             PeerMessage::Pull(known)
         } else if needs_versions {
-            PeerMessage::PullDifferences(known)
+            PeerMessage::PullDeltas(known)
         } else {
             PeerMessage::PullNext(VersionsDigest::of(&known))
         };
@@ -191,7 +191,7 @@ async fn pull(
             other => return ended(other.map(|(reply, _)| reply)),
         };
         needs_versions = false;
-        knows_differences.store(exports.knows_differences, Ordering::Relaxed);
+        knows_deltas.store(exports.knows_deltas, Ordering::Relaxed);
         if let Err(error) = context.local.take_exports(&peering.id, exports).await {
             return DisconnectReason::Lost(format!(
                 "failed to write the imported services: {error:?}"
@@ -201,7 +201,7 @@ async fn pull(
         *last_contact = Instant::now();
         context.local.peer_contacts().note(&peering.id);
         // Also before the rest of a large transfer, because a peer can always claim to have more.
-        sleep(limits::PUSH_PAUSE).await;
+        sleep(limits::PUSH_DELAY).await;
     }
 }
 
@@ -210,12 +210,12 @@ async fn push(
     context: &LeaderContext,
     peering: &Peering,
     connection: &PeerConnection,
-    knows_differences: &AtomicBool,
+    knows_deltas: &AtomicBool,
 ) -> DisconnectReason {
     let mut session = ExportSession::new(&context.datacenter, &peering.name, rpc::message::share);
     let mut roots = Vec::new();
     loop {
-        // The versions are requested again regularly, which repairs differences after a restore of
+        // The versions are requested again regularly, which repairs mismatches after a restore of
         // the other cluster.
         match connection.send(PeerMessage::Versions).await {
             Ok(PeerReply::Versions(known)) => session.set_known(known),
@@ -225,7 +225,7 @@ async fn push(
         set_state(context, &peering.id, PeeringState::Active).await;
         let compared = Instant::now();
         while compared.elapsed() < limits::COMPARE_INTERVAL {
-            session.sends_differences = knows_differences.load(Ordering::Relaxed);
+            session.sends_deltas = knows_deltas.load(Ordering::Relaxed);
             // This compiles the filters of default subsets.
             let compare = async { session.changes(&context.raft.reader().load()) };
             let account = context.local.account_of_peer(&peering.id);
@@ -241,13 +241,13 @@ async fn push(
             match connection.send(PeerMessage::Push(exports)).await {
                 Ok(PeerReply::Done) => {}
                 Ok(PeerReply::OtherVersions) => {
-                    sleep(limits::PUSH_PAUSE).await;
+                    sleep(limits::PUSH_DELAY).await;
                     break;
                 }
                 other => return ended(other),
             }
             if !has_more {
-                sleep(limits::PUSH_PAUSE).await;
+                sleep(limits::PUSH_DELAY).await;
             }
         }
     }

@@ -168,7 +168,7 @@ async fn advance(
         context.local.replicator().succeeded(copy, source_changes.progress.written);
         if is_changed {
             // Wait briefly, so that several changes are combined.
-            sleep(limits::COPY_PAUSE).await;
+            sleep(limits::COPY_DELAY).await;
         }
     } else {
         state.seen = 0;
@@ -176,7 +176,7 @@ async fn advance(
     Ok(())
 }
 
-/// Applies the deletions of keys, which otherwise only arrive after all writes. They may make room
+/// Applies the deletions of keys, which otherwise only arrive after all writes. They may make space
 /// for those. The stored progress stays.
 async fn delete_ahead(
     context: &LeaderContext,
@@ -235,12 +235,12 @@ async fn fetch(
 
 /// Writes a command. Keys that exceed the quota are left out, and requested again after the error.
 async fn write(context: &LeaderContext, command: Command) -> Result<(), RequestError> {
-    let (command, room) =
+    let (command, space) =
         replication::within_quota(&context.raft.reader().load(), command, context.local.quota);
     if let Some(command) = command {
         propose(context, command).await?;
     }
-    room.map_err(|error| RequestError::failed(error.to_string()))
+    space.map_err(|error| RequestError::failed(error.to_string()))
 }
 
 async fn propose(context: &LeaderContext, command: Command) -> Result<(), RequestError> {

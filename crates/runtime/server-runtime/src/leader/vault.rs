@@ -15,7 +15,7 @@ use crate::connect_ca::vault_failure;
 
 /// Interval for comparing the intermediate mount with the state.
 const COMPARE_INTERVAL: Duration = Duration::from_mins(1);
-/// Longest pause after a failure.
+/// Longest backoff after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Keeps the authority in Vault usable. Never returns.
@@ -43,7 +43,7 @@ pub(super) async fn maintain(context: &LeaderContext) {
                 failures += 1;
             }
         }
-        sleep(backend::retry::pause(failures, MESH_INTERVAL, RETRY_MAX)).await;
+        sleep(backend::retry::backoff(failures, MESH_INTERVAL, RETRY_MAX)).await;
     }
 }
 

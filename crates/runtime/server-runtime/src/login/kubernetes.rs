@@ -14,8 +14,8 @@ const SERVICE_NAME: &str = "consul.hashicorp.com/service-name";
 /// Validates a service account token and returns its identity.
 ///
 /// # Errors
-/// Returns an error if the token is invalid or not that of a service account, or if the API server
-/// does not respond.
+/// Returns an error if the token is invalid or does not belong to a service account, or if the API
+/// server does not respond.
 pub async fn review(method: &KubernetesMethod, bearer: &Token) -> Result<Identity, LoginError> {
     jwt::Unverified::parse(bearer.secret())?;
     let credential = || Credential::Bearer(method.service_account.secret());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use backend::tokens::now;
-use migration::limits::{COPIES, PAUSE_FACTOR, PAUSE_MAX, PAUSE_MIN, SWITCH_PAUSE_MAX};
+use migration::limits::{COPIES, DELAY_FACTOR, DELAY_MAX, DELAY_MIN, SWITCH_PAUSE_MAX};
 use model::{MemberStatus, MigrationPhase};
 use raft::node::ProposeError;
 use serf::member_tags::AgentKind;
@@ -53,13 +53,13 @@ impl Server {
             }
             let Progress { last_error, is_refused, .. } = self.migrator.progress.lock().clone();
             let took = started.elapsed();
-            let pause = if !last_error.is_empty() && !is_refused {
-                PAUSE_MIN
+            let delay = if !last_error.is_empty() && !is_refused {
+                DELAY_MIN
             } else {
-                (took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)
+                (took * DELAY_FACTOR).clamp(DELAY_MIN, DELAY_MAX)
             };
             tokio::select! {
-                () = sleep(pause) => {}
+                () = sleep(delay) => {}
                 () = async { sleep(took).await; self.migrator.outdated.notified().await } => {}
                 Some(order) = orders.recv() => {
                     let result = self.switch(&order).await;
@@ -103,20 +103,20 @@ impl Server {
                 "Consul is at index {source_index}, before the copy at {copied}: it is another cluster, or was rebuilt"
             )));
         }
-        let (wanted, difference) = blocking(move || {
+        let (wanted, delta) = blocking(move || {
             let wanted = Records::of(&opened.state);
-            (wanted.summary(), Records::of(&view.snapshot()).difference(wanted))
+            (wanted.summary(), Records::of(&view.snapshot()).delta(wanted))
         })
         .await?;
-        if let Some(difference) = difference {
+        if let Some(delta) = delta {
             let last = |staged| {
                 Command::Migration(MigrationStep::Update { staged, version, source_index })
             };
-            applied(self.raft.propose_large(difference.into(), last).await?)?;
+            applied(self.raft.propose_large(delta.into(), last).await?)?;
             let copy = self.raft.reader().view().snapshot();
             if blocking(move || Records::of(&copy).summary()).await? != wanted {
                 return Err(RequestError::failed(
-                    "the digest of the copy differs from that of Consul's state; please report this",
+                    "the digest of the copy differs from the digest of Consul's state; please report this",
                 ));
             }
         }

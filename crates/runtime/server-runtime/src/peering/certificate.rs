@@ -21,8 +21,8 @@ use tokio::time::Instant;
 use crate::connect_ca::vault_failure;
 use crate::server::Server;
 
-/// Pause after a failure, so that callers without credentials cannot flood Vault.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Delay after a failure, so that callers without credentials cannot flood Vault.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Current certificate.
 #[derive(Default)]
@@ -65,7 +65,7 @@ impl Certificate {
             .is_none_or(|it| it.root != root || SystemTime::now() >= it.renew_at);
         if is_due && state.retry_at.is_none_or(|at| Instant::now() >= at) {
             // It also applies if the handshake times out meanwhile.
-            state.retry_at = Some(Instant::now() + super::limits::CONNECT_TIMEOUT + RETRY_PAUSE);
+            state.retry_at = Some(Instant::now() + super::limits::CONNECT_TIMEOUT + RETRY_DELAY);
             match create(server, &ca).await {
                 Ok(created) => {
                     let current = Current {
@@ -77,7 +77,7 @@ impl Certificate {
                 }
                 Err(error) => {
                     tracing::warn!(target: "agent::peering", %error, "failed to create the certificate of this server");
-                    state.retry_at = Some(Instant::now() + RETRY_PAUSE);
+                    state.retry_at = Some(Instant::now() + RETRY_DELAY);
                 }
             }
         }

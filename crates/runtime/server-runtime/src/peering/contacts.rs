@@ -19,7 +19,7 @@ pub struct PeerContacts {
     /// Last failure to dial since that contact.
     failures: Mutex<HashMap<String, PeeringLink>>,
     /// Limits of the messages in progress.
-    turns: Mutex<HashMap<String, Arc<Semaphore>>>,
+    permits: Mutex<HashMap<String, Arc<Semaphore>>>,
     /// Sessions between two requests for changes, with the time of the last response.
     sessions: Mutex<HashMap<String, (Instant, ExportSession)>>,
     /// Peerings whose end was reported to their dialers.
@@ -58,14 +58,14 @@ impl PeerContacts {
     }
 
     /// Waits until a message of a peer can be handled, so that a flood only delays its sender.
-    pub(crate) async fn turn(&self, id: &str) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn permit(&self, id: &str) -> Option<OwnedSemaphorePermit> {
         let new = || Arc::new(Semaphore::new(MESSAGES_AT_ONCE_MAX));
-        let turns = Arc::clone(self.turns.lock().entry(id.to_owned()).or_insert_with(new));
+        let permits = Arc::clone(self.permits.lock().entry(id.to_owned()).or_insert_with(new));
         // The semaphore is never closed.
-        let turn = turns.acquire_owned().await.ok();
-        // Otherwise, messages that never wait would all find a free turn.
+        let permit = permits.acquire_owned().await.ok();
+        // Otherwise, messages that never wait would all find a free permit.
         tokio::task::yield_now().await;
-        turn
+        permit
     }
 
     /// Takes the session of a peer, so that no concurrent request changes it.
@@ -73,7 +73,7 @@ impl PeerContacts {
         self.sessions.lock().remove(id).map(|(_, session)| session)
     }
 
-    /// Keeps a session for the next request, and drops those of silent peers.
+    /// Keeps a session for the next request, and drops the sessions of silent peers.
     pub(crate) fn keep_session(&self, id: &str, session: ExportSession) {
         let mut sessions = self.sessions.lock();
         sessions.retain(|_, (since, _)| since.elapsed() < PEERING_SILENCE_MAX);
@@ -110,12 +110,12 @@ mod tests {
     async fn the_messages_of_a_peer_only_wait_for_each_other() {
         let (contacts, mut held) = (PeerContacts::default(), Vec::new());
         for _ in 0..MESSAGES_AT_ONCE_MAX {
-            held.push(contacts.turn("east").await);
+            held.push(contacts.permit("east").await);
         }
-        let further = tokio::time::timeout(Duration::from_millis(10), contacts.turn("east"));
+        let further = tokio::time::timeout(Duration::from_millis(10), contacts.permit("east"));
         assert!(further.await.is_err());
-        assert!(contacts.turn("west").await.is_some());
+        assert!(contacts.permit("west").await.is_some());
         drop(held);
-        assert!(contacts.turn("east").await.is_some());
+        assert!(contacts.permit("east").await.is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! Imported services for which this cluster had no room.
+//! Imported services for which this cluster had no capacity.
 
 use std::collections::HashMap;
 
@@ -29,8 +29,8 @@ impl DeferredImports {
         let mut all = self.current();
         let (_, versions) =
             all.entry(id.to_owned()).or_insert_with(|| (Instant::now(), ImportedVersions::new()));
-        let room = EXPORTED_SERVICES_MAX.saturating_sub(versions.len());
-        versions.extend(deferred.into_iter().take(room));
+        let capacity = EXPORTED_SERVICES_MAX.saturating_sub(versions.len());
+        versions.extend(deferred.into_iter().take(capacity));
     }
 
     /// Returns the versions whose retry is not yet due.

@@ -135,7 +135,7 @@ impl PeerConnection {
     ) -> Result<(PeerReply, budget::Permit), DialError> {
         let wait = if matches!(
             message,
-            PeerMessage::Pull(_) | PeerMessage::PullDifferences(_) | PeerMessage::PullNext(_)
+            PeerMessage::Pull(_) | PeerMessage::PullDeltas(_) | PeerMessage::PullNext(_)
         ) {
             PEERING_HEARTBEAT
         } else {

@@ -30,12 +30,12 @@ pub const RETRY_FIRST: Duration = Duration::from_millis(250);
 pub const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Delay after sending or fetching changes, so that several changes are combined.
-pub const PUSH_PAUSE: Duration = Duration::from_millis(100);
+pub const PUSH_DELAY: Duration = Duration::from_millis(100);
 
 /// Interval at which the dialing cluster requests changed services.
 pub const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Time until a service for which there was no room is requested again, unless it changes.
+/// Time until a service for which there was no capacity is requested again, unless it changes.
 pub const DEFERRAL: Duration = Duration::from_secs(30);
 
 /// Maximum time for notifying the other cluster of a deleted peering.

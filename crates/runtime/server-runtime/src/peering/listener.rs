@@ -84,7 +84,7 @@ pub fn bind(config: &mut Arc<Config>) -> Result<Vec<StdListener>> {
 }
 
 impl PeerListener {
-    /// Accepts connections on existing sockets. Those of Envoy proxies are sent to `proxies`.
+    /// Accepts connections on existing sockets. Connections of Envoy proxies are sent to `proxies`.
     ///
     /// # Errors
     /// Returns an error if a socket cannot be used.
@@ -142,8 +142,8 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 }
 
 /// Performs the TLS handshake. Peers authenticate with a secret; all other clients are subject to
-/// `tls.grpc.verify_incoming`. They get the certificate of `tls.grpc`, unless they ask for that of
-/// the mesh by its name.
+/// `tls.grpc.verify_incoming`. They get the certificate of `tls.grpc`, unless they ask for the
+/// certificate of the mesh by its name.
 async fn handshake(stream: TcpStream, shared: &Shared) -> Result<TlsStream<TcpStream>, String> {
     let failed = |error: io::Error| format!("TLS: {}", reason(&error));
     let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream)

@@ -13,16 +13,16 @@
 //!   queries without `peer` cannot find it.
 //! - The link: the leader of one cluster dials any server of the other one on `ports.grpc_tls`,
 //!   with TLS and ALPN `concord-peering/1`. Another protocol on that port gets its own ALPN name.
-//!   The frames are those of the server RPC; the only thing that can be called is the closed enum
-//!   `PeerMessage`.
+//!   The frames are the same as in the server RPC; the only thing that can be called is the closed
+//!   enum `PeerMessage`.
 //! - Authentication: the server shows a certificate that the roots in the token have signed. The
 //!   caller shows a secret that it has chosen, which the one-time secret of the token makes known.
 //! - Replication: the receiver says which versions it has, the sender answers with the services
 //!   that differ, and waits on watches when there are none. Both directions work like this, so a
 //!   lost message or a new leader needs no special case.
-//! - Differences: the sender remembers the rows of each version that it has sent
+//! - Deltas: the sender remembers the rows of each version that it has sent
 //!   (`crates/core/server/src/peering/sent.rs`), and then sends only the changed ones. The receiver
-//!   skips a difference that it cannot store completely. Their versions then differ, so the service
+//!   skips a delta that it cannot store completely. Their versions then differ, so the service
 //!   follows whole. While they agree, a digest stands for the list of versions.
 //! - Mesh traffic: a peer gets the mesh gateways as the mesh endpoints of a service, with a server
 //!   name that contains the name of the peering. Gateways do not decrypt. The destination has one

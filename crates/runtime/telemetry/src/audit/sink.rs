@@ -95,7 +95,7 @@ impl Sink {
     }
 }
 
-/// Returns the end of the hash chain in the newest rotated file. Those of other programs have a
+/// Returns the end of the hash chain in the newest rotated file. The files of other programs have a
 /// suffix such as `.1` or `-20260101`, and are skipped if they are compressed.
 fn end_of_rotated(path: &Path) -> io::Result<Option<Link>> {
     let mut ends = Vec::new();

@@ -48,8 +48,8 @@ struct Watcher {
     verbosity: Verbosity,
     json: bool,
     lines: mpsc::Sender<(String, OwnedSemaphorePermit)>,
-    /// Bytes for which the queue has room.
-    room: Arc<Semaphore>,
+    /// Bytes for which the queue has capacity.
+    capacity: Arc<Semaphore>,
     dropped: Arc<AtomicU64>,
 }
 
@@ -61,8 +61,9 @@ impl Monitors {
     pub(super) fn add(&self, verbosity: Verbosity, json: bool) -> Monitor {
         let (sender, lines) = mpsc::channel(LINES_MAX);
         let dropped = Arc::new(AtomicU64::new(0));
-        let room = Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
-        let watcher = Watcher { verbosity, json, lines: sender, room, dropped: dropped.clone() };
+        let capacity = Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
+        let watcher =
+            Watcher { verbosity, json, lines: sender, capacity, dropped: dropped.clone() };
         self.0.lock().push(watcher);
         Monitor { lines, dropped }
     }
@@ -79,8 +80,8 @@ impl Monitors {
         for watcher in watchers.iter().filter(|watcher| watcher.verbosity.admits(target, level)) {
             let text = if watcher.json { line.json() } else { line.text().trim_start().to_owned() };
             let bytes = u32::try_from(text.capacity()).unwrap_or(u32::MAX);
-            let room = Arc::clone(&watcher.room).try_acquire_many_owned(bytes);
-            if !room.is_ok_and(|room| watcher.lines.try_send((text, room)).is_ok()) {
+            let capacity = Arc::clone(&watcher.capacity).try_acquire_many_owned(bytes);
+            if !capacity.is_ok_and(|capacity| watcher.lines.try_send((text, capacity)).is_ok()) {
                 watcher.dropped.fetch_add(1, Ordering::Relaxed);
             }
         }

@@ -13,7 +13,7 @@ pub struct ValueType(pub &'static str, pub &'static str);
 
 /// Named part of the process with its values.
 pub struct Row {
-    /// Name, which pprof shows as that of a function.
+    /// Name, which pprof shows as a function name.
     pub name: String,
     /// Values, one for each type.
     pub values: Vec<u64>,

@@ -7,7 +7,7 @@
 //! RPC requests include it (`rpc::message`).
 //!
 //! Spans have the types of `opentelemetry`, and `opentelemetry-otlp` exports them. The queue is our
-//! own, because that of the SDK does not report how many spans it drops.
+//! own, because the queue of the SDK does not report how many spans it drops.
 
 mod context;
 mod export;

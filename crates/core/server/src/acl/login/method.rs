@@ -33,7 +33,7 @@ pub enum KeySource {
     /// Keys in the configuration.
     Static(Keys),
     /// URL of a key set, with the certificate authorities (PEM) for its server. If they are empty,
-    /// those of the system are used.
+    /// the authorities of the system are used.
     Url(String, String),
     /// URL of an issuer with a discovery document, with the certificate authorities as for
     /// [`Self::Url`].

@@ -244,7 +244,7 @@ async fn results_reach_the_registry_and_aliases_follow() {
 }
 
 #[tokio::test]
-async fn checks_that_never_end_leave_room_for_those_of_other_tokens() {
+async fn checks_that_never_end_leave_capacity_for_those_of_other_tokens() {
     const SLOTS: usize = 32;
 
     // Nobody accepts, so each request waits for its response.
@@ -261,7 +261,7 @@ async fn checks_that_never_end_leave_room_for_those_of_other_tokens() {
     context.probes = budget::FairQueue::new(SLOTS);
     let tokens = Vec::from_iter((0..8).map(|number| model::Token::new(format!("token{number}"))));
     let flood = (0..2 * SLOTS).map(|_| context.run(&endless, Reach::Any, &tokens[0], forever, 100));
-    // The hash of one of them may be that of the flood.
+    // The hash of one of them may equal the hash of the flood.
     let others = tokens[1..]
         .iter()
         .map(|token| Box::pin(context.run(&quick, Reach::Any, token, forever, 100)));

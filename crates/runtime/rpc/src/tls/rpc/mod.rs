@@ -172,8 +172,8 @@ impl AgentTls {
     }
 
     /// Checks that the client can send server-only requests. With `verify_incoming`, this requires
-    /// a certificate that an authority from the files has signed: those of the service mesh never
-    /// qualify. With `verify_server_hostname`, it must also have the name of a server.
+    /// a certificate that an authority from the files has signed: the authorities of the service
+    /// mesh never qualify. With `verify_server_hostname`, it must also have the name of a server.
     ///
     /// # Errors
     /// Returns the reason why it cannot.

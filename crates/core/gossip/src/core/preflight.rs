@@ -17,9 +17,9 @@ use crate::wire::swim::{Message, Ping};
 use crate::wire::tags::Tags;
 
 impl GossipCore {
-    /// Returns whether a join starts with a survey. It doubles the traffic of a join, so new
-    /// clients omit it.
-    pub(super) fn needs_survey(&self) -> bool {
+    /// Returns whether a join starts with a preflight request. It doubles the traffic of a join, so
+    /// new clients omit it.
+    pub(super) fn needs_preflight(&self) -> bool {
         match self.admission {
             Admission::Server(_) | Admission::MigratingServer(_) => true,
             Admission::ReturningClient(_) => !self.has_live_peers(),
@@ -28,7 +28,7 @@ impl GossipCore {
     }
 
     /// Asks the node at `to` for its state.
-    pub(super) fn survey(&mut self, stream: StreamId, to: SocketAddr) {
+    pub(super) fn preflight(&mut self, stream: StreamId, to: SocketAddr) {
         let empty =
             Frame::PushPull(PushPull { join: false, nodes: Vec::new(), user_state: Vec::new() });
         self.connect_as(
@@ -36,12 +36,12 @@ impl GossipCore {
             to,
             empty.encode(),
             self.now + self.timing.stream_timeout,
-            StreamPurpose::Survey(to),
+            StreamPurpose::Preflight(to),
         );
     }
 
-    /// Continues a join after the survey.
-    pub(super) fn on_survey(&mut self, stream: StreamId, to: SocketAddr, state: &PushPull) {
+    /// Continues a join after the preflight request.
+    pub(super) fn on_preflight(&mut self, stream: StreamId, to: SocketAddr, state: &PushPull) {
         if !self.ping_twin(stream, Some(to), state) {
             self.announce_to(stream, to);
         }

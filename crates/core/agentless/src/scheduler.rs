@@ -39,7 +39,7 @@ pub struct Notices {
 }
 
 /// Timers, assignments and unwritten results of all checks that the cluster runs.
-pub struct Board {
+pub struct CheckScheduler {
     settings: Arc<Settings>,
     entries: BTreeMap<Key, Entry>,
     runners: Runners,
@@ -58,8 +58,8 @@ pub struct Board {
     pass: u64,
 }
 
-impl Board {
-    /// Creates an empty board. [`Self::compare`] fills it.
+impl CheckScheduler {
+    /// Creates an empty check scheduler. [`Self::compare`] fills it.
     #[must_use]
     pub fn new(settings: Arc<Settings>) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl Board {
         self.has_external
     }
 
-    /// Returns the number of its checks, and that of the runners.
+    /// Returns the number of its checks, and the number of the runners.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         (self.entries.len(), self.runners.all.len())
@@ -94,7 +94,7 @@ impl Board {
         &mut self.departures
     }
 
-    /// Adds and removes checks, so that they are those of a state.
+    /// Adds and removes checks, so that they match the checks of a state.
     pub fn compare(&mut self, view: &View, now: Instant) -> Notices {
         self.pass += 1;
         view.shared_checks().for_each(|check| drop(self.track(check, now)));
@@ -253,10 +253,10 @@ impl Board {
 
     /// Takes the results of a runner, and returns its next jobs.
     pub fn exchange(&mut self, report: &Report, now: Instant) -> Work {
-        let has_room = self.runners.all.len() < RUNNERS_MAX;
+        let has_capacity = self.runners.all.len() < RUNNERS_MAX;
         let runner = match self.runners.all.entry(report.runner.clone()) {
             Slot::Occupied(slot) => slot.into_mut(),
-            Slot::Vacant(slot) if has_room => slot.insert(Runner::new(now)),
+            Slot::Vacant(slot) if has_capacity => slot.insert(Runner::new(now)),
             Slot::Vacant(_) => return Work { is_restart: true, is_idle: true, ..Work::default() },
         };
         self.runners.since.get_or_insert(now);
@@ -320,7 +320,7 @@ impl Board {
             // Nothing was observed, so the check is still due, at the next runner.
             (None, false) => {
                 (entry.round, entry.preferred) = (None, None);
-                entry.turn = entry.turn.wrapping_add(1);
+                entry.rotation = entry.rotation.wrapping_add(1);
                 return;
             }
         }
@@ -329,7 +329,7 @@ impl Board {
         let needs_vote = probe.kind == ProbeKind::Udp;
         let success = result.status.filter(|it| *it != Status::Critical);
         if let Some(status) = success.filter(|_| !needs_vote) {
-            if round.failures.count > 0 || std::mem::take(&mut entry.turn) > 0 {
+            if round.failures.count > 0 || std::mem::take(&mut entry.rotation) > 0 {
                 entry.preferred = Some(runner.clone());
             }
             entry.finish(status, &result.output, &self.settings, now);
@@ -404,8 +404,8 @@ impl Board {
         changes
     }
 
-    /// Takes an entry out of the board, with the stored version of its check and without a change
-    /// that is already stored. Returns `None` if the cluster no longer runs the check.
+    /// Takes an entry out of the check scheduler, with the stored version of its check and without
+    /// a change that is already stored. Returns `None` if the cluster no longer runs the check.
     fn refreshed(&mut self, view: &View, key: &Key, now: Instant) -> Option<Entry> {
         let known = &self.entries.get(key)?.check;
         let is_run = |node: &str| {
@@ -479,7 +479,9 @@ fn assign(runners: &mut Runners, key: &Key, entry: &mut Entry, round: u64, now: 
     }
     all.retain(|it| !entry.losses.avoids(it));
     let preferred = all.iter().find(|name| Some(*name) == entry.preferred.as_ref());
-    let Some(name) = preferred.or_else(|| all.get(entry.turn % all.len().max(1))) else { return };
+    let Some(name) = preferred.or_else(|| all.get(entry.rotation % all.len().max(1))) else {
+        return;
+    };
     entry.round = Some(Round { id: round, pending: 1, ..Round::default() });
     runners.push(name, task_for(key, entry, round));
 }
@@ -515,12 +517,12 @@ fn conclude(
         entry.end_round(now);
         return;
     };
-    (entry.preferred, entry.turn) = (None, entry.turn.wrapping_add(1));
+    (entry.preferred, entry.rotation) = (None, entry.rotation.wrapping_add(1));
     entry.finish(status, &output, settings, now);
 }
 
-/// Ends the rounds in which a runner takes part without a result, so that they start again. Those
-/// of checks that already avoid it go on without its confirmation.
+/// Ends the rounds in which a runner takes part without a result, so that they start again. The
+/// rounds of checks that already avoid it go on without its confirmation.
 fn withdraw(entries: &mut BTreeMap<Key, Entry>, name: &NodeName, runner: &mut Runner, loss: Loss) {
     for task in runner.withdraw() {
         let entry = entries.get_mut(&task.key).filter(|entry| is_current(entry, &task));

@@ -1,11 +1,11 @@
-//! Receipt of the log: a small separate file that states how much of the log is durable.
+//! Durability marker of the log: a small separate file that states how much of the log is durable.
 //!
 //! The log alone cannot distinguish a damaged last record from an interrupted write, or a shortened
-//! file from a short one. The writer updates the receipt after each sync of the log and before it
-//! acknowledges anything. Everything that the receipt covers must therefore be readable. The
-//! receipt also repeats the vote, which a server needs after it has lost its log.
+//! file from a short one. The writer updates the marker after each sync of the log and before it
+//! acknowledges anything. Everything that the marker covers must therefore be readable. The
+//! marker also repeats the vote, which a server needs after it has lost its log.
 //!
-//! The receipt is overwritten in place, within one sector. It is synced with each vote, new segment
+//! The marker is overwritten in place, within one sector. It is synced with each vote, new segment
 //! and purge, when the log is closed, and once per second in the background, but not with each
 //! write. After a power failure it can thus be behind the log, and never ahead of it.
 
@@ -21,13 +21,13 @@ use super::files::failed;
 use crate::cluster_id::ClusterId;
 use crate::types::{LogId, Membership, Vote};
 
-/// Size of a receipt, in bytes. It is constant and less than a sector, so that an update is atomic.
-const RECEIPT_BYTES: usize = 448;
+/// Size of a marker, in bytes. It is constant and less than a sector, so that an update is atomic.
+const MARKER_BYTES: usize = 448;
 
 /// Durable state of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Receipt {
+pub struct DurabilityMarker {
     /// Sequence number of the last segment; 0 before the first one.
     pub sequence: u64,
     /// Nonce of this segment.
@@ -40,7 +40,7 @@ pub struct Receipt {
     pub vote: Option<Vote>,
     /// Server that the log belongs to; `None` until it is part of a cluster.
     pub owner: Option<Owner>,
-    /// Boot ID of the operating system that wrote the receipt.
+    /// Boot ID of the operating system that wrote the marker.
     pub boot: Option<Uuid>,
     /// True if the log was closed.
     pub is_closed: bool,
@@ -53,7 +53,7 @@ pub struct Owner {
     pub id: Uuid,
     /// True if its cluster has other voters.
     pub has_peers: bool,
-    /// Its cluster; `None` in the receipts of earlier versions.
+    /// Its cluster; `None` in the markers of earlier versions.
     #[serde(default)]
     pub cluster: Option<ClusterId>,
     /// Number of voters of that cluster.
@@ -69,8 +69,8 @@ impl Owner {
     }
 }
 
-impl Receipt {
-    /// Reads a receipt. Returns `None` if the file does not exist.
+impl DurabilityMarker {
+    /// Reads a marker. Returns `None` if the file does not exist.
     ///
     /// # Errors
     /// Returns an error if the file cannot be read or is damaged.
@@ -78,15 +78,15 @@ impl Receipt {
         read_checked(path)
     }
 
-    /// Encodes the receipt.
+    /// Encodes the marker.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = encode_checked(self);
-        bytes.resize(RECEIPT_BYTES.max(bytes.len()), 0);
+        bytes.resize(MARKER_BYTES.max(bytes.len()), 0);
         bytes
     }
 
-    /// Returns whether the receipt covers everything that was acknowledged: no power failure can
+    /// Returns whether the marker covers everything that was acknowledged: no power failure can
     /// have undone an update.
     #[must_use]
     pub fn is_exact(&self) -> bool {
@@ -129,8 +129,8 @@ mod tests {
     use crate::types::{PeerId, log_id};
 
     #[test]
-    fn the_largest_receipt_has_the_constant_size() {
-        let receipt = Receipt {
+    fn the_largest_marker_has_the_constant_size() {
+        let marker = DurabilityMarker {
             sequence: u64::MAX,
             nonce: u64::MAX,
             offset: u64::MAX,
@@ -145,6 +145,6 @@ mod tests {
             boot: Some(Uuid::max()),
             is_closed: true,
         };
-        assert_eq!(receipt.encode().len(), RECEIPT_BYTES);
+        assert_eq!(marker.encode().len(), MARKER_BYTES);
     }
 }

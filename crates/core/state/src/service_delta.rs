@@ -1,12 +1,12 @@
-//! Differences between two versions of an imported service, for peers and for the Raft log.
+//! Deltas between two versions of an imported service, for peers and for the Raft log.
 
 use model::{ExportVersion, ImportedService};
 use serde::{Deserialize, Serialize};
 
 /// Rows in which a service differs from an earlier version. A changed row is removed and added.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct ServiceDifference {
-    /// Version to which the difference applies.
+pub struct ServiceDelta {
+    /// Version to which the delta applies.
     pub base: ExportVersion,
     /// Service with its new version, and with only the added rows.
     pub added: ImportedService,

@@ -1,5 +1,5 @@
-//! State of the surveys on one server: its feature level, the digest of its state at the last
-//! checkpoint, and the result of the last comparison.
+//! State of the peer status polls on one server: its feature level, the digest of its state at the
+//! last checkpoint, and the result of the last comparison.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
@@ -17,7 +17,7 @@ use crate::blocking::run_blocking;
 use crate::cluster_id::ClusterId;
 use crate::types::{LogId, PeerId, Vote};
 
-/// Response of a server to a survey.
+/// Response of a server to a status poll.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Status {
@@ -35,7 +35,7 @@ pub(crate) struct Status {
     pub reach: Option<Reach>,
 }
 
-/// Result of the last survey by a voter that keeps up with its leader.
+/// Result of the last status poll by a voter that keeps up with its leader.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Reach {
     pub server: uuid::Uuid,
@@ -73,8 +73,8 @@ pub struct Comparison {
     pub diverged: Vec<String>,
 }
 
-/// State of the surveys on one server.
-pub(crate) struct Survey {
+/// State of the peer status polls on one server.
+pub(crate) struct PeerStatusPoll {
     pub level: Level,
     pub pool: ConnectionPool,
     /// State at the last checkpoint, until its digest is computed.
@@ -83,17 +83,17 @@ pub(crate) struct Survey {
     digest: Mutex<Option<Digest>>,
     pub comparison: Mutex<Comparison>,
     pub reach: Mutex<Option<Reach>>,
-    /// Servers that responded to the last survey without an offer to lead.
+    /// Servers that responded to the last status poll without an offer to lead.
     pub unfit: Mutex<BTreeSet<PeerId>>,
     /// Vote with which this server leads, although the others would do better without it.
     pub stuck: Mutex<Option<Vote>>,
     /// True if this server would be a poor leader, and the others may still elect a better one.
     pub lets_others_lead: AtomicBool,
-    /// True if another server has asked this one since its own last survey.
+    /// True if another server has asked this one since its own last status poll.
     pub was_asked: AtomicBool,
 }
 
-impl Survey {
+impl PeerStatusPoll {
     pub fn new(level: Level, pool: ConnectionPool) -> Arc<Self> {
         Arc::new(Self {
             level,

@@ -1,9 +1,9 @@
-//! The leader's regular survey of all servers: their feature levels, and the digests of their
+//! The leader's regular status poll of all servers: their feature levels, and the digests of their
 //! states.
 //!
 //! The leader raises the [`Level`] of the cluster when every member has reported that it supports
 //! the new one. To compare states, it appends a checkpoint to the log. Each server computes a
-//! digest of its state at that entry in the background, and reports it in the next survey.
+//! digest of its state at that entry in the background, and reports it in the next status poll.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use model::ServerId;
 use openraft::{ChangeMembers, Instant as _, LogIdOptionExt as _};
 use rpc::frame::ConnectionKind;
-use rpc::limits::{CALL_TIMEOUT, SURVEY_INTERVAL, SURVEY_TIMEOUT};
+use rpc::limits::{CALL_TIMEOUT, STATUS_POLL_INTERVAL, STATUS_POLL_TIMEOUT};
 use rpc::message::{self, Method};
 use rpc::pool::Target;
 use serde::de::IgnoredAny;
@@ -25,11 +25,11 @@ use uuid::Uuid;
 
 use crate::log_store::ENTRY;
 use crate::node::{ProposeError, RaftNode};
-use crate::survey_state::{Comparison, Digest, Status};
+use crate::status_poll_state::{Comparison, Digest, Status};
 use crate::types::{Peer, PeerId};
 
-/// Delay before a new leader repeats a survey whose result it could not write yet.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Delay before a new leader repeats a status poll whose result it could not write yet.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Compares the servers that have a digest of the same checkpoint as the leader, from the same
 /// version.
@@ -53,14 +53,14 @@ fn compare(own: &Status, all: &[(String, Option<Status>)]) -> Option<Comparison>
 
 impl RaftNode {
     /// Starts the tasks, which run until Raft stops.
-    pub(crate) fn start_surveys(&self) {
+    pub(crate) fn start_status_polls(&self) {
         let node = self.clone();
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 _ = node.stopped() => {}
-                () = node.survey.compute_digests() => {}
-                () = node.survey_while_leading() => {}
+                () = node.status_poll.compute_digests() => {}
+                () = node.poll_while_leading() => {}
                 () = node.place_leader() => {}
             }
         });
@@ -75,7 +75,7 @@ impl RaftNode {
     /// Returns the last comparison of states that this server has made as the leader.
     #[must_use]
     pub fn comparison(&self) -> Comparison {
-        self.survey.comparison.lock().clone()
+        self.status_poll.comparison.lock().clone()
     }
 
     /// Returns the form of a command that all servers apply in the same way.
@@ -88,8 +88,8 @@ impl RaftNode {
         Ok(command)
     }
 
-    /// Returns whether the cluster has a level. The leader does not wait for its next survey to
-    /// raise it.
+    /// Returns whether the cluster has a level. The leader does not wait for its next status poll
+    /// to raise it.
     pub async fn supports(&self, needed: Level) -> bool {
         self.require_level(needed).await.is_ok()
     }
@@ -183,7 +183,7 @@ impl RaftNode {
             return true;
         }
         let silence_max = self.settings.election_time();
-        let wait = self.raft.wait(Some(SURVEY_TIMEOUT));
+        let wait = self.raft.wait(Some(STATUS_POLL_TIMEOUT));
         let follows = wait.metrics(
             |metrics| {
                 let held = metrics.replication.as_ref().and_then(|all| all.get(&id)?.index());
@@ -199,42 +199,42 @@ impl RaftNode {
     pub(crate) async fn ask(&self, server: &ServerId) -> Option<Status> {
         let id = Uuid::parse_str(server).ok()?;
         if id == self.settings.id {
-            return Some(self.survey.status());
+            return Some(self.status_poll.status());
         }
         let address = self.directory.address(server)?;
         let target =
             Target { address, server: Some(id), connection_kind: ConnectionKind::Heartbeats };
         let response = self
-            .survey
+            .status_poll
             .pool
-            .call(target, Method::Status as u8, Bytes::new(), SURVEY_TIMEOUT)
+            .call(target, Method::Status as u8, Bytes::new(), STATUS_POLL_TIMEOUT)
             .await
             .ok()?;
         message::decode::<Result<Status, IgnoredAny>>(&response).ok()?.ok()
     }
 
-    async fn survey_while_leading(&self) {
+    async fn poll_while_leading(&self) {
         let mut leadership = self.leadership();
         while leadership.wait_for(|state| state.is_local).await.is_ok() {
             tokio::select! {
                 biased;
                 _ = leadership.wait_for(|state| !state.is_local) => {}
-                () = self.survey_regularly() => {}
+                () = self.poll_regularly() => {}
             }
-            *self.survey.comparison.lock() = Comparison::default();
+            *self.status_poll.comparison.lock() = Comparison::default();
         }
     }
 
-    async fn survey_regularly(&self) {
+    async fn poll_regularly(&self) {
         let interval = self.settings.compare_interval;
         let mut due = Instant::now() + interval;
         loop {
             let all = self.ask_members().await;
             if matches!(self.raise_level(&all).await, Err(ProposeError::NotLeader)) {
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             }
-            self.record(compare(&self.survey.status(), &all));
+            self.record(compare(&self.status_poll.status(), &all));
             if Instant::now() >= due && all.len() > 1 {
                 due = Instant::now() + interval;
                 if let Err(ProposeError::Failed(error)) =
@@ -243,13 +243,13 @@ impl RaftNode {
                     tracing::warn!(target: "agent::server", %error, "failed to compare the states, will retry");
                 }
             }
-            sleep(SURVEY_INTERVAL.min(interval / 4)).await;
+            sleep(STATUS_POLL_INTERVAL.min(interval / 4)).await;
         }
     }
 
     fn record(&self, comparison: Option<Comparison>) {
         let Some(new) = comparison else { return };
-        let mut last = self.survey.comparison.lock();
+        let mut last = self.status_poll.comparison.lock();
         // A server that has not finished its digest yet has not recovered.
         let is_incomplete =
             new.compared < last.compared && new.diverged.len() < last.diverged.len();
@@ -261,7 +261,7 @@ impl RaftNode {
         if !new.diverged.is_empty() {
             tracing::error!(
                 target: "agent::server", servers = new.diverged.join(", "), index = new.index,
-                "the state of these servers differs from that of the others: see docs/operations/recovery.md"
+                "the state of these servers differs from the state of the others: see docs/operations/recovery.md"
             );
         }
         *last = new;
