@@ -75,7 +75,7 @@ fn assert_rules_appear(pod: &Pod, other: &Pod) {
 }
 
 #[test]
-#[ignore = "needs root, conmon and runc"]
+#[ignore = "needs root"]
 fn conmon_does_not_lead_the_helper_into_the_network_of_the_node() {
     let [node, web, api] = node_with_pods();
     api.empty_cgroup();
