@@ -153,7 +153,7 @@ fn checks_reach_no_local_address_and_show_no_response() {
 }
 
 #[test]
-#[ignore = "needs Consul 1.8.7"]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn the_lock_command_of_consul_needs_no_agent_permission() {
     let agent = Guarded::start();
     let rules = format!(
