@@ -395,9 +395,9 @@ pub fn idle_grpc_connections(agent: &Agent) {
         skip_to_frame(&mut stream, 1).expect("a response");
         stream
     }));
-    // It is larger than a stream, so it does not fit into what they leave.
-    let watch = format!("/v1/kv/{}?index=1&wait=1ms&token={ROOT}", "a".repeat(15_000));
-    assert_eq!(agent.request("GET", &watch, b"").expect("a response").status, 429);
+    eventually("a refused stream", TIMEOUT, || {
+        agent.log().contains("is overloaded").then_some(()).ok_or_else(String::new)
+    });
 }
 
 /// Keeps unread frames, blocking queries, unfinished heads and uploads, and idle connections open at

@@ -122,7 +122,7 @@ fn hold_lock(agents: &Agents, caller: (&str, Ipv4Addr)) {
     let monitor = agents.begin(caller, &format!("GET /v1/kv/{key}?consistent=&index={index}"), "");
     agents.send(caller, &format!("PUT /v1/session/renew/{id}"), "");
     agents.send(caller, "PUT /v1/agent/check/pass/ttl", "");
-    wait_for_usage(&agents.server, "system", |bytes| bytes > 50_000.0);
+    wait_for_usage(&agents.server, "lock_watch", |bytes| bytes > 0.0);
     agents.send(caller, &format!("PUT /v1/kv/{key}?release={id}"), "");
     assert_eq!(succeed(&monitor).json()[0]["Session"], Value::Null);
 }

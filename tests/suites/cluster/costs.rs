@@ -190,7 +190,8 @@ fn unread_small_replies_do_not_add_up() {
 fn refuses_unread_replies() -> std::io::Result<bool> {
     const CALLS: u64 = 1000;
     let limits = "-hcl=limits { request_memory_max_bytes = 50000000 }";
-    let agent = Agent::server(&Program::ours().with_memory(256), &[HARDENED, limits]);
+    let agent = Agent::server(&Program::ours().with_memory(256), &[HARDENED, "-node=n1", limits]);
+    scenario::wait_for_node(&agent);
     let path = format!("/v1/kv/a?token={ROOT}");
     agent.put_with_retry(&path, "");
     let read = |index: &Value| json!({"Read": [{"min_index": index}, {"KvList": {"prefix": "a"}}]});
@@ -217,6 +218,33 @@ fn refuses_unread_replies() -> std::io::Result<bool> {
     is_refused.inspect_err(|error| assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset))
 }
 
+#[test]
+fn unread_errors_without_a_token_do_not_add_up() {
+    let agent = tight_server();
+    let before = tests::usage::peak_memory_mb(agent.pid());
+    // The responses to large pings fill the buffers, and the other calls have an unknown method.
+    let pings = (1..30).flat_map(|number| wire::call_of(5, number, &[0; 10_000]));
+    let calls =
+        Vec::from_iter(pings.chain((30..1230).flat_map(|number| wire::call_of(99, number, &[]))));
+    let _open = Vec::from_iter((0..90).map(|_| {
+        let mut stream = slow_connection(&agent);
+        // The server may close the connection.
+        let _ = stream.write_all(&calls);
+        stream
+    }));
+    agent.put_with_retry(&format!("/v1/kv/a?token={ROOT}"), "");
+    let grown = tests::usage::peak_memory_mb(agent.pid()).saturating_sub(before);
+    assert!(grown < 35, "{grown} MB");
+}
+
+/// Opens an RPC connection with small buffers and packets, on which the server notices each read.
+fn slow_connection(agent: &Agent) -> TcpStream {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.set_recv_buffer_size(2048).and(socket.set_tcp_mss(536)).expect("valid options");
+    socket.connect(&agent.address().port(8300).into()).expect("a connection");
+    greet(socket.into())
+}
+
 fn rpc_connection(agent: &Agent) -> TcpStream {
     greet(TcpStream::connect(agent.address().port(8300)).expect("a connection"))
 }
@@ -240,11 +268,7 @@ fn unread_replies_keep_no_memory_that_others_wait_for() {
     let mut streams = callers.map(|token| {
         let call = wire::request(&token, &read);
         let calls: Vec<u8> = (0..150).flat_map(|it| wire::call(it, &call)).collect();
-        // With small buffers and packets, the server notices each read.
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-        socket.set_recv_buffer_size(2048).and(socket.set_tcp_mss(536)).expect("valid options");
-        socket.connect(&agent.address().port(8300).into()).expect("a connection");
-        let mut stream = greet(socket.into());
+        let mut stream = slow_connection(&agent);
         stream.write_all(&calls).expect("the server reads");
         stream
     });

@@ -34,12 +34,13 @@ impl ConnectionMemory {
         }
     }
 
-    /// Counts the connection of a request for its first verified caller. After a system request, the
-    /// connection is no longer shed.
-    fn assign(head: &Parts, is_system: bool, flow: impl FnOnce() -> Flow) {
+    /// Counts the connection of a request for its first verified caller. After the watch of a lock,
+    /// the connection is shed last.
+    fn assign(head: &Parts, watches_lock: bool, flow: impl FnOnce() -> Flow) {
         let Some(this) = head.extensions.get::<Arc<Self>>() else { return };
-        if is_system || !this.is_assigned.load(Ordering::Relaxed) {
-            let (flow, class) = (flow(), if is_system { Class::System } else { Class::Connection });
+        if watches_lock || !this.is_assigned.load(Ordering::Relaxed) {
+            let (flow, class) =
+                (flow(), if watches_lock { Class::LockWatch } else { Class::Connection });
             if flow.is_verified() && this.reservation.reassign(&flow, class) {
                 this.is_assigned.store(true, Ordering::Relaxed);
             }
@@ -100,11 +101,11 @@ pub(crate) async fn admit<'a, 'c: 'a>(
         is_read && ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"));
     if is_read && !blocks && body == 0 && head.version != Version::HTTP_2 {
         // The memory of the connection covers one such request.
-        ConnectionMemory::assign(head, is_system, || call.account().flow().clone());
+        ConnectionMemory::assign(head, false, || call.account().flow().clone());
         return Ok(None);
     }
     let account = call.identified_account().await;
-    ConnectionMemory::assign(head, is_system, || account.flow().clone());
+    ConnectionMemory::assign(head, is_system && blocks, || account.flow().clone());
     let class = Class::of_request(account.flow(), is_system, blocks);
     let bytes = REQUEST_OVERHEAD_BYTES
         + call.head_bytes

@@ -72,8 +72,10 @@ pub(crate) fn decoded_bytes(body: &[u8]) -> usize {
 /// Returns the memory of the request line and the headers, with the copies of the former.
 pub(crate) fn head_bytes(head: &http::request::Parts) -> usize {
     let target = head.uri.path_and_query().map_or(0, |it| it.as_str().len());
-    let fields =
-        head.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + FIELD_BYTES);
+    let fields = head
+        .headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len() + 2 * FIELD_BYTES);
     let pairs = head.uri.query().map_or(0, |query| query.matches(['&', ';']).count());
     target * CONTENT_COPIES + pairs * FIELD_BYTES + fields.sum::<usize>()
 }

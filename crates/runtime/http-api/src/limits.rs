@@ -25,6 +25,8 @@ pub const ROUTER_BYTES: usize = 3 * 1024;
 pub const CONNECTION_BYTES: usize = 16 * 1024;
 /// See [`CONNECTION_BYTES`].
 pub const TLS_CONNECTION_BYTES: usize = 16 * 1024;
+/// Further memory of a connection during its TLS handshake, whose messages can be large, in bytes.
+pub const TLS_HANDSHAKE_BYTES: usize = 24 * 1024;
 /// See [`CONNECTION_BYTES`].
 pub const HTTP2_CONNECTION_BYTES: usize = 48 * 1024;
 /// Maximum size of one read of HTTP/1.1, in bytes. A read that fills the first buffer of the HTTP

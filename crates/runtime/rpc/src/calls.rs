@@ -169,7 +169,7 @@ impl<H: Handler> Incoming<'_, H> {
         } else {
             Class::Request
         };
-        match account.try_reserve(class, frame.payload.len() + limits::FRAME_OVERHEAD_BYTES) {
+        match account.try_reserve(class, frame.payload.len() + limits::CALL_BYTES) {
             Ok(memory) => admit_with(frame, memory),
             Err(_) => Received::Rejected(refusal(frame.method, frame.call)),
         }
@@ -204,10 +204,13 @@ impl<H: Handler> Incoming<'_, H> {
         };
         // The address of the caller is at the end of the frame.
         let account = self.handler.account(head, self.client.context(&[]).source);
+        // With this capacity, `read_frame` never doubles the buffer.
+        let capacity = length + length.min(limits::READ_BYTES_MAX);
         let reserve =
-            || account.try_reserve(Class::Request, length).map_err(|_| refusal(method, call));
+            || account.try_reserve(Class::Request, capacity).map_err(|_| refusal(method, call));
         let response = match rejection.map_or_else(reserve, Err) {
             Ok(memory) => {
+                self.buffer.reserve(capacity);
                 let frame =
                     read_frame(&mut self.reader, &mut self.buffer, limits::FRAME_TO_SERVER_MAX)
                         .await?;
@@ -336,7 +339,13 @@ impl Running {
         let mut list = self.tasks.lock();
         let task = tokio::spawn(async move {
             let _permit = permit;
-            let reply = reply(&frame, response.await);
+            let response = response.await;
+            let is_counted = kind.is_of_raft() || response.memory.bytes() > 0;
+            let mut reply = reply(&frame, response);
+            if !is_counted {
+                // The reservation of the call covers this task and its reply until that is written.
+                reply.payload = budget::attach(reply.payload, frame.payload.clone());
+            }
             drop(frame);
             forget(&on_list, call);
             let _ = replies.send(reply).await;

@@ -112,6 +112,7 @@ pub struct Connection {
 /// Guard that cancels a call if its future is dropped before the response arrives.
 struct CancelOnDrop<'a> {
     connection: &'a Connection,
+    is_sent: bool,
     call: u64,
 }
 
@@ -121,12 +122,17 @@ impl Drop for CancelOnDrop<'_> {
             .connection
             .shared
             .with_waiting(|it| it.as_mut().is_some_and(|it| it.remove(&self.call).is_some()));
-        if waited {
+        if waited && self.is_sent {
             let frame =
                 Frame { kind: Kind::Cancel, method: 0, call: self.call, payload: Bytes::new() };
-            // If the queue is full, the frame is dropped. The server then sends a response that is
-            // ignored.
-            let _ = self.connection.frames.try_send(frame);
+            // A lost frame would leave a blocking query in the memory of the server for minutes.
+            if let Err(mpsc::error::TrySendError::Full(frame)) =
+                self.connection.frames.try_send(frame)
+                && let Ok(runtime) = tokio::runtime::Handle::try_current()
+            {
+                let frames = self.connection.frames.clone();
+                runtime.spawn(async move { frames.send(frame).await.is_ok() });
+            }
         }
     }
 }
@@ -254,11 +260,12 @@ impl Connection {
         if !open {
             return Err(closed());
         }
-        let _take_back = CancelOnDrop { connection: self, call };
+        let mut guard = CancelOnDrop { connection: self, call, is_sent: false };
         let frame = Frame { kind: Kind::Call, method, call, payload };
         if self.frames.send(frame).await.is_err() {
             return Err(closed());
         }
+        guard.is_sent = true;
         let (payload, memory) = response
             .await
             .unwrap_or_else(|_| Err(CallError::Lost("the connection was closed".to_owned())))?;
@@ -367,7 +374,7 @@ pub(super) async fn read_frame(
         }
         // The buffer grows with the received data, by a factor of two at most, and not with the
         // length that the peer announces.
-        buffer.reserve(buffer.len().clamp(4 * 1024, 1024 * 1024));
+        buffer.reserve(buffer.len().clamp(4 * 1024, limits::READ_BYTES_MAX));
         let count = if buffer.is_empty() {
             match reader.read_buf(buffer).await {
                 // A killed process does not send the `close_notify` that TLS requires. Between

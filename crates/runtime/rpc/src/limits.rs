@@ -5,8 +5,7 @@ use std::time::Duration;
 use budget::PendingLimits;
 
 /// Maximum size of a frame that a server accepts, in bytes. A transaction with 64 values of 512 KiB
-/// does not fit, but Consul's Raft has the same practical limit. Memory is allocated for received
-/// data, not for the announced length.
+/// does not fit, but Consul's Raft has the same practical limit.
 pub const FRAME_TO_SERVER_MAX: usize = 32 * 1024 * 1024;
 
 /// Maximum size of a response that a client accepts, in bytes.
@@ -79,14 +78,14 @@ pub const CONTENT_COPIES: usize = 6;
 /// on one connection, so this is above what the admission controller usually admits.
 pub const CALLS_PER_CONNECTION_MAX: usize = 1 << 20;
 
-/// Memory of a call before its handler runs, without its payload, in bytes.
-pub const FRAME_OVERHEAD_BYTES: usize = 512;
-
 /// Maximum number of queued frames per connection. Senders wait while the queue is full.
 pub const WRITE_QUEUE_FRAMES: usize = 256;
 
 /// Maximum size of a combined write, in bytes. No budget counts this buffer of each connection.
 pub const WRITE_BATCH_BYTES: usize = 32 * 1024;
+
+/// Maximum spare capacity that one read of a frame asks for, in bytes.
+pub const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Connect timeout.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

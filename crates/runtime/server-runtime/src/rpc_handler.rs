@@ -211,7 +211,7 @@ async fn respond(server: &Server, method: Method, payload: &Bytes) -> Result<Rep
             error = memory.shed() => Err(busy(error)),
         }
     };
-    if class <= Class::Watch {
+    if class <= Class::LockWatch {
         // A queued reply can no longer be shed.
         memory.reassign(account.flow(), Class::Response);
     }

@@ -391,6 +391,10 @@ impl Stream {
         let refused_bytes = refused.iter().map(InputKey::key_bytes).sum();
         self.followers.follow(Wanted { basic, further }, refused_bytes)?;
         self.lacks_targets = self.followers.keys().len() < count;
+        if self.lacks_targets && self.account.controller().is_under_pressure() {
+            // Without its stream, a proxy that has reconnected keeps the instances of these targets.
+            return Err(self.account.controller().memory_error());
+        }
         let proxy = &*self.proxy.service.id;
         if !self
             .log

@@ -153,6 +153,12 @@ impl AdmissionController {
         MemoryUsage { limit: self.limit(), by_class: self.0.ledger.lock().by_class }
     }
 
+    /// Returns whether so much memory is reserved that heavy callers are refused.
+    #[must_use]
+    pub fn is_under_pressure(&self) -> bool {
+        self.update(|ledger| ledger.is_under_pressure())
+    }
+
     /// Sheds one watch or connection, for a listener that has reached its number of connections.
     pub fn shed_one(&self) {
         self.update(Ledger::shed_one);
@@ -427,7 +433,8 @@ impl Drop for Reservation {
 }
 
 /// Returns bytes that keep a guard until they are dropped.
-pub(crate) fn attach<G: Send + 'static>(bytes: Bytes, guard: G) -> Bytes {
+#[must_use]
+pub fn attach<G: Send + 'static>(bytes: Bytes, guard: G) -> Bytes {
     struct Guarded<G> {
         bytes: Bytes,
         _guard: G,

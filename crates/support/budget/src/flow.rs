@@ -91,7 +91,7 @@ impl fmt::Display for Flow {
     }
 }
 
-/// Purpose of reserved memory. The first three classes can be shed, in this order; their holders must
+/// Purpose of reserved memory. The first four classes can be shed, in this order; their holders must
 /// await [`Reservation::shed`](crate::Reservation::shed).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
@@ -101,6 +101,8 @@ pub enum Class {
     Watch,
     /// Buffers of an HTTP connection.
     Connection,
+    /// Blocking query that may monitor a lock, and its connection.
+    LockWatch,
     /// Addition without which a response is still useful, such as the addresses of a DNS alias.
     Optional,
     /// Stream of changes, of logs, or of the configuration of a proxy.
@@ -115,10 +117,11 @@ pub enum Class {
 
 impl Class {
     /// All classes, in the order of their declaration.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Background,
         Self::Watch,
         Self::Connection,
+        Self::LockWatch,
         Self::Optional,
         Self::Stream,
         Self::Request,
@@ -126,12 +129,12 @@ impl Class {
         Self::System,
     ];
 
-    /// Returns the class of a request. An unverified caller holds no lock, so all of its blocking
-    /// queries can be shed.
+    /// Returns the class of a request. An unverified caller holds no lock.
     #[must_use]
     pub fn of_request(flow: &Flow, is_system: bool, blocks: bool) -> Self {
         match (is_system && (flow.is_verified() || !blocks), blocks) {
-            (true, _) => Self::System,
+            (true, false) => Self::System,
+            (true, true) => Self::LockWatch,
             (false, true) => Self::Watch,
             (false, false) => Self::Request,
         }
@@ -144,6 +147,7 @@ impl Class {
             Self::Background => "background",
             Self::Watch => "watch",
             Self::Connection => "connection",
+            Self::LockWatch => "lock_watch",
             Self::Optional => "optional",
             Self::Stream => "stream",
             Self::Request => "request",
@@ -153,7 +157,12 @@ impl Class {
     }
 
     pub(crate) fn is_sheddable(self) -> bool {
-        self <= Self::Connection
+        self <= Self::LockWatch
+    }
+
+    /// Returns whether the class is admitted in preference to watches, connections and streams.
+    pub(crate) fn is_preferred(self) -> bool {
+        matches!(self, Self::LockWatch | Self::Request | Self::Response | Self::System)
     }
 }
 

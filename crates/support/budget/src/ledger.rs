@@ -4,13 +4,17 @@
 //! |---|---|
 //! | up to 8/16 | everything |
 //! | up to 12/16 | everything except background work |
-//! | up to 13/16 | requests that do not block, and responses |
+//! | up to 13/16 | preferred classes: requests that do not block, responses, and watches of locks |
 //! | up to 14/16 | a light source of any principal |
 //! | up to 16/16 | a light principal |
 //!
 //! A principal or source is light if it holds at most half as much as its heaviest sibling. Above
 //! 12/16, each admission sheds as much as it adds: background work, then watches and connections of
-//! unverified callers, then those of a flow that is at least twice as heavy.
+//! unverified callers, then those of a flow that is at least twice as heavy. A preferred class that
+//! still does not fit replaces watches and connections of its own principal.
+//!
+//! Unverified callers get 8/16 of the limit, and their light sources 9/16: an attacker can make a
+//! connection use almost twice its estimate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,6 +28,10 @@ const PRESSURE: usize = 12;
 const SHORT: usize = 13;
 const LIGHT_SOURCE: usize = 14;
 const WHOLE: usize = 16;
+/// Cap on all unverified callers, in sixteenths of the limit.
+const UNVERIFIED_CAP: usize = 8;
+/// Number of a flow's [`Class::LockWatch`] entries that are never shed.
+const PROTECTED_LOCK_WATCHES: usize = 16;
 /// Divisor of a limit that gives the use up to which any flow is light.
 const LIGHT_PART: usize = 512;
 /// The same for all unverified callers together, which include each new connection.
@@ -111,24 +119,37 @@ impl Node {
         own <= floor || self.children.values().any(|other| other.bytes / 2 >= own)
     }
 
-    /// Returns the first entry to shed below the heaviest child that meets a condition.
+    /// Returns the first entry to shed below the heaviest child that meets a condition. A child
+    /// does not pay for a much heavier one that has nothing to shed.
     fn victim_among(&self, is_eligible: impl Fn(&Key, &Self) -> bool) -> Option<u64> {
-        let eligible =
-            self.children.iter().filter(|(key, it)| it.sheddable_bytes > 0 && is_eligible(key, it));
-        eligible.max_by_key(|(_, child)| child.bytes)?.1.victim()
+        let least = self.heaviest()?.1.bytes / 2;
+        let mut best: Option<(usize, u64)> = None;
+        for (key, child) in &self.children {
+            if child.sheddable_bytes > 0
+                && child.bytes >= best.map_or(least, |(bytes, _)| bytes + 1)
+                && is_eligible(key, child)
+            {
+                best = child.victim().map(|id| (child.bytes, id)).or(best);
+            }
+        }
+        best.map(|(_, id)| id)
     }
 
     fn victim(&self) -> Option<u64> {
-        self.sheddable.first().map(|(_, id)| *id).or_else(|| self.victim_among(|_, _| true))
+        match self.sheddable.first() {
+            None => self.victim_among(|_, _| true),
+            Some((Class::LockWatch, _)) if self.sheddable.len() <= PROTECTED_LOCK_WATCHES => None,
+            // The oldest watches most likely belong to held locks.
+            Some((Class::LockWatch, _)) => self.sheddable.last().map(|(_, id)| *id),
+            Some((_, id)) => Some(*id),
+        }
     }
 
     /// Returns an entry of a flow that is twice as heavy where its path leaves this one.
     fn heavier_victim(&self, path: &[Key], bytes: usize) -> Option<u64> {
         let (key, rest) = path.split_first()?;
         let own = self.bytes_of(key) + bytes;
-        // A flow must not pay for a much heavier one that has nothing to shed.
-        let least = (2 * own).max(self.heaviest()?.1.bytes / 2);
-        self.victim_among(|other, child| *other != UNVERIFIED && child.bytes >= least)
+        self.victim_among(|other, child| *other != UNVERIFIED && child.bytes >= 2 * own)
             .or_else(|| self.children.get(key)?.heavier_victim(rest, bytes))
     }
 }
@@ -223,17 +244,16 @@ impl<T: Clone> Ledger<T> {
         is_resized
     }
 
-    /// Moves an entry to another flow and class, if they have the capacity. A system entry stays one.
+    /// Moves an entry to another flow and class, if they have the capacity.
     pub fn reassign(&mut self, id: u64, flow: &Flow, class: Class) -> bool {
         let Some(mut entry) = self.remove(id) else { return false };
-        let class = if entry.class == Class::System { Class::System } else { class };
-        // The memory is already in use, so the threshold for short requests applies.
+        // The memory is already in use, so the threshold for preferred classes applies.
         let partition = [Partition::Main, Partition::Reserve]
             .into_iter()
             .filter(|it| {
-                entry.partition.is_some() && (*it == Partition::Main || class == Class::System)
+                entry.partition.is_some() && (*it == Partition::Main || class == Class::LockWatch)
             })
-            .find(|it| self.fits(*it, flow, Class::Request, entry.bytes));
+            .find(|it| self.fits(*it, flow, class.max(Class::LockWatch), entry.bytes, entry.bytes));
         if partition.is_some() {
             entry = Entry { flow: flow.clone(), class, partition, ..entry };
         }
@@ -244,6 +264,9 @@ impl<T: Clone> Ledger<T> {
     /// Selects the partition for the new size of a removed entry, and sheds others for it.
     fn admit(&mut self, entry: &Entry<T>, bytes: usize) -> Option<Partition> {
         let (flow, class, added) = (&entry.flow, entry.class, bytes - entry.bytes);
+        // One large request does not make its caller heavy.
+        let is_preferred = class.is_preferred() && flow.is_verified();
+        let weight = if is_preferred { entry.bytes } else { bytes };
         let partition = match class {
             Class::Optional => Partition::Optional,
             Class::Stream | Class::Request | Class::System if !flow.is_verified() => {
@@ -254,9 +277,12 @@ impl<T: Clone> Ledger<T> {
         if partition == Partition::Main && class != Class::Background {
             let excess =
                 (self.used(partition) + bytes).saturating_sub(self.threshold(partition, PRESSURE));
-            self.shed_bytes(excess.min(2 * added), |ledger| ledger.victim_for(flow, bytes));
+            let excess = excess.max(self.unverified_excess(flow, bytes, UNVERIFIED_CAP));
+            self.shed_bytes(excess.min(2 * added), |ledger| ledger.victim_for(flow, weight));
         }
-        if self.fits(partition, flow, class, bytes) {
+        if self.fits(partition, flow, class, bytes, weight)
+            || (is_preferred && self.replace_own(flow, bytes, added))
+        {
             return Some(partition);
         }
         // A new connection may be the administrator's, so it replaces an older unverified one.
@@ -268,11 +294,36 @@ impl<T: Clone> Ledger<T> {
         if self.has_heavy_unverified() && replaces(self, partition) {
             return Some(partition);
         }
-        let may_use_reserve =
-            matches!(class, Class::System | Class::Connection) && bytes <= DECODED_FREE_BYTES;
+        let may_use_reserve = matches!(class, Class::System | Class::LockWatch | Class::Connection)
+            && bytes <= DECODED_FREE_BYTES;
         let reserve = Partition::Reserve;
-        (may_use_reserve && (self.fits(reserve, flow, class, bytes) || replaces(self, reserve)))
-            .then_some(reserve)
+        (may_use_reserve
+            && (self.fits(reserve, flow, class, bytes, bytes) || replaces(self, reserve)))
+        .then_some(reserve)
+    }
+
+    /// Sheds `added` bytes of a flow's own principal, for an entry of `bytes`. Returns whether it did.
+    fn replace_own(&mut self, flow: &Flow, bytes: usize, added: usize) -> bool {
+        let (main, key) = (Partition::Main as usize, Key::Principal(flow.principal.clone()));
+        self.used(Partition::Main) + self.releasing + bytes <= self.limit
+            && self.partitions[main]
+                .children
+                .get(&key)
+                .is_some_and(|it| it.sheddable_bytes >= added)
+            && self.shed_bytes(added, |ledger| ledger.partitions[main].children.get(&key)?.victim())
+    }
+
+    /// Returns the bytes by which an unverified flow would exceed a cap; 0 for other flows.
+    fn unverified_excess(&self, flow: &Flow, bytes: usize, sixteenths: usize) -> usize {
+        if flow.is_verified() {
+            return 0;
+        }
+        let held = self.partitions[Partition::Main as usize].bytes_of(&UNVERIFIED);
+        (held + bytes).saturating_sub(self.threshold(Partition::Main, sixteenths))
+    }
+
+    pub fn is_under_pressure(&self) -> bool {
+        self.used(Partition::Main) > self.threshold(Partition::Main, PRESSURE)
     }
 
     fn used(&self, partition: Partition) -> usize {
@@ -293,10 +344,21 @@ impl<T: Clone> Ledger<T> {
         limit / WHOLE * sixteenths
     }
 
-    /// Applies the table in the documentation of this module.
-    fn fits(&self, partition: Partition, flow: &Flow, class: Class, bytes: usize) -> bool {
+    /// Applies the table in the documentation of this module. `weight` is the part of `bytes` that
+    /// counts when the flow is compared with others.
+    fn fits(
+        &self,
+        partition: Partition,
+        flow: &Flow,
+        class: Class,
+        bytes: usize,
+        weight: usize,
+    ) -> bool {
         let (total, limit) = (self.used(partition) + bytes, self.threshold(partition, WHOLE));
         let is_within = |sixteenths| total <= self.threshold(partition, sixteenths);
+        let exceeds_cap = |sixteenths| {
+            partition == Partition::Main && self.unverified_excess(flow, bytes, sixteenths) > 0
+        };
         // Capped partitions count toward the limit, and must leave its last part to light principals.
         let is_full = match partition {
             Partition::Main => total + self.releasing > limit,
@@ -305,29 +367,30 @@ impl<T: Clone> Ledger<T> {
                     && self.used(Partition::Main) + bytes
                         > self.threshold(Partition::Main, LIGHT_SOURCE)
             }
-            Partition::Reserve => false,
+            // Watches last for minutes, and must leave half of the reserve to renewals.
+            Partition::Reserve => class == Class::LockWatch && total > limit / 2,
         };
-        if is_full || total > limit {
+        if is_full || total > limit || exceeds_cap(UNVERIFIED_CAP + 1) {
             return false;
         }
         let for_everybody = match class {
             Class::Background => return is_within(BACKGROUND),
-            Class::Watch | Class::Connection | Class::Optional | Class::Stream => PRESSURE,
-            Class::Request | Class::Response | Class::System => SHORT,
+            _ if class.is_preferred() => SHORT,
+            _ => PRESSURE,
         };
-        if is_within(for_everybody) {
+        if is_within(for_everybody) && !exceeds_cap(UNVERIFIED_CAP) {
             return true;
         }
         let (root, floor) = (&self.partitions[partition as usize], limit / LIGHT_PART);
         let [principal, observed, claimed] = &path(flow);
         let is_light_principal = if flow.is_verified() {
-            root.is_light(principal, bytes, floor)
+            root.is_light(principal, weight, floor)
         } else {
             root.bytes_of(principal) + bytes <= limit / UNVERIFIED_LIGHT_PART
         };
         let has_light_source = |sources: &Node| {
-            sources.is_light(observed, bytes, floor)
-                || sources.children.get(observed).is_some_and(|it| it.is_light(claimed, bytes, 0))
+            sources.is_light(observed, weight, floor)
+                || sources.children.get(observed).is_some_and(|it| it.is_light(claimed, weight, 0))
         };
         is_light_principal
             || (is_within(LIGHT_SOURCE)

@@ -29,7 +29,7 @@ pub mod threads;
 mod throttle;
 
 pub use controller::{
-    Account, AdmissionController, AdmissionSettings, MemoryUsage, Overloaded, Reservation,
+    Account, AdmissionController, AdmissionSettings, MemoryUsage, Overloaded, Reservation, attach,
 };
 pub use flow::{Class, Flow, Principal, RequestContext, Source, Trust};
 pub use pending::{PendingConnection, PendingConnections, PendingLimits};

@@ -122,7 +122,7 @@ impl AdmissionController {
     /// Revokes the largest response that must yield to a refused reservation: a stalled one, one of an
     /// unverified caller, or a much larger one of the same flow. Returns false if there is none.
     pub(crate) fn revoke_response_for(&self, flow: &Flow, class: Class, bytes: usize) -> bool {
-        if matches!(class, Class::Background | Class::Optional) {
+        if matches!(class, Class::Background | Class::Optional) || bytes > self.limit() {
             return false;
         }
         let now = Instant::now();
@@ -134,7 +134,9 @@ impl AdmissionController {
                     && entry.bytes.len() / 4 >= bytes)
         };
         let mut table = self.0.responses.0.lock();
-        let found = table.entries.iter().rev().find(|(_, it)| it.pins == 0 && must_yield(it));
+        let found = table.entries.iter().rev().find(|(_, it)| {
+            it.pins == 0 && (flow.is_verified() || !it.flow.is_verified()) && must_yield(it)
+        });
         let revoked = found.map(|(key, _)| *key).and_then(|key| table.entries.remove(&key));
         drop(table);
         revoked.inspect(|entry| self.report(&entry.flow, Class::Response.name(), "shed")).is_some()

@@ -61,9 +61,9 @@ fn used(all: &AdmissionController) -> usize {
 #[test]
 fn any_caller_can_use_the_free_memory() {
     let all = controller();
-    for token in ["a", ""] {
+    for (token, expected) in [("a", LIMIT * 3 / 4), ("", LIMIT / 2)] {
         let watches = fill(&all, Class::Watch, |_| flow(token, 1));
-        assert_eq!(watches.len(), LIMIT * 3 / 4);
+        assert_eq!(watches.len(), expected);
         assert!(admits(&all, flow(token, 1), Class::Request), "watches leave memory for writes");
     }
     assert_eq!(used(&all), 0);
@@ -79,7 +79,7 @@ fn a_light_flow_takes_memory_from_the_heaviest() {
     ] {
         let all = controller();
         let (mut flood, mut own) = (fill(&all, Class::Watch, |_| heavy.clone()), Vec::new());
-        for _ in 0..LIMIT / 5 {
+        for _ in 0..LIMIT / 8 {
             own.push(all.account(light.clone()).try_reserve(Class::Watch, ITEM).unwrap());
             assert_eq!(drop_shed(&mut flood), 1);
             assert!(!admits(&all, heavy.clone(), Class::Watch));
@@ -156,8 +156,41 @@ fn a_new_connection_replaces_one_without_a_token() {
             drop_shed(&mut flood);
         }
     }
-    assert!(used(&all) <= LIMIT * ITEM);
+    assert!(used(&all) <= LIMIT * ITEM * 10 / 16);
     assert_eq!(drop_shed(&mut known), 0);
+}
+
+#[test]
+fn large_responses_and_writes_are_served_beside_equal_callers() {
+    let all = controller();
+    let _watches = fill(&all, Class::Watch, |number| flow("a", number % 30));
+    for (address, class) in [(1, Class::Request), (99, Class::Response)] {
+        assert!(all.account(flow("a", address)).try_reserve(class, LIMIT / 7 * ITEM).is_ok());
+    }
+}
+
+#[test]
+fn a_flood_of_lock_watches_takes_no_lock_from_others() {
+    let all = controller();
+    let watch = |address| all.account(flow("a", address)).try_reserve(Class::LockWatch, ITEM);
+    let (mut own, mut flood) = (vec![watch(0).unwrap(), watch(99).unwrap()], Vec::new());
+    for number in 0..2 * LIMIT as u32 {
+        flood.extend(watch(number % 30));
+        if number % 20 == 0 {
+            drop_shed(&mut flood);
+        }
+    }
+    assert!(watch(99).is_ok() && admits(&all, flow("a", 0), Class::System));
+    assert_eq!(drop_shed(&mut own), 0);
+}
+
+#[test]
+fn a_light_source_does_not_pay_for_uploads_with_its_token() {
+    let all = controller();
+    let mut own = vec![all.account(flow("a", 2)).try_reserve(Class::Watch, ITEM).unwrap()];
+    let _flood = fill(&all, Class::Request, |_| flow("a", 1));
+    assert!(admits(&all, flow("b", 1), Class::Watch));
+    assert_eq!(drop_shed(&mut own), 0);
 }
 
 #[test]

@@ -34,7 +34,7 @@ use super::extract::{Client, token_of};
 use super::limits::{
     ARRIVALS_MAX, CONNECTION_BYTES, CONNECTIONS_MAX, HALF_CLOSED_WAIT, HEAD_BYTES_BOUNDS,
     HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT, REFUSAL_WAIT, REFUSALS_MAX,
-    STOP_WAIT, TLS_CONNECTION_BYTES,
+    STOP_WAIT, TLS_CONNECTION_BYTES, TLS_HANDSHAKE_BYTES,
 };
 use super::query::Query;
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
@@ -204,7 +204,8 @@ impl Server {
                     Box::pin(refuse(stream, &self.refusals, TOO_MANY)).await;
                     return;
                 };
-                let bytes = CONNECTION_BYTES + tls.as_ref().map_or(0, |_| TLS_CONNECTION_BYTES);
+                let bytes = CONNECTION_BYTES
+                    + tls.as_ref().map_or(0, |_| TLS_CONNECTION_BYTES + TLS_HANDSHAKE_BYTES);
                 let (_slot, memory) = match Box::pin(self.admit(peer, bytes)).await {
                     Ok(admitted) => admitted,
                     Err(error) => {
@@ -266,7 +267,11 @@ impl Server {
         memory: &Arc<ConnectionMemory>,
     ) {
         match tls.accept_https(stream).await {
-            Ok(stream) => self.serve_connection(stream, Some(peer), Some(memory)).await,
+            Ok(stream) => {
+                // Shrinking always succeeds.
+                let _ = memory.reservation.resize(CONNECTION_BYTES + TLS_CONNECTION_BYTES);
+                self.serve_connection(stream, Some(peer), Some(memory)).await;
+            }
             Err(reason) => tracing::debug!(%reason, %peer, "TLS handshake failed"),
         }
     }
