@@ -174,8 +174,7 @@ describe("the command line", () => {
 describe("ACL forms", () => {
   it("lists all kinds of permissions", async () => {
     await view.goto("dc1/acls/tokens");
-    const text = await view.page.locator(".list").innerText();
-    for (const part of ["service web:dc2,dc3", "builtin/dns, builtin/service:db:dc2", "legacy rules"]) assert.ok(text.includes(part), text);
+    await view.row("service web:dc2,dc3, service api, node n1:dc2, builtin/dns, builtin/service:db:dc2").waitFor();
   });
 
   for (const name of ["token", "local", "legacy", "role", "policy"]) {
@@ -186,7 +185,7 @@ describe("ACL forms", () => {
   }
 
   const added = { TemplateName: "builtin/node", TemplateVariables: { name: "n2" }, Datacenters: ["dc1", "dc2"] };
-  changes("adds a templated policy", (all) => all.token.TemplatedPolicies.push(added), async () => {
+  changes("adds a templated policy", (all) => all.token.TemplatedPolicies.splice(1, 0, added), async () => {
     await view.goto(pageOf("token"));
     await field("Templated policies").press("End");
     await field("Templated policies").pressSequentially(" builtin/node:n2:dc1,dc2");

@@ -74,6 +74,8 @@ it("lists services without a healthy instance first, with their own mark", async
   await view.row("payments").getByRole("link").click();
   await view.row("node-b").getByText("its sidecar is failing").waitFor();
   await view.page.getByText("down: 0 of 3 healthy, 3 with a failing sidecar").waitFor();
+  await view.row("node-b").getByRole("link").click();
+  await view.page.locator(".head").getByText("its sidecar is failing").waitFor();
 });
 
 it("does not blame a node for its services", async () => {

@@ -102,7 +102,7 @@ function Tokens({ route }: { route: Route }) {
           href={link(route.datacenter, ["acls", "tokens", t.AccessorID])}
           title={title(t)}
           badges={t.Local && <span class="tag">local</span>}
-          detail={granted(t) || "no permissions"}
+          detail={granted(t) || "no policies, roles or identities"}
           end={t.ExpirationTime ? `expires ${when(t.ExpirationTime)}` : undefined}
           under={t.AuthMethod ? `login with ${t.AuthMethod}` : undefined}
         />

@@ -3,6 +3,7 @@
 import { segment, write } from "../core/api";
 import { mapped, useLive } from "../core/live";
 import { go, link, Link, type Route } from "../core/router";
+import type { ServiceHealth } from "../core/schema";
 import { Checks } from "../components/checks";
 import { Remove } from "../components/remove";
 import { Health, worst } from "../components/status";
@@ -21,6 +22,8 @@ export function InstancePage({ route, name, node, id }: Props) {
   const all = useLive<Instance[]>(`/v1/health/service/${segment(name)}`, { dc });
   const live = mapped(all, (instances) => instances.find((i) => i.Node.Node === node && i.Service.ID === id) ?? null);
   const here = live.data;
+  const health = useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc, name }).data?.[0];
+  const hasFailingSidecar = health?.FailingSidecars.some((other) => other.Node === node && other.ID === id);
   const deregister = async () => {
     await write("PUT", "/v1/catalog/deregister", { dc }, { Datacenter: dc, Node: node, ServiceID: id });
     go(link(dc, ["services", name]));
@@ -32,7 +35,7 @@ export function InstancePage({ route, name, node, id }: Props) {
         ["Services", link(dc, ["services"])],
         [name, link(dc, ["services", name])],
       ]}
-      badges={here && <Health status={worst(here.Checks)} />}
+      badges={here && (hasFailingSidecar ? <Health status="critical" text="its sidecar is failing" /> : <Health status={worst(here.Checks)} />)}
       actions={
         here && (
           <Remove

@@ -127,6 +127,5 @@ export function granted(of: AclToken): string {
     ...(of.ServiceIdentities ?? []).map((identity) => `service ${SERVICE.format(identity)}`),
     ...(of.NodeIdentities ?? []).map((identity) => `node ${formatNode(identity)}`),
     ...(of.TemplatedPolicies ?? []).map(TEMPLATE.format),
-    ...(of.Rules ? ["legacy rules"] : []),
   ].join(", ");
 }
