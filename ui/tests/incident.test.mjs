@@ -107,6 +107,25 @@ it("reveals nothing about hidden services and nodes", async () => {
   for (const path of ["topology/payments", "access?source=web&destination=payments"]) await assert.rejects(ask(path, token), /403/);
 });
 
+it("does not call a service healthy whose sidecars are hidden", async () => {
+  await agent.put("/v1/acl/policy", { Name: "payments", Rules: 'service "payments" { policy = "read" }\nnode_prefix "" { policy = "read" }' });
+  const token = await tokenWith("payments");
+  const limited = await openPage(browser, agent, { token });
+  await limited.goto("dc1/services");
+  await limited.row("payments").getByText("unknown: your token cannot read its sidecars").waitFor();
+  await limited.close();
+  const proxies = await fetch(`${agent.url}/v1/health/connect/payments`, { headers: { "X-Consul-Token": token } });
+  assert.deepEqual([await proxies.json(), proxies.headers.get("X-Consul-Results-Filtered-By-ACLs")], [[], "true"]);
+});
+
+it("asks a follower if the leader is too old for a request", async () => {
+  const toLeader = (url) => url.pathname.endsWith("/service-health") && !url.searchParams.has("stale");
+  await view.page.route(toLeader, (route) => route.fulfill({ status: 400, body: "unknown variant `ServiceHealth`" }));
+  await view.goto("dc1/services");
+  await view.row("warehouse").waitFor();
+  await view.page.unroute(toLeader);
+});
+
 it("counts the callers that do not fit into the graph", async () => {
   const Sources = Array.from({ length: 1005 }, (_, i) => ({ Name: `caller-${i}`, Action: "allow" }));
   await agent.put("/v1/config", { Kind: "service-intentions", Name: "popular", Sources });

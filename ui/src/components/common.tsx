@@ -70,6 +70,7 @@ export function Empty({ children }: { children: ComponentChildren }) {
 function advice(error: unknown): string {
   if (!(error instanceof ApiError)) return "This is a bug in the web UI. Reload the page, and report the error if it occurs again.";
   if (error.denied) return settings.acls ? "Use a token with the required permission." : "";
+  if (error.unsupported) return "A server is older than this agent. Finish the upgrade of the servers.";
   if (/No cluster leader/i.test(error.message)) return "The servers are electing a leader, or too few of them are running. See “Cluster”.";
   if (/No path to datacenter/i.test(error.message)) return "Choose another datacenter, or check that the servers of this one are running and joined over the WAN.";
   return "";

@@ -5,10 +5,11 @@ import type { Health as Status, ServiceHealth } from "../core/schema";
 
 export type { Status };
 
-const SIGNS: Record<Status, string> = { passing: "✓", warning: "!", degraded: "◐", critical: "✕", maintenance: "‖", none: "–" };
+const SIGNS: Record<Status, string> = { passing: "✓", warning: "!", unknown: "?", degraded: "◐", critical: "✕", maintenance: "‖", none: "–" };
 const WORDS: Record<Status, string> = {
   passing: "passing",
   warning: "warning",
+  unknown: "unknown: your token cannot read its sidecars",
   degraded: "degraded",
   critical: "critical",
   maintenance: "in maintenance",
@@ -32,13 +33,13 @@ export function worst(checks: CheckLike[]): Status {
 /** Explains the health of a service: `down: 0 of 3 healthy, 3 with a failing sidecar`. */
 export function describe(service: ServiceHealth): string {
   if (service.Healthy === service.Instances || service.Health === "maintenance") return WORDS[service.Health];
-  const parts = [`${service.Healthy} of ${service.Instances} healthy`];
+  const parts = [`${service.HasHiddenSidecars ? "at most " : ""}${service.Healthy} of ${service.Instances} healthy`];
   if (service.FailingSidecars.length > 0) parts.push(`${service.FailingSidecars.length} with a failing sidecar`);
   if (service.InMaintenance > 0) parts.push(`${service.InMaintenance} in maintenance`);
   return `${service.Health === "critical" ? "down" : "degraded"}: ${parts.join(", ")}`;
 }
 
-export const RANK: Record<Status, number> = { critical: 0, maintenance: 1, degraded: 2, warning: 3, none: 4, passing: 5 };
+export const RANK: Record<Status, number> = { critical: 0, maintenance: 1, degraded: 2, warning: 3, unknown: 4, none: 5, passing: 6 };
 
 export const HEALTH_CHOICES = [
   { value: "", text: "Any health" },

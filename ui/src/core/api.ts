@@ -17,6 +17,10 @@ export class ApiError extends Error {
   get denied(): boolean {
     return this.status === 403 || this.status === 401;
   }
+  /** The server is older than the agent, and does not know the request. */
+  get unsupported(): boolean {
+    return this.status === 400 && this.message.includes("unknown variant");
+  }
   get missing(): boolean {
     return this.status === 404;
   }

@@ -77,6 +77,8 @@ async function request<T>(path: string, params: Params, signal: AbortSignal): Pr
     return await get<T>(path, params, signal);
   } catch (error) {
     if (error instanceof ApiError && error.missing && error.index > 0) return { data: null as T, index: error.index };
+    // During a rolling upgrade, a follower can know a request that the leader does not.
+    if (error instanceof ApiError && error.unsupported && !params["stale"]) return request(path, { ...params, stale: true }, signal);
     throw error;
   }
 }

@@ -63,6 +63,7 @@ function Neighbor({ dc, other }: { dc: string; other: Connection }) {
         <Link href={href}>{other.Name}</Link>
         {!other.Health && <span class="tag">{remote || "no visible instances"}</span>}
         {other.Health === "critical" && <Chip status="critical">down</Chip>}
+        {other.Health === "unknown" && <Chip status="none">sidecars hidden</Chip>}
         {other.Health === "degraded" && <Chip status="warning">degraded</Chip>}
       </div>
       <div class="detail">

@@ -21,6 +21,8 @@ pub enum Health {
     Passing,
     /// A check warns, but all instances receive traffic.
     Warning,
+    /// No check fails, but the token cannot read a sidecar.
+    Unknown,
     /// Only some instances of the service receive traffic.
     Degraded,
     /// It receives no traffic, because checks fail.
@@ -74,6 +76,8 @@ pub struct ServiceHealth<'a> {
     instances: usize,
     /// Number of instances that receive traffic, including those with warnings.
     healthy: usize,
+    /// True if the token cannot read a sidecar, so that `Healthy` is only an upper bound.
+    has_hidden_sidecars: bool,
     /// Number of instances in maintenance mode.
     in_maintenance: usize,
     /// Instances that are only unhealthy because of their sidecars.
@@ -104,10 +108,14 @@ impl<'a> Sidecars<'a> {
     fn of(view: &'a View, caller: &Caller, service: &'a str) -> Self {
         let mut best = HashMap::new();
         for proxy in view.mesh_instances_of(service) {
-            if proxy.service.kind != ServiceKind::ConnectProxy || !is_visible(caller, proxy) {
+            if proxy.service.kind != ServiceKind::ConnectProxy {
                 continue;
             }
-            let health = Health::of_instance(proxy);
+            let health = if is_visible(caller, proxy) {
+                Health::of_instance(proxy)
+            } else {
+                Health::Unknown
+            };
             let id = proxy.service.proxy.destination_service_id.as_str();
             let any_node = id.is_empty().then_some(("", ""));
             for key in any_node.into_iter().chain([(&*proxy.node.node, id)]) {
@@ -140,6 +148,7 @@ pub(crate) fn service<'a>(
         total.health = total.health.max(health);
         total.instances += 1;
         total.healthy += usize::from(health.receives_traffic());
+        total.has_hidden_sidecars |= health == Health::Unknown;
         total.in_maintenance += usize::from(health == Health::Maintenance);
         if own.receives_traffic() && !health.receives_traffic() {
             total.failing_sidecars.push(key);

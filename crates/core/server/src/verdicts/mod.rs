@@ -1,7 +1,8 @@
 //! Verdicts that the web UI displays: the health of services and nodes, and the access between
 //! services. The UI derives none of them, so all its pages agree.
 //!
-//! A verdict only depends on objects that the caller can read.
+//! A verdict only depends on objects that the caller can read, and on the existence of hidden
+//! sidecars. `/v1/health/connect` reveals that too, with its header for filtered results.
 
 pub(crate) mod access;
 pub(crate) mod health;
