@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 
 const DEPTH_LIMIT: usize = 12;
 
+type Scalars = (bool, char, u8, i8, u16, i16, u32, i32, u128, i128, f32, f64);
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Nothing;
 
@@ -23,7 +25,7 @@ struct Pair(u64, i64);
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 enum Sample {
     Unit,
-    Scalars((bool, char, u8, i8, u16, i16, u32, i32, u128, i128, f32, f64)),
+    Scalars(Scalars),
     Tuple(Pair, Nothing, ()),
     Struct { text: String, bytes: ByteBuf, time: Option<Duration> },
     Address(SocketAddr),
@@ -35,7 +37,7 @@ enum Sample {
 fn sample() -> impl Strategy<Value = Sample> {
     let leaf = prop_oneof![
         Just(Sample::Unit),
-        any::<_>().prop_map(Sample::Scalars),
+        any::<Scalars>().prop_map(Sample::Scalars),
         any::<(u64, i64)>().prop_map(|(a, b)| Sample::Tuple(Pair(a, b), Nothing, ())),
         any::<(String, Vec<u8>, Option<Duration>)>()
             .prop_map(|(text, bytes, time)| Sample::Struct { text, bytes: bytes.into(), time }),
