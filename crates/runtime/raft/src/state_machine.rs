@@ -176,7 +176,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 // The next restore needs this memory, also during a replay of the log.
                 blocking::run_blocking(move || free(retired)).await?;
             } else if retired.is_big() {
-                tokio::task::spawn_blocking(move || free(retired));
+                // This must not delay other commands. Later writes reuse the memory.
+                tokio::task::spawn_blocking(move || drop(retired));
             }
             for (responder, applied) in responses.drain(..) {
                 responder.send(applied);
