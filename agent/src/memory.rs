@@ -6,31 +6,29 @@ use budget::limits::MEMORY_BYTES_DEFAULT;
 use config::MEMORY_PER_STATE_BYTE;
 use state::Quota;
 
+/// Resource limit for each byte of the default quota. It exceeds [`MEMORY_PER_STATE_BYTE`], because
+/// resource limits also count memory that is only reserved, such as the stacks of threads.
+const RESOURCE_LIMIT_PER_STATE_BYTE: u64 = 4;
+
 /// Returns the configured quota, or the default if that is 0.
 pub(crate) fn quota(configured: u64) -> Quota {
     if configured > 0 {
         return Quota(configured);
     }
-    Quota(of_process() / MEMORY_PER_STATE_BYTE)
+    let max = resource_limit(read_file).map_or(u64::MAX, |it| it / RESOURCE_LIMIT_PER_STATE_BYTE);
+    Quota((of_process() / MEMORY_PER_STATE_BYTE).min(max))
 }
 
 /// Returns the memory that this process can use, in bytes.
 pub(crate) fn of_process() -> u64 {
-    available(|path| std::fs::read_to_string(path).ok()).unwrap_or(MEMORY_BYTES_DEFAULT)
+    available(read_file).unwrap_or(MEMORY_BYTES_DEFAULT)
 }
 
 /// Returns the lowest of the machine's memory and the limits of the process and its control groups.
 fn available(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let number = |path: &Path, label: &str| {
-        let text = read(path)?;
-        let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
-        rest.split_whitespace().next()?.parse::<u64>().ok()
-    };
-    let mut limits = vec![
-        number("/proc/meminfo".as_ref(), "MemTotal:").map(|kilobytes| kilobytes << 10),
-        number("/proc/self/limits".as_ref(), "Max data size"),
-        number("/proc/self/limits".as_ref(), "Max address space"),
-    ];
+    let machine =
+        number(&read, "/proc/meminfo".as_ref(), "MemTotal:").map(|kilobytes| kilobytes << 10);
+    let mut limits = vec![machine, resource_limit(&read)];
     for line in read("/proc/self/cgroup".as_ref()).iter().flat_map(|text| text.lines()) {
         let (root, group, file) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
             [_, "", group] => ("/sys/fs/cgroup", group, "memory.max"),
@@ -38,9 +36,27 @@ fn available(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             _ => continue,
         };
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        limits.extend(groups.map(|group| number(&Path::new(root).join(group).join(file), "")));
+        limits
+            .extend(groups.map(|group| number(&read, &Path::new(root).join(group).join(file), "")));
     }
     limits.into_iter().flatten().min()
+}
+
+/// Returns the lower of the limits that `ulimit -d` and `ulimit -v` set, in bytes.
+fn resource_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let limit = |label| number(&read, "/proc/self/limits".as_ref(), label);
+    ["Max data size", "Max address space"].into_iter().filter_map(limit).min()
+}
+
+/// Returns the number after a label at the start of a line of a file.
+fn number(read: impl Fn(&Path) -> Option<String>, path: &Path, label: &str) -> Option<u64> {
+    let text = read(path)?;
+    let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
+    rest.split_whitespace().next()?.parse().ok()
+}
+
+fn read_file(path: &Path) -> Option<String> {
+    std::fs::read_to_string(path).ok()
 }
 
 #[cfg(test)]

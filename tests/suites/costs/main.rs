@@ -56,7 +56,8 @@ fn generated_requests_have_bounded_costs() {
 
 #[test]
 fn three_small_servers_survive_attacks_and_a_full_state() {
-    let quota = ((MEMORY_MB << 20) / config::MEMORY_PER_STATE_BYTE) as usize;
+    // The default for a server with a resource limit.
+    let quota = ((MEMORY_MB << 20) / 4) as usize;
     let (program, authority) = (Program::ours().with_memory(MEMORY_MB), TestCa::new("costs"));
     let mut cluster = scenario::cluster(&program, &authority, quota);
     let report = |stage: &str, cluster: &tests::Cluster| {
