@@ -8,11 +8,13 @@ use std::time::Duration;
 use serf::Pool;
 use serf::join::{Resolver, join_every_address};
 use server_runtime::server::Server;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// First delay between two attempts. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// Time after the start in which a cluster that had a member at this address can make itself known.
+const LISTEN_TIME: Duration = Duration::from_secs(4);
 
 /// Joins each entry, and reports that to the server. Ends early when the server belongs to a
 /// cluster. Sends nothing unless servers with and without the setting know each other.
@@ -22,6 +24,7 @@ pub(crate) async fn join_all(
     resolver: Resolver,
     mut pending: Vec<String>,
 ) {
+    let listened = Instant::now() + LISTEN_TIME;
     let mut backoff = BACKOFF_MIN;
     while !server.raft().is_initialized() {
         let known = server.directory().servers();
@@ -36,6 +39,7 @@ pub(crate) async fn join_all(
                 }
             }
             if pending.is_empty() {
+                sleep_until(listened).await;
                 return server.note_joined_all();
             }
             backoff = (backoff * 2).min(BACKOFF_MAX);

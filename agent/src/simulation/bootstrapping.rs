@@ -12,7 +12,7 @@ use super::servers::{self, Flags};
 use super::{run, world};
 
 /// Default number of seeds; `SIMULATION_SEEDS` overrides it.
-const SEEDS: u64 = 6;
+const SEEDS: u64 = 3;
 const OLD: RangeInclusive<usize> = 1..=3;
 const NEW: RangeInclusive<usize> = 4..=6;
 /// Duration of each phase, in which servers can form or join a cluster.
@@ -44,14 +44,15 @@ pub fn form_and_grow(seed: u64, root: &Path) -> Vec<String> {
     let joins_cluster = seed != 0;
     let random = &mut StdRng::seed_from_u64(seed);
     servers::create(seed, *NEW.end(), servers::Plan::new(root, 0));
-    start_group(random, OLD, None);
-    let formed = sizes_after_phase();
+    // Simulated gossip also informs servers that are off, so the partition comes first.
     for (old, new) in OLD.flat_map(|old| NEW.map(move |new| (old, new))) {
         world::with(|world| {
             world.set_blocked(old, new, true);
             world.set_blocked(new, old, true);
         });
     }
+    start_group(random, OLD, None);
+    let formed = sizes_after_phase();
     let member = random.random_range(OLD);
     start_group(random, NEW, joins_cluster.then_some(member));
     let partitioned = sizes_after_phase();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tests::pki::TestCa;
-use tests::{Agent, Program, eventually};
+use tests::{Agent, LoopbackAddress, Program, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MANAGEMENT: &str = "8b1247ac-91fc-4d71-9c2c-3b1a4d1f8e01";
@@ -21,6 +21,10 @@ impl Datacenter {
 
     /// Starts an agent. Spaces separate the flags.
     fn start(&self, flags: &str) -> Agent {
+        self.start_at(LoopbackAddress::free(), flags)
+    }
+
+    fn start_at(&self, address: LoopbackAddress, flags: &str) -> Agent {
         let settings = format!(
             r#"-hcl={}
             verify_incoming = true verify_outgoing = true verify_server_hostname = true encrypt = "{GOSSIP_KEY}"
@@ -28,7 +32,7 @@ impl Datacenter {
             self.0.config("server")
         );
         let flags = Vec::from_iter([settings.as_str()].into_iter().chain(flags.split(' ')));
-        Agent::start(&Program::ours(), &flags)
+        Agent::start_at(&Program::ours(), address, &flags)
     }
 }
 
@@ -69,6 +73,30 @@ fn servers_without_bootstrap_expect_wait_for_the_cluster_at_an_unreachable_addre
     for agent in [&first, &second, &third] {
         assert_eq!(agent.wait_for_leader(), leader);
     }
+}
+
+#[test]
+fn an_emptied_first_server_forms_no_second_cluster_with_new_servers() {
+    let datacenter = Datacenter::new();
+    let flags = "-server -node=n1 -bootstrap-expect=3";
+    let mut first = datacenter.start(flags);
+    let join = format!("-server -retry-join={}", first.address());
+    let start = |node| datacenter.start(&format!("{join} -node={node}"));
+    let old = ["n2", "n3"].map(start);
+    for agent in &old {
+        agent.wait_for_leader();
+    }
+    first.kill();
+    let emptied = datacenter.start_at(first.address(), flags);
+    let _new = ["n4", "n5"].map(start);
+    eventually("the refusal, or a leader of the old cluster", TIMEOUT, || {
+        let leader = emptied.request("GET", "/v1/status/leader", b"")?.text();
+        let log = emptied.log();
+        assert!(!log.contains("bootstrapped the cluster"), "{log}");
+        let has_rejoined =
+            old.iter().any(|it| leader.contains(&it.address().port(8300).to_string()));
+        if has_rejoined || log.contains("an earlier server") { Ok(()) } else { Err(log) }
+    });
 }
 
 #[test]
@@ -115,6 +143,7 @@ fn joins_and_checks_resolve_names_with_underscores() {
             -retry-join=consul_server_1 -hcl 'check { name = "by-name" tcp = "consul_server_1:8500" interval = "1s" }' &
         until "$0" watch -type=checks -state=passing | grep by-name; do sleep 0.2; done
         "$0" join -http-addr=127.0.0.2:8500 in_hosts_1"#;
+    // Only a statically linked program uses another resolver for the second list.
     for sources in ["files dns", "files myhostname dns"] {
         let dir = tempfile::tempdir().expect("a temporary folder");
         // The agents end with the first process of their namespace.

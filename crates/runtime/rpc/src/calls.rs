@@ -59,6 +59,9 @@ pub trait Handler: Send + Sync + 'static {
     /// Returns whether only servers can call a method.
     fn is_for_servers(&self, method: u8) -> bool;
 
+    /// Notes that a Raft cluster has tried to reach another server at the address of this one.
+    fn note_misdirected_raft(&self) {}
+
     /// Returns whether a server of this datacenter has this address.
     fn has_server_at(&self, address: IpAddr) -> bool;
 

@@ -314,6 +314,9 @@ async fn handshake<H: Handler>(
             (HandshakeResponse::WrongVersion, None)
         }
         Ok(handshake) if handshake.server.is_some_and(|id| id != shared.server) => {
+            if handshake.connection_kind == ConnectionKind::Raft && may_serve.is_ok() {
+                shared.handler.note_misdirected_raft();
+            }
             (HandshakeResponse::WrongServer, None)
         }
         Ok(handshake) => {

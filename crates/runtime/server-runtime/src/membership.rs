@@ -43,6 +43,9 @@ const FIRST_REPORT_AFTER: Duration = Duration::from_secs(5);
 /// Interval at which the log repeats why there is no leader.
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 
+/// Time for which a Raft connection for another server shows that its cluster still runs.
+const MISDIRECTED_RAFT_TTL: Duration = Duration::from_secs(60);
+
 /// Membership tasks of a server.
 pub struct MembershipManager {
     local: Arc<Server>,
@@ -448,8 +451,16 @@ impl Server {
         let accepts = !is_initialized
             && (!is_listed(self.raft.settings().id) || accepted.accept(offer, Instant::now()));
         drop(accepted);
+        let replaces_member =
+            self.misdirected_raft.lock().is_some_and(|at| at.elapsed() < MISDIRECTED_RAFT_TTL);
         let discovered = if accepts { self.discovered_servers() } else { None };
-        OfferResponse { is_initialized, accepts, former: self.raft.former_cluster(), discovered }
+        OfferResponse {
+            is_initialized,
+            accepts,
+            former: self.raft.former_cluster(),
+            discovered,
+            replaces_member,
+        }
     }
 }
 

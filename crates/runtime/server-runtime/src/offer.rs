@@ -39,6 +39,9 @@ pub struct OfferResponse {
     /// Servers that the server knows from gossip, once it has reached all its join addresses.
     #[serde(default)]
     pub discovered: Option<BTreeSet<ServerId>>,
+    /// A running cluster expects one of its members at the address of the server.
+    #[serde(default)]
+    pub replaces_member: bool,
 }
 
 impl OfferResponse {
@@ -47,6 +50,9 @@ impl OfferResponse {
     pub(crate) fn sign_of_cluster(&self, asked: &BTreeSet<ServerId>) -> Option<&'static str> {
         match &self.discovered {
             _ if self.former.is_some() => Some("has been a member of a cluster"),
+            _ if self.replaces_member => {
+                Some("receives Raft connections for an earlier server at its address")
+            }
             None => Some(NOT_JOINED),
             Some(known) if !known.is_subset(asked) => Some("knows a server that is not reachable"),
             Some(_) => None,

@@ -29,6 +29,10 @@ impl rpc::calls::Handler for RpcHandler {
         self.0.account_of_call(head, source)
     }
 
+    fn note_misdirected_raft(&self) {
+        *self.0.misdirected_raft.lock() = Some(tokio::time::Instant::now());
+    }
+
     fn has_server_at(&self, address: std::net::IpAddr) -> bool {
         self.0.directory().has_server_at(address)
     }

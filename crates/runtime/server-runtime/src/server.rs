@@ -50,6 +50,8 @@ pub struct Server {
     pub(super) offer: Mutex<AcceptedOffer>,
     /// True once this server has reached all its join addresses.
     pub(super) has_joined_all: AtomicBool,
+    /// Last time at which a cluster tried to reach another server at this address.
+    pub(super) misdirected_raft: Mutex<Option<tokio::time::Instant>>,
     pub(super) sessions: SessionClocks,
     pub(super) schedule: Schedule,
     pub(super) transfers: Transfers,
@@ -176,6 +178,7 @@ impl Server {
             directory,
             offer: Mutex::default(),
             has_joined_all: AtomicBool::new(false),
+            misdirected_raft: Mutex::default(),
             sessions: config.sessions,
             schedule: config.schedule,
             transfers: Transfers::default(),
