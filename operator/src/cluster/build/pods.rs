@@ -234,20 +234,20 @@ fn prepare_data_dir(input: &Input<'_>) -> Container {
 
 /// Returns the image of the agents: the one in the spec, or else the operator's own.
 pub fn image(spec: &ConsulClusterSpec, defaults: &Defaults) -> String {
-    let own_repository = match defaults.image.split_once('@') {
-        Some((repository, _)) => repository,
+    let (own_repository, own_tag) = match defaults.image.split_once('@') {
+        Some((repository, _)) => (repository, &*defaults.version),
         None => defaults
             .image
             .rsplit_once(':')
             .filter(|(_, tag)| !tag.contains('/'))
-            .map_or(&*defaults.image, |(r, _)| r),
+            .unwrap_or((&defaults.image, &defaults.version)),
     };
     let repository = spec.image.repository.as_deref().unwrap_or(own_repository);
     match (&spec.image.digest, &spec.version) {
         (Some(digest), _) => format!("{repository}@{digest}"),
         (None, Some(version)) => format!("{repository}:{version}"),
         (None, None) if spec.image.repository.is_none() => defaults.image.clone(),
-        (None, None) => format!("{repository}:{}", defaults.version),
+        (None, None) => format!("{repository}:{own_tag}"),
     }
 }
 
