@@ -3,7 +3,7 @@
 //!
 //! The C library does this, unless `/etc/nsswitch.conf` names a plug-in such as `myhostname`. The
 //! released programs are linked statically, and can crash when the C library loads a plug-in. On
-//! those systems, `hickory-resolver` takes its place, and plug-ins are ignored.
+//! those systems, a static program uses `hickory-resolver` instead, and ignores plug-ins.
 //!
 //! Nothing is cached: the files can change while the agent runs, and names often belong to
 //! short-lived containers.
@@ -16,6 +16,9 @@ use hickory_resolver::config::{LookupIpStrategy, ResolveHosts};
 use hickory_resolver::proto::rr::Name;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, oneshot};
+
+/// File with the name of this machine.
+const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
 /// Permits for the threads of concurrent lookups.
 static THREADS: Semaphore = Semaphore::const_new(512);
@@ -70,21 +73,67 @@ pub fn resolve_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     // The C library looks nothing up for an IP address, which may have a zone: `fe80::1%eth0`.
     let is_ip = host.parse::<IpAddr>().is_ok()
         || host.split_once('%').is_some_and(|(ip, _)| ip.parse::<std::net::Ipv6Addr>().is_ok());
-    if is_ip || !has_plugins(&read("/etc/nsswitch.conf")?) {
+    let is_static = cfg!(target_feature = "crt-static");
+    if is_ip || !is_static || !has_plugins(&read("/etc/nsswitch.conf")?) {
         return Ok((host, port).to_socket_addrs()?.collect());
     }
-    let mut found = in_hosts_file(&read("/etc/hosts")?, host);
-    if found.is_empty() {
-        // The lookup needs a runtime, and this thread may already belong to one.
-        found = thread::scope(|scope| {
-            let lookup = thread::Builder::new().spawn_scoped(scope, || in_dns(host))?;
-            lookup.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })?;
-    }
+    // The lookup needs a runtime, and this thread may already belong to one.
+    let found = thread::scope(|scope| {
+        let lookup =
+            thread::Builder::new().spawn_scoped(scope, || without_plugins(host, in_dns))?;
+        lookup.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })?;
     if found.is_empty() {
         return Err(io::Error::other("no such host"));
     }
     Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+}
+
+/// Resolves a name as the C library does with `hosts: files dns myhostname`.
+fn without_plugins(
+    host: &str,
+    dns: fn(Name) -> io::Result<Vec<IpAddr>>,
+) -> io::Result<Vec<IpAddr>> {
+    if let Some(ip) = short_ipv4(host) {
+        return Ok(vec![ip]);
+    }
+    let listed = in_hosts_file(&read("/etc/hosts")?, host);
+    if !listed.is_empty() {
+        return Ok(listed);
+    }
+    // The default parser rejects underscores, which Docker Compose puts into names.
+    let found = Name::from_str_relaxed(host).map_err(io::Error::other).and_then(dns);
+    if found.is_err() && read(HOST_NAME_FILE)?.trim().eq_ignore_ascii_case(host) {
+        return own_addresses();
+    }
+    found
+}
+
+/// Parses a decimal IPv4 address such as `127.1` or `0`, whose last number fills the remaining bytes.
+fn short_ipv4(host: &str) -> Option<IpAddr> {
+    let parts = Vec::from_iter(host.split('.'));
+    // A leading zero means octal to the C library.
+    if parts.len() > 3 || parts.iter().any(|part| part.len() > 1 && part.starts_with(['0', '+'])) {
+        return None;
+    }
+    let (last, leading) = parts.split_last()?;
+    let mut bytes = last.parse::<u32>().ok()?.to_be_bytes();
+    for (byte, part) in bytes.iter_mut().zip(leading) {
+        *byte = part.parse().ok().filter(|_| *byte == 0)?;
+    }
+    Some(bytes.into())
+}
+
+/// Returns the addresses of this machine; loopback addresses only if it has no others.
+fn own_addresses() -> io::Result<Vec<IpAddr>> {
+    let all = nix::ifaddrs::getifaddrs()?.filter_map(|interface| {
+        let address = interface.address?;
+        let ipv6 =
+            address.as_sockaddr_in6().map(|it| it.ip()).filter(|ip| !ip.is_unicast_link_local());
+        address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip())).or(ipv6.map(IpAddr::V6))
+    });
+    let (loopback, others): (Vec<_>, Vec<_>) = all.partition(IpAddr::is_loopback);
+    Ok(if others.is_empty() { loopback } else { others })
 }
 
 /// Reads a file of the system. As for the C library, a missing or forbidden file is empty.
@@ -120,9 +169,7 @@ fn in_hosts_file(text: &str, host: &str) -> Vec<IpAddr> {
 }
 
 /// Asks the name servers of `/etc/resolv.conf`.
-fn in_dns(host: &str) -> io::Result<Vec<IpAddr>> {
-    // The default parser rejects underscores, which Docker Compose puts into names.
-    let name = Name::from_str_relaxed(host).map_err(io::Error::other)?;
+fn in_dns(name: Name) -> io::Result<Vec<IpAddr>> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let mut builder = TokioResolver::builder_tokio().map_err(io::Error::other)?;
         let options = builder.options_mut();
@@ -138,6 +185,20 @@ fn in_dns(host: &str) -> io::Result<Vec<IpAddr>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn underscores_short_addresses_and_the_own_name_need_no_plugin() {
+        let dns = |name: Name| match name.to_ascii().as_str() {
+            "my_app_1" => Ok(vec![IpAddr::from([10, 0, 0, 1])]),
+            _ => Err(io::Error::other("no such host")),
+        };
+        let first = |host: &str| without_plugins(host, dns).ok().map(|all| all[0].to_string());
+        for (host, ip) in [("my_app_1", "10.0.0.1"), ("127.1", "127.0.0.1"), ("0", "0.0.0.0")] {
+            assert_eq!(first(host).as_deref(), Some(ip));
+        }
+        assert_eq!(["1.2.65536", "010.1", "other.invalid"].map(first), [None, None, None]);
+        assert!(first(read(HOST_NAME_FILE).unwrap().trim()).is_some());
+    }
 
     #[test]
     fn only_other_sources_of_host_names_are_plugins() {
