@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
 use super::data;
-use super::installation::Installation;
+use super::installation::{APPLICATION, Installation};
 use super::watches::watch_keys;
 use crate::Agent;
 use crate::dns::Question;
@@ -38,9 +38,13 @@ async fn resolve(
     }
 }
 
-/// Each agent resolves 250 names once. Afterwards, applications start 1,000 watches.
+/// Each agent resolves 250 names once with its default token. Afterwards, applications start 1,000
+/// watches with the same token.
 pub(super) async fn dns_on_many_agents(installation: &Installation) {
     data::register(installation, 250, 500).await;
+    for host in 0..installation.clients.len() {
+        installation.caller(host).put("agent/token/default", &json!({"Token": APPLICATION})).await;
+    }
     let resolve_all = async |agent: &Agent| {
         for service in 0..250 {
             let exchange = async |packet: Vec<u8>| {
