@@ -4,7 +4,8 @@
 //!
 //! `cargo xtask simulate` runs thousands of seeds, each in its own process;
 //! `cargo xtask simulate --seed=N` repeats one. `SIMULATION_TRACE=1` prints the events,
-//! `SIMULATION_LOG=debug` the log of the servers.
+//! `SIMULATION_LOG=debug` the log of the servers. `SIMULATION_SCHEDULE=N` keeps the scenario of a
+//! seed, and gives the servers other random numbers, so that their tasks run in another order.
 
 mod applications;
 mod bootstrapping;

@@ -258,7 +258,9 @@ fn one_seed() {
     if let Some(level) = variable("SIMULATION_LOG") {
         tracing_subscriber::fmt().with_env_filter(level).with_writer(std::io::stderr).init();
     }
-    let verdict = on_simulated_thread(seed, move |root| {
+    let schedule = variable("SIMULATION_SCHEDULE")
+        .map_or(seed, |number| number.parse().expect("SIMULATION_SCHEDULE is a number"));
+    let verdict = on_simulated_thread(schedule, move |root| {
         fault_injection::set_bug(bug);
         simulate(mode, seed, root)
     });
