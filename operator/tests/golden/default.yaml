@@ -412,7 +412,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: d3d30aa13355646f
+        concord.dev/config-hash: c3c7cda797266340
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul

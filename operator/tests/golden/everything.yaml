@@ -753,7 +753,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 3064f98a5fbcea2e
+        concord.dev/config-hash: a852d25c7d954df5
         example.test/owner: b
       labels:
         app.kubernetes.io/component: server

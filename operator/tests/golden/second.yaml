@@ -278,7 +278,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 8eb87ff91e5e61d0
+        concord.dev/config-hash: ef5110388234cc0b
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul

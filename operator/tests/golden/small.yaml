@@ -201,7 +201,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 20475985aa7f8801
+        concord.dev/config-hash: 4a160f74608a516a
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul
