@@ -314,7 +314,7 @@ async fn handshake<H: Handler>(
             (HandshakeResponse::WrongVersion, None)
         }
         Ok(handshake) if handshake.server.is_some_and(|id| id != shared.server) => {
-            if handshake.connection_kind == ConnectionKind::Raft && may_serve.is_ok() {
+            if handshake.connection_kind.is_of_raft() && may_serve.is_ok() {
                 shared.handler.note_misdirected_raft();
             }
             (HandshakeResponse::WrongServer, None)
