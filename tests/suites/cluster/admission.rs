@@ -189,8 +189,11 @@ fn a_server_sheds_background_views_before_it_refuses_a_watch() {
 }
 
 #[test]
-fn a_burst_of_writes_with_one_token_is_served() {
+fn one_token_can_use_the_free_memory_for_watches_and_a_burst_of_writes() {
     let agents = Agents::start("neither");
+    agents.send((ROOT, OTHER), "GET /v1/agent/self", "");
+    let watches =
+        Vec::from_iter((1..=4).flat_map(|it| agents.watch((ROOT, [127, 80, 1, it].into()), 160)));
     let value = "v".repeat(20_000);
     let writes = Vec::from_iter(
         (0..190).map(|key| agents.begin((ROOT, FLOOD), &format!("PUT /v1/kv/{key}"), &value)),
@@ -198,4 +201,5 @@ fn a_burst_of_writes_with_one_token_is_served() {
     for write in &writes {
         succeed(write);
     }
+    assert_eq!(watches.iter().filter(|it| is_answered(it)).count(), 0);
 }
