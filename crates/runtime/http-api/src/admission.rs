@@ -100,6 +100,12 @@ pub(crate) async fn admit<'a, 'c: 'a>(
     let blocks =
         is_read && ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"));
     if is_read && !blocks && body == 0 && head.version != Version::HTTP_2 {
+        // A client agent forwards reads without resolving their tokens. The connection would then
+        // count toward the cap on unverified callers, although it has a valid token.
+        let connection = head.extensions.get::<Arc<ConnectionMemory>>();
+        if !is_system && connection.is_some_and(|it| !it.is_assigned.load(Ordering::Relaxed)) {
+            drop(call.identified_account().await);
+        }
         // The memory of the connection covers one such request.
         ConnectionMemory::assign(head, false, || call.account().flow().clone());
         return Ok(None);
