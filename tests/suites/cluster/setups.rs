@@ -93,9 +93,12 @@ fn an_emptied_first_server_forms_no_second_cluster_with_new_servers() {
         let leader = emptied.request("GET", "/v1/status/leader", b"")?.text();
         let log = emptied.log();
         assert!(!log.contains("bootstrapped the cluster"), "{log}");
+        // Either Raft or gossip of the old cluster arrives first.
+        let refuses =
+            ["an earlier server", "Existing Raft peers"].iter().any(|it| log.contains(it));
         let has_rejoined =
             old.iter().any(|it| leader.contains(&it.address().port(8300).to_string()));
-        if has_rejoined || log.contains("an earlier server") { Ok(()) } else { Err(log) }
+        if refuses || has_rejoined { Ok(()) } else { Err(log) }
     });
 }
 
