@@ -16,8 +16,8 @@ const DURATION: Duration = Duration::from_secs(3);
 const CONNECTIONS: usize = 200;
 /// Growth at which an attack is stopped to protect the machine, in MB.
 const STOP_MB: u64 = 1000;
-/// Growth that one address may cause, in MB.
-const GROWTH_MB_MAX: u64 = 150;
+/// Growth that one address may cause on a server with 512 MiB, in MB.
+const GROWTH_MB_MAX: u64 = 300;
 
 /// Returns the highest Raft term of all servers.
 fn term(cluster: &Cluster) -> u64 {
@@ -84,7 +84,9 @@ fn callers_without_credentials_have_small_budgets() {
         ATTACKS.iter().filter(|attack| ports.is_empty() || ports.contains(&attack.port.to_string()))
     {
         let mut cluster = Cluster { servers: Vec::new() };
-        (0..3).for_each(|_| cluster.add(&Program::ours(), &["-bootstrap-expect=3", HARDENED]));
+        (0..3).for_each(|_| {
+            cluster.add(&Program::ours().with_memory(512), &["-bootstrap-expect=3", HARDENED])
+        });
         let target = Target::of(&cluster.servers[cluster.leader()]);
         let leader = cluster
             .servers

@@ -170,7 +170,7 @@ fn grpc_connections_count_after_their_streams() {
 
 #[test]
 fn compressed_heads_do_not_add_up() {
-    floods::compressed_heads(&small_server());
+    floods::compressed_heads(&tight_server());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::body::HttpBody as _;
 use backend::acl_resolver::AclResolver;
 use budget::limits::{DECODED_FREE_BYTES, REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
-use budget::{Account, Class, Flow, Permit, Queue, Reservation, Source};
+use budget::{Account, Class, Flow, Permit, Queue, Reservation, Source, WriteGuard};
 use http::request::Parts;
 use http::{Method, Request, Version};
 use model::Token;
@@ -55,6 +55,7 @@ pub(crate) struct RequestMemory {
     request: Reservation,
     large_body: Reservation,
     decoding: Permit,
+    write: Option<WriteGuard>,
 }
 
 /// Returns whether a request keeps a lock or a check alive, or helps an administrator to end a flood.
@@ -112,6 +113,10 @@ pub(crate) async fn admit<'a, 'c: 'a>(
     }
     let account = call.identified_account().await;
     ConnectionMemory::assign(head, is_system && blocks, || account.flow().clone());
+    if !is_read && account.flow().is_verified() {
+        let connection = head.extensions.get::<Arc<ConnectionMemory>>();
+        call.memory.write = connection.map(|it| it.reservation.protect_write());
+    }
     let class = Class::of_request(account.flow(), is_system, blocks);
     let bytes = REQUEST_OVERHEAD_BYTES
         + call.head_bytes

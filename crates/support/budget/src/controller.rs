@@ -407,6 +407,15 @@ impl Reservation {
         })
     }
 
+    /// Keeps a connection from being shed, which would leave the outcome of its write unknown.
+    #[must_use]
+    pub fn protect_write(&self) -> WriteGuard {
+        if let Some((controller, id)) = &self.0 {
+            controller.0.ledger.lock().count_writes(*id, 1);
+        }
+        WriteGuard(self.0.clone())
+    }
+
     /// Waits until the controller sheds this reservation. The holder must then drop it. Never returns
     /// for a class that cannot be shed.
     pub async fn shed(&self) -> Overloaded {
@@ -421,6 +430,17 @@ impl Reservation {
     #[must_use]
     pub fn attach(self, bytes: Bytes) -> Bytes {
         if self.0.is_none() { bytes } else { attach(bytes, self) }
+    }
+}
+
+/// Protection of [`Reservation::protect_write`], until it is dropped.
+pub struct WriteGuard(Option<(AdmissionController, u64)>);
+
+impl Drop for WriteGuard {
+    fn drop(&mut self) {
+        if let Some((controller, id)) = &self.0 {
+            controller.0.ledger.lock().count_writes(*id, -1);
+        }
     }
 }
 

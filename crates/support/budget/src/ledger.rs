@@ -161,6 +161,8 @@ pub(crate) struct Entry<T> {
     pub class: Class,
     pub bytes: usize,
     pub signal: T,
+    /// Number of writes in progress on a connection, which is not shed meanwhile.
+    writes: usize,
     /// `None` once it is shed.
     partition: Option<Partition>,
 }
@@ -187,7 +189,8 @@ impl<T: Clone> Ledger<T> {
     pub fn open(&mut self, flow: Flow, class: Class, signal: T) -> u64 {
         self.last_id += 1;
         let partition = Some(Partition::Main);
-        self.entries.insert(self.last_id, Entry { flow, class, bytes: 0, signal, partition });
+        self.entries
+            .insert(self.last_id, Entry { flow, class, bytes: 0, signal, writes: 0, partition });
         self.last_id
     }
 
@@ -203,7 +206,8 @@ impl<T: Clone> Ledger<T> {
             _ if entry.bytes == 0 => {}
             None => self.releasing -= entry.bytes,
             Some(partition) => {
-                let sheddable = entry.class.is_sheddable().then_some((entry.class, id));
+                let sheddable =
+                    (entry.class.is_sheddable() && entry.writes == 0).then_some((entry.class, id));
                 self.partitions[partition as usize].subtract(
                     &path(&entry.flow),
                     entry.bytes,
@@ -220,7 +224,8 @@ impl<T: Clone> Ledger<T> {
             _ if entry.bytes == 0 => {}
             None => self.releasing += entry.bytes,
             Some(partition) => {
-                let sheddable = entry.class.is_sheddable().then_some((entry.class, id));
+                let sheddable =
+                    (entry.class.is_sheddable() && entry.writes == 0).then_some((entry.class, id));
                 self.partitions[partition as usize].add(&path(&entry.flow), entry.bytes, sheddable);
                 self.background.extend((entry.class == Class::Background).then_some(id));
             }
@@ -242,6 +247,13 @@ impl<T: Clone> Ledger<T> {
         let is_resized = entry.bytes == bytes;
         self.insert(id, entry);
         is_resized
+    }
+
+    /// Changes the number of writes in progress on a connection.
+    pub fn count_writes(&mut self, id: u64, change: isize) {
+        if let Some(entry) = self.remove(id) {
+            self.insert(id, Entry { writes: entry.writes.saturating_add_signed(change), ..entry });
+        }
     }
 
     /// Moves an entry to another flow and class, if they have the capacity.
@@ -281,7 +293,7 @@ impl<T: Clone> Ledger<T> {
             self.shed_bytes(excess.min(2 * added), |ledger| ledger.victim_for(flow, weight));
         }
         if self.fits(partition, flow, class, bytes, weight)
-            || (is_preferred && self.replace_own(flow, bytes, added))
+            || (is_preferred && self.replace_own(flow, class, bytes, added))
         {
             return Some(partition);
         }
@@ -303,14 +315,19 @@ impl<T: Clone> Ledger<T> {
     }
 
     /// Sheds `added` bytes of a flow's own principal, for an entry of `bytes`. Returns whether it did.
-    fn replace_own(&mut self, flow: &Flow, bytes: usize, added: usize) -> bool {
+    fn replace_own(&mut self, flow: &Flow, class: Class, bytes: usize, added: usize) -> bool {
         let (main, key) = (Partition::Main as usize, Key::Principal(flow.principal.clone()));
         self.used(Partition::Main) + self.releasing + bytes <= self.limit
             && self.partitions[main]
                 .children
                 .get(&key)
                 .is_some_and(|it| it.sheddable_bytes >= added)
-            && self.shed_bytes(added, |ledger| ledger.partitions[main].children.get(&key)?.victim())
+            && self.shed_bytes(added, |ledger| {
+                let id = ledger.partitions[main].children.get(&key)?.victim()?;
+                // A connection may be sending an earlier response.
+                (class != Class::Response || ledger.get(id)?.class != Class::Connection)
+                    .then_some(id)
+            })
     }
 
     /// Returns the bytes by which an unverified flow would exceed a cap; 0 for other flows.

@@ -29,7 +29,8 @@ pub mod threads;
 mod throttle;
 
 pub use controller::{
-    Account, AdmissionController, AdmissionSettings, MemoryUsage, Overloaded, Reservation, attach,
+    Account, AdmissionController, AdmissionSettings, MemoryUsage, Overloaded, Reservation,
+    WriteGuard, attach,
 };
 pub use flow::{Class, Flow, Principal, RequestContext, Source, Trust};
 pub use pending::{PendingConnection, PendingConnections, PendingLimits};
