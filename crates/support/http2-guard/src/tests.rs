@@ -7,6 +7,8 @@ use super::*;
 
 const HEAD_BYTES_MAX: usize = 128 << 10;
 
+const ENOUGH_BYTES: usize = 16 << 20;
+
 fn guard(budget: usize) -> Guard {
     Guard {
         head_bytes_max: HEAD_BYTES_MAX,
@@ -48,7 +50,7 @@ fn heads_are_joined_and_trailers_are_emptied() {
         trailer(b"\xBE"),
     ];
     let head = frame(TYPE_HEADERS, FLAG_END_HEADERS, b"\x82\x04\x02/a");
-    assert_eq!(passed(1, &input), Ok([head, data, trailer(b"")].concat()));
+    assert_eq!(passed(ENOUGH_BYTES, &input), Ok([head, data, trailer(b"")].concat()));
     assert_eq!(passed(0, &input), Err(ErrorKind::OutOfMemory));
 }
 
@@ -63,7 +65,7 @@ fn malformed_and_endless_heads_end_the_connection() {
         vec![frame(TYPE_HEADERS, FLAG_PADDED, b"\x09")],
         vec![frame(TYPE_HEADERS, FLAG_END_HEADERS, b"\xBE")],
     ] {
-        assert_eq!(passed(1, &input), Err(ErrorKind::InvalidData));
+        assert_eq!(passed(ENOUGH_BYTES, &input), Err(ErrorKind::InvalidData));
     }
 }
 
@@ -73,7 +75,7 @@ async fn a_server_gets_the_headers_of_its_client_while_the_table_overflows() {
     tokio::spawn(async move {
         let mut builder = h2::server::Builder::new();
         builder.max_header_list_size(HEAD_BYTES_MAX as u32);
-        let stream = guard(1).wrap(far, &[], Box::new(|queued| queued < 10));
+        let stream = guard(ENOUGH_BYTES).wrap(far, &[], Box::new(|queued| queued < 10));
         let mut server = builder.handshake::<_, Bytes>(stream).await.unwrap();
         while let Some(Ok((request, mut respond))) = server.accept().await {
             let mut echo = Response::new(());
@@ -106,7 +108,7 @@ async fn a_server_gets_the_headers_of_its_client_while_the_table_overflows() {
 #[tokio::test]
 async fn received_bytes_do_not_wait_for_further_ones() {
     let (_near, far) = tokio::io::duplex(1);
-    let mut stream = guard(1).wrap(far, PREFACE, Box::new(|_| true));
+    let mut stream = guard(ENOUGH_BYTES).wrap(far, PREFACE, Box::new(|_| true));
     let first = futures::FutureExt::now_or_never(stream.read_u8());
     assert_eq!(first.unwrap().unwrap(), PREFACE[0]);
 }
