@@ -85,7 +85,7 @@ fn callers_without_credentials_have_small_budgets() {
     {
         let mut cluster = Cluster { servers: Vec::new() };
         (0..3).for_each(|_| {
-            cluster.add(&Program::ours().with_memory(512), &["-bootstrap-expect=3", HARDENED])
+            cluster.add(&Program::ours().with_memory(512), &["-bootstrap-expect=3", HARDENED]);
         });
         let target = Target::of(&cluster.servers[cluster.leader()]);
         let leader = cluster
