@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 const DEPTH_LIMIT: usize = 12;
 
-type Scalars = (bool, char, u8, i8, u16, i16, u32, i32, u128, i128, f32, f64);
+type Scalars = (bool, char, (u8, u16, u32, u128), (i8, i16, i32, i128), f32, f64);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Nothing;
