@@ -537,7 +537,7 @@ pub fn prepare_write(
         }
         Write::PreparedQuery(change) => prepared_query::prepare(view, change)?,
     };
-    prepare_command(view, caller, command, context.quota)
+    prepare_command(view, caller, &command, context.quota)
 }
 
 /// Validates the values of a command, checks its cost, and authorizes its objects.
@@ -547,12 +547,12 @@ pub fn prepare_write(
 pub fn prepare_command(
     view: &View,
     caller: &Caller,
-    command: Command,
+    command: &Command,
     quota: state::Quota,
 ) -> Result<Prepared, RequestError> {
-    crate::validity::check(view, &command)?;
+    crate::validity::check(view, command)?;
     // A write that needs no permission changes nothing, and must not fill the log.
-    let is_empty = match &command {
+    let is_empty = match command {
         Command::RegisterAll(all) => all.is_empty(),
         Command::SessionDestroy { id } => view.session(id).is_none(),
         _ => false,
@@ -560,7 +560,7 @@ pub fn prepare_command(
     if is_empty && !caller.is_unrestricted() {
         return Ok(Prepared::Respond(Response::Written(true)));
     }
-    let (encoded, cost) = cost::admit_with_cost(view, caller, &command, quota)?;
+    let (encoded, cost) = cost::admit_with_cost(view, caller, command, quota)?;
     Ok(Prepared::Propose(encoded, cost))
 }
 

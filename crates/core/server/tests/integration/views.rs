@@ -330,7 +330,7 @@ fn run(event: Event, cluster: &mut Cluster, subscribers: &mut [Subscriber]) {
             cluster.servers[at].fixture.shared.sweep(&cluster.servers[at].fixture.reader);
         }
         Event::Restart(at) => {
-            cluster.servers[at].fixture.shared = Arc::new(ResultCache::new("dc1"))
+            cluster.servers[at].fixture.shared = Arc::new(ResultCache::new("dc1"));
         }
         Event::LostReply(at) => {
             subscribers.iter().for_each(|it| drop(it.ask(&cluster.servers[at], false)));
