@@ -318,6 +318,7 @@ impl<T: Clone> Ledger<T> {
     fn replace_own(&mut self, flow: &Flow, class: Class, bytes: usize, added: usize) -> bool {
         let (main, key) = (Partition::Main as usize, Key::Principal(flow.principal.clone()));
         self.used(Partition::Main) + self.releasing + bytes <= self.limit
+            && self.bulk_load(class, bytes) <= self.threshold(Partition::Main, SHORT)
             && self.partitions[main]
                 .children
                 .get(&key)
@@ -341,6 +342,16 @@ impl<T: Clone> Ledger<T> {
 
     pub fn is_under_pressure(&self) -> bool {
         self.used(Partition::Main) > self.threshold(Partition::Main, PRESSURE)
+    }
+
+    /// Returns the load by which a large body or response is judged; 0 for other entries. These get half
+    /// of each threshold, because the allocator cannot reuse their freed buffers on other threads.
+    fn bulk_load(&self, class: Class, bytes: usize) -> usize {
+        const BULK: [Class; 2] = [Class::Request, Class::Response];
+        if bytes <= 2 * DECODED_FREE_BYTES || !BULK.contains(&class) {
+            return 0;
+        }
+        2 * (BULK.iter().map(|it| self.by_class[*it as usize]).sum::<usize>() + bytes)
     }
 
     fn used(&self, partition: Partition) -> usize {
@@ -372,6 +383,11 @@ impl<T: Clone> Ledger<T> {
         weight: usize,
     ) -> bool {
         let (total, limit) = (self.used(partition) + bytes, self.threshold(partition, WHOLE));
+        let total = if partition == Partition::Main {
+            total.max(self.bulk_load(class, bytes))
+        } else {
+            total
+        };
         let is_within = |sixteenths| total <= self.threshold(partition, sixteenths);
         let exceeds_cap = |sixteenths| {
             partition == Partition::Main && self.unverified_excess(flow, bytes, sixteenths) > 0

@@ -222,7 +222,7 @@ async fn a_request_waits_before_it_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn shared_responses_count_once_and_stalled_ones_are_revoked() {
     let all = controller();
-    let (account, bytes) = (all.account(flow("a", 1)), Bytes::from(vec![0; LIMIT / 2 * ITEM]));
+    let (account, bytes) = (all.account(flow("a", 1)), Bytes::from(vec![0; LIMIT / 3 * ITEM]));
     let [Ok(Unsent::Revocable(mut first)), Ok(_second)] =
         [(); 2].map(|()| account.hold_response(bytes.clone()))
     else {
