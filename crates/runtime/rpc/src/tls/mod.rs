@@ -13,16 +13,19 @@ use parking_lot::Mutex;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+mod bounded;
 mod build;
 mod expiry;
 mod handshake_errors;
 mod refusal;
 mod rpc;
 
+pub use bounded::BoundedTlsStream;
 pub use handshake_errors::reason;
 pub use refusal::Refusal;
 pub use rpc::Dial;
@@ -182,9 +185,10 @@ impl AgentTls {
     ///
     /// # Errors
     /// Returns the cause of a failure.
-    pub async fn accept_https(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, Refusal> {
+    pub async fn accept_https(&self, stream: TcpStream) -> Result<BoundedTlsStream, Refusal> {
         let config = self.current.load().https.clone();
-        accept(stream, config, self.settings.load().https.handshake_timeout).await
+        let limit = self.settings.load().https.handshake_timeout;
+        accept(bounded::socket(stream), config, limit).await.map(BoundedTlsStream::new)
     }
 
     /// Performs the TLS handshake with an Envoy proxy, with a timeout.
@@ -196,11 +200,11 @@ impl AgentTls {
     }
 }
 
-async fn accept(
-    stream: TcpStream,
+async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
     config: Option<Arc<ServerConfig>>,
     limit: Duration,
-) -> Result<TlsStream<TcpStream>, Refusal> {
+) -> Result<TlsStream<S>, Refusal> {
     let handshake = TlsAcceptor::from(config.ok_or(Refusal::NoOwnCertificate)?).accept(stream);
     Ok(tokio::time::timeout(limit, handshake).await.map_err(|_| Refusal::Timeout)??)
 }

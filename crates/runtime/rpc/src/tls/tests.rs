@@ -117,6 +117,63 @@ async fn clients_without_a_required_certificate_are_rejected() {
 }
 
 #[tokio::test]
+async fn large_uploads_pass_but_a_large_message_after_the_handshake_ends_the_connection() {
+    use rustls::crypto::cipher::OutboundPlainMessage;
+    use rustls::{ConnectionTrafficSecrets, ContentType, ProtocolVersion};
+
+    let files = files();
+    let server = load(&files.settings()).unwrap();
+    let mut config = Arc::unwrap_or_clone(files.client(false).client_config(&[]).unwrap());
+    config.enable_secret_extraction = true;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let upload = vec![7; 1 << 20];
+    let send = async {
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let name = ServerName::try_from("localhost").unwrap();
+        let mut stream = TlsConnector::from(Arc::new(config)).connect(name, socket).await.unwrap();
+        stream.write_all(&upload).await.unwrap();
+        stream.flush().await.unwrap();
+
+        let (mut socket, connection) = stream.into_inner();
+        let suite = connection.negotiated_cipher_suite().unwrap().tls13().unwrap();
+        let (first, secrets) = connection.dangerous_extract_secrets().unwrap().tx;
+        let (ConnectionTrafficSecrets::Aes128Gcm { key, iv }
+        | ConnectionTrafficSecrets::Aes256Gcm { key, iv }
+        | ConnectionTrafficSecrets::Chacha20Poly1305 { key, iv }) = secrets
+        else {
+            panic!("an unknown cipher");
+        };
+        let mut encrypter = suite.aead_alg.encrypter(key, iv);
+        // The first half of a key update with 65,520 bytes.
+        let unfinished = [&[24, 0, 0xff, 0xf0][..], &[0; 31_000]].concat();
+        for (sequence, part) in (first..).zip(unfinished.chunks(16_000)) {
+            let message = OutboundPlainMessage {
+                typ: ContentType::Handshake,
+                version: ProtocolVersion::TLSv1_3,
+                payload: part.into(),
+            };
+            socket
+                .write_all(&encrypter.encrypt(message, sequence).unwrap().encode())
+                .await
+                .unwrap();
+        }
+        socket
+    };
+    let receive = async {
+        let mut stream = server.accept_https(listener.accept().await.unwrap().0).await.unwrap();
+        let mut received = Vec::new();
+        let error = stream.read_to_end(&mut received).await.unwrap_err();
+        assert_eq!(
+            (error.kind(), received.len()),
+            (std::io::ErrorKind::UnexpectedEof, upload.len())
+        );
+        stream
+    };
+    let both = futures::future::join(Box::pin(send), Box::pin(receive));
+    tokio::time::timeout(Duration::from_secs(60), both).await.expect("the connection ends");
+}
+
+#[tokio::test]
 async fn an_unresponsive_client_times_out() {
     let files = files();
     let handshake_timeout = Duration::from_millis(500);
