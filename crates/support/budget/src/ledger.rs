@@ -10,7 +10,7 @@
 //!
 //! A principal or source is light if it holds at most half as much as its heaviest sibling. Above
 //! 12/16, each admission sheds as much as it adds: background work, then watches and connections of
-//! unverified callers, then those of a flow that is at least twice as heavy. A preferred class that
+//! unverified callers, then entries of a flow that is at least twice as heavy. A preferred class that
 //! still does not fit replaces watches and connections of its own principal.
 //!
 //! Unverified callers get 8/16 of the limit, and their light sources 9/16: an attacker can make a
@@ -32,6 +32,8 @@ const WHOLE: usize = 16;
 const UNVERIFIED_CAP: usize = 8;
 /// Number of a flow's [`Class::LockWatch`] entries that are never shed.
 const PROTECTED_LOCK_WATCHES: usize = 16;
+/// Use by all watches of locks up to which none of them is shed, in sixteenths of the limit.
+const LOCK_WATCHES: usize = 4;
 /// Divisor of a limit that gives the use up to which any flow is light.
 const LIGHT_PART: usize = 512;
 /// The same for all unverified callers together, which include each new connection.
@@ -121,7 +123,11 @@ impl Node {
 
     /// Returns the first entry to shed below the heaviest child that meets a condition. A child
     /// does not pay for a much heavier one that has nothing to shed.
-    fn victim_among(&self, is_eligible: impl Fn(&Key, &Self) -> bool) -> Option<u64> {
+    fn victim_among(
+        &self,
+        kept_locks: usize,
+        is_eligible: impl Fn(&Key, &Self) -> bool,
+    ) -> Option<u64> {
         let least = self.heaviest()?.1.bytes / 2;
         let mut best: Option<(usize, u64)> = None;
         for (key, child) in &self.children {
@@ -129,16 +135,17 @@ impl Node {
                 && child.bytes >= best.map_or(least, |(bytes, _)| bytes + 1)
                 && is_eligible(key, child)
             {
-                best = child.victim().map(|id| (child.bytes, id)).or(best);
+                best = child.victim(kept_locks).map(|id| (child.bytes, id)).or(best);
             }
         }
         best.map(|(_, id)| id)
     }
 
-    fn victim(&self) -> Option<u64> {
+    /// Returns the first entry to shed. Each flow keeps its oldest `kept_locks` watches of locks.
+    fn victim(&self, kept_locks: usize) -> Option<u64> {
         match self.sheddable.first() {
-            None => self.victim_among(|_, _| true),
-            Some((Class::LockWatch, _)) if self.sheddable.len() <= PROTECTED_LOCK_WATCHES => None,
+            None => self.victim_among(kept_locks, |_, _| true),
+            Some((Class::LockWatch, _)) if self.sheddable.len() <= kept_locks => None,
             // The oldest watches most likely belong to held locks.
             Some((Class::LockWatch, _)) => self.sheddable.last().map(|(_, id)| *id),
             Some((_, id)) => Some(*id),
@@ -146,11 +153,11 @@ impl Node {
     }
 
     /// Returns an entry of a flow that is twice as heavy where its path leaves this one.
-    fn heavier_victim(&self, path: &[Key], bytes: usize) -> Option<u64> {
+    fn heavier_victim(&self, path: &[Key], bytes: usize, kept_locks: usize) -> Option<u64> {
         let (key, rest) = path.split_first()?;
         let own = self.bytes_of(key) + bytes;
-        self.victim_among(|other, child| *other != UNVERIFIED && child.bytes >= 2 * own)
-            .or_else(|| self.children.get(key)?.heavier_victim(rest, bytes))
+        self.victim_among(kept_locks, |other, child| *other != UNVERIFIED && child.bytes >= 2 * own)
+            .or_else(|| self.children.get(key)?.heavier_victim(rest, bytes, kept_locks))
     }
 }
 
@@ -301,7 +308,9 @@ impl<T: Clone> Ledger<T> {
         let replaces = |ledger: &mut Self, partition| {
             class == Class::Connection
                 && ledger.releasing <= ledger.limit / WHOLE
-                && ledger.shed_bytes(bytes, |ledger| ledger.unverified(partition)?.victim())
+                && ledger.shed_bytes(bytes, |ledger| {
+                    ledger.unverified(partition)?.victim(ledger.kept_locks())
+                })
         };
         if self.has_heavy_unverified() && replaces(self, partition) {
             return Some(partition);
@@ -324,7 +333,7 @@ impl<T: Clone> Ledger<T> {
                 .get(&key)
                 .is_some_and(|it| it.sheddable_bytes >= added)
             && self.shed_bytes(added, |ledger| {
-                let id = ledger.partitions[main].children.get(&key)?.victim()?;
+                let id = ledger.partitions[main].children.get(&key)?.victim(ledger.kept_locks())?;
                 // A connection may be sending an earlier response.
                 (class != Class::Response || ledger.get(id)?.class != Class::Connection)
                     .then_some(id)
@@ -439,16 +448,29 @@ impl<T: Clone> Ledger<T> {
             .is_some_and(|it| it.bytes > self.limit / UNVERIFIED_LIGHT_PART)
     }
 
+    /// Returns how many watches of locks each flow keeps: all, unless they cause the overload.
+    fn kept_locks(&self) -> usize {
+        let bytes = self.by_class[Class::LockWatch as usize];
+        if bytes <= self.threshold(Partition::Main, LOCK_WATCHES) {
+            usize::MAX
+        } else {
+            PROTECTED_LOCK_WATCHES
+        }
+    }
+
     fn victim_for(&self, flow: &Flow, bytes: usize) -> Option<u64> {
         if let Some(id) = self.background.first() {
             return Some(*id);
         }
+        let kept_locks = self.kept_locks();
         let unverified = self.unverified(Partition::Main).filter(|_| self.has_heavy_unverified());
         if !flow.is_verified() {
-            return unverified?.heavier_victim(&path(flow)[1..], bytes);
+            return unverified?.heavier_victim(&path(flow)[1..], bytes, kept_locks);
         }
         let root = &self.partitions[Partition::Main as usize];
-        unverified.and_then(Node::victim).or_else(|| root.heavier_victim(&path(flow), bytes))
+        unverified
+            .and_then(|it| it.victim(kept_locks))
+            .or_else(|| root.heavier_victim(&path(flow), bytes, kept_locks))
     }
 
     /// Sheds the selected entries until they add up to `bytes`. Returns false if there are too few.
@@ -467,8 +489,9 @@ impl<T: Clone> Ledger<T> {
     /// Sheds one watch or connection, of an unverified caller if possible.
     pub fn shed_one(&mut self) {
         self.shed_bytes(1, |ledger| {
-            let unverified = ledger.unverified(Partition::Main).and_then(Node::victim);
-            unverified.or_else(|| ledger.partitions[Partition::Main as usize].victim())
+            let victim = |node: &Node| node.victim(PROTECTED_LOCK_WATCHES);
+            let unverified = ledger.unverified(Partition::Main).and_then(victim);
+            unverified.or_else(|| victim(&ledger.partitions[Partition::Main as usize]))
         });
     }
 

@@ -185,6 +185,18 @@ fn a_flood_of_lock_watches_takes_no_lock_from_others() {
 }
 
 #[test]
+fn the_heaviest_caller_keeps_many_locks_while_plain_watches_fill_the_memory() {
+    for token in ["a", "b"] {
+        let all = controller();
+        let watch = |_| all.account(flow("a", 0)).try_reserve(Class::LockWatch, ITEM).unwrap();
+        let mut locks = Vec::from_iter((0..LIMIT / 8).map(watch));
+        let _flood = fill(&all, Class::Watch, |number| flow(token, 1 + number / 10));
+        assert!(admits(&all, flow("a", 0), Class::System));
+        assert_eq!(drop_shed(&mut locks), 0);
+    }
+}
+
+#[test]
 fn a_light_source_does_not_pay_for_uploads_with_its_token() {
     let all = controller();
     let mut own = vec![all.account(flow("a", 2)).try_reserve(Class::Watch, ITEM).unwrap()];
