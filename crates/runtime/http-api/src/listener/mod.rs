@@ -386,9 +386,12 @@ async fn close<S: Wire>(mut stream: S) {
     let _ = tokio::time::timeout(LINGER_WAIT, unread).await;
 }
 
-const TOO_MANY: &[u8] =
-    b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
-    Your IP is issuing too many concurrent connections, please rate limit your calls\n";
+/// Response to a connection above the limit of its address. The first line of its body is Consul's.
+const TOO_MANY: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\n\
+    Retry-After: 1\r\nConnection: close\r\n\r\n\
+    Your IP is issuing too many concurrent connections, please rate limit your calls\n\
+    To allow more, raise limits.http_max_conns_per_client on the agent that you called.\n";
+
 /// Returns the response to a connection for which there is no memory.
 fn refusal(error: &Overloaded) -> Vec<u8> {
     let headers = "Content-Type: text/plain\r\nRetry-After: 1\r\nConnection: close";

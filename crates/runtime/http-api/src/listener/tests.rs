@@ -90,7 +90,8 @@ async fn too_many_connections_of_one_client_are_refused_with_a_reason() {
     read_ok(&mut first).await;
     let refused = read_all(TcpStream::connect(running.address).await.expect("listening")).await;
     assert!(refused.starts_with("HTTP/1.1 429 "), "{refused}");
-    assert!(refused.ends_with(
+    assert!(refused.contains("Retry-After: 1") && refused.contains("http_max_conns_per_client"));
+    assert!(refused.contains(
         "Your IP is issuing too many concurrent connections, please rate limit your calls\n"
     ));
     // The first connection can still be used.
