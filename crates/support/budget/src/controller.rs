@@ -1,5 +1,6 @@
 //! The admission controller: adds locks, timers and reports to the ledger and the queues.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -79,6 +80,8 @@ pub(crate) struct Shared {
     settings: AdmissionSettings,
     /// Limit without a state, in bytes.
     limit: usize,
+    /// Limit that follows from the last measurement of the process, in bytes.
+    measured_limit: AtomicUsize,
     state_bytes: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     ledger: Mutex<Ledger<Signal>>,
     /// Bounds the requests that wait for memory, because they already use some.
@@ -108,6 +111,7 @@ impl AdmissionController {
         Self(Arc::new(Shared {
             limit,
             state_bytes: OnceLock::new(),
+            measured_limit: AtomicUsize::new(usize::MAX),
             ledger: Mutex::default(),
             waiters: Semaphore::new(limit / LIMIT_PER_WAITER),
             queues: Queue::ALL.map(|queue| queue.build(memory, settings.cores)),
@@ -133,6 +137,17 @@ impl AdmissionController {
         if self.0.settings.limit_bytes.is_none() {
             self.0.state_bytes.get_or_init(|| Box::new(bytes));
         }
+    }
+
+    /// Corrects the estimates with the measured memory of the process, in bytes. Pressure then begins
+    /// at seven eighths of the memory, whatever uses it. An eighth of the limit always remains.
+    pub fn observe_memory(&self, process_bytes: u64) {
+        let reserved = self.usage().by_class.iter().sum::<usize>() as u64;
+        // Pressure begins at three quarters of the limit.
+        let limit =
+            (reserved / 3 * 4 + self.0.settings.memory_bytes / 8 * 7).saturating_sub(process_bytes);
+        let limit = usize::try_from(limit).unwrap_or(usize::MAX).max(self.0.limit / 8);
+        self.0.measured_limit.store(limit, Ordering::Relaxed);
     }
 
     /// Returns the handle with which a flow reserves memory and waits in queues.
@@ -203,7 +218,8 @@ impl AdmissionController {
 
     pub(crate) fn limit(&self) -> usize {
         // A quota that is too large for the memory must not stop all requests.
-        self.0.limit - self.0.state_bytes.get().map_or(0, |bytes| bytes()).min(self.0.limit / 2)
+        let state = self.0.state_bytes.get().map_or(0, |bytes| bytes()).min(self.0.limit / 2);
+        (self.0.limit - state).min(self.0.measured_limit.load(Ordering::Relaxed))
     }
 
     /// Changes the ledger, and notifies the holders of what it has shed.

@@ -206,6 +206,15 @@ fn a_light_source_does_not_pay_for_uploads_with_its_token() {
 }
 
 #[test]
+fn a_full_process_lowers_the_limit_until_it_recovers() {
+    let all = controller();
+    all.observe_memory(limits::MEMORY_BYTES_DEFAULT);
+    assert_eq!(all.usage().limit, LIMIT * ITEM / 8);
+    all.observe_memory(0);
+    assert_eq!(all.usage().limit, LIMIT * ITEM);
+}
+
+#[test]
 fn the_state_reduces_the_default_limit_by_at_most_half() {
     let all = AdmissionController::default();
     let whole = all.usage().limit;
