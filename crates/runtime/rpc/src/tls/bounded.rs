@@ -8,7 +8,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{
-    AsyncRead, AsyncReadExt as _, AsyncWrite, Join, ReadBuf, ReadHalf, Take, WriteHalf,
+    AsyncBufRead as _, AsyncRead, AsyncReadExt as _, AsyncWrite, Join, ReadBuf, ReadHalf, Take,
+    WriteHalf,
 };
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -47,7 +48,11 @@ impl AsyncRead for BoundedTlsStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.0).poll_read(context, buffer))?;
+        // The library's `poll_read` reads several records at once, which would exceed the limit.
+        let record = ready!(Pin::new(&mut self.0).poll_fill_buf(context))?;
+        let length = record.len().min(buffer.remaining());
+        buffer.put_slice(&record[..length]);
+        Pin::new(&mut self.0).consume(length);
         self.reset_limit();
         Poll::Ready(Ok(()))
     }
