@@ -54,10 +54,10 @@ async fn handle(
 ) -> Result<(), ConnectionError> {
     let mut record = monitor.begin(address);
     tune(&caller)?;
-    let newcomer = HANDSHAKES.admit(address.ip());
+    let pending = HANDSHAKES.admit(address.ip());
     let hello = tokio::select! {
         hello = read_hello(&mut caller) => hello?,
-        () = newcomer.dismissed() => return Err(ConnectionError::Dismissed),
+        () = pending.dismissed() => return Err(ConnectionError::Dismissed),
     };
     let Some(hello) = hello else { return Ok(()) };
     let destination = Destination::parse(&hello.server_name)
@@ -67,12 +67,12 @@ async fn handle(
     let candidates = tokio::select! {
         biased;
         candidates = instances.candidates() => candidates,
-        () = newcomer.dismissed() => {
+        () = pending.dismissed() => {
             destinations.forget(&destination);
             return Err(ConnectionError::Dismissed);
         }
     };
-    drop(newcomer);
+    drop(pending);
     if candidates.instances.is_empty() {
         destinations.forget(&destination);
         return Err(if destination.datacenter == destinations.datacenter {

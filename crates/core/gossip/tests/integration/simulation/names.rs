@@ -20,14 +20,14 @@ fn a_new_node_with_the_name_of_a_member_must_leave() {
             let mut world = cluster(seed, 10, loss);
             world.allows_duplicate_names = true;
             let (since, owner) = (world.now, world.nodes[3].addr);
-            let newcomer = world.start_tagged("node-003", &[("id", "another id")]);
+            let claimant = world.start_tagged("node-003", &[("id", "another id")]);
             let through = world.nodes[6].addr;
-            world.with(newcomer, |core, now| core.join(now, through));
+            world.with(claimant, |core, now| core.join(now, through));
             let took = world
-                .run_until(seconds(90), "the newcomer lost", |w| lost_to(w, newcomer).is_some());
-            println!("seed {seed}: loss {loss}: the newcomer knows after {took:?}");
-            assert_eq!(lost_to(&world, newcomer), Some(owner));
-            world.kill(newcomer);
+                .run_until(seconds(90), "the claimant lost", |w| lost_to(w, claimant).is_some());
+            println!("seed {seed}: loss {loss}: the claimant knows after {took:?}");
+            assert_eq!(lost_to(&world, claimant), Some(owner));
+            world.kill(claimant);
             world.run(seconds(90));
             assert_eq!(lost_to(&world, 3), None, "seed {seed}: the owner keeps its name");
             assert_eq!(world.failures(since), [], "seed {seed}");
