@@ -1,6 +1,7 @@
 //! `cargo xtask test`: runs checks and tests in stages, and prints one line per stage with its
 //! duration. Without `--ci` or `--all`, it needs no root and installs nothing.
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -31,6 +32,9 @@ TEST_GROUP=NAME,NAME selects groups of the stage `kubernetes` or `operator`.
 const FETCH: &str = "fetch";
 /// Number of concurrent tests. It exceeds two cores, because many tests mostly wait.
 const TESTS_AT_ONCE: usize = 4;
+/// Tests that run after the others of their program, one at a time. Their unoptimized servers need
+/// a whole core to respond within the timeouts of the product.
+const EXCLUSIVE_TESTS: [&str; 2] = ["::many_large_chains_", "::more_watchers_than_consul_"];
 /// Limit on open files for the tests. Some open more than the usual limit of a shell allows.
 const OPEN_FILES: u64 = 65_536;
 
@@ -335,8 +339,24 @@ fn unit(log: &Log) -> Result<()> {
 
 /// Runs the tests of a test program that need only the agent.
 fn short_suite(log: &Log, program: &str) -> Result<()> {
+    suite(log, program, None)
+}
+
+/// Runs a test program. With the path of the real Consul, it includes the ignored tests.
+fn suite(log: &Log, program: &str, oracle: Option<&Path>) -> Result<()> {
     log.run(&mut tools::build_agent())?;
-    log.run(&mut runner::tests(&format!("--test={program}"), TESTS_AT_ONCE)?)
+    let run = |at_once, selection: &[&str]| {
+        let mut command = runner::tests(&format!("--test={program}"), at_once)?;
+        if let Some(oracle) = oracle {
+            command.env("CONCORD_ORACLE", oracle).arg("--include-ignored");
+        }
+        log.run(command.args(selection))
+    };
+    if !runner::filter().is_empty() {
+        return run(TESTS_AT_ONCE, &[]);
+    }
+    let others = run(TESTS_AT_ONCE, EXCLUSIVE_TESTS.map(|name| ["--skip", name]).as_flattened());
+    others.and(run(1, &EXCLUSIVE_TESTS))
 }
 
 /// Runs the short form of a test program, and its ignored tests whose names contain one of the
@@ -353,9 +373,7 @@ fn main_paths(log: &Log, program: &str, words: &[&str]) -> Result<()> {
 
 /// Runs all tests of a test program, also with the real Consul.
 fn full_suite(log: &Log, program: &str) -> Result<()> {
-    log.run(&mut tools::build_agent())?;
-    let mut command = runner::tests(&format!("--test={program}"), TESTS_AT_ONCE)?;
-    log.run(command.env("CONCORD_ORACLE", debian::oracle()?).arg("--include-ignored"))
+    suite(log, program, Some(&debian::oracle()?))
 }
 
 #[cfg(test)]
