@@ -10,6 +10,7 @@
 //! | 2 to 9 | unused; commands with these bytes exist in logs, and are accepted |
 //! | 10 | the baseline, which every supported program has |
 //! | 11 | new ACL objects can use the reserve of the quota |
+//! | 12 | a restore keeps shared registrations; config entries keep virtual addresses; a locked key that expires starts its lock-delay |
 //!
 //! A few commands have another effect at level 1: for example, revoked management tokens are not
 //! recorded yet. These rules must stay, because each log begins at level 1, and a replay must
@@ -42,8 +43,10 @@ impl Level {
     pub const BASELINE: Self = Self(10);
     /// Level from which new tokens and other ACL objects can use the reserve of the quota.
     pub const ACL_RESERVE: Self = Self(11);
+    /// Level from which registrations, virtual addresses and locks last as long as their subjects.
+    pub const LIFETIMES: Self = Self(12);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::ACL_RESERVE;
+    pub const SUPPORTED: Self = Self::LIFETIMES;
 
     /// Returns the level of an encoded command.
     #[must_use]
