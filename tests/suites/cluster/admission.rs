@@ -5,11 +5,13 @@ use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::Duration;
 
+use load::ProxyStream;
 use serde_json::{Value, json};
 use tests::attacks::{HARDENED, ROOT, wire};
 use tests::costs::scenario;
 use tests::pki::TestCa;
 use tests::{Agent, Program, eventually, http};
+use xds::Kind;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const FLOOD: Ipv4Addr = Ipv4Addr::new(127, 80, 0, 1);
@@ -186,6 +188,42 @@ fn a_server_sheds_background_views_before_it_refuses_a_watch() {
     wait_for_usage(&agents.server, "background", |bytes| bytes > 0.0);
     let _flood = agents.watch((ROOT, FLOOD), 150);
     wait_for_usage(&agents.server, "background", |bytes| bytes < 1.0);
+}
+
+/// Returns the first endpoints that a new stream of the proxy receives.
+async fn endpoints(agents: &Agents, token: &str) -> anyhow::Result<Vec<String>> {
+    let address = agents.client.address().port(8502);
+    let mut stream = ProxyStream::open(address, "web-proxy", token).await?;
+    stream.subscribe(Kind::Cluster, Vec::new())?;
+    let clusters = stream.next().await?.resources.into_iter().map(|it| it.name);
+    stream.subscribe(Kind::Endpoints, clusters.filter(|it| it.starts_with("db.")).collect())?;
+    Ok(stream.next().await?.resources.into_iter().map(|it| it.version).collect())
+}
+
+#[tokio::test]
+async fn a_proxy_that_reconnects_during_a_flood_keeps_its_endpoints() {
+    for small in ["c1", "n1"] {
+        let agents = Agents::start(small);
+        let db = json!({"Service": "db", "Port": 1, "Connect": {"Native": true}});
+        let db = json!({"Node": "a", "Address": "127.0.0.1", "Service": db});
+        agents.send((ROOT, OTHER), "PUT /v1/catalog/register", &db.to_string());
+        let upstream = json!({"DestinationName": "db", "LocalBindPort": 3000});
+        let proxy = json!({"DestinationServiceName": "web", "Upstreams": [upstream]});
+        let proxy =
+            json!({"Name": "web-proxy", "Kind": "connect-proxy", "Port": 2, "Proxy": proxy});
+        agents.send((ROOT, OTHER), "PUT /v1/agent/service/register", &proxy.to_string());
+        let connect = async |token: &str| {
+            tokio::time::timeout(TIMEOUT, endpoints(&agents, token)).await.unwrap().unwrap()
+        };
+        let before = connect(ROOT).await;
+        assert_eq!(before.len(), 1);
+        // With another token, the proxy finds none of its inputs in the agent's cache.
+        let rules = r#"service_prefix "" { policy = "write" } node_prefix "" { policy = "read" }"#;
+        let token = scenario::token(&agents.server, "proxy", rules);
+        let flood = agents.watch((ROOT, FLOOD), 150);
+        first_refusal(&flood);
+        assert_eq!(connect(&token).await, before, "{small}");
+    }
 }
 
 #[test]
