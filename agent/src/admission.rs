@@ -1,45 +1,52 @@
 //! The admission controller of this agent, and its metrics.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use backend::cache::ResponseCache;
 use budget::{AdmissionController, AdmissionSettings, Class};
 use config::Config;
+use platform::ProcessMemory;
 use telemetry::Gauge;
 
 /// Lowest effective value of `limits.request_memory_max_bytes`. The largest request must fit.
 const LIMIT_BYTES_MIN: usize = 8 << 20;
 
-/// Interval at which the memory of a busy agent is measured.
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval of the background tasks in this module.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Number of measurements in each [`INTERVAL`] while requests hold a notable part of the memory.
+const SAMPLES: u32 = 10;
 
-/// Reports the real memory of the process to the controller. Ends on systems without `/proc`.
-async fn sample_memory(controller: AdmissionController, memory: u64) -> Option<()> {
-    let number = |path: &str, label: &str| {
-        let text = std::fs::read_to_string(path).ok()?;
-        text.lines()
-            .find_map(|line| line.strip_prefix(label))?
-            .split_whitespace()
-            .next()?
-            .parse::<u64>()
-            .ok()
-    };
-    // A resource limit also counts pages that are not resident.
-    let label = if number("/proc/self/limits", "Max data size") == Some(memory) {
-        "VmData:"
-    } else {
-        "RssAnon:"
-    };
+/// Reports the real memory of the process to the controller, returns freed memory to the system when
+/// little is left, and logs the refusals that no warning has covered. `memory` is the limit in bytes.
+async fn monitor(controller: AdmissionController, memory: u64) {
     loop {
-        let mut bytes = 0;
-        for _ in 0..10 {
-            tokio::time::sleep(SAMPLE_INTERVAL).await;
-            let is_busy = controller.usage().by_class.iter().sum::<usize>() as u64 > memory / 32;
-            bytes = if is_busy { number("/proc/self/status", label)? << 10 } else { 0 };
-            // Below this mark, the estimates alone decide.
-            controller.observe_memory(if bytes > memory / 4 * 3 { bytes } else { 0 });
+        for sample in 1..=SAMPLES {
+            tokio::time::sleep(INTERVAL / SAMPLES).await;
+            if sample == SAMPLES || controller.usage().total() as u64 > memory / 32 {
+                let process = ProcessMemory::measure().unwrap_or_default();
+                let counts_data = process.data_limit == Some(memory);
+                controller.observe_memory(if counts_data {
+                    process.data
+                } else {
+                    process.resident
+                });
+            }
         }
-        if bytes > memory / 4 * 3 {
-            tokio::task::spawn_blocking(platform::release_freed_memory).await.ok()?;
+        controller.flush_warning();
+        if controller.is_process_full() {
+            // This only fails while the agent stops.
+            let _ = tokio::task::spawn_blocking(platform::release_freed_memory).await;
+        }
+    }
+}
+
+/// Drops unused results from the cache while memory is short. Never returns.
+pub(crate) async fn shrink_cache(controller: AdmissionController, cache: Arc<ResponseCache>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if controller.should_shrink_caches() {
+            cache.shrink();
         }
     }
 }
@@ -59,7 +66,7 @@ pub(crate) fn start(config: &Config) -> AdmissionController {
     });
     // A dashboard can then tell an agent without refusals from one without metrics.
     telemetry::add("admission.rejected", &[("class", "watch"), ("reason", "memory")], 0);
-    tokio::spawn(sample_memory(controller.clone(), crate::memory::of_process()));
+    tokio::spawn(monitor(controller.clone(), crate::memory::of_process()));
     let measured = controller.clone();
     telemetry::collect(move |gauges| {
         let usage = measured.usage();

@@ -619,6 +619,7 @@ fn start_interfaces(
         policy,
     });
     metrics::collect_caches(state.clone());
+    tasks.spawn(crate::admission::shrink_cache(backend.admission().clone(), state.cache.clone()));
     tasks.spawn_critical(xds_server::serve(
         shared_with_proxies(config, &state),
         sockets.xds,

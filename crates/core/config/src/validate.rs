@@ -792,7 +792,7 @@ fn check_limits(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
     if config.limits.kv_max_value_size > KV_VALUE_SUGGESTED_MAX {
         warnings.push(format!(
             "limits.kv_max_value_size is set to {} bytes, more than the suggested maximum of {KV_VALUE_SUGGESTED_MAX} bytes; \
-             large values slow the servers down",
+             large values slow the servers down, and no write can exceed 16 MiB",
             config.limits.kv_max_value_size
         ));
     }

@@ -133,6 +133,16 @@ impl ResultCache {
         self.feeds.sweep(reader);
     }
 
+    /// Drops all results. Waiting queries keep their entries, and so still share the next evaluation.
+    pub fn shrink(&self) {
+        for shard in &self.shards {
+            evict(shard, |_| false);
+            let dropped = Vec::from_iter(shard.read().values().map(|it| it.cached.swap(None)));
+            // Freeing them can take long, so it happens outside of the lock.
+            drop(dropped);
+        }
+    }
+
     /// Returns the cache entry of a query, and creates it if necessary. A query with a large key
     /// gets an entry that is not in the cache.
     pub(crate) fn slot(&self, key: &ReadKey) -> Arc<Slot> {

@@ -173,7 +173,8 @@ impl Drop for SizeGuard {
 type LatestResult = Option<Result<CachedResult, RequestError>>;
 
 struct Entry {
-    seen: watch::Receiver<LatestResult>,
+    /// Each waiting caller holds a reference.
+    seen: Arc<watch::Receiver<LatestResult>>,
     /// Time of the last request, in seconds since the cache was created.
     used: Arc<AtomicU64>,
     task: AbortOnDropHandle<()>,
@@ -233,7 +234,8 @@ impl ResponseCache {
         let is_changed = |held: &CachedResult| {
             held.meta.index > min_index || was_old.is_some_and(|it| it != held.lost.is_some())
         };
-        let Some(mut seen) = self.follow(backend, key) else { return Ok(None) };
+        let Some(in_use) = self.follow(backend, key) else { return Ok(None) };
+        let mut seen = watch::Receiver::clone(&in_use);
         let mut is_first = true;
         loop {
             let is_late = Instant::now() >= deadline;
@@ -261,6 +263,17 @@ impl ResponseCache {
         self.entries.lock().remove(key);
     }
 
+    /// Drops the results that no caller waits for or has recently read. A result that is out of date
+    /// stays, because the servers cannot replace it now.
+    pub fn shrink(&self) {
+        let now = self.started.elapsed().as_secs();
+        self.entries.lock().retain(|_, entry| {
+            now.saturating_sub(entry.used.load(Ordering::Relaxed)) < UNUSED_SECONDS
+                || Arc::strong_count(&entry.seen) > 1
+                || matches!(&*entry.seen.borrow(), Some(Ok(held)) if held.lost.is_some())
+        });
+    }
+
     /// Returns the number of cached results.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -274,7 +287,7 @@ impl ResponseCache {
     }
 
     /// Returns a receiver for the result of a query, and starts the background query if necessary.
-    fn follow(&self, backend: &Backend, key: &Key) -> Option<watch::Receiver<LatestResult>> {
+    fn follow(&self, backend: &Backend, key: &Key) -> Option<Arc<watch::Receiver<LatestResult>>> {
         let now = self.started.elapsed().as_secs();
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(key).filter(|entry| !entry.task.is_finished()) {
@@ -301,6 +314,7 @@ impl ResponseCache {
             }
         }
         let (sender, seen) = watch::channel(None);
+        let seen = Arc::new(seen);
         let used = Arc::new(AtomicU64::new(now));
         let follower = Follower {
             backend: backend.clone(),
@@ -561,6 +575,19 @@ mod tests {
             assert_eq!(seen.borrow().is_some(), fits);
         }
         assert_eq!(follower.bytes.load(Ordering::Relaxed), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn shrinking_keeps_the_results_in_use() {
+        let backend = Backend::new(Arc::new(SilentServer));
+        let cache = ResponseCache::default();
+        let _waiting = cache.follow(&backend, &key("awaited"));
+        cache.follow(&backend, &key("unused"));
+        sleep(Duration::from_secs(UNUSED_SECONDS)).await;
+        cache.follow(&backend, &key("recent"));
+        cache.shrink();
+        assert_eq!(cache.len(), 2);
+        assert!(!cache.entries.lock().contains_key(&key("unused")));
     }
 
     #[tokio::test]

@@ -248,11 +248,15 @@ impl Server {
         caller
     }
 
-    /// Frees the cached rows that the state has replaced, each second. Never returns.
+    /// Frees the cached rows that the state has replaced, and all cached results while memory is
+    /// short. Runs each second, and never returns.
     pub async fn sweep_results(&self) {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             self.shared.sweep(self.raft.reader());
+            if self.pool.admission().should_shrink_caches() {
+                self.shared.shrink();
+            }
         }
     }
 

@@ -128,21 +128,12 @@ async fn restore(
 /// Returns the memory for a new state beside the current one, in bytes. A server that runs out of
 /// memory may do so again when it replays its log.
 fn free_memory(raft: &raft::RaftNode) -> u64 {
-    let held = own_number("status", "RssAnon:").map_or(0, |kilobytes| kilobytes << 10);
-    let used = raft.reader().load().size().max(held);
+    let process = platform::ProcessMemory::measure().unwrap_or_default();
+    let used = raft.reader().load().size().max(process.resident);
     let free = budget::SizeLimits::get().restore_bytes_max.saturating_sub(used);
     // This limit also counts memory that is only reserved, such as stacks.
-    match own_number("limits", "Max data size").zip(own_number("status", "VmData:")) {
-        Some((max, kilobytes)) => {
-            free.min((max - max / RESTORE_SPARE_PART).saturating_sub(kilobytes << 10))
-        }
+    match process.data_limit {
+        Some(max) => free.min((max - max / RESTORE_SPARE_PART).saturating_sub(process.data)),
         None => free,
     }
-}
-
-/// Returns a number about this process; `None` for no limit, and on other systems than Linux.
-fn own_number(file: &str, label: &str) -> Option<u64> {
-    let text = std::fs::read_to_string(format!("/proc/self/{file}")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
-    line.split_whitespace().next()?.parse().ok()
 }

@@ -69,6 +69,23 @@ pub struct MemoryUsage {
     pub by_class: [usize; Class::ALL.len()],
 }
 
+impl MemoryUsage {
+    /// Returns the use by all classes.
+    #[must_use]
+    pub fn total(&self) -> usize {
+        self.by_class.iter().sum()
+    }
+}
+
+/// Refusals since the last warning.
+#[derive(Default)]
+struct UnloggedRefusals {
+    warned_at: Option<Instant>,
+    count: u64,
+    /// Caller, class and reason of the latest refusal.
+    latest: Option<(Flow, &'static str, &'static str)>,
+}
+
 /// Notification for the holder of a reservation that can be shed.
 type Signal = Option<Arc<Notify>>;
 
@@ -80,15 +97,15 @@ pub(crate) struct Shared {
     settings: AdmissionSettings,
     /// Limit without a state, in bytes.
     limit: usize,
-    /// Limit that follows from the last measurement of the process, in bytes.
+    /// Limit that follows from the last measurement of the process, in bytes; `usize::MAX` while
+    /// the estimates alone decide.
     measured_limit: AtomicUsize,
     state_bytes: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     ledger: Mutex<Ledger<Signal>>,
     /// Bounds the requests that wait for memory, because they already use some.
     waiters: Semaphore,
     queues: [FairQueue; Queue::ALL.len()],
-    /// Time of the last warning, and the number of refusals since then.
-    warned: Mutex<(Option<Instant>, u64)>,
+    unlogged: Mutex<UnloggedRefusals>,
     pub responses: Responses,
     pub throttle: Throttle,
     /// Time at which the expensive work of unverified callers is within its share of the CPU again.
@@ -115,7 +132,7 @@ impl AdmissionController {
             ledger: Mutex::default(),
             waiters: Semaphore::new(limit / LIMIT_PER_WAITER),
             queues: Queue::ALL.map(|queue| queue.build(memory, settings.cores)),
-            warned: Mutex::default(),
+            unlogged: Mutex::default(),
             responses: Responses::default(),
             throttle: Throttle::new(settings.cores),
             unverified_paid_until: Mutex::default(),
@@ -142,7 +159,10 @@ impl AdmissionController {
     /// Corrects the estimates with the measured memory of the process, in bytes. Pressure then begins
     /// at seven eighths of the memory, whatever uses it. An eighth of the limit always remains.
     pub fn observe_memory(&self, process_bytes: u64) {
-        let reserved = self.usage().by_class.iter().sum::<usize>() as u64;
+        if process_bytes <= self.0.settings.memory_bytes / 4 * 3 {
+            return self.0.measured_limit.store(usize::MAX, Ordering::Relaxed);
+        }
+        let reserved = self.usage().total() as u64;
         // Pressure begins at three quarters of the limit.
         let limit =
             (reserved / 3 * 4 + self.0.settings.memory_bytes / 8 * 7).saturating_sub(process_bytes);
@@ -174,6 +194,19 @@ impl AdmissionController {
         self.update(|ledger| ledger.is_under_pressure())
     }
 
+    /// Returns whether the process used more than three quarters of its memory when last measured.
+    #[must_use]
+    pub fn is_process_full(&self) -> bool {
+        self.0.measured_limit.load(Ordering::Relaxed) != usize::MAX
+    }
+
+    /// Returns whether caches should drop what no caller is using. This begins before the measured
+    /// memory causes refusals.
+    #[must_use]
+    pub fn should_shrink_caches(&self) -> bool {
+        self.is_process_full() || self.is_under_pressure()
+    }
+
     /// Sheds one watch or connection, for a listener that has reached its number of connections.
     pub fn shed_one(&self) {
         self.update(Ledger::shed_one);
@@ -200,20 +233,28 @@ impl AdmissionController {
         if class == Class::Background.name() {
             return;
         }
-        let refused = {
-            let (last, count) = &mut *self.0.warned.lock();
-            *count += 1;
-            if last.is_some_and(|last| last.elapsed() < WARNING_INTERVAL) {
-                return;
-            }
-            *last = Some(Instant::now());
-            std::mem::take(count)
-        };
+        let mut unlogged = self.0.unlogged.lock();
+        unlogged.count += 1;
+        unlogged.latest = Some((flow.clone(), class, reason));
+        drop(unlogged);
+        self.flush_warning();
+    }
+
+    /// Logs the refusals since the last warning, unless that warning is recent, and returns their
+    /// number. Call it regularly, so that the log also has the end of a burst.
+    pub fn flush_warning(&self) -> u64 {
+        let mut unlogged = self.0.unlogged.lock();
+        let is_due = unlogged.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        let Some((flow, class, reason)) = unlogged.latest.take_if(|_| is_due) else { return 0 };
+        let refused = std::mem::take(&mut unlogged.count);
+        unlogged.warned_at = Some(Instant::now());
+        drop(unlogged);
         let heaviest = self.0.ledger.lock().heaviest().map(|flow| flow.to_string());
         tracing::warn!(
             target: "agent::admission", caller = %flow, class, reason, refused, heaviest,
             "refused requests because of overload; reduce the load of the caller, or raise the limit"
         );
+        refused
     }
 
     pub(crate) fn limit(&self) -> usize {

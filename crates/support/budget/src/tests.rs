@@ -215,6 +215,26 @@ fn a_full_process_lowers_the_limit_until_it_recovers() {
 }
 
 #[test]
+fn caches_shrink_before_the_measured_memory_lowers_the_limit() {
+    let all = controller();
+    assert!(!all.should_shrink_caches());
+    all.observe_memory(limits::MEMORY_BYTES_DEFAULT / 5 * 4);
+    assert!(all.should_shrink_caches());
+    assert_eq!(all.usage().limit, LIMIT * ITEM);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_counts_all_refusals_of_a_short_burst() {
+    let all = controller();
+    (0..50).for_each(|_| all.report(&flow("a", 1), "watch", "memory"));
+    assert_eq!(all.flush_warning(), 0);
+    for expected in [49, 0] {
+        sleep(limits::WARNING_INTERVAL).await;
+        assert_eq!(all.flush_warning(), expected);
+    }
+}
+
+#[test]
 fn the_state_reduces_the_default_limit_by_at_most_half() {
     let all = AdmissionController::default();
     let whole = all.usage().limit;

@@ -6,6 +6,7 @@
 mod datagram;
 #[cfg(target_os = "linux")]
 mod linux;
+mod memory;
 #[cfg(any(test, not(target_os = "linux")))]
 pub mod portable;
 #[cfg(test)]
@@ -14,6 +15,7 @@ mod tests;
 pub use datagram::{Destination, Packet, Route, report_destinations};
 #[cfg(target_os = "linux")]
 pub use linux::*;
+pub use memory::{ProcessMemory, limit_allocator_arenas, release_freed_memory};
 use nix::errno::Errno;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::unistd::Pid;
@@ -44,19 +46,6 @@ pub fn raise_open_files(wanted: u64) -> nix::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Returns freed memory to the system. The allocator of glibc otherwise keeps it resident, for the
-/// threads that allocated it. Has no effect with other C libraries.
-///
-/// Blocks, and briefly delays the allocations of other threads.
-pub fn release_freed_memory() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    #[expect(unsafe_code, reason = "neither nix nor rustix wraps this function")]
-    // SAFETY: The function is thread-safe, and its argument is only a number of bytes to keep.
-    unsafe {
-        nix::libc::malloc_trim(0);
-    }
 }
 
 /// Size and usage of a file system.

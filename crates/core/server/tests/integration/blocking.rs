@@ -175,6 +175,8 @@ fn equal_queries_share_a_result_until_the_data_changes() {
     fixture.put("p/a", "2");
     assert_ne!(encoded(&fixture), first);
     assert_eq!(fixture.shared.bytes(), bytes);
+    fixture.shared.shrink();
+    assert_eq!(fixture.shared.bytes(), 0);
 }
 
 #[test]
