@@ -177,6 +177,8 @@ const ELSEWHERE: &[(&str, &str)] = &[
         "ours alone: the tests of the web UI ask with several tokens",
     ),
     ("/v1/internal/ui/node-health", "ours alone: the tests of the web UI ask with several tokens"),
+    ("/v1/internal/ui/overview", "ours alone: the tests of the web UI ask with several tokens"),
+    ("/v1/internal/ui/search", "ours alone: the tests of the web UI ask with several tokens"),
     ("/v1/internal/ui/topology/", "ours alone: the tests of the web UI ask with several tokens"),
     ("/v1/internal/ui/access", "ours alone: the tests of the web UI ask with several tokens"),
     ("/v1/internal/ui/primary-datacenter", "ours alone: public, like acl/replication"),

@@ -118,6 +118,7 @@ pub(crate) fn check_query(query: &Query) -> Result<(), Excess> {
         Query::Ui(UiQuery::Topology { service, .. } | UiQuery::Access { source: service, .. }) => {
             NAME.check("the service name", service.len())
         }
+        Query::Ui(UiQuery::Search(text)) => NAME.check("the search text", text.len()),
         Query::ServeQuery(served) => check_lookup(&served.service),
         Query::Imported { query, .. } => check_query(query),
         _ => Ok(()),

@@ -27,6 +27,16 @@ pub async fn node_health(call: &mut Call<'_>) -> HttpResult {
     list(call, UiQuery::NodeHealth(call.query.get("name").map(NodeName::new))).await
 }
 
+/// Returns the numbers of services and nodes by health, and the worst of them.
+pub async fn overview(call: &mut Call<'_>) -> HttpResult {
+    list(call, UiQuery::Overview).await
+}
+
+/// Returns the services, nodes and keys whose names contain all words in `?text`.
+pub async fn search(call: &mut Call<'_>) -> HttpResult {
+    list(call, UiQuery::Search(call.query.text("text").trim().to_owned())).await
+}
+
 /// Returns the callers and upstreams of a service, with their health and access.
 pub async fn topology(call: &mut Call<'_>) -> HttpResult {
     let service = ServiceName::new(call.name("Missing service name")?);

@@ -39,6 +39,8 @@ const OWN_ENDPOINTS: &[&str] = &[
     "/v1/health/services",
     "/v1/internal/ui/access",
     "/v1/internal/ui/node-health",
+    "/v1/internal/ui/overview",
+    "/v1/internal/ui/search",
     "/v1/internal/ui/service-health",
     "/v1/internal/ui/topology/",
 ];

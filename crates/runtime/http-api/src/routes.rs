@@ -262,6 +262,8 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/ui/gateway-services-nodes/" => { GET Servers => internal::gateway }
     "/v1/internal/ui/service-health" => { GET Servers => internal::service_health }
     "/v1/internal/ui/node-health" => { GET Servers => internal::node_health }
+    "/v1/internal/ui/overview" => { GET Servers => internal::overview }
+    "/v1/internal/ui/search" => { GET Servers => internal::search }
     "/v1/internal/ui/topology/" => { GET Servers => internal::topology }
     "/v1/internal/ui/access" => { GET Servers => internal::access }
     "/v1/internal/ui/primary-datacenter" => { GET Servers => internal::primary_datacenter }

@@ -204,7 +204,7 @@ impl Caller {
     }
 
     /// Returns whether listing keys requires the `list` level for the prefix.
-    pub(super) fn needs_key_list(&self) -> bool {
+    pub(crate) fn needs_key_list(&self) -> bool {
         self.0.as_ref().is_some_and(|known| known.scope.key_list_policy)
     }
 

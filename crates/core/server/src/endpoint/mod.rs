@@ -87,6 +87,9 @@ pub fn source(query: &Query, is_filtered: bool) -> Dependency<'_> {
         Query::Ui(UiQuery::GatewayServices { .. } | UiQuery::Topology { .. }) => {
             Source::Tables(&[Nodes, Services, Checks, Table::ConfigEntries])
         }
+        Query::Ui(UiQuery::ServiceHealth(None) | UiQuery::Overview) => {
+            Source::Tables(&[Nodes, Services, Checks, Table::ImportedServices])
+        }
         Query::AllHealth { .. } | Query::NodeDump { .. } | Query::Ui(_) => {
             Source::Tables(&[Nodes, Services, Checks])
         }
@@ -120,6 +123,7 @@ pub fn never_blocks(query: &Query) -> bool {
             | Query::ServicesByAddress { .. }
             | Query::Txn { .. }
             | Query::KvAt { .. }
+            | Query::Ui(UiQuery::Search(_))
             | Query::ExplainQuery { .. }
             | Query::ExecuteQuery(_)
             | Query::ServeQuery(_)

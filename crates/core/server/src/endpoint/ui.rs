@@ -15,7 +15,7 @@ use crate::filter_rows::{HealthRow, NodeRow};
 use crate::output::Document;
 use crate::request::{RequestError, UiQuery};
 use crate::verdicts::access::Evaluator;
-use crate::verdicts::{health, topology};
+use crate::verdicts::{health, overview, search, topology};
 
 /// Metadata key with the name of the tool that synchronized a service from an external source.
 const EXTERNAL_SOURCE: &str = "external-source";
@@ -57,6 +57,8 @@ pub(super) fn evaluate(
             let found = view.node(name).and_then(|it| health::node(view, caller, it));
             Document::encode(bytes_max, &found.as_slice())
         }
+        UiQuery::Overview => Document::encode(bytes_max, &overview::of(view, caller)),
+        UiQuery::Search(text) => Document::encode(bytes_max, &search::find(view, caller, text)),
         UiQuery::Topology { service, default_allows } => {
             let evaluator = Evaluator::new(view, caller, datacenter, *default_allows);
             Document::encode(bytes_max, &topology::of(evaluator, service)?)

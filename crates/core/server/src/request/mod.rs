@@ -277,6 +277,10 @@ pub enum UiQuery {
         /// The agent's `default_intention_policy`, if it is set.
         default_allows: Option<bool>,
     },
+    /// Numbers of services and nodes by health, and the worst of them.
+    Overview,
+    /// Services, nodes and keys whose names contain all words of this text.
+    Search(String),
 }
 
 /// Execution of a prepared query.

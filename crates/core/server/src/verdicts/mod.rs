@@ -6,8 +6,12 @@
 
 pub(crate) mod access;
 pub(crate) mod health;
+pub(crate) mod overview;
+pub(crate) mod search;
 pub(crate) mod topology;
 
 pub use access::{Access, AccessVerdict, IntentionKey};
 pub use health::{Health, InstanceKey, NodeHealth, ServiceHealth};
+pub use overview::Overview;
+pub use search::SearchResult;
 pub use topology::{Connection, ConnectionOrigin, Topology};

@@ -222,8 +222,14 @@ fn query(random: &mut SmallRng) -> Query {
             ],
         },
         17 => Query::Ui(
-            [UiQuery::Services, UiQuery::Nodes, UiQuery::Node { node }][random.random_range(0..3)]
-                .clone(),
+            [
+                UiQuery::Services,
+                UiQuery::Nodes,
+                UiQuery::Node { node },
+                UiQuery::Overview,
+                UiQuery::Search(VALUES[0].to_owned()),
+            ][random.random_range(0..5)]
+            .clone(),
         ),
         18 => Query::Mesh(MeshQuery::ConfigEntries { kind: None }),
         19 => Query::Mesh(MeshQuery::ConfigEntry { kind: EntryKind::ServiceDefaults, name }),

@@ -16,7 +16,9 @@ use model::{
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, json};
-use server::verdicts::{AccessVerdict, NodeHealth, ServiceHealth, Topology};
+use server::verdicts::{
+    AccessVerdict, NodeHealth, Overview, SearchResult, ServiceHealth, Topology,
+};
 
 use crate::agent::CheckUpdate;
 use crate::mesh::chain::ChainOverrides;
@@ -205,6 +207,7 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("source", "string", "Name of the calling service, or of the source of replication."),
     ("stale", FLAG, "Allows any server to respond."),
     ("tag", "string", "Tag of the service."),
+    ("text", "string", "Words that a name must contain, in any order and case."),
     ("ttl", "string", "Lifetime of the key, such as `10s`."),
     ("wait", "string", "Longest wait, such as `30s`; at most 10 minutes."),
     ("wan", "boolean", "Uses the pool of the servers of all datacenters."),
@@ -516,6 +519,10 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Lists services with the health of their instances and sidecars.";
     GET "/v1/internal/ui/node-health" [READ, "name"] Nothing => json::<Vec<NodeHealth<'static>>>(),
         "Lists nodes with the health of their own checks.";
+    GET "/v1/internal/ui/overview" [READ] Nothing => json::<Overview<'static>>(),
+        "Counts services and nodes by health, and lists the worst with their failing checks.";
+    GET "/v1/internal/ui/search" ["dc stale consistent text"] Nothing => json::<SearchResult<'static>>(),
+        "Finds services, nodes and keys by parts of their names.";
     GET "/v1/internal/ui/topology/{service}" [READ] Nothing => json::<Topology>(),
         "Lists the callers and upstreams of a service, with their health and access.";
     GET "/v1/internal/ui/access" [READ, "source destination"] Nothing => json::<AccessVerdict>(),

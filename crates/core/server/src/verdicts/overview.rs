@@ -1,0 +1,137 @@
+//! Summary of the health of a datacenter. Its size does not depend on the size of the catalog, so
+//! that many browsers can follow it during an incident.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use model::HealthCheck;
+use schemars::JsonSchema;
+use serde::Serialize;
+use state::View;
+
+use super::health::{self, Health, ServiceHealth};
+use crate::acl::Caller;
+
+/// Maximum number of listed services, and of listed nodes.
+const LISTED_MAX: usize = 8;
+/// Maximum number of failing checks of a listed service or node.
+const CHECKS_MAX: usize = 100;
+/// Maximum length of the name, and of the output, of a failing check in bytes.
+const TEXT_BYTES_MAX: usize = 200;
+
+/// Health of the services and nodes that the token can read.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Overview<'a> {
+    /// Number of services by health. Sidecars count as part of their service.
+    services: BTreeMap<Health, usize>,
+    /// Number of nodes by health.
+    nodes: BTreeMap<Health, usize>,
+    /// Up to eight services that are down or degraded, the worst first.
+    failing_services: Vec<FailingService<'a>>,
+    /// Up to eight critical nodes, sorted by their number of instances, the highest first.
+    failing_nodes: Vec<FailingNode<'a>>,
+}
+
+/// Service that is down or degraded.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+struct FailingService<'a> {
+    /// Health of the service.
+    service: ServiceHealth<'a>,
+    /// Up to 100 failing checks of its instances, their nodes and their sidecars. Empty for an
+    /// imported service.
+    checks: Vec<FailingCheck<'a>>,
+}
+
+/// Node with a critical check.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+struct FailingNode<'a> {
+    /// Name of the node.
+    name: &'a str,
+    /// Number of service instances on the node.
+    instances: usize,
+    /// Up to 100 failing checks of the node itself.
+    checks: Vec<FailingCheck<'a>>,
+}
+
+/// Check that keeps an instance or a node from receiving traffic.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+struct FailingCheck<'a> {
+    /// ID of the affected instance; empty in the list of a node.
+    instance: &'a str,
+    /// Node of the check.
+    node: &'a str,
+    /// Service or sidecar of the check; empty for a check of the node.
+    service_name: &'a str,
+    /// ID of the check.
+    #[serde(rename = "CheckID")]
+    check_id: &'a str,
+    /// First 200 bytes of the name of the check.
+    name: &'a str,
+    /// First 200 bytes of the output of the check.
+    output: &'a str,
+}
+
+/// Selects the failing checks. Each check comes with the ID of the instance that it affects.
+fn failing<'a>(checks: impl Iterator<Item = (&'a str, &'a HealthCheck)>) -> Vec<FailingCheck<'a>> {
+    let truncate = |text: &'a str| &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+    checks
+        .filter(|(_, check)| !Health::of_check(check).receives_traffic())
+        .take(CHECKS_MAX)
+        .map(|(instance, check)| FailingCheck {
+            instance,
+            node: &check.node,
+            service_name: &check.service_name,
+            check_id: &check.check_id,
+            name: truncate(&check.name),
+            output: truncate(&check.output),
+        })
+        .collect()
+}
+
+fn count(all: impl Iterator<Item = Health>) -> BTreeMap<Health, usize> {
+    let mut counts = BTreeMap::new();
+    for health in all {
+        *counts.entry(health).or_default() += 1;
+    }
+    counts
+}
+
+/// Returns the overview for a caller.
+pub(crate) fn of<'a>(view: &'a View, caller: &'a Caller) -> Overview<'a> {
+    let mut services = health::services(view, caller);
+    services.retain(|service| !service.is_sidecar);
+    let service_counts = count(services.iter().map(|service| service.health));
+    services.retain(|service| matches!(service.health, Health::Critical | Health::Degraded));
+    // Compares the shares of healthy instances without a division.
+    services.sort_by(|a, b| (a.healthy * b.instances).cmp(&(b.healthy * a.instances)));
+    let failing_services = services.into_iter().take(LISTED_MAX).map(|service| {
+        let checks = if service.peer.is_empty() {
+            failing(health::checks_of(view, caller, service.name))
+        } else {
+            Vec::new()
+        };
+        FailingService { service, checks }
+    });
+
+    let mut nodes: Vec<_> = view.nodes().filter_map(|it| health::node(view, caller, it)).collect();
+    let node_counts = count(nodes.iter().map(|node| node.health));
+    nodes.retain(|node| node.health == Health::Critical);
+    nodes.sort_by_key(|node| Reverse(node.instances));
+    let failing_nodes = nodes.into_iter().take(LISTED_MAX).map(|node| {
+        let name: &'a str = &node.node.node;
+        let own = view.checks_on(name).filter(|check| check.service_id.is_empty());
+        let checks = failing(own.map(|check| ("", &**check)));
+        FailingNode { name, instances: node.instances, checks }
+    });
+
+    Overview {
+        services: service_counts,
+        nodes: node_counts,
+        failing_services: failing_services.collect(),
+        failing_nodes: failing_nodes.collect(),
+    }
+}
