@@ -48,6 +48,7 @@ mod proxy;
 mod quote;
 mod register;
 mod replication;
+pub mod reserved;
 mod service;
 
 mod service_kind;
