@@ -14,6 +14,7 @@ mod document;
 mod error;
 pub mod fetch;
 mod health;
+mod history;
 pub mod http1;
 mod keyring;
 mod kv;

@@ -22,6 +22,7 @@ pub mod entry;
 mod field;
 mod gateway;
 mod hex;
+pub mod history;
 mod ids;
 mod instance_checks;
 mod intention;
