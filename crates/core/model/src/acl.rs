@@ -67,7 +67,7 @@ pub struct NodeIdentity {
 pub struct TemplatedPolicy {
     /// Name of the template, such as `builtin/service`.
     pub template_name: String,
-    /// Variables; `None` for a template without variables.
+    /// Values for the template; unset for a template without variables.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template_variables: Option<TemplateVariables>,
     /// Datacenters in which it is valid; all if empty.
@@ -93,14 +93,15 @@ pub struct TemplateVariables {
     pub name: String,
 }
 
-/// ACL token. Lists do not include the secret ID.
+/// ACL token: a secret with the permissions that it grants.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclToken {
     /// Accessor ID: the public UUID of the token.
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
-    /// Secret ID.
+    /// Secret that callers send with their requests. The servers generate it unless you provide
+    /// one.
     #[serde(rename = "SecretID", skip_serializing_if = "is_no_token")]
     pub secret_id: Token,
     /// Name, either specified or generated from the auth method's `TokenNameFormat`; may be empty.
@@ -108,19 +109,20 @@ pub struct AclToken {
     pub name: String,
     /// Human-readable description.
     pub description: String,
-    /// Linked policies.
+    /// Policies whose rules apply, each by ID or name.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub policies: Vec<AclLink>,
-    /// Linked roles.
+    /// Roles whose policies and identities apply, each by ID or name.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub roles: Vec<AclLink>,
-    /// Service identities.
+    /// Services that the holder may register, with their sidecars. Also grants read access to all
+    /// services and nodes.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub service_identities: Vec<ServiceIdentity>,
-    /// Node identities.
+    /// Nodes whose agent the holder may run. Also grants read access to all services.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub node_identities: Vec<NodeIdentity>,
-    /// Templated policies.
+    /// Built-in sets of rules that apply, such as `builtin/dns`.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub templated_policies: Vec<TemplatedPolicy>,
     /// True if the token is only valid in its own datacenter.
@@ -128,7 +130,8 @@ pub struct AclToken {
     /// Auth method that created the token; empty for none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub auth_method: String,
-    /// Expiration time, if any.
+    /// Time at which the token stops working, in RFC 3339 format. A request can give a duration as
+    /// `ExpirationTTL` instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expiration_time: Option<Timestamp>,
     /// Creation time.
@@ -199,16 +202,17 @@ pub struct AclRole {
     pub name: String,
     /// Human-readable description.
     pub description: String,
-    /// Linked policies.
+    /// Policies whose rules apply, each by ID or name.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub policies: Vec<AclLink>,
-    /// Service identities.
+    /// Services that the holder may register, with their sidecars. Also grants read access to all
+    /// services and nodes.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub service_identities: Vec<ServiceIdentity>,
-    /// Node identities.
+    /// Nodes whose agent the holder may run. Also grants read access to all services.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub node_identities: Vec<NodeIdentity>,
-    /// Templated policies.
+    /// Built-in sets of rules that apply, such as `builtin/dns`.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub templated_policies: Vec<TemplatedPolicy>,
     /// Hash of the contents.

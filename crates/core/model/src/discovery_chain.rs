@@ -89,7 +89,7 @@ pub struct ChainSplit {
     /// Changes of headers.
     #[serde(skip_serializing_if = "is_default")]
     pub definition: TrafficChanges,
-    /// Percent.
+    /// Share of the requests in percent. The weights of a splitter add up to 100.
     pub weight: Decimal,
     /// ID of the next node.
     pub next_node: String,
@@ -139,7 +139,7 @@ pub struct ChainTarget {
     /// Name of the subset.
     #[serde(skip_serializing_if = "is_default")]
     pub service_subset: String,
-    /// Namespace.
+    /// Namespace of the service; only `default` exists.
     pub namespace: String,
     /// Datacenter; empty for a peered cluster.
     #[serde(skip_serializing_if = "is_default")]

@@ -105,7 +105,8 @@ pub struct Intention {
     /// JWT that the destination's entry requires of all callers.
     #[serde(rename = "JWT", skip_serializing_if = "is_default")]
     pub jwt: Option<JwtRequirement>,
-    /// Proxies only count and log what it would change.
+    /// Does not enforce the intention: proxies only count and log what it would change. Not in
+    /// Consul.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
     /// Cluster peer of the source; empty for this cluster.

@@ -8,18 +8,17 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{Blob, Key, SessionId, Timestamp};
 
-/// Key-value entry, in the format of `/v1/kv/:key`. As in Consul, JSON does not include times; see
-/// [`TimedKvEntry`].
+/// Key with its value. As in Consul, JSON omits the times, unless a request asks for `?times`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct KvEntry {
     /// Number of times that the lock was acquired.
     pub lock_index: u64,
-    /// Key.
+    /// Full name of the key.
     pub key: Key,
     /// 64-bit value for use by clients.
     pub flags: u64,
-    /// Value; `null` in JSON if empty.
+    /// Stored data. In JSON, it is encoded in base64, or `null` if it is empty.
     pub value: Blob,
     /// Session that holds the lock; omitted if there is none.
     pub session: SessionId,
@@ -27,11 +26,12 @@ pub struct KvEntry {
     pub create_index: u64,
     /// Raft index of the last change.
     pub modify_index: u64,
-    /// Creation time in milliseconds, according to the leader's clock; 0 if unknown.
+    /// Creation time by the leader's clock: RFC 3339 in JSON, and stored in milliseconds, with 0 for
+    /// unknown.
     pub create_time: Timestamp,
-    /// Time of the last write, as for `create_time`.
+    /// Time of the last write, on the same clock.
     pub modify_time: Timestamp,
-    /// Expiration time, as for `create_time`; 0 for none.
+    /// Time at which the key is deleted, on the same clock; unset if it does not expire.
     pub expire_time: Timestamp,
 }
 

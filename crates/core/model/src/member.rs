@@ -62,7 +62,7 @@ pub struct AgentMember {
     pub port: u16,
     /// Tags such as `role`, `dc`, `id`, `port` and `build`.
     pub tags: TextMap,
-    /// Number of the [`MemberStatus`].
+    /// Gossip status: 1 for alive, 2 for leaving, 3 for left, 4 for failed.
     pub status: i32,
     /// Minimum memberlist protocol version.
     pub protocol_min: u8,

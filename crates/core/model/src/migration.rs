@@ -35,11 +35,11 @@ impl fmt::Display for MigrationPhase {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MigrationStatus {
-    /// Phase.
+    /// Step that the migration has reached.
     pub phase: MigrationPhase,
     /// Index of Consul's state that the copy has.
     pub source_index: u64,
-    /// Age of the copy in milliseconds; `None` until this leader has compared it with Consul.
+    /// Age of the copy in milliseconds; unset until this leader has compared it with Consul.
     pub lag_ms: Option<u64>,
     /// Number of records in the copy.
     pub records: u64,

@@ -48,7 +48,7 @@ impl PreparedQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct QueryTemplate {
-    /// [`NAME_PREFIX_MATCH`], or empty if the query is not a template.
+    /// `name_prefix_match`, or empty if the query is not a template.
     #[serde(rename = "Type")]
     pub kind: String,
     /// Regular expression with the groups for `${match(N)}`.

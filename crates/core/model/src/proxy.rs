@@ -64,26 +64,27 @@ pub struct ProxySettings {
     /// Unix socket of the proxied instance.
     #[serde(skip_serializing_if = "is_default")]
     pub local_service_socket_path: String,
-    /// Way in which the service reaches the proxy; empty for that in the config entries.
+    /// `direct` if the service calls its upstreams on local ports, `transparent` if its connections
+    /// are redirected to the proxy. If it is empty, the config entries decide.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: Open<ProxyMode>,
     /// Settings for transparent mode.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub transparent_proxy: TransparentProxy,
-    /// Settings that depend on the program of the proxy.
+    /// Options of Envoy or the built-in proxy, such as `protocol` or `bind_address`.
     #[serde(skip_serializing_if = "FreeForm::is_empty")]
     pub config: FreeForm,
-    /// Upstream services of the proxy.
+    /// Services that the application calls through this proxy, each on a local port or socket.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub upstreams: Vec<Upstream>,
     /// Use of mesh gateways for upstreams that do not specify it.
     pub mesh_gateway: MeshGatewayConfig,
-    /// Paths that are exposed outside of the mesh.
+    /// HTTP paths that callers without a certificate can reach, such as health checks and metrics.
     pub expose: Expose,
-    /// Access logs.
+    /// Destination and format of Envoy's log of connections and requests.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub access_logs: AccessLogs,
-    /// Additional filters.
+    /// Extensions that add filters to Envoy, such as a Lua script.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub envoy_extensions: Vec<EnvoyExtension>,
 }
@@ -110,7 +111,7 @@ pub struct Upstream {
     /// Address to listen on; defaults to localhost.
     #[serde(skip_serializing_if = "is_default")]
     pub local_bind_address: String,
-    /// Port to listen on.
+    /// Local port to which the application connects to reach the upstream.
     pub local_bind_port: i64,
     /// Unix socket to listen on, as an alternative to an address and port.
     #[serde(skip_serializing_if = "is_default")]
@@ -118,7 +119,7 @@ pub struct Upstream {
     /// Permissions of the socket, in octal.
     #[serde(skip_serializing_if = "is_default")]
     pub local_bind_socket_mode: String,
-    /// Settings that depend on the program of the proxy.
+    /// Options of Envoy or the built-in proxy for this upstream, such as `connect_timeout_ms`.
     pub config: FreeForm,
     /// Use of mesh gateways.
     pub mesh_gateway: MeshGatewayConfig,
@@ -144,7 +145,8 @@ pub struct TransparentProxy {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MeshGatewayConfig {
-    /// `none`, `local` or `remote`; empty for the default.
+    /// Path to other datacenters: `none` connects directly, `local` through a gateway of this
+    /// datacenter, `remote` through a gateway of the other one. Empty inherits the mode.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: String,
 }
@@ -191,7 +193,7 @@ pub struct AccessLogs {
     /// Do not log connections that match no listener.
     #[serde(skip_serializing_if = "is_default")]
     pub disable_listener_logs: bool,
-    /// Destination; empty for `stdout`.
+    /// `stdout` (the default), `stderr` or `file`.
     #[serde(rename = "Type", skip_serializing_if = "is_default")]
     pub kind: Open<AccessLogKind>,
     /// Path of the file.
@@ -211,7 +213,7 @@ pub struct AccessLogs {
 pub struct EnvoyExtension {
     /// Name, such as `builtin/lua`.
     pub name: String,
-    /// Traffic must not pass without it.
+    /// Blocks the traffic if the extension cannot be applied, instead of skipping the extension.
     pub required: bool,
     /// Settings that depend on the name.
     pub arguments: FreeForm,

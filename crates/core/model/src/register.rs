@@ -27,11 +27,12 @@ pub struct Registration {
     pub locality: Option<Locality>,
     /// Service to add to the node.
     pub service: Option<NodeService>,
-    /// Single check (separate from `checks` because the API has both fields).
+    /// Single check to add, as a shorter form of `Checks`.
     pub check: Option<HealthCheck>,
     /// Checks to add to the node or its service.
     pub checks: Vec<HealthCheck>,
-    /// Do not update an existing node.
+    /// Leaves the address and metadata of an existing node unchanged, so that only the service and
+    /// checks are written.
     pub skip_node_update: bool,
 }
 

@@ -51,12 +51,14 @@ pub struct NodeService {
     pub id: ServiceId,
     /// Service name.
     pub service: ServiceName,
-    /// Tags in the given order. `null` is read as an empty list.
+    /// Labels such as `primary` or `v2`. Callers select instances by them, with `?tag` or the DNS
+    /// name `TAG.NAME.service.consul`.
     #[serde(deserialize_with = "null_as_default")]
     pub tags: Vec<String>,
     /// Address of the instance; defaults to the node's address.
     pub address: String,
-    /// Tagged addresses.
+    /// Further addresses by network, such as `lan` and `wan`. With `translate_wan_addrs`, callers
+    /// in other datacenters get the `wan` address.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_as_default")]
     pub tagged_addresses: BTreeMap<String, ServiceAddress>,
     /// Metadata pairs; `null` if never provided.
@@ -69,13 +71,16 @@ pub struct NodeService {
     /// Unix socket of the instance, as an alternative to a port.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub socket_path: String,
-    /// SRV weights.
+    /// Share of the traffic that this instance gets relative to the others, in SRV records and in
+    /// the service mesh.
     pub weights: Weights,
-    /// Keep tags that are changed in the catalog during anti-entropy.
+    /// Lets another program change the tags through the catalog API, for example to mark a database
+    /// as `primary`. The agent then adopts those tags. Otherwise it restores the tags of its own
+    /// definition at the next synchronization.
     pub enable_tag_override: bool,
-    /// Proxy settings.
+    /// Settings for an instance that is itself a proxy or gateway of the service mesh.
     pub proxy: Sparse<ProxySettings>,
-    /// Service mesh settings.
+    /// Way in which the service joins the mesh: with a sidecar proxy, or natively.
     pub connect: Sparse<ConnectSettings>,
     /// Region and zone of the instance.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -42,7 +42,7 @@ pub struct Session {
     /// Time in nanoseconds for which a key cannot be locked after the session was invalidated;
     /// disabled if not positive.
     pub lock_delay: i64,
-    /// Behavior for the locked keys.
+    /// Effect of the end of the session on the keys that it has locked.
     pub behavior: SessionBehavior,
     /// TTL in Go's duration format; empty for none.
     #[serde(rename = "TTL")]

@@ -133,32 +133,54 @@ impl Serialize for ServiceInstance {
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct AgentService<'a> {
+    /// Kind such as `connect-proxy` or `mesh-gateway`; absent for ordinary services.
     #[serde(skip_serializing_if = "str::is_empty")]
     kind: &'a str,
+    /// ID of the instance, unique on its node.
     #[serde(rename = "ID")]
     id: &'a str,
+    /// Name of the service.
     service: &'a str,
+    /// Labels such as `primary` or `v2`. Callers select instances by them, with `?tag` or the DNS
+    /// name `TAG.NAME.service.consul`.
     tags: &'a [String],
+    /// Key-value pairs such as a version, which filters and the subsets of a `service-resolver` can
+    /// select.
     meta: TextMap,
+    /// Port on which the instance listens. DNS returns it in SRV records.
     port: i64,
+    /// Named ports, if there are several.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     ports: &'a [ServicePort],
+    /// Address of the instance; empty if it has the address of its node.
     address: &'a str,
+    /// Unix socket of the instance, as an alternative to a port.
     #[serde(skip_serializing_if = "str::is_empty")]
     socket_path: &'a str,
+    /// Further addresses by network, such as `lan` and `wan`. With `translate_wan_addrs`, callers
+    /// in other datacenters get the `wan` address.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     tagged_addresses: &'a BTreeMap<String, ServiceAddress>,
+    /// Share of the traffic that this instance gets relative to the others, in SRV records and in
+    /// the service mesh.
     weights: Weights,
+    /// Lets another program change the tags through the catalog API, for example to mark a database
+    /// as `primary`. The agent then adopts those tags. Otherwise it restores the tags of its own
+    /// definition at the next synchronization.
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     /// Hash of the definition, for blocking queries.
     pub content_hash: Option<String>,
+    /// Settings for an instance that is itself a proxy or gateway of the service mesh.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<ProxySettings>")]
     proxy: Option<Json>,
+    /// Way in which the service joins the mesh: with a sidecar proxy, or natively.
     #[serde(skip_serializing_if = "Option::is_none")]
     connect: Option<&'a ConnectSettings>,
+    /// Datacenter of the agent.
     datacenter: &'a str,
+    /// Region and zone of the instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<&'a Locality>,
 }

@@ -23,7 +23,8 @@ pub struct Operation {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct KvOperation {
-    /// Operation.
+    /// `set`, `cas`, `lock`, `unlock`, `get`, `get-or-empty`, `get-tree`, `check-index`,
+    /// `check-session`, `check-not-exists`, `delete`, `delete-cas` or `delete-tree`.
     pub verb: String,
     /// Key or prefix.
     pub key: Key,
@@ -44,9 +45,10 @@ pub struct KvOperation {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeOperation {
-    /// Operation.
+    /// `get`, `set` or `delete`; `cas` and `delete-cas` also compare the `ModifyIndex` of the
+    /// object.
     pub verb: String,
-    /// Node.
+    /// Node to write, or only its name for a read or deletion.
     pub node: Node,
 }
 
@@ -54,7 +56,8 @@ pub struct NodeOperation {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceOperation {
-    /// Operation.
+    /// `get`, `set` or `delete`; `cas` and `delete-cas` also compare the `ModifyIndex` of the
+    /// object.
     pub verb: String,
     /// Node of the instance.
     pub node: NodeName,
@@ -66,8 +69,9 @@ pub struct ServiceOperation {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CheckOperation {
-    /// Operation.
+    /// `get`, `set` or `delete`; `cas` and `delete-cas` also compare the `ModifyIndex` of the
+    /// object.
     pub verb: String,
-    /// Check.
+    /// Check to write, or only its node and ID for a read or deletion.
     pub check: HealthCheck,
 }

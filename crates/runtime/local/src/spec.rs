@@ -20,24 +20,29 @@ use serde::{Deserialize, Serialize};
 pub struct ServiceSpec {
     /// Kind such as `connect-proxy` or `mesh-gateway`; empty for ordinary services.
     pub kind: Open<ServiceKind>,
-    /// Service ID; defaults to the name.
+    /// ID of the instance, unique on its node; defaults to the name. A registration with an
+    /// existing ID replaces that instance.
     #[serde(rename = "ID", deserialize_with = "null_as_default")]
     pub id: ServiceId,
-    /// Service name; required.
+    /// Name by which callers find the service; required. Use letters, digits and dashes, so that it
+    /// works in DNS.
     #[serde(deserialize_with = "null_as_default")]
     pub name: ServiceName,
-    /// Tags.
+    /// Labels such as `primary` or `v2`. Callers select instances by them, with `?tag` or the DNS
+    /// name `TAG.NAME.service.consul`.
     #[serde(deserialize_with = "null_as_default")]
     pub tags: Vec<String>,
     /// Address of the instance; defaults to the address of the node.
     #[serde(deserialize_with = "null_as_default")]
     pub address: String,
-    /// Tagged addresses.
+    /// Further addresses by network, such as `lan` and `wan`. With `translate_wan_addrs`, callers
+    /// in other datacenters get the `wan` address.
     #[serde(deserialize_with = "null_as_default")]
     pub tagged_addresses: BTreeMap<String, ServiceAddress>,
-    /// Metadata.
+    /// Key-value pairs such as a version, which filters and the subsets of a `service-resolver` can
+    /// select.
     pub meta: Option<TextMap>,
-    /// Port.
+    /// Port on which the instance listens. DNS returns it in SRV records.
     #[serde(deserialize_with = "null_as_default")]
     pub port: i64,
     /// Named ports, if there are several.
@@ -49,22 +54,25 @@ pub struct ServiceSpec {
     /// Region and zone of the instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub locality: Option<Locality>,
-    /// Keep tags that are changed in the catalog.
+    /// Lets another program change the tags through the catalog API, for example to mark a database
+    /// as `primary`. The agent then adopts those tags. Otherwise it restores the tags of its own
+    /// definition at the next synchronization.
     #[serde(deserialize_with = "null_as_default")]
     pub enable_tag_override: bool,
-    /// SRV weights. Fields missing in the object are 0, which is invalid for `Passing`.
+    /// Share of the traffic that this instance gets relative to the others, in SRV records and in
+    /// the service mesh.
     pub weights: Option<Weights>,
-    /// Token for the registration; defaults to the agent's own.
+    /// ACL token with which the agent writes the service to the catalog.
     #[serde(deserialize_with = "null_as_default")]
     pub token: Token,
-    /// Single check.
+    /// Health check of the instance. While a check is critical, DNS omits the instance.
     pub check: Option<CheckSpec>,
-    /// Additional checks.
+    /// Several health checks. The worst status is the status of the instance.
     #[serde(deserialize_with = "null_as_default")]
     pub checks: Vec<CheckSpec>,
-    /// Proxy settings.
+    /// Settings for an instance that is itself a proxy or gateway of the service mesh.
     pub proxy: Option<Box<ProxySettings>>,
-    /// Service mesh settings.
+    /// Way in which the service joins the mesh: with a sidecar proxy, or natively.
     pub connect: Option<ConnectSpec>,
 }
 
@@ -75,7 +83,9 @@ pub struct ConnectSpec {
     /// The service supports the mesh without a proxy.
     #[serde(deserialize_with = "null_as_default")]
     pub native: bool,
-    /// Sidecar proxy to register with the service.
+    /// Definition of a sidecar proxy that is registered and removed with the service. An empty
+    /// object is enough: the agent fills in the name, a port and checks. You still have to start
+    /// the proxy.
     pub sidecar_service: Option<Box<ServiceSpec>>,
 }
 
@@ -149,31 +159,34 @@ pub struct CheckSpec {
     /// Human-readable name.
     #[serde(deserialize_with = "null_as_default")]
     pub name: String,
-    /// Initial status; defaults to critical.
+    /// Status until the first result. The default, `critical`, keeps traffic away from an instance
+    /// that has not been checked yet.
     #[serde(deserialize_with = "null_as_default")]
     pub status: String,
     /// Human-readable description.
     #[serde(deserialize_with = "null_as_default")]
     pub notes: String,
-    /// Command and arguments of a script check.
+    /// Command and arguments of a script check. Exit code 0 is passing, 1 a warning, and any other
+    /// critical. Script checks must be enabled on the agent.
     #[serde(deserialize_with = "null_as_default")]
     pub script_args: Vec<String>,
-    /// URL of an HTTP check.
+    /// URL that an HTTP check requests. A status of 2xx is passing, 429 a warning, and any other
+    /// critical.
     #[serde(rename = "HTTP", deserialize_with = "null_as_default")]
     pub http: String,
-    /// Headers to send.
+    /// Headers that an HTTP check sends, each with a list of values.
     #[serde(deserialize_with = "null_as_default")]
     pub header: BTreeMap<String, Vec<String>>,
     /// HTTP method; defaults to GET.
     #[serde(deserialize_with = "null_as_default")]
     pub method: String,
-    /// Body to send.
+    /// Body that an HTTP check sends.
     #[serde(deserialize_with = "null_as_default")]
     pub body: String,
     /// Treat a redirect as the result instead of following it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disable_redirects: Option<bool>,
-    /// `host:port` of a TCP check.
+    /// `host:port` of a TCP check, which passes if a connection can be opened.
     #[serde(rename = "TCP", deserialize_with = "null_as_default")]
     pub tcp: String,
     /// Use TLS for TCP checks.
@@ -183,14 +196,14 @@ pub struct CheckSpec {
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub tcp_use_tls: bool,
-    /// `host:port` of a UDP check.
+    /// `host:port` of a UDP check, which passes unless its datagram is rejected.
     #[serde(
         rename = "UDP",
         deserialize_with = "null_as_default",
         skip_serializing_if = "String::is_empty"
     )]
     pub udp: String,
-    /// Interval between runs.
+    /// Time between two runs, such as `10s`; required except for TTL and alias checks.
     pub interval: Nanos,
     /// Node whose health is mirrored by an alias check; defaults to this node.
     #[serde(deserialize_with = "null_as_default")]
@@ -220,7 +233,7 @@ pub struct CheckSpec {
     /// Use TLS for HTTP/2 checks; defaults to true.
     #[serde(rename = "H2PingUseTLS", skip_serializing_if = "Option::is_none")]
     pub h2ping_use_tls: Option<bool>,
-    /// Name of an operating system service.
+    /// Name of a systemd unit that must be active.
     #[serde(
         rename = "OSService",
         deserialize_with = "null_as_default",
@@ -237,9 +250,10 @@ pub struct CheckSpec {
     /// Do not verify certificates.
     #[serde(rename = "TLSSkipVerify", deserialize_with = "null_as_default")]
     pub tls_skip_verify: bool,
-    /// Timeout of one run.
+    /// Time after which a run fails; defaults to 10 seconds, or 30 for scripts.
     pub timeout: Nanos,
-    /// Time after which a TTL check without an update becomes critical.
+    /// Makes this a TTL check: the application reports its own status, and the check becomes
+    /// critical after this time without a report.
     #[serde(rename = "TTL")]
     pub ttl: Nanos,
     /// Consecutive successes before the check is passing.
@@ -251,7 +265,8 @@ pub struct CheckSpec {
     /// Consecutive failures before the check is critical.
     #[serde(deserialize_with = "null_as_default")]
     pub failures_before_critical: i64,
-    /// Time in critical state after which the service is deregistered; zero disables this.
+    /// Removes the service after the check has been critical for this long, at least one minute. It
+    /// does not return when it recovers, so choose more than your longest outage.
     pub deregister_critical_service_after: Nanos,
     /// Maximum size of stored output in bytes; 0 uses the agent's limit.
     #[serde(deserialize_with = "null_as_default")]

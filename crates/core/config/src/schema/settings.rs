@@ -37,8 +37,8 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("locality.region", Text, "\"\"", "Region of this node, for PrioritizeByLocality."),
     row("locality.zone", Text, "\"\"", "Zone of this node within its region."),
     row("node_meta", TextMap, "{}", "Metadata of this node, as key:value pairs.").flag("node-meta").reloadable(),
-    row("data_dir", Text, "\"\"", "Directory for the agent's state.").flag("data-dir"),
-    row("server", Bool, "false", "Run as a server.").flag("server"),
+    row("data_dir", Text, "\"\"", "Directory for the node ID, registrations and, on servers, all data; it must survive restarts.").flag("data-dir"),
+    row("server", Bool, "false", "Run as a server, which stores the data of the cluster and takes part in elections.").flag("server"),
     row("bootstrap", Bool, "false", "Let this server elect itself as the leader of a new one-server cluster.").flag("bootstrap"),
     row("bootstrap_expect", Int, "0", "Number of servers to wait for before the first leader election.")
         .flag("bootstrap-expect"),
@@ -142,7 +142,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("log_rotate_max_files", Int, "0", "Number of rotated log files to keep; 0 keeps all, -1 none.")
         .flag("log-rotate-max-files"),
     row("enable_syslog", Bool, "false", "Also send the log to the local syslog daemon.").flag("syslog"),
-    row("syslog_facility", Text, "\"LOCAL0\"", "Syslog facility."),
+    row("syslog_facility", Text, "\"LOCAL0\"", "Facility under which enable_syslog logs."),
     // Telemetry.
     row("telemetry.metrics_prefix", Text, "\"consul\"", "Prefix of all metric names."),
     row("telemetry.disable_hostname", Bool, "false", "Omit the host name from the names of gauges."),
@@ -233,7 +233,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "0",
         "Limit on nodes marked critical per minute, as a percentage of live nodes; 0 disables it.",
     ),
-    row("discard_check_output", Bool, "false", "Do not store the output of checks.").reloadable(),
+    row("discard_check_output", Bool, "false", "Do not store the output of checks, which saves writes if it changes often.").reloadable(),
     // Servers.
     row("performance.raft_multiplier", Int, "1", "Multiplier for all Raft timeouts, from 1 to 10. Consul's default is 5."),
     row("performance.leave_drain_time", Duration, "\"5s\"", "Time for which a leaving server waits so that clients can switch to other servers."),
@@ -278,7 +278,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "\"10s\"",
         "Time for which a new server must be healthy before it can vote.",
     ),
-    row("read_replica", Bool, "false", "Run as a server without a vote.").flag("read-replica"),
+    row("read_replica", Bool, "false", "Run as a server that answers stale reads, but neither votes nor slows down writes.").flag("read-replica"),
     row("non_voting_server", Bool, "false", "Old name of read_replica.").flag("non-voting-server"),
     // Gossip.
     row("encrypt", Text, "\"\"", "Gossip encryption key: 16, 24 or 32 bytes in base64.").flag("encrypt"),
@@ -295,13 +295,13 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("gossip_lan.gossip_interval", Duration, "\"200ms\"", "Interval between gossip rounds."),
     row("gossip_lan.gossip_nodes", Int, "3", "Number of random members that receive each gossip round."),
     row("gossip_lan.probe_interval", Duration, "\"1s\"", "Interval between probes of other members."),
-    row("gossip_lan.probe_timeout", Duration, "\"500ms\"", "Timeout of a probe."),
+    row("gossip_lan.probe_timeout", Duration, "\"500ms\"", "Time to wait for the response to a probe; set it above the usual round-trip time."),
     row("gossip_lan.suspicion_mult", Int, "4", "Multiplier for the time before an unresponsive member is marked as failed."),
     row("gossip_lan.retransmit_mult", Int, "4", "Multiplier for the number of times that a message is sent."),
     row("gossip_wan.gossip_interval", Duration, "\"500ms\"", "Interval between gossip rounds."),
     row("gossip_wan.gossip_nodes", Int, "3", "Number of random members that receive each gossip round."),
     row("gossip_wan.probe_interval", Duration, "\"5s\"", "Interval between probes of other members."),
-    row("gossip_wan.probe_timeout", Duration, "\"3s\"", "Timeout of a probe."),
+    row("gossip_wan.probe_timeout", Duration, "\"3s\"", "Time to wait for the response to a probe; set it above the usual round-trip time."),
     row("gossip_wan.suspicion_mult", Int, "6", "Multiplier for the time before an unresponsive member is marked as failed."),
     row("gossip_wan.retransmit_mult", Int, "4", "Multiplier for the number of times that a message is sent."),
     row("reconnect_timeout", Duration, "\"72h\"", "Time after which a failed member is removed from the LAN pool; at least 8h."),
@@ -342,7 +342,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "Headers for requests to Prometheus, each with a `name` and a `value`.",
     ),
     // Access control.
-    row("acl.enabled", Bool, "false", "Enable access control."),
+    row("acl.enabled", Bool, "false", "Limit each request to what the policies of its token allow."),
     row("acl.default_policy", Text, "\"allow\"", "Policy for requests that no rule matches: allow or deny.")
         .alias("acl_default_policy"),
     row(

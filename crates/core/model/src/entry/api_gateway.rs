@@ -19,7 +19,7 @@ pub struct ApiGateway {
     /// Metadata pairs.
     #[serde(skip_serializing_if = "is_default")]
     pub meta: TextMap,
-    /// Listeners.
+    /// Ports on which the gateway accepts traffic.
     pub listeners: List<ApiListener>,
     /// Limits for services that have none.
     #[serde(skip_serializing_if = "is_default")]
@@ -39,11 +39,11 @@ pub struct ApiListener {
     pub name: String,
     /// Host name that it serves; empty for all.
     pub hostname: String,
-    /// Port.
+    /// Port on which the gateway listens.
     pub port: i64,
-    /// Protocol.
+    /// Protocol of the listener, which decides the kind of routes that can attach to it.
     pub protocol: ListenerProtocol,
-    /// TLS settings.
+    /// Certificates and versions with which the listener terminates TLS.
     #[serde(rename = "TLS")]
     pub tls: ListenerTls,
     /// Requirements for all routes.
@@ -102,7 +102,7 @@ pub struct ListenerTls {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ListenerPolicy {
-    /// Token that they need.
+    /// JSON Web Token that requests must carry.
     #[serde(rename = "JWT", skip_serializing_if = "is_default")]
     pub jwt: Option<JwtRequirement>,
 }
@@ -131,7 +131,7 @@ pub struct Reference {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EntryStatus {
-    /// Conditions.
+    /// Results of the validation, such as whether a route is bound to its gateway.
     pub conditions: List<Condition>,
 }
 
@@ -161,7 +161,7 @@ pub struct Condition {
 pub struct HttpRoute {
     /// Listeners that use it.
     pub parents: List<Reference>,
-    /// Rules.
+    /// Rules that match requests and send them to services.
     pub rules: List<HttpRule>,
     /// Host names that it serves; all if empty.
     pub hostnames: List<String>,
@@ -199,7 +199,7 @@ pub struct RequestFilters {
     pub retry_filter: Option<RetryFilter>,
     /// Timeouts.
     pub timeout_filter: Option<TimeoutFilter>,
-    /// Token that they need.
+    /// JSON Web Token that requests must carry.
     #[serde(rename = "JWT")]
     pub jwt: Option<JwtRequirement>,
     /// Programs that process them.
@@ -455,7 +455,7 @@ pub struct HttpService {
     pub filters: RequestFilters,
     /// Treatment of its responses.
     pub response_filters: ResponseFilters,
-    /// Its own certificate.
+    /// Certificate that the gateway presents for this service.
     #[serde(rename = "TLS", skip_serializing_if = "is_default")]
     pub tls: Option<ServiceTls>,
     /// Limits on its traffic.
@@ -484,7 +484,7 @@ pub struct TcpRoute {
 pub struct TcpService {
     /// Name of the service.
     pub name: String,
-    /// Its own certificate.
+    /// Certificate that the gateway presents for this service.
     #[serde(rename = "TLS", skip_serializing_if = "is_default")]
     pub tls: Option<ServiceTls>,
     /// Limits on its traffic.

@@ -27,7 +27,7 @@ pub struct ServiceDefaults {
     pub mutual_tls_mode: Option<MutualTlsMode>,
     /// Use of mesh gateways for calls of this service.
     pub mesh_gateway: MeshGatewayConfig,
-    /// Paths that are exposed outside of the mesh.
+    /// HTTP paths that callers without a certificate can reach, such as health checks and metrics.
     pub expose: Expose,
     /// Server name for TLS if the service is outside of the mesh.
     #[serde(rename = "ExternalSNI", skip_serializing_if = "is_default")]
@@ -53,7 +53,7 @@ pub struct ServiceDefaults {
     /// Limits on the rate of requests.
     #[serde(skip_serializing_if = "is_default")]
     pub rate_limits: Option<RateLimits>,
-    /// Additional filters.
+    /// Extensions that add filters to Envoy, such as a Lua script.
     #[serde(skip_serializing_if = "is_default")]
     pub envoy_extensions: Vec<EnvoyExtension>,
     /// Limit on the headers of a request, in kilobytes.
@@ -80,9 +80,9 @@ pub struct ProxyDefaults {
     pub config: FreeForm,
     /// Use of mesh gateways.
     pub mesh_gateway: MeshGatewayConfig,
-    /// Paths that are exposed outside of the mesh.
+    /// HTTP paths that callers without a certificate can reach, such as health checks and metrics.
     pub expose: Expose,
-    /// Access logs.
+    /// Destination and format of Envoy's log of connections and requests.
     pub access_logs: AccessLogs,
     /// Additional filters, which services cannot remove.
     #[serde(skip_serializing_if = "is_default")]
@@ -168,11 +168,11 @@ pub struct UpstreamOverride {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UpstreamLimits {
-    /// Open connections.
+    /// Limit on open connections.
     pub max_connections: Option<i64>,
-    /// Requests that wait for a connection.
+    /// Limit on requests that wait for a connection.
     pub max_pending_requests: Option<i64>,
-    /// Requests in flight.
+    /// Limit on requests in flight.
     pub max_concurrent_requests: Option<i64>,
     /// Removal of instances that cause errors; only for API gateways.
     #[serde(skip_serializing_if = "is_default")]
@@ -215,7 +215,7 @@ pub struct ExternalDestination {
     /// Host names or IP addresses.
     #[serde(skip_serializing_if = "is_default")]
     pub addresses: Vec<String>,
-    /// Port.
+    /// Port on which the external service listens.
     #[serde(skip_serializing_if = "is_default")]
     pub port: i64,
 }
@@ -244,9 +244,9 @@ pub struct InstanceLimits {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteLimit {
-    /// Whole path.
+    /// Matches if the path equals this text.
     pub path_exact: String,
-    /// Start of the path.
+    /// Matches if the path starts with this text.
     pub path_prefix: String,
     /// Regular expression for the path.
     pub path_regex: String,

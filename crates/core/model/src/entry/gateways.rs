@@ -15,7 +15,7 @@ pub struct IngressGateway {
     /// TLS settings of all listeners.
     #[serde(rename = "TLS")]
     pub tls: GatewayTls,
-    /// Listeners.
+    /// Ports on which the gateway accepts traffic.
     pub listeners: List<IngressListener>,
     /// Metadata pairs.
     #[serde(skip_serializing_if = "is_default")]
@@ -70,11 +70,11 @@ pub struct ServiceTls {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct IngressDefaults {
-    /// Open connections.
+    /// Limit on open connections.
     pub max_connections: u64,
-    /// Requests that wait for a connection.
+    /// Limit on requests that wait for a connection.
     pub max_pending_requests: u64,
-    /// Requests in flight.
+    /// Limit on requests in flight.
     pub max_concurrent_requests: u64,
     /// Removal of instances that cause errors.
     #[serde(skip_serializing_if = "is_default")]
@@ -85,7 +85,7 @@ pub struct IngressDefaults {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct IngressListener {
-    /// Port.
+    /// Port on which the gateway listens.
     pub port: i64,
     /// `tcp`, `http`, `http2` or `grpc`.
     #[serde(deserialize_with = "lowercase")]
@@ -105,16 +105,16 @@ pub struct IngressService {
     pub name: String,
     /// Host names that lead to it.
     pub hosts: List<String>,
-    /// Namespace.
+    /// Namespace of the service; only `default` exists.
     #[serde(skip_serializing_if = "is_default")]
     pub namespace: String,
-    /// Its own certificate.
+    /// Certificate that the gateway presents for this service.
     #[serde(rename = "TLS", skip_serializing_if = "is_default")]
     pub tls: Option<ServiceTls>,
-    /// Changes of the requests.
+    /// Headers to add, replace or remove in requests.
     #[serde(skip_serializing_if = "is_default")]
     pub request_headers: Option<HeaderChanges>,
-    /// Changes of the responses.
+    /// Headers to add, replace or remove in responses.
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: Option<HeaderChanges>,
     /// Limit on open connections.
@@ -167,7 +167,7 @@ pub struct TerminatingService {
     /// Keep the `Host` header of requests.
     #[serde(skip_serializing_if = "is_default")]
     pub disable_auto_host_rewrite: bool,
-    /// Namespace.
+    /// Namespace of the service; only `default` exists.
     #[serde(skip_serializing_if = "is_default")]
     pub namespace: String,
     /// Name of the service, or `*`.

@@ -45,7 +45,8 @@ pub struct IntentionSource {
     /// Decisions about single requests; the first match applies.
     #[serde(skip_serializing_if = "is_default")]
     pub permissions: Vec<Permission>,
-    /// Proxies only count and log what it would change.
+    /// Does not enforce the intention: proxies only count and log what it would change. Not in
+    /// Consul.
     #[serde(skip_serializing_if = "is_default")]
     pub dry_run: bool,
     /// Precedence of the intention.
@@ -79,7 +80,7 @@ pub struct Permission {
     /// Requests that it is about; all if absent.
     #[serde(rename = "HTTP", skip_serializing_if = "is_default")]
     pub http: Option<HttpPermission>,
-    /// Token that they need.
+    /// JSON Web Token that requests must carry.
     #[serde(rename = "JWT", skip_serializing_if = "is_default")]
     pub jwt: Option<JwtRequirement>,
 }
@@ -88,10 +89,10 @@ pub struct Permission {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HttpPermission {
-    /// Whole path.
+    /// Matches if the path equals this text.
     #[serde(skip_serializing_if = "is_default")]
     pub path_exact: String,
-    /// Start of the path.
+    /// Matches if the path starts with this text.
     #[serde(skip_serializing_if = "is_default")]
     pub path_prefix: String,
     /// Regular expression for the path.
@@ -111,19 +112,19 @@ pub struct HttpPermission {
 pub struct HeaderPermission {
     /// Name of the header.
     pub name: String,
-    /// Any value.
+    /// Matches any value, as long as the name is present.
     #[serde(skip_serializing_if = "is_default")]
     pub present: bool,
-    /// Whole value.
+    /// Matches if the value equals this text.
     #[serde(skip_serializing_if = "is_default")]
     pub exact: String,
-    /// Start of the value.
+    /// Matches if the value starts with this text.
     #[serde(skip_serializing_if = "is_default")]
     pub prefix: String,
-    /// End of the value.
+    /// Matches if the value ends with this text.
     #[serde(skip_serializing_if = "is_default")]
     pub suffix: String,
-    /// Part of the value.
+    /// Matches if the value contains this text.
     #[serde(skip_serializing_if = "is_default")]
     pub contains: String,
     /// Regular expression for the value.

@@ -122,7 +122,7 @@ pub struct MeshPeering {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ExportedServices {
-    /// Services.
+    /// Exported services, each with the peers that can see it.
     #[serde(skip_serializing_if = "is_default")]
     pub services: Vec<Export>,
     /// Metadata pairs.
@@ -142,7 +142,7 @@ impl ExportedServices {
 pub struct Export {
     /// Name of the service, or `*`.
     pub name: String,
-    /// The clusters.
+    /// Peers that can discover and call the service.
     #[serde(skip_serializing_if = "is_default")]
     pub consumers: Vec<Consumer>,
 }

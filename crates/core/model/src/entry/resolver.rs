@@ -21,19 +21,21 @@ pub struct ServiceResolver {
     /// Subset for callers that name none.
     #[serde(skip_serializing_if = "is_default")]
     pub default_subset: String,
-    /// Subsets by name.
+    /// Named groups of instances, such as versions, to which routers and splitters can send
+    /// traffic.
     #[serde(skip_serializing_if = "is_default")]
     pub subsets: BTreeMap<String, Subset>,
     /// Target that replaces the service.
     #[serde(skip_serializing_if = "is_default")]
     pub redirect: Option<Redirect>,
-    /// Replacements without healthy instances, by subset or `*`.
+    /// Targets that get the traffic while no instance is healthy, by name of the subset or `*` for
+    /// all.
     #[serde(skip_serializing_if = "is_default")]
     pub failover: BTreeMap<String, Failover>,
     /// Preference for near instances.
     #[serde(skip_serializing_if = "is_default")]
     pub prioritize_by_locality: Option<LocalityPreference>,
-    /// Choice among the instances.
+    /// Algorithm by which callers choose an instance.
     #[serde(skip_serializing_if = "is_default")]
     pub load_balancer: Option<LoadBalancer>,
     /// Metadata pairs.
@@ -45,7 +47,7 @@ pub struct ServiceResolver {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Subset {
-    /// Filter expression; empty for all instances.
+    /// Expression that selects the instances, such as `Service.Meta.version == v2`; empty for all.
     #[serde(skip_serializing_if = "is_default")]
     pub filter: String,
     /// Leave out instances with warnings.
@@ -63,10 +65,10 @@ pub struct Redirect {
     /// Name of the subset.
     #[serde(skip_serializing_if = "is_default")]
     pub service_subset: String,
-    /// Namespace.
+    /// Namespace of the service; only `default` exists.
     #[serde(skip_serializing_if = "is_default")]
     pub namespace: String,
-    /// Datacenter.
+    /// Datacenter in which to look for instances.
     #[serde(skip_serializing_if = "is_default")]
     pub datacenter: String,
     /// Peer that exports the service.
@@ -87,7 +89,7 @@ pub struct Failover {
     /// Name of the subset.
     #[serde(skip_serializing_if = "is_default")]
     pub service_subset: String,
-    /// Namespace.
+    /// Namespace of the service; only `default` exists.
     #[serde(skip_serializing_if = "is_default")]
     pub namespace: String,
     /// Datacenters, in order.
@@ -114,7 +116,7 @@ pub struct FailoverTarget {
     /// Name of the subset.
     #[serde(skip_serializing_if = "is_default")]
     pub service_subset: String,
-    /// Datacenter.
+    /// Datacenter in which to look for instances.
     #[serde(skip_serializing_if = "is_default")]
     pub datacenter: String,
     /// Peer that exports the service.
@@ -212,13 +214,13 @@ pub struct HashPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Cookie {
-    /// It ends with the session of the browser.
+    /// Makes the cookie end with the session of the browser.
     #[serde(skip_serializing_if = "is_default")]
     pub session: bool,
-    /// Lifetime.
+    /// Lifetime of the cookie.
     #[serde(rename = "TTL", skip_serializing_if = "is_default")]
     pub ttl: Nanos,
-    /// Path.
+    /// URL path for which browsers send the cookie.
     #[serde(skip_serializing_if = "is_default")]
     pub path: String,
 }

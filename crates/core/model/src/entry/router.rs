@@ -21,22 +21,23 @@ pub struct ServiceSplitter {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Split {
-    /// Percentage.
+    /// Share of the requests in percent. The weights of a splitter add up to 100.
     #[serde(deserialize_with = "Decimal::single_precision")]
     pub weight: Decimal,
-    /// Service that gets them; empty for the service of the entry.
+    /// Service that gets the requests; defaults to the service that the entry is named after.
     #[serde(skip_serializing_if = "is_default")]
     pub service: String,
-    /// Its subset.
+    /// Subset that gets the requests, as defined in the `service-resolver` of the service; empty
+    /// for its default subset.
     #[serde(skip_serializing_if = "is_default")]
     pub service_subset: String,
-    /// Its namespace.
+    /// Namespace of the service; only `default` exists.
     #[serde(skip_serializing_if = "is_default")]
     pub namespace: String,
-    /// Changes of the requests.
+    /// Headers to add, replace or remove in requests.
     #[serde(skip_serializing_if = "is_default")]
     pub request_headers: Option<HeaderChanges>,
-    /// Changes of the responses.
+    /// Headers to add, replace or remove in responses.
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: Option<HeaderChanges>,
 }
@@ -83,7 +84,7 @@ pub struct Route {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteMatch {
-    /// Conditions.
+    /// Conditions on the path, method, headers and query.
     #[serde(rename = "HTTP", skip_serializing_if = "is_default")]
     pub http: Option<HttpMatch>,
 }
@@ -92,10 +93,10 @@ pub struct RouteMatch {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HttpMatch {
-    /// Whole path.
+    /// Matches if the path equals this text.
     #[serde(skip_serializing_if = "is_default")]
     pub path_exact: String,
-    /// Start of the path.
+    /// Matches if the path starts with this text.
     #[serde(skip_serializing_if = "is_default")]
     pub path_prefix: String,
     /// Regular expression for the path.
@@ -121,16 +122,16 @@ pub struct HttpMatch {
 pub struct HeaderMatch {
     /// Name of the header.
     pub name: String,
-    /// Any value.
+    /// Matches any value, as long as the name is present.
     #[serde(skip_serializing_if = "is_default")]
     pub present: bool,
-    /// Whole value.
+    /// Matches if the value equals this text.
     #[serde(skip_serializing_if = "is_default")]
     pub exact: String,
-    /// Start of the value.
+    /// Matches if the value starts with this text.
     #[serde(skip_serializing_if = "is_default")]
     pub prefix: String,
-    /// End of the value.
+    /// Matches if the value ends with this text.
     #[serde(skip_serializing_if = "is_default")]
     pub suffix: String,
     /// Regular expression for the value.
@@ -147,10 +148,10 @@ pub struct HeaderMatch {
 pub struct QueryMatch {
     /// Name of the parameter.
     pub name: String,
-    /// Any value.
+    /// Matches any value, as long as the name is present.
     #[serde(skip_serializing_if = "is_default")]
     pub present: bool,
-    /// Whole value.
+    /// Matches if the value equals this text.
     #[serde(skip_serializing_if = "is_default")]
     pub exact: String,
     /// Regular expression for the value.
@@ -168,13 +169,14 @@ pub struct RouteDestination {
     /// Timeout for a request without activity.
     #[serde(skip_serializing_if = "is_default", serialize_with = "Nanos::as_text")]
     pub idle_timeout: Nanos,
-    /// Service; empty for the service of the entry.
+    /// Service that gets the requests; defaults to the service that the entry is named after.
     #[serde(skip_serializing_if = "is_default")]
     pub service: String,
-    /// Its subset.
+    /// Subset that gets the requests, as defined in the `service-resolver` of the service; empty
+    /// for its default subset.
     #[serde(skip_serializing_if = "is_default")]
     pub service_subset: String,
-    /// Its namespace.
+    /// Namespace of the service; only `default` exists.
     #[serde(skip_serializing_if = "is_default")]
     pub namespace: String,
     /// Replacement of the matched part of the path.
@@ -192,10 +194,10 @@ pub struct RouteDestination {
     /// Envoy's conditions that cause a retry.
     #[serde(skip_serializing_if = "is_default")]
     pub retry_on: Vec<String>,
-    /// Changes of the requests.
+    /// Headers to add, replace or remove in requests.
     #[serde(skip_serializing_if = "is_default")]
     pub request_headers: Option<HeaderChanges>,
-    /// Changes of the responses.
+    /// Headers to add, replace or remove in responses.
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: Option<HeaderChanges>,
 }
@@ -204,10 +206,10 @@ pub struct RouteDestination {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TrafficChanges {
-    /// Changes of the requests.
+    /// Headers to add, replace or remove in requests.
     #[serde(skip_serializing_if = "is_default")]
     pub request_headers: Option<HeaderChanges>,
-    /// Changes of the responses.
+    /// Headers to add, replace or remove in responses.
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: Option<HeaderChanges>,
 }

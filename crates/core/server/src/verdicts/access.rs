@@ -73,9 +73,13 @@ fn matches_all(http: &HttpPermission) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct IntentionKey {
+    /// Calling service, or `*`.
     source_name: String,
+    /// Cluster peer of the caller; empty for this cluster.
     source_peer: String,
+    /// Sameness group of the caller; empty for none.
     source_sameness_group: String,
+    /// Called service, or `*`.
     destination_name: String,
 }
 

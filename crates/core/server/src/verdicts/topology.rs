@@ -38,6 +38,7 @@ pub enum ConnectionOrigin {
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Connection {
+    /// Name of the service.
     name: String,
     /// Empty for this datacenter.
     datacenter: String,
@@ -56,7 +57,9 @@ pub struct Connection {
 pub struct Topology {
     /// `null` if the token can read no instance of the service.
     health: Option<Health>,
+    /// Services that call this service.
     callers: Vec<Connection>,
+    /// Services that this service calls.
     upstreams: Vec<Connection>,
     /// Number of connections beyond the first 1,000 callers and 1,000 upstreams.
     omitted: usize,

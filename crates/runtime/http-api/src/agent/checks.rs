@@ -147,6 +147,6 @@ async fn heartbeat(call: &Call<'_>, status: &str, output: &str) -> HttpResult {
 pub(crate) struct CheckUpdate {
     /// `passing`, `warning` or `critical`.
     status: String,
-    /// Output.
+    /// Text that explains the status to people, as shown in the web UI.
     output: String,
 }

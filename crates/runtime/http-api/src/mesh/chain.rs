@@ -28,8 +28,11 @@ pub async fn compile(call: &mut Call<'_>) -> HttpResult {
 #[derive(Default, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct ChainOverrides {
+    /// Protocol to assume; with `tcp`, routers and splitters are left out.
     override_protocol: Open<Protocol>,
+    /// Connect timeout for all resolvers.
     override_connect_timeout: Nanos,
+    /// Mesh gateway mode for all targets.
     override_mesh_gateway: MeshGatewayConfig,
 }
 

@@ -227,9 +227,12 @@ async fn verdict(call: &Call<'_>, check: IntentionCheck) -> Result<IntentionVerd
 #[derive(Default, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct Authorize {
+    /// Name of the called service.
     target: String,
+    /// SPIFFE URI in the certificate of the caller.
     #[serde(rename = "ClientCertURI")]
     client_cert_uri: String,
+    /// Serial number of that certificate; accepted, but not used.
     #[serde(rename = "ClientCertSerial")]
     _serial: String,
 }

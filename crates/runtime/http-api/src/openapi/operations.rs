@@ -91,7 +91,7 @@ fn properties<T: JsonSchema>(generator: &mut SchemaGenerator) -> Object {
 
 schema!(
     Created,
-    |_| json_schema!({"type": "object", "properties": {"ID": {"type": "string"}}, "required": ["ID"]})
+    |_| json_schema!({"type": "object", "properties": {"ID": {"type": "string", "description": "ID of the object, for later requests."}}, "required": ["ID"]})
 );
 
 schema!(KvResult, |generator| json_schema!({
@@ -128,11 +128,17 @@ schema!(CatalogService, |generator| {
 schema!(Entry, |generator| {
     let of_kind = |kind: &EntryKind| {
         let mut schema = kind.schema(generator).to_value();
-        schema["properties"]["Kind"] = json!({"const": kind});
-        for (name, json_type) in
-            [("Name", "string"), ("CreateIndex", "integer"), ("ModifyIndex", "integer")]
-        {
-            schema["properties"][name] = json!({"type": json_type});
+        schema["properties"]["Kind"] = json!({"const": kind, "description": "Kind of the entry."});
+        for (name, json_type, description) in [
+            (
+                "Name",
+                "string",
+                "Name of the entry; for most kinds, the service that it configures.",
+            ),
+            ("CreateIndex", "integer", "Raft index of the creation."),
+            ("ModifyIndex", "integer", "Raft index of the last change."),
+        ] {
+            schema["properties"][name] = json!({"type": json_type, "description": description});
         }
         schema["required"] = json!(["Kind"]);
         let name = format!("{kind:?}Entry");
@@ -147,9 +153,11 @@ const FLAG: &str = "string";
 
 /// Parameters of queries, each with its type and description.
 pub static PARAMETERS: &[(&str, &str, &str)] = &[
+    ("access", "string", "`read`, `list` or `write`."),
     ("acquire", "string", "Session that acquires the lock of the key."),
     ("address", "string", "Address of the server."),
     ("after", "string", "Starts the list after this name."),
+    ("at-index", "integer", "Returns the keys as they were at this index."),
     ("authmethod", "string", "Name of an auth method."),
     ("by", "string", "`source` or `destination`."),
     ("cached", FLAG, "Allows a response from the cache of the agent."),
@@ -159,17 +167,20 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("consistent", FLAG, "Confirms the leadership before the read."),
     ("copy-from", "string", "Copies all keys with this prefix to the prefix in the path."),
     ("dc", "string", "Datacenter; the default is the datacenter of the agent."),
+    ("depth", "integer", "Limits the list to this many levels below the prefix."),
     ("destination", "string", "Name of the called service."),
     ("enable", "boolean", "Switches the mode on or off."),
+    ("expanded", FLAG, "Adds the contents of the policies and roles."),
     ("filter", "string", "Expression that rows must match."),
     ("flags", "integer", "Number that is stored with the key."),
     ("format", "string", "Another format than JSON: `text`, or `prometheus` for metrics."),
     ("global", FLAG, "Includes all datacenters."),
     ("hash", "string", "Waits until the `ContentHash` differs from this one."),
+    ("history", FLAG, "Returns the past versions of the key."),
     ("id", "string", "ID of the server."),
     ("index", "integer", "Waits until `X-Consul-Index` exceeds this index."),
     ("keys", FLAG, "Returns only the names of the keys."),
-    ("level", "string", "Level of the permission or of the log."),
+    ("level", "string", "`trace`, `debug`, `info`, `warn` or `err`."),
     ("limit", "integer", "Largest number of rows."),
     ("local-only", "boolean", "Asks only the members of this datacenter."),
     ("logjson", FLAG, "Writes each line as JSON."),
@@ -206,8 +217,9 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("servicename", "string", "Name in a service identity."),
     ("source", "string", "Name of the calling service, or of the source of replication."),
     ("stale", FLAG, "Allows any server to respond."),
-    ("tag", "string", "Tag of the service."),
+    ("tag", "string", "Returns only instances with this tag; can be repeated."),
     ("text", "string", "Words that a name must contain, in any order and case."),
+    ("times", FLAG, "Adds the times of the creation, the last write and the expiration."),
     ("ttl", "string", "Lifetime of the key, such as `10s`."),
     ("wait", "string", "Longest wait, such as `30s`; at most 10 minutes."),
     ("wan", "boolean", "Uses the pool of the servers of all datacenters."),
@@ -235,7 +247,7 @@ macro_rules! operations {
 pub static OPERATIONS: &[Operation] = operations! {
     GET "/v1/openapi.json" [] Nothing => json::<Json>(),
         "Returns this description.";
-    GET "/v1/kv/{key}" [READ, "recurse keys separator raw limit after"] Nothing => JsonOr(of::<KvResult>, "*/*"),
+    GET "/v1/kv/{key}" [READ, "recurse keys separator raw limit after depth times history at-index"] Nothing => JsonOr(of::<KvResult>, "*/*"),
         "Reads a key, or the keys with a prefix.";
     PUT "/v1/kv/{key}" ["dc flags cas acquire release ttl copy-from move-from"] Other("application/octet-stream") => json::<bool>(),
         "Writes a key.";
@@ -255,7 +267,7 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Completes a login with OIDC.";
     GET "/v1/acl/replication" ["dc"] Nothing => json::<Object>(),
         "Returns the status of ACL replication.";
-    GET "/v1/acl/explain" ["dc resource name level"] Nothing => json::<AclExplanation>(),
+    GET "/v1/acl/explain" ["dc resource name access"] Nothing => json::<AclExplanation>(),
         "Explains a decision about the token of the request.";
     GET "/v1/acl/templated-policies" ["dc"] Nothing => json::<ByName<PolicyTemplate>>(),
         "Lists the templates of policies.";
@@ -287,7 +299,7 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Lists auth methods.";
     PUT "/v1/acl/token" ["dc"] json::<AclToken>() => json::<AclToken>(),
         "Creates a token.";
-    GET "/v1/acl/token/{id}" [READ] Nothing => json::<AclToken>(),
+    GET "/v1/acl/token/{id}" [READ, "expanded"] Nothing => json::<AclToken>(),
         "Reads a token.";
     PUT "/v1/acl/token/{id}" ["dc"] json::<AclToken>() => json::<AclToken>(),
         "Replaces a token.";
@@ -351,7 +363,7 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Lists peerings.";
     GET "/v1/internal/peering-link/{name}" [] Nothing => json::<Option<PeeringLink>>(),
         "Reads the last contact and failure of a peering; null if it does not exist.";
-    GET "/v1/health/services" [LIST, "tag passing node-meta"] Nothing => json::<Json>(),
+    GET "/v1/health/services" [LIST, "tag passing node-meta"] Nothing => json::<Vec<CheckServiceNode>>(),
         "Lists the instances of all services with their checks.";
     GET "/v1/health/service/{service}" [INSTANCES, "passing"] Nothing => json::<Vec<CheckServiceNode>>(),
         "Lists the instances of a service with their checks.";
@@ -427,7 +439,7 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Lists the addresses of the voters.";
     PUT "/v1/event/fire/{name}" ["dc node service tag"] Other("application/octet-stream") => json::<Object>(),
         "Sends an event.";
-    GET "/v1/event/list" ["index wait name filter"] Nothing => json::<Vec<Object>>(),
+    GET "/v1/event/list" ["index wait name"] Nothing => json::<Vec<Object>>(),
         "Lists the recent events of the agent.";
     GET "/v1/operator/keyring" ["relay-factor local-only"] Nothing => json::<Vec<Object>>(),
         "Lists the gossip keys.";
@@ -455,7 +467,7 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Counts nodes, services and instances.";
     GET "/v1/operator/replication" ["dc"] Nothing => json::<Json>(),
         "Returns the status of replication from the primary datacenter.";
-    POST "/v1/operator/replication/accept" ["dc source"] Nothing => json::<Json>(),
+    POST "/v1/operator/replication/accept" ["dc source"] Nothing => Nothing,
         "Accepts a new source of replication.";
     POST "/v1/operator/server-secret/rotate" ["dc"] Nothing => Nothing,
         "Replaces the secret that the servers share.";
