@@ -18,6 +18,7 @@ mod disk;
 pub mod dns;
 mod dns_text;
 pub mod fleet;
+pub mod guides;
 pub mod http;
 pub mod https;
 pub mod jwt;

@@ -358,3 +358,9 @@ fn the_java_client_works() {
     arguments.push(PASSWORD.to_owned());
     assert_eq!(java(&arguments).lines().last(), Some("all done"), "with a token and TLS");
 }
+
+#[test]
+fn the_guide_to_consul_template_works() {
+    let program = programs().join("consul-template");
+    tests::guides::run("docs/guides/consul-template.md", &[("consul-template", program.as_path())]);
+}

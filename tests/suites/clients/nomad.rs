@@ -223,3 +223,8 @@ fn nomad_runs_a_mesh_over_http() {
 fn nomad_runs_a_mesh_over_https() {
     run_jobs(true);
 }
+
+#[test]
+fn the_guide_to_nomad_works() {
+    tests::guides::run("docs/guides/nomad.md", &[("nomad", downloaded("nomad").as_path())]);
+}

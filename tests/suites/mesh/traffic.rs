@@ -211,3 +211,9 @@ fn a_terminating_gateway_has_subsets_host_names_and_timeouts() {
     resolve("v3", "100ms");
     until_response(db, "/", &[], "504");
 }
+
+#[test]
+fn the_guide_to_canary_releases_works() {
+    let envoy = std::env::var_os("CONCORD_ENVOY").expect("CONCORD_ENVOY");
+    tests::guides::run("docs/guides/canary.md", &[("envoy", envoy.as_ref())]);
+}

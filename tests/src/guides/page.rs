@@ -14,7 +14,8 @@ use std::process::{Command as Process, Stdio};
 /// The commands of a page, in their order.
 #[derive(Debug, Default, PartialEq)]
 pub struct Page {
-    pub commands: Vec<Command>,
+    /// Visible and hidden commands.
+    pub(super) commands: Vec<Command>,
     /// Number of blocks whose commands run.
     pub run: usize,
     /// Reasons of the blocks that do not run.
@@ -23,7 +24,7 @@ pub struct Page {
 
 /// A command, which can have several lines.
 #[derive(Debug, Default, PartialEq)]
-pub struct Command {
+pub(super) struct Command {
     /// Its first line in the page, from 1.
     pub line: usize,
     pub text: String,
@@ -35,7 +36,10 @@ pub struct Command {
 type Line<'a> = (usize, &'a str);
 
 impl Page {
-    /// Finds the commands of a page. Errors begin with the number of the line.
+    /// Finds the commands of a page.
+    ///
+    /// # Errors
+    /// Returns the number of the line with an unclear block, and the problem.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut page = Self::default();
         let mut lines = (1..).zip(text.lines());
