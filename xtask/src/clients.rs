@@ -24,6 +24,7 @@ const PYTHON: &[(&str, &str)] =
 const NODE: (&str, &str) = ("node-consul-2.0.1", "consul@2.0.1");
 /// Debian packages that the tests need, by program.
 const PROGRAMS: &[(&str, &str)] = &[
+    ("ip", "iproute2"),
     ("openssl", "openssl"),
     ("javac", "default-jdk-headless"),
     ("mvn", "maven"),

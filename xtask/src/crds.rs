@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 use crate::shell::{command, run};
 use crate::{fields, image, tools};
@@ -12,31 +12,8 @@ use crate::{fields, image, tools};
 const NOTE: &str =
     "# Generated from the operator's Rust types by `cargo xtask crds`. Do not edit.\n";
 
-/// Writes all generated files.
-pub fn write() -> Result<()> {
-    for (path, text) in files()? {
-        let dir = path.parent().context("a generated file has a folder")?;
-        std::fs::create_dir_all(dir)?;
-        std::fs::write(&path, text)?;
-        println!("  wrote {}", path.display());
-    }
-    Ok(())
-}
-
-/// Fails when a generated file is not up to date.
-pub fn compare() -> Result<()> {
-    let stale: Vec<String> = files()?
-        .into_iter()
-        .filter(|(path, text)| std::fs::read_to_string(path).ok().as_ref() != Some(text))
-        .map(|(path, _)| path.strip_prefix(tools::root()).unwrap_or(&path).display().to_string())
-        .collect();
-    if stale.is_empty() {
-        return Ok(());
-    }
-    bail!("outdated: {}; run `cargo xtask crds`", stale.join(", "))
-}
-
-fn files() -> Result<Vec<(PathBuf, String)>> {
+/// Returns the paths and contents of the files.
+pub fn files() -> Result<Vec<(PathBuf, String)>> {
     let root = tools::root();
     let mut files = vec![
         (root.join("charts/concord/files/rules.yaml"), operator(&["rules"])?),

@@ -2,6 +2,7 @@
 //! files; this crate contains no product code.
 
 mod alerts;
+mod api_reference;
 mod architecture;
 mod attacks;
 mod bench;
@@ -15,6 +16,7 @@ mod faults;
 mod fetch;
 mod fields;
 mod fuzz;
+mod generated;
 mod go;
 mod go_client;
 mod image;
@@ -82,6 +84,8 @@ enum Command {
         #[arg(long)]
         check: bool,
     },
+    /// Generate the reference of the HTTP API from its OpenAPI description.
+    ApiReference,
     /// Build the web UI into ui/dist and its screenshots into docs/ui.
     Ui,
     /// Write a software bill of materials (CycloneDX) into target/sbom.
@@ -173,8 +177,9 @@ fn run(command: Command) -> Result<ExitCode> {
             site::build().map(|dir| println!("  {}", dir.join("index.html").display()))
         }
         Command::Audit => supply_chain::audit(),
-        Command::Crds { check: true } => crds::compare(),
-        Command::Crds { check: false } => crds::write(),
+        Command::Crds { check: true } => generated::compare(crds::files()?, "crds"),
+        Command::Crds { check: false } => generated::write(crds::files()?),
+        Command::ApiReference => generated::write(api_reference::files()?),
         Command::Ui => ui::build(),
         Command::Sbom => supply_chain::write_bills(),
         Command::Alerts => alerts::run_command(),

@@ -16,8 +16,14 @@ use crate::{conda, debian, go, mesh, tools};
 /// Name of the cache directory, which contains the versions.
 const DIR: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.13.0-go-kit-0.13.0";
 /// Debian packages that the tests need, by program.
-const PACKAGES: &[(&str, &str)] =
-    &[("javac", "default-jdk-headless"), ("mvn", "maven"), ("iptables", "iptables")];
+const PACKAGES: &[(&str, &str)] = &[
+    ("javac", "default-jdk-headless"),
+    ("mvn", "maven"),
+    ("iptables", "iptables"),
+    ("curl", "curl"),
+    ("dig", "bind9-dnsutils"),
+    ("jq", "jq"),
+];
 /// Packages from conda-forge. The packages of Nomad and Vault are the last ones there under an
 /// open-source license.
 const CONDA_PACKAGES: &[&str] = &[

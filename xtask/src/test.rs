@@ -12,8 +12,8 @@ use crate::debian::{self, Server};
 use crate::fetch::{self, Needs};
 use crate::stage::{self, Log, Outcome};
 use crate::{
-    clients, crds, go_client, kubernetes, local, mesh, operator, parallel, runner, standalone,
-    supply_chain, tidy, tools, ui,
+    api_reference, clients, crds, generated, go_client, kubernetes, local, mesh, operator,
+    parallel, runner, standalone, supply_chain, tidy, tools, ui,
 };
 
 const USAGE: &str = "\
@@ -327,7 +327,8 @@ fn build(log: &Log) -> Result<()> {
 }
 
 fn generated(_: &Log) -> Result<()> {
-    crds::compare()
+    generated::compare(api_reference::files()?, "api-reference")?;
+    generated::compare(crds::files()?, "crds")
 }
 
 fn unit(log: &Log) -> Result<()> {

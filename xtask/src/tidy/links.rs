@@ -79,7 +79,7 @@ fn exists(from: &Path, link: &str) -> bool {
 }
 
 /// Returns the anchor that mdBook and code hosts give to a heading.
-fn anchor(heading: &str) -> String {
+pub fn anchor(heading: &str) -> String {
     let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
     title.chars().filter(|letter| letter.is_alphanumeric() || matches!(letter, '-' | '_')).collect()
 }

@@ -8,6 +8,7 @@ mod sources;
 mod violation;
 
 use anyhow::{Result, bail};
+pub use links::anchor;
 
 /// Runs all checks.
 pub fn run() -> Result<()> {
