@@ -252,6 +252,10 @@ fn describe(status: &MigrationStatus) -> Report {
             "stop the servers of Consul now; what is written to them is lost"
         }
     };
+    let differences = match status.differences {
+        0 => String::new(),
+        count => format!("{count}; see `consul migrate plan` or the log of the leader"),
+    };
     let rows = [
         ("Phase", status.phase.to_string()),
         ("Consul index", status.source_index.to_string()),
@@ -263,6 +267,7 @@ fn describe(status: &MigrationStatus) -> Report {
         ),
         ("Digest", status.digest.clone()),
         ("Not copied", status.left_out.join(", ")),
+        ("Differences", differences),
         ("Consul servers", status.consul_servers.join(", ")),
         ("Consul clients", status.consul_clients.join(", ")),
         ("Moved clients", status.moved_clients.len().to_string()),

@@ -163,6 +163,7 @@ fn pretty(opened: &Opened, keys: Option<&[Row]>) -> Vec<String> {
             row.count
         ));
     }
+    lines.extend(migration::differences(opened).iter().map(|text| format!("Warning: {text}")));
     lines
 }
 

@@ -49,6 +49,7 @@ fn progress(status: MigrationStatus) -> MigrationProgress {
         phase: phase.to_owned(),
         consul_servers: count(&status.consul_servers),
         consul_clients: count(&status.consul_clients),
+        differences: i32::try_from(status.differences).unwrap_or(i32::MAX),
         message: status.last_error,
     }
 }

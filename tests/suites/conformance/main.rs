@@ -20,6 +20,7 @@ mod live_migration;
 mod login;
 mod metrics;
 mod migration;
+mod migration_report;
 mod proxy_interop;
 mod reload;
 mod restarts;

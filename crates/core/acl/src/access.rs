@@ -155,6 +155,19 @@ impl Resource {
         )
     }
 
+    /// Returns whether rules for this resource match names in any case, as the catalog does.
+    #[must_use]
+    pub fn ignores_case(self) -> bool {
+        use Resource::{
+            Acl, Agent, Event, Identity, Intention, Key, Keyring, Mesh, Node, Operator, Peering,
+            Query, Registration, Service, Session,
+        };
+        match self {
+            Acl | Event | Key | Keyring | Mesh | Operator | Peering | Registration => false,
+            Agent | Identity | Intention | Node | Query | Service | Session => true,
+        }
+    }
+
     /// Returns the name of the resource in rules and error messages.
     #[must_use]
     pub fn as_str(self) -> &'static str {

@@ -276,23 +276,12 @@ impl Authorizer {
 
 /// Returns the form in which the names of a resource are compared.
 fn comparable(resource: Resource, name: &[u8]) -> Cow<'_, [u8]> {
-    use Resource::{
-        Acl, Agent, Event, Identity, Intention, Key, Keyring, Mesh, Node, Operator, Peering, Query,
-        Registration, Service, Session,
-    };
-    match resource {
-        Acl | Event | Key | Keyring | Mesh | Operator | Peering | Registration => {
-            Cow::Borrowed(name)
-        }
-        _ if name.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) => {
-            Cow::Borrowed(name)
-        }
-        // The lower case of a sigma depends on whether it ends the name, which a prefix does not
-        // know.
-        Agent | Identity | Intention | Node | Query | Service | Session => {
-            Cow::Owned(String::from_utf8_lossy(name).to_lowercase().replace('ς', "σ").into_bytes())
-        }
+    let is_lower = |byte: &u8| byte.is_ascii() && !byte.is_ascii_uppercase();
+    if !resource.ignores_case() || name.iter().all(is_lower) {
+        return Cow::Borrowed(name);
     }
+    // The lower case of a sigma depends on whether it ends the name, which a prefix does not know.
+    Cow::Owned(String::from_utf8_lossy(name).to_lowercase().replace('ς', "σ").into_bytes())
 }
 
 /// Formats a rule in policy syntax.

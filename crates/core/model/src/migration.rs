@@ -55,6 +55,9 @@ pub struct MigrationStatus {
     pub moved_clients: Vec<String>,
     /// Kinds of data in Consul that the copy lacks.
     pub left_out: Vec<String>,
+    /// Number of findings about copied data that Concord would have refused or reads differently.
+    /// `consul migrate plan` and the log of the leader list them.
+    pub differences: u64,
     /// Time for which the switch has held requests, in milliseconds; only in the response to the
     /// switch.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -12,6 +12,7 @@
 pub mod acl;
 pub mod blocking;
 pub mod cost;
+pub mod differences;
 pub mod endpoint;
 pub mod filter_rows;
 pub mod leader;

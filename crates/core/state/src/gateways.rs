@@ -3,15 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::entry::{EntryBody, Protocol};
+use model::reserved::SERVERS;
 use model::{ConfigEntry, EntryKind, GatewayLink, Named, Open, ServiceKind, WILDCARD};
 
 use crate::cost::Excess;
 use crate::limits::EXPANDED;
 use crate::view::View;
 use crate::weight::weight;
-
-/// Name of the servers' own service, which wildcards exclude.
-const SERVERS: &str = "consul";
 
 impl View {
     /// Returns the services behind a gateway, sorted by name and port. Empty if the gateway has no

@@ -73,6 +73,8 @@ pub enum SnapshotError {
 pub struct Inventory {
     /// Records by type.
     pub rows: BTreeMap<&'static str, InventoryRow>,
+    /// True if Consul has written the snapshot.
+    pub is_from_consul: bool,
 }
 
 /// All records of one type.

@@ -78,4 +78,6 @@ pub use tables::Imported;
 pub use view::{HistoryError, RowSet, RowSource, StoredRow, View};
 pub use watch::{Watch, Watches};
 pub use weight::{escaped_len, weight};
-pub use write_set::{CONSUL_SERVICE, NodeContents, Object, WriteSet, chain_targets};
+pub use write_set::{
+    CONSUL_SERVICE, NodeContents, Object, WriteSet, chain_targets, entry_has_code, proxy_has_code,
+};

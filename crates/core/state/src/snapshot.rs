@@ -139,6 +139,7 @@ impl Snapshot {
         let draft = if first[0] == MAGIC[0] {
             read_counting(first.chain(input), &mut inventory, Some(limits))?
         } else {
+            inventory.is_from_consul = true;
             consul::read(
                 io::BufReader::with_capacity(64 * 1024, first.chain(input)),
                 &mut inventory,
@@ -159,6 +160,12 @@ impl Snapshot {
         let mut draft = Draft { tables: self.tables, ..Draft::default() };
         draft.note_bootstrap(index);
         Self { tables: draft.tables }
+    }
+
+    /// Returns a view of the state. Takes constant time.
+    #[must_use]
+    pub fn view(&self) -> crate::View {
+        crate::View { tables: self.tables.clone() }
     }
 
     /// Returns the tables.

@@ -29,7 +29,7 @@ use crate::shared_command::Share;
 use crate::tables::{Draft, NodePlan, Tables};
 
 /// ID and name of the service that each server is an instance of.
-pub const CONSUL_SERVICE: &str = "consul";
+pub const CONSUL_SERVICE: &str = model::reserved::SERVERS;
 
 /// Protected object that a write affects. The names of the variants are part of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -383,7 +383,7 @@ impl WriteSet {
     /// Adds the effects of writing a config entry, which do not depend on the state.
     pub fn put_config_entry(&mut self, entry: &ConfigEntry) {
         self.insert(Object::ConfigEntry(entry.kind(), entry.name.clone()));
-        if has_code(entry) {
+        if entry_has_code(entry) {
             self.insert(Object::ProxyCode);
         }
         // The discovery chain of the service contains the settings of its targets.
@@ -400,7 +400,7 @@ impl WriteSet {
     /// protects the service.
     fn remove_config_entry(&mut self, tables: &Tables, kind: EntryKind, name: &str) {
         self.insert(Object::ConfigEntry(kind, name.to_owned()));
-        if tables.config_entry(kind, name).is_some_and(|stored| has_code(stored)) {
+        if tables.config_entry(kind, name).is_some_and(|stored| entry_has_code(stored)) {
             self.insert(Object::ProxyCode);
         }
     }
@@ -505,12 +505,15 @@ pub fn chain_targets(entry: &ConfigEntry) -> impl Iterator<Item = &str> {
 }
 
 /// Returns whether the settings of a proxy contain [`Object::ProxyCode`].
-fn proxy_has_code(proxy: &ProxySettings) -> bool {
+#[must_use]
+pub fn proxy_has_code(proxy: &ProxySettings) -> bool {
     // Most services are not proxies.
     !model::is_default(proxy) && serde_json::to_value(proxy).as_ref().map_or(true, contains_code)
 }
 
-fn has_code(entry: &ConfigEntry) -> bool {
+/// Returns whether a config entry contains [`Object::ProxyCode`].
+#[must_use]
+pub fn entry_has_code(entry: &ConfigEntry) -> bool {
     entry.fields().iter().any(|(name, value)| is_code(name, value))
 }
 

@@ -30,6 +30,10 @@ pub struct MigrationProgress {
     pub consul_servers: i32,
     /// Number of running client agents of Consul.
     pub consul_clients: i32,
+    /// Number of findings about copied data that Concord would have refused or reads differently.
+    /// The log of the leader lists them.
+    #[serde(default)]
+    pub differences: i32,
     /// Reason why the copy is outdated, or why the switch was refused.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,

@@ -24,6 +24,17 @@ pub fn left_out(inventory: &Inventory) -> Vec<String> {
     lost.map(|(name, row)| format!("{name} ({})", row.count)).collect()
 }
 
+/// Returns one line for each thing in a snapshot of Consul that Concord would have refused or reads
+/// differently; none for a snapshot of Concord. It reads the whole state except the keys.
+#[must_use]
+pub fn differences(opened: &archive::Opened) -> Vec<String> {
+    if opened.inventory.is_from_consul {
+        server::differences::report(&opened.state.view())
+    } else {
+        Vec::new()
+    }
+}
+
 /// Settings that decide who may use the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protection {

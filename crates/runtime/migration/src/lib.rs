@@ -31,6 +31,6 @@ mod source;
 mod versions;
 
 pub use catalog::catalog_body;
-pub use facts::{Protection, left_out};
+pub use facts::{Protection, differences, left_out};
 pub use source::{ForwardError, LOOP_HEADER, Source, SourceError};
 pub use versions::{parse_version, required_version};

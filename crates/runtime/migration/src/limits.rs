@@ -59,3 +59,6 @@ pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Memory for decoding the records of a snapshot, in addition to the limit for its data, in bytes.
 pub const SNAPSHOT_DECODING_BYTES: u64 = 64 << 20;
+
+/// Maximum number of findings about the data of one snapshot that the leader logs.
+pub const LOGGED_DIFFERENCES_MAX: usize = 100;

@@ -4,7 +4,7 @@ use client::{Client, QueryOptions};
 use config::Config;
 use model::{AgentMember, MemberStatus, NodeServices};
 
-use crate::facts::{Protection, left_out};
+use crate::facts::{Protection, differences, left_out};
 use crate::source::{SourceError, describe, download};
 
 /// Result of the checks.
@@ -111,6 +111,7 @@ impl Plan {
             copied.fold((0, 0), |(count, bytes), row| (count + row.count, bytes + row.bytes));
         self.summary
             .push(format!("{count} records with {bytes} bytes at index {}", opened.state.index()));
+        self.warnings.extend(differences(opened));
         let lost = left_out(&opened.inventory).into_iter();
         self.blockers.extend(lost.map(|kind| format!("this data cannot be copied: {kind}")));
     }

@@ -1,6 +1,7 @@
 //! State that a server has in memory during a migration from Consul. The `migration` module works
 //! on it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use migration::Source;
@@ -44,9 +45,22 @@ pub(crate) struct Progress {
     pub(crate) records: u64,
     pub(crate) digest: String,
     pub(crate) left_out: Vec<String>,
+    /// Findings about the copied data; see [`migration::differences`].
+    pub(crate) differences: std::sync::Arc<BTreeSet<String>>,
     pub(crate) last_error: String,
     /// True if the contents of the last snapshot were refused.
     pub(crate) is_refused: bool,
+}
+
+/// Logs findings of [`migration::differences`], up to a limit.
+pub(crate) fn log_differences<'a>(mut findings: impl Iterator<Item = &'a String>) {
+    for finding in findings.by_ref().take(migration::limits::LOGGED_DIFFERENCES_MAX) {
+        tracing::warn!(target: "agent::migration", "data of Consul needs attention: {finding}");
+    }
+    let count = findings.count();
+    if count > 0 {
+        tracing::warn!(target: "agent::migration", count, "more data of Consul needs attention: list it with `consul migrate plan` or `consul snapshot inspect`");
+    }
 }
 
 impl Migrator {

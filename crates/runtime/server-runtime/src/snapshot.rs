@@ -101,7 +101,10 @@ async fn restore(
         ))
     };
     let limits = ReadLimits { data_bytes: size_max, memory_bytes: space };
-    let opened = thread.run(move || archive::read_within(pieces, limits)).await;
+    let report = |opened: &archive::Opened| {
+        crate::migrator::log_differences(migration::differences(opened).iter());
+    };
+    let opened = thread.run(move || archive::read_within(pieces, limits).inspect(report)).await;
     let opened = match opened.map_err(|error| failed(error.to_string()))? {
         Err(ArchiveError::State(SnapshotError::OutOfMemory(_))) => Err(no_space()),
         opened => opened.map_err(|error| failed(error.to_string())),

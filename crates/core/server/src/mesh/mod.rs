@@ -303,6 +303,14 @@ fn ca_configuration(view: &View) -> Result<Json, RequestError> {
     })
 }
 
+/// Validates a config entry without regard to other entries, and returns it with default values.
+pub(crate) fn checked_entry(
+    entry: &model::ConfigEntry,
+) -> Result<model::ConfigEntry, RequestError> {
+    crate::cost::check_entry(entry)?;
+    entry_rules::checked(entry)
+}
+
 /// Validates a write and returns its command.
 pub(crate) fn prepare(
     view: &View,
@@ -311,8 +319,7 @@ pub(crate) fn prepare(
 ) -> Result<Command, RequestError> {
     Ok(match write {
         MeshWrite::PutEntry { entry, cas } => {
-            crate::cost::check_entry(entry)?;
-            let mut entry = entry_rules::checked(entry)?;
+            let mut entry = checked_entry(entry)?;
             if entry.kind() == EntryKind::ServiceIntentions {
                 entry = intentions::checked_entry(view, &entry)?;
             }

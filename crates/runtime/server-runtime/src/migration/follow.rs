@@ -1,5 +1,6 @@
 //! Task of the leader that keeps the copy of Consul's state up to date, and makes the switch.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use backend::tokens::now;
@@ -103,9 +104,10 @@ impl Server {
                 "Consul is at index {source_index}, before the copy at {copied}: it is another cluster, or was rebuilt"
             )));
         }
-        let (wanted, delta) = blocking(move || {
+        let (differences, wanted, delta) = blocking(move || {
+            let differences = BTreeSet::from_iter(migration::differences(&opened));
             let wanted = Records::of(&opened.state);
-            (wanted.summary(), Records::of(&view.snapshot()).delta(wanted))
+            (differences, wanted.summary(), Records::of(&view.snapshot()).delta(wanted))
         })
         .await?;
         if let Some(delta) = delta {
@@ -125,6 +127,7 @@ impl Server {
             tracing::info!(target: "agent::migration", records, index = source_index, "copied the state of Consul");
         }
         let mut progress = self.migrator.progress.lock();
+        crate::migrator::log_differences(differences.difference(&progress.differences));
         let last_error = std::mem::take(&mut progress.last_error);
         *progress = Progress {
             resumed: progress.resumed,
@@ -133,6 +136,7 @@ impl Server {
             records,
             digest,
             left_out,
+            differences: differences.into(),
             last_error,
             is_refused: false,
         };

@@ -302,6 +302,7 @@ impl Server {
             consul_clients: self.running(AgentKind::ConsulClient),
             moved_clients: self.running(AgentKind::Client),
             left_out: progress.left_out,
+            differences: progress.differences.len() as u64,
             pause_ms: None,
         }
     }
