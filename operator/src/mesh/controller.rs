@@ -29,6 +29,7 @@ use crate::access::mesh::holder;
 use crate::connect::{ConnectError, connect, response_limit};
 use crate::mesh::node_access::{AccessError, IssuerCache, NodeAccess};
 use crate::mesh::outside_callers;
+use crate::mesh::repair::remove_forgeries;
 use crate::mesh::services::{self, PodWarnings};
 use crate::resources::ResourceContext;
 use crate::resources::context::{REQUEUE_FAILED, run_controller};
@@ -241,10 +242,12 @@ async fn synchronize(
     let scope = Scope { node: NODE.to_owned(), owner: MESH.to_owned(), has_services: false };
     let uid = cluster.uid().unwrap_or_default();
     let cache = is_enabled.then(|| context.watches.watch_consul(&uid, &consul, scope));
-    let registered = match cache.and_then(|cache| cache.registered(&desired.instances)) {
+    let mut registered = match cache.and_then(|cache| cache.registered(&desired.instances)) {
         Some(registered) => registered,
         None => read_instances(&consul, NODE, MESH).await?,
     };
+    // The node belongs to the operator, so it replaces instances of others that have a wanted ID.
+    let foreign = std::mem::take(&mut registered.1);
     let access = NodeAccess { kube, consul: &consul, cluster };
     let has_logins = is_enabled && cluster.spec.acl.enabled;
     // Nodes without services have a policy too, so that their proxies can log in.
@@ -273,6 +276,14 @@ async fn synchronize(
             .warnings
             .publish(&context.resources, &desired.pods, &desired.identities, &failures)
             .await;
+        let removed = remove_forgeries(&consul, &desired.instances, &foreign).await?;
+        if !removed.is_empty() {
+            let note = format!(
+                "removed catalog entries with a name or node that is reserved for the mesh: {}",
+                removed.join(", ")
+            );
+            context.resources.event(cluster, EventType::Warning, "MeshRepaired", &note).await;
+        }
     }
     extended?;
     if has_logins && before != after {

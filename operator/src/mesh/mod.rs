@@ -4,5 +4,6 @@
 pub mod controller;
 pub mod node_access;
 pub mod outside_callers;
+mod repair;
 pub mod services;
 pub mod webhook;

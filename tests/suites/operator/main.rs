@@ -87,6 +87,7 @@ const CASES: &[Grouped<Test>] = &[
     ("a_node_proxy_gets_certificates_for_its_node_only", mesh_access::limited, &[ACCESS]),
     ("a_node_cannot_choose_the_service_of_a_pod", mesh_access::annotations, &[ACCESS]),
     ("a_service_name_belongs_to_one_namespace", mesh_access::names, &[ACCESS]),
+    ("forged_lists_of_the_mesh_are_removed", mesh_access::forgeries, &[ACCESS]),
     ("a_tenant_affects_only_its_namespace", tenants::confined, &[ACCESS]),
     ("a_team_declares_only_its_own_services", tenants::teams, &[ACCESS]),
     ("an_author_needs_the_permissions_that_a_resource_uses", tenants::authors, &[ACCESS]),

@@ -182,6 +182,50 @@ pub fn names(world: &World) {
     world.delete(&path_of(&cluster));
 }
 
+/// Checks that the operator restores its lists of namespaces, and registers no others for authors.
+pub fn forgeries(world: &World) {
+    let register = |node: &str, id: &str, name: &str| {
+        let body = json!({
+            "Node": node, "Address": "127.0.0.1", "Service": {"ID": id, "Service": name, "Tags": ["victim"]},
+            "Check": {"Name": "outage", "Status": "critical"},
+        });
+        assert_eq!(world.consul("PUT", "/v1/catalog/register", &body.to_string()).status, 200);
+    };
+    let members = "kubernetes-mesh-members";
+    let wait_for_repair = || {
+        world.wait_for_consul("/v1/catalog/services", |all| !all.text().contains("victim"));
+        let path = format!("/v1/health/service/{members}?passing");
+        world.wait_for_consul(&path, |rows| rows.text().contains("operator/"));
+    };
+    register("forger", "a", "kubernetes-mesh");
+    register("forger", "b", members);
+    register("kubernetes-pods", members, "squatter");
+    let namespace = world.namespace("forgeries");
+    world.secret(&namespace, "consul-bootstrap-acl-token", &json!({"token": MANAGEMENT}));
+    let cluster = world.create(&json!({
+        "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster", "metadata": {"name": "consul", "namespace": namespace},
+        "spec": {"server": {"replicas": 1}, "mesh": {"enabled": true}},
+    }));
+    start_pod(world, &namespace);
+    wait_for_repair();
+    super::problems::wait_for_event(world, &namespace, "forger/a");
+    for id in [members, "second"] {
+        register("kubernetes-pods", id, members);
+        wait_for_repair();
+    }
+    for (service, key) in [(members, "a"), ("web", "concord-pod-uid")] {
+        let spec =
+            json!({"service": service, "address": "192.0.2.1", "port": 1, "meta": {key: "1"}});
+        let path = world.ours(&namespace, "ConsulExternalService", service, spec);
+        world.wait_for(&path, "Ready", "InvalidSpec");
+        world.delete(&path);
+    }
+    world.patch(&path_of(&cluster), &json!({"spec": {"mesh": {"enabled": false}}}));
+    world.wait_for_consul("/v1/catalog/services", |all| !all.text().contains(members));
+    world.delete(&path_of(&cluster));
+    world.consul("PUT", "/v1/catalog/deregister", r#"{"Node": "forger"}"#);
+}
+
 /// Applies the admission policy in the documentation: a node cannot choose the service of its pods,
 /// but still reports their status.
 pub fn annotations(world: &World) {

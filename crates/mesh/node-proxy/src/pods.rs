@@ -5,7 +5,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use model::{CheckServiceNode, Status, VIRTUAL_ADDRESS_TAG, mesh_pod};
+use model::{CheckServiceNode, Status, VIRTUAL_ADDRESS_TAG, mesh_pod, reserved, same_name};
 use proxy::Instance;
 use serde::{Deserialize, Serialize};
 
@@ -157,8 +157,12 @@ pub(crate) struct RegisteredPod {
 }
 
 impl Registration {
-    /// Reads a row; `None` if it does not concern node proxies.
+    /// Reads a row; `None` if it does not concern node proxies. Only the operator's node counts:
+    /// ACLs protect it, and the operator removes what others have put there.
     pub(crate) fn read(row: &CheckServiceNode) -> Option<Self> {
+        if !same_name(&row.node.node, reserved::MESH_NODE) {
+            return None;
+        }
         let service = &row.service;
         Some(match service.service.as_str() {
             mesh_pod::NAMESPACES => Self::Namespaces(service.tags.clone()),
@@ -354,7 +358,7 @@ mod tests {
 
     fn row(uid: &str, address: &str, status: &str) -> Json {
         json!({
-            "Node": {"Node": "kubernetes", "Datacenter": "dc1", "Address": "127.0.0.1"},
+            "Node": {"Node": "kubernetes-pods", "Datacenter": "dc1", "Address": "127.0.0.1"},
             "Service": {
                 "Kind": "connect-proxy", "ID": uid, "Service": "web-sidecar-proxy", "Address": address, "Port": 15008,
                 "Meta": {
@@ -363,7 +367,7 @@ mod tests {
                 },
                 "Proxy": {"DestinationServiceName": "web", "LocalServicePort": 8080},
             },
-            "Checks": [{"Node": "kubernetes", "CheckID": "c", "Status": status}],
+            "Checks": [{"Node": "kubernetes-pods", "CheckID": "c", "Status": status}],
         })
     }
 
@@ -431,8 +435,21 @@ mod tests {
     fn the_namespaces_have_a_service() {
         let service = json!({"Service": "kubernetes-mesh", "ID": "kubernetes-mesh", "Tags": ["shop", "bank"]});
         let pods =
-            read(&json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]));
+            read(&json!([{"Node": {"Node": "kubernetes-pods"}, "Service": service, "Checks": []}]));
         assert_eq!(pods.namespaces.into_iter().collect::<Vec<_>>(), ["bank", "shop"]);
+    }
+
+    #[test]
+    fn entries_on_other_nodes_have_no_effect() {
+        let list =
+            |name: &str| json!({"Service": {"Service": name, "Tags": ["bank"]}, "Checks": []});
+        let mut rows =
+            [list(mesh_pod::NAMESPACES), list(mesh_pod::MEMBERS), row("a", "10.0.0.1", "passing")];
+        for row in &mut rows {
+            row["Node"] = json!({"Node": "other"});
+        }
+        let pods = read(&json!(rows));
+        assert!(pods.namespaces.is_empty() && pods.members.is_none() && pods.all.is_empty());
     }
 
     #[test]
@@ -474,7 +491,7 @@ mod tests {
         assert!(!read(&json!([])).excludes("a", "shop"));
         let service = json!({"Service": mesh_pod::MEMBERS, "Tags": ["shop", "excluded/b"]});
         let pods =
-            read(&json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]));
+            read(&json!([{"Node": {"Node": "kubernetes-pods"}, "Service": service, "Checks": []}]));
         let cases = [("a", "shop"), ("a", ""), ("b", "shop"), ("a", "bank")];
         assert_eq!(
             cases.map(|(uid, namespace)| pods.excludes(uid, namespace)),
@@ -487,7 +504,7 @@ mod tests {
         let service =
             json!({"Service": mesh_pod::MEMBERS, "Tags": ["shop", "system", "operator/system"]});
         let pods =
-            read(&json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]));
+            read(&json!([{"Node": {"Node": "kubernetes-pods"}, "Service": service, "Checks": []}]));
         assert_eq!(["shop", "system"].map(|namespace| pods.holds_back(namespace)), [true, false]);
         assert!(!read(&json!([])).holds_back("system"), "the namespace of the operator is unknown");
     }

@@ -98,7 +98,7 @@ fn register(agent: &Agent, pod: &Pod, service: &str) {
 
 fn register_proxy(agent: &Agent, pod: &Pod, service: &str, port: u16, meta: &Value) {
     let registration = json!({
-        "Node": "kubernetes", "Address": "127.0.0.1",
+        "Node": "kubernetes-pods", "Address": "127.0.0.1",
         "Service": {
             "Kind": "connect-proxy", "ID": pod.uid, "Service": format!("{service}-sidecar-proxy"), "Port": port,
             "Address": pod.address.to_string(), "Meta": meta,
@@ -355,7 +355,7 @@ impl RefusingNode {
 
     /// Registers a list of namespaces, as the operator does.
     fn list(&self, service: &str, tags: &[&str]) {
-        let list = json!({"Node": "kubernetes", "Address": "127.0.0.1", "Service": {"Service": service, "Tags": tags}});
+        let list = json!({"Node": "kubernetes-pods", "Address": "127.0.0.1", "Service": {"Service": service, "Tags": tags}});
         put(&self.agent, "/v1/catalog/register", &list);
     }
 }
@@ -454,7 +454,7 @@ fn no_path_into_a_pod_accepts_plain_callers() {
     is_closed("after the proxy was killed");
     let _proxy = mesh.start_proxy();
     is_served(true);
-    put(&mesh.agent, "/v1/catalog/deregister", &json!({"Node": "kubernetes"}));
+    put(&mesh.agent, "/v1/catalog/deregister", &json!({"Node": "kubernetes-pods"}));
     is_served(false);
     is_closed("after the catalog was lost");
 
@@ -560,7 +560,7 @@ fn a_pod_starts_when_its_connections_are_redirected() {
     register(&agent, &api, "api");
     register(&agent, &web, "web");
     let namespaces = json!({
-        "Node": "kubernetes", "Address": "127.0.0.1", "Service": {"Service": "kubernetes-mesh", "Tags": ["shop"]},
+        "Node": "kubernetes-pods", "Address": "127.0.0.1", "Service": {"Service": "kubernetes-mesh", "Tags": ["shop"]},
     });
     agent.put("/v1/catalog/register", &namespaces.to_string());
     let dir = tempfile::tempdir().expect("a temporary folder");
@@ -753,7 +753,7 @@ fn a_pod_without_a_free_port_for_the_proxy_is_closed_until_it_leaves() {
     put(
         &mesh.agent,
         "/v1/catalog/deregister",
-        &json!({"Node": "kubernetes", "ServiceID": api.uid}),
+        &json!({"Node": "kubernetes-pods", "ServiceID": api.uid}),
     );
     wait_until_accepted(&node, "10.88.0.3:8080", true);
 }
@@ -767,7 +767,7 @@ fn a_node_proxy_receives_only_the_changed_pod() {
             "Meta": {"concord-k8s-node": "other", "concord-pod-uid": uid},
             "Proxy": {"DestinationServiceName": "web"},
         });
-        let body = json!({"Node": "kubernetes", "Address": "127.0.0.1", "Service": service});
+        let body = json!({"Node": "kubernetes-pods", "Address": "127.0.0.1", "Service": service});
         agent.put_with_retry("/v1/catalog/register", &body.to_string());
     };
     (0..50).for_each(|number| register(&format!("first-{number}")));

@@ -94,7 +94,7 @@ fn conmon_does_not_lead_the_helper_into_the_network_of_the_node() {
     assert!(!is_accepted(&node, "10.88.0.3:8080"), "the node has no identity in the mesh");
 
     mesh.list("kubernetes-mesh-members", &[&format!("excluded/{}", api.uid)]);
-    let removal = json!({"Node": "kubernetes", "ServiceID": api.uid});
+    let removal = json!({"Node": "kubernetes-pods", "ServiceID": api.uid});
     super::put(&mesh.agent, "/v1/catalog/deregister", &removal);
     wait_until_accepted(&node, "10.88.0.3:8080", true);
     assert!(!has_pod_rules(&node));

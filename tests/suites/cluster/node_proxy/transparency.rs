@@ -233,7 +233,7 @@ fn programs_can_listen_on_the_ports_of_the_mesh_before_and_after_the_proxy() {
     put(
         &mesh.agent,
         "/v1/catalog/deregister",
-        &json!({"Node": "kubernetes", "ServiceID": api.uid}),
+        &json!({"Node": "kubernetes-pods", "ServiceID": api.uid}),
     );
     wait_until_accepted(&node, "10.88.0.3:15001", true);
     for port in [65_100, 65_101] {
@@ -259,7 +259,7 @@ fn connections_that_leave_the_mesh_do_not_depend_on_the_proxy() {
     put(
         &mesh.agent,
         "/v1/catalog/deregister",
-        &json!({"Node": "kubernetes", "ServiceID": api.uid}),
+        &json!({"Node": "kubernetes-pods", "ServiceID": api.uid}),
     );
     // The proxy would accept the connection.
     eventually("a refusal by the destination", TIMEOUT, || {
@@ -296,7 +296,7 @@ fn callers_are_checked_while_the_servers_are_down() {
         &json!({"Action": "deny"}),
     );
     // A third pod has ended, which the catalog cannot learn any more.
-    let ended = json!({"Node": "kubernetes", "Address": "127.0.0.1", "Service": {
+    let ended = json!({"Node": "kubernetes-pods", "Address": "127.0.0.1", "Service": {
         "Kind": "connect-proxy", "Service": "api-sidecar-proxy", "Address": "10.88.0.1", "Port": 15008,
         "Proxy": {"DestinationServiceName": "api"},
         "Meta": {"concord-k8s-node": "other", "concord-pod-uid": "a", "concord-service-addresses": "10.96.0.7:80=8080/sticky"},
