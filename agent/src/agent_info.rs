@@ -62,11 +62,7 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
         expose_ports: config.ports.exposed.0..=config.ports.exposed.1,
         tokens,
         flap_half_life: config.check_flap_half_life,
-        restricted_reach: if config.server && config.agentless.shares_services {
-            Reach::Within(crate::sharing::targets(config))
-        } else {
-            Reach::Remote
-        },
+        restricted_reach: Reach::Within(crate::sharing::targets(config)),
         check_tls: if config.tls.for_checks {
             TlsSettings {
                 ca_file: config.tls.internal_rpc.ca_file.clone(),

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::agentless::{Forbidden, TargetRules};
-use model::valid::Host;
 use parking_lot::Mutex;
 use rustls::{CertificateError, ClientConfig};
 use rustls_pki_types::ServerName;
@@ -45,11 +44,6 @@ pub enum TargetError {
     /// The name has no address.
     #[error("lookup {0}: no such host")]
     NoSuchHost(String),
-    /// The address is outside of [`Reach::Remote`].
-    #[error(
-        "{0} is a loopback or link-local address: use another one, or register with a token that has service:write or node:write"
-    )]
-    Local(SocketAddr),
     /// The address is outside of [`Reach::Within`].
     #[error(transparent)]
     Refused(#[from] Forbidden),
@@ -110,13 +104,19 @@ pub struct TlsChoice {
 pub enum Reach {
     /// All addresses.
     Any,
-    /// No loopback, link-local or unspecified address, whichever name leads to it.
-    Remote,
     /// Addresses that these rules allow, whichever name leads to them.
     Within(&'static TargetRules),
 }
 
 impl Reach {
+    /// Returns the reach without any settings: all ports of the addresses that are not local.
+    #[must_use]
+    pub fn remote() -> Self {
+        static RULES: TargetRules =
+            TargetRules { allowed: Vec::new(), denied: Vec::new(), denied_ports: Vec::new() };
+        Self::Within(&RULES)
+    }
+
     /// Returns the allowed addresses of a host, at least one.
     ///
     /// # Errors
@@ -124,7 +124,7 @@ impl Reach {
     pub async fn resolve(self, host: &str, port: u16) -> Result<Vec<SocketAddr>, TargetError> {
         let found = match self {
             Self::Any => host_lookup::resolve(host, port).await.unwrap_or_default(),
-            Self::Remote | Self::Within(_) => crate::lookup::addresses(host, port).await,
+            Self::Within(_) => crate::lookup::addresses(host, port).await,
         };
         let allowed =
             Vec::from_iter(found.iter().copied().filter(|it| self.refusal(*it).is_none()));
@@ -138,9 +138,6 @@ impl Reach {
     fn refusal(self, target: SocketAddr) -> Option<TargetError> {
         match self {
             Self::Any => None,
-            Self::Remote => Host::parse(&target.ip().to_string())
-                .is_none_or(Host::is_local)
-                .then_some(TargetError::Local(target)),
             Self::Within(rules) => rules.check(target).err().map(TargetError::Refused),
         }
     }
@@ -379,11 +376,20 @@ mod tests {
 
     #[tokio::test]
     async fn local_addresses_are_out_of_reach_in_any_spelling() {
-        for host in ["localhost", "127.1", "0", "::1", "::", "::ffff:169.254.169.254", "fe80::1"] {
-            let refusal = Reach::Remote.resolve(host, 80).await.expect_err(host).to_string();
-            assert!(refusal.contains("loopback or link-local"), "{host}: {refusal}");
+        for host in [
+            "localhost",
+            "127.1",
+            "0",
+            "::1",
+            "::",
+            "::ffff:169.254.169.254",
+            "fe80::1",
+            "100.100.100.200",
+        ] {
+            let refusal = Reach::remote().resolve(host, 80).await.expect_err(host).to_string();
+            assert!(refusal.contains("loopback, link-local"), "{host}: {refusal}");
         }
-        assert!(Reach::Remote.resolve("192.0.2.1", 80).await.is_ok());
+        assert!(Reach::remote().resolve("192.0.2.1", 80).await.is_ok());
     }
 
     /// A socket whose queue is full ignores further connections, as an address that does not exist

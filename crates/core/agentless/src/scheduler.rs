@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use model::agentless::{
     CheckRun, Job, JobResult, ProbeKind, Report, Work, is_external_node, is_shared_node,
 };
+use model::reserved::EXTERNAL_MONITOR;
 use model::{HealthCheck, NodeName, Status};
 use state::{CheckChange, CheckEffect, View, weight};
 
@@ -25,9 +26,6 @@ use crate::limits::{
 use crate::resolve::Departures;
 use crate::runners::{Runner, Runners, Task, hash};
 use crate::settings::Settings;
-
-/// Service of the program that otherwise runs the checks of external nodes.
-const ESM_SERVICE: &str = "consul-esm";
 
 /// Facts about external nodes that an administrator should know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,7 +98,7 @@ impl CheckScheduler {
         view.shared_checks().for_each(|check| drop(self.track(check, now)));
         let mut notices = Notices::default();
         if self.has_external {
-            notices.has_esm = view.instances_of(ESM_SERVICE).any(|it| it.is_passing());
+            notices.has_esm = view.instances_of(EXTERNAL_MONITOR).any(|it| it.is_passing());
             for node in view.nodes().filter(|node| is_external_node(node) && !notices.has_esm) {
                 let probe = node.meta.as_ref().and_then(|meta| meta.get("external-probe"));
                 notices.wants_pings |= probe.is_some_and(|it| it == "true");

@@ -3,7 +3,7 @@
 //! The stored types accept any value, because logs, snapshots and migrated data must always load.
 //! New input must pass these checks, and proxies only connect to a [`Host`] and a [`Port`].
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::num::NonZeroU16;
 
 use crate::{HealthCheck, Node, NodeService};
@@ -12,6 +12,11 @@ use crate::{HealthCheck, Node, NodeService};
 const HOST_BYTES_MAX: usize = 253;
 /// Maximum number of characters of a value that an error repeats.
 const SHOWN_CHARS_MAX: usize = 80;
+/// Metadata services of clouds that are not link-local.
+const METADATA: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+];
 
 /// Invalid value, with the name of its field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -79,6 +84,26 @@ pub fn address(text: &str) -> Result<(), Invalid> {
     if text.contains(char::is_control) { Err(Invalid::Address(shown(text))) } else { Ok(()) }
 }
 
+/// Returns whether an address leads to the machine that uses it, to its link, or to the metadata
+/// service of its cloud. This is the only list of the targets that others must not choose for checks,
+/// proxies and endpoints. IPv4-mapped addresses count as IPv4.
+#[must_use]
+pub fn is_local_address(ip: IpAddr) -> bool {
+    let ip = ip.to_canonical();
+    let is_on_link = match ip {
+        IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast() || ip.octets()[0] == 0,
+        IpAddr::V6(ip) => ip.is_unicast_link_local() || ip.is_unspecified(),
+    };
+    is_on_link || ip.is_loopback() || ip.is_multicast() || METADATA.contains(&ip)
+}
+
+/// Returns whether a text means "all addresses", such as `0.0.0.0` or `[::]`. A program can listen
+/// there, but it cannot be the address of a service.
+#[must_use]
+pub fn is_unspecified(text: &str) -> bool {
+    text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
+}
+
 /// Port to which a connection is possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Port(NonZeroU16);
@@ -129,11 +154,8 @@ impl<'a> Host<'a> {
     /// such as the metadata service of a cloud. Names are not resolved.
     #[must_use]
     pub fn is_local(self) -> bool {
-        match self.0.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
-            Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_link_local() || ip.octets()[0] == 0,
-            Ok(IpAddr::V6(ip)) => {
-                ip.is_loopback() || ip.is_unicast_link_local() || ip.is_unspecified()
-            }
+        match self.0.parse::<IpAddr>() {
+            Ok(ip) => is_local_address(ip),
             Err(_) => {
                 let name = self.0.trim_end_matches('.').to_ascii_lowercase();
                 let last = name.rsplit('.').next().unwrap_or_default();

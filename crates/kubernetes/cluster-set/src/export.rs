@@ -249,12 +249,7 @@ fn is_qualified(text: &str) -> bool {
 
 /// Returns whether an address means the same machine for all callers.
 fn is_routable(ip: IpAddr) -> bool {
-    let is_on_link = match ip {
-        IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
-        IpAddr::V6(ip) => ip.is_unicast_link_local(),
-    };
-    ip == ip.to_canonical()
-        && !(is_on_link || ip.is_loopback() || ip.is_unspecified() || ip.is_multicast())
+    ip == ip.to_canonical() && !model::valid::is_local_address(ip)
 }
 
 fn import_spec(spec: &ServiceSpec) -> ImportSpec {

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use crate::{Key, digest, is_label, to_text};
 
 /// Node of all records.
-pub const NODE: &str = "kubernetes-cluster-set";
+pub const NODE: &str = model::reserved::CLUSTER_SET_NODE;
 /// End of the service names of records. Servers require `mesh:write` to change such services.
-pub const SUFFIX: &str = ".clusterset";
+pub const SUFFIX: &str = model::reserved::CLUSTER_SET_SUFFIX;
 /// Kind of the instances. Neither wildcards nor the ACL rule `registration` cover instances with a
 /// kind.
 const KIND: &str = "cluster-set";

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use model::digest::sha256;
-use model::{hex, mesh_pod};
+use model::{hex, reserved};
 use operator_api::MeshService;
 
 use crate::pods::takes_part;
@@ -23,8 +23,6 @@ pub(crate) const SERVICE_NAMES: [&str; 2] =
 const APPLICATION: [&str; 3] = ["app.kubernetes.io/name", "app", "k8s-app"];
 /// ServiceAccount of pods that name none.
 const DEFAULT_ACCOUNT: &str = "default";
-/// Names that no pod can have.
-const RESERVED: [&str; 4] = [DEFAULT_ACCOUNT, "consul", mesh_pod::NAMESPACES, mesh_pod::MEMBERS];
 /// Separator of the parts of private names. Requested names cannot contain it.
 const SEPARATOR: &str = "__";
 /// Maximum length of a name. It is a label in the server name of TLS connections.
@@ -192,7 +190,7 @@ fn is_valid(name: &str) -> bool {
             && label.chars().all(|it| is_edge(it) || "-_".contains(it))
     };
     // DNS does not distinguish upper and lower case.
-    let is_reserved = RESERVED.iter().any(|reserved| reserved.eq_ignore_ascii_case(name));
+    let is_reserved = name.eq_ignore_ascii_case(DEFAULT_ACCOUNT) || reserved::is_service_name(name);
     name.len() <= NAME_MAX
         && name.split('.').all(is_label)
         && !(is_reserved

@@ -21,7 +21,7 @@ use crate::{Instance, Instances, OWNER, ProxyFor};
 /// Owner mark of these instances.
 pub const MESH: &str = "mesh";
 /// Name of the catalog node with the pods.
-pub const NODE: &str = "kubernetes-pods";
+pub const NODE: &str = model::reserved::MESH_NODE;
 /// Label of the namespaces whose pods take part in the mesh.
 pub const LABEL: (&str, &str) = ("concord.dev/mesh", "enabled");
 /// Annotation of mirror pods.

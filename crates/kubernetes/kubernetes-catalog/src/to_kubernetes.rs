@@ -13,7 +13,7 @@ use operator_api::objects::{labels, metadata, some};
 /// Label of the created objects with the name of the ConsulCatalogSync.
 pub const SYNC: &str = "concord.dev/catalog-sync";
 /// Name of the Consul servers' own service, which every complete catalog contains.
-pub const SERVERS: &str = "consul";
+pub const SERVERS: &str = model::reserved::SERVERS;
 /// Name of the port.
 const PORT: &str = "main";
 /// Maximum number of endpoints per slice; the API allows 1000.
@@ -82,7 +82,9 @@ pub fn objects(
         let address =
             if row.service.address.is_empty() { &row.node.address } else { &row.service.address };
         // EndpointSlices for proxies cannot contain host names, and a Service requires a port.
+        // The API server refuses most local addresses, which would stop the sync of all services.
         if let Ok(address) = address.parse::<IpAddr>()
+            && !model::valid::is_local_address(address)
             && let Ok(port @ 1..) = u16::try_from(row.service.port)
         {
             let healthy =
@@ -178,6 +180,7 @@ mod tests {
             row("10.0.0.2", 5432, "critical", ""),
             row("", 5433, "warning", ""),
             row("fd00::1", 5432, "passing", ""),
+            row("127.0.0.1", 1, "passing", ""),
         ];
         let ServiceObjects { service, slices } =
             objects_for("db", &rows).expect("fine").expect("objects");

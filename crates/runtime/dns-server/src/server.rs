@@ -17,6 +17,7 @@ use dns::{
 };
 use futures::FutureExt as _;
 use model::entry::LocalityPreference;
+use model::reserved::SERVERS;
 use model::{
     CheckServiceNode, EntryKind, LocalityPolicy, Node, NodeName, NodeService, QueryExecution,
 };
@@ -30,9 +31,6 @@ use tracing::debug;
 use super::Recursors;
 use super::limits::LOOKUP_WAIT;
 use super::shuffle_cache::ShuffleCache;
-
-/// Name of the service whose instances are the Consul servers.
-const SERVERS: &str = "consul";
 
 /// Required freshness of the data in responses.
 #[derive(Clone, Copy, Debug)]

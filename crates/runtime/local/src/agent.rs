@@ -82,7 +82,7 @@ impl Default for LocalSettings {
             sidecar_ports: None,
             expose_ports: 21_500..=21_755,
             check_tls: TlsSettings::default(),
-            restricted_reach: Reach::Remote,
+            restricted_reach: Reach::remote(),
             flap_half_life: Duration::ZERO,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use model::{NodeName, NodeService, ServiceId, ServiceName};
+use model::{NodeName, NodeService, ServiceId, ServiceName, same_name};
 use server::acl::Caller;
 use server::acl::objects::{self, NodeContents, Object, WriteSet};
 use server::acl::registration::{self, Registered, is_ordinary};
@@ -98,10 +98,10 @@ impl LocalNode<'_> {
         BuiltCheck { check, spec }: &BuiltCheck,
     ) {
         written.put_check(self, check);
-        if spec.is_script() || is_same_id(&check.check_id, model::SERF_CHECK_ID) {
+        if spec.is_script() || same_name(&check.check_id, model::SERF_CHECK_ID) {
             self.is_privileged.set(true);
         }
-        if !spec.alias_node.is_empty() && !is_same_id(&spec.alias_node, self.node) {
+        if !spec.alias_node.is_empty() && !same_name(&spec.alias_node, self.node) {
             return;
         }
         if !spec.alias_service.is_empty() {
@@ -121,8 +121,8 @@ impl Registered for LocalNode<'_> {
     fn is_ordinary_service(&self, name: &str) -> bool {
         let all = self.registry.services().values().map(|entry| &*entry.service);
         !all.filter(|service| !is_ordinary(service)).any(|service| {
-            is_same_id(&service.service, name)
-                || is_same_id(&service.proxy.destination_service_name, name)
+            same_name(&service.service, name)
+                || same_name(&service.proxy.destination_service_name, name)
         })
     }
 
@@ -143,24 +143,14 @@ impl NodeContents for LocalNode<'_> {
             .values()
             .map(|entry| &*entry.service)
             .chain(self.added.iter().copied());
-        all.filter(|service| is_same_id(&service.id, id))
+        all.filter(|service| same_name(&service.id, id))
             .map(|service| service.service.clone())
             .collect()
     }
 
     fn check_owners(&self, id: &str) -> Vec<ServiceId> {
-        let found = self.registry.checks().iter().filter(|(other, _)| is_same_id(other, id));
+        let found = self.registry.checks().iter().filter(|(other, _)| same_name(other, id));
         found.map(|(_, entry)| entry.check.service_id.clone()).collect()
-    }
-}
-
-/// Returns whether two IDs name the same object in the catalog, although the registry distinguishes
-/// them by case.
-fn is_same_id(one: &str, other: &str) -> bool {
-    if one.is_ascii() && other.is_ascii() {
-        one.eq_ignore_ascii_case(other)
-    } else {
-        one.to_lowercase() == other.to_lowercase()
     }
 }
 

@@ -170,7 +170,7 @@ fn validate_address(spec: &ServiceSpec) -> Result<(), LocalError> {
     let given = std::iter::once(&spec.address)
         .chain(spec.tagged_addresses.values().map(|tagged| &tagged.address));
     for address in given {
-        if address.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
+        if model::valid::is_unspecified(address) {
             return Err(LocalError::UnusableServiceAddress);
         }
     }

@@ -96,9 +96,13 @@ impl Runner {
         all.remove(id);
         let running = match spec.probe() {
             Ok(Probe::Ttl(ttl)) => RunningCheck::Ttl(Ttl::new(ttl, now)),
-            Ok(Probe::Repeated(action, timing)) => {
-                self.spawn(id, (action, spec.reach()), token.clone(), timing, output_max)
-            }
+            Ok(Probe::Repeated(action, timing)) => self.spawn(
+                id,
+                (action, self.context.reach(spec)),
+                token.clone(),
+                timing,
+                output_max,
+            ),
             Ok(Probe::Alias { node, service }) => {
                 let alias = Alias { id: id.clone(), node, service };
                 let Some(running) = self.start_alias(alias, token) else { return };

@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
+use model::reserved::SERVERS;
 use model::{
     CheckId, Deregistration, HealthCheck, Node, NodeService, NodeServices, Registration,
     SERF_CHECK_ID, ServiceId, TextMap, Token,
@@ -17,9 +18,6 @@ use server::request::Write;
 
 use super::limits::{REGISTRATION_BYTES_PER_WRITE_MAX, REGISTRATIONS_PER_WRITE_MAX};
 use super::registry::{CheckEntry, Registry, ServiceEntry};
-
-/// ID of the service that the leader registers for each server.
-const CONSUL_SERVICE_ID: &str = "consul";
 
 /// Registrations of this node in the catalog, or `None` if the node is unknown.
 pub type Dump = Option<(NodeServices, Vec<Arc<HealthCheck>>)>;
@@ -61,7 +59,7 @@ pub fn compare(registry: &Registry, node: &Node, catalog: &Dump) -> Differences 
         }
     }
     for theirs in catalog_node.services.values() {
-        if &*theirs.id != CONSUL_SERVICE_ID && !registry.services().contains_key(&theirs.id) {
+        if &*theirs.id != SERVERS && !registry.services().contains_key(&theirs.id) {
             found.unknown_services.push(theirs.id.clone());
         }
     }

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use client::dial::Reach;
 use model::{
     CheckId, ConnectSettings, Locality, NodeService, Open, ProxySettings, ServiceAddress,
     ServiceId, ServiceKind, ServiceName, ServicePort, Status, TextMap, Token, Weights,
@@ -272,7 +271,8 @@ pub struct CheckSpec {
     #[serde(deserialize_with = "null_as_default")]
     pub output_max_size: i64,
     /// Set by the agent if only the rule `registration` has allowed the check, or if a server that
-    /// shares registrations has got it from another machine; see [`Self::reach`].
+    /// shares registrations has got it from another machine; see
+    /// [`crate::LocalSettings::restricted_reach`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schemars(skip)]
     pub is_restricted: bool,
@@ -294,12 +294,6 @@ impl CheckSpec {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
-    }
-
-    /// Returns the addresses that the check may connect to.
-    #[must_use]
-    pub fn reach(&self) -> Reach {
-        if self.is_restricted { Reach::Remote } else { Reach::Any }
     }
 
     /// Returns whether the initial status is valid or absent.

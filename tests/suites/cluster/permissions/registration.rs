@@ -6,6 +6,8 @@ use super::Guarded;
 
 const RULES: &str = r#"registration = "write" node_prefix "" { policy = "read" }
     service_prefix "" { policy = "read" } service "hidden" { policy = "deny" }"#;
+const WRITE_CATALOG: &str =
+    r#"node_prefix "" { policy = "write" } service_prefix "" { policy = "write" }"#;
 
 fn on(node: &str, service: &Value) -> Value {
     json!({"Node": node, "Address": "10.0.0.1", "Service": service})
@@ -87,6 +89,61 @@ fn the_mesh_the_servers_and_programs_stay_protected() {
 }
 
 #[test]
+fn the_lists_of_the_operator_need_the_permission_for_the_mesh() {
+    let agent = Guarded::start();
+    let application = agent.token(RULES);
+    let writer = agent.token(WRITE_CATALOG);
+    let operator = agent.token(&format!(r#"{WRITE_CATALOG} mesh = "write""#));
+    for name in ["kubernetes-mesh", "Kubernetes-Mesh-Members", "web.shop.clusterset"] {
+        let service = json!({"ID": "list", "Service": name, "Tags": ["bank"]});
+        let writes = [
+            ("catalog/register", on("other", &service)),
+            ("agent/service/register", json!({"Name": name, "Tags": ["bank"]})),
+            ("txn", json!([{"Service": {"Verb": "set", "Node": "n1", "Service": service}}])),
+        ];
+        for (path, body) in writes {
+            agent.refuses(path, &application, &body, "lacks permission");
+            agent.refuses(path, &writer, &body, "'mesh:write'");
+            assert_eq!(agent.call("PUT", path, &operator, &body).status, 200, "{path} {name}");
+        }
+    }
+}
+
+#[test]
+fn the_nodes_of_the_operator_need_the_permission_for_the_mesh() {
+    let agent = Guarded::start();
+    for token in [RULES, WRITE_CATALOG].map(|rules| agent.token(rules)) {
+        for node in ["Kubernetes-Pods", "kubernetes-cluster-set"] {
+            agent.manage("PUT", "catalog/register", &on(node, &json!({"Service": "web"})));
+            let check = json!({"Node": node, "CheckID": "a", "Name": "a", "Status": "critical"});
+            for (path, body) in [
+                ("catalog/register", on(node, &json!({"ID": "kubernetes-mesh", "Service": "a"}))),
+                ("catalog/deregister", json!({"Node": node, "ServiceID": "web"})),
+                ("catalog/deregister", json!({"Node": node})),
+                ("txn", json!([{"Check": {"Verb": "set", "Check": check}}])),
+            ] {
+                agent.refuses(path, &token, &body, "'mesh:write'");
+            }
+        }
+    }
+}
+
+#[test]
+fn only_its_own_policy_lets_a_program_take_over_external_checks_or_mark_a_node() {
+    let agent = Guarded::start();
+    let marked =
+        json!({"Node": "a", "Address": "10.0.0.1", "NodeMeta": {"concord-cluster": "a/b"}});
+    for (path, body, resource) in [
+        ("agent/service/register", json!({"Name": "consul-esm"}), r#"service "consul-esm""#),
+        ("catalog/register", marked, r#"node "a""#),
+    ] {
+        agent.refuses(path, &agent.token(RULES), &body, "lacks permission");
+        let own = agent.token(&format!(r#"{resource} {{ policy = "write" }}"#));
+        assert_eq!(agent.call("PUT", path, &own, &body).status, 200, "{path}");
+    }
+}
+
+#[test]
 fn a_service_behind_a_terminating_gateway_cannot_be_redirected() {
     let agent = Guarded::start();
     let (token, db) = (agent.token(RULES), json!({"Service": "db"}));
@@ -114,6 +171,8 @@ fn checks_reach_no_local_address_and_show_no_response() {
         check("local", "HTTP", "http://localhost/"),
         check("tcp", "TCP", "127.1:80"),
         check("udp", "UDP", "169.254.169.254:80"),
+        check("cloud", "HTTP", "http://100.100.100.200/"),
+        check("agent", "HTTP", "http://10.77.0.1:8500/v1/agent/leave"),
         check("remote", "HTTP", "http://10.77.0.1/"),
     ];
     for (path, rules, body) in [
@@ -141,10 +200,11 @@ fn checks_reach_no_local_address_and_show_no_response() {
         });
         let shows = |id: &str, text: &str| all[id]["Output"].to_string().contains(text);
         assert!(
-            ["local", "tcp", "udp", "alone"].iter().all(|id| shows(id, "link-local address")),
+            ["local", "tcp", "udp", "alone", "cloud"].iter().all(|id| shows(id, "link-local")),
             "{all}"
         );
         assert!(shows("remote", "200 OK") && !shows("remote", "credentials"), "{all}");
+        assert!(shows("agent", "cluster_checks.allow_ports"), "{all}");
         assert!(shows("own", "credentials"), "{all}");
         agent.0.kill();
         agent.0.restart();

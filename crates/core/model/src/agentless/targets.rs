@@ -1,22 +1,18 @@
-//! Addresses that the cluster may probe. A caller who registers a check chooses the target, and a
-//! server sends the request from its own position in the network.
+//! Addresses that a restricted check may probe. A caller who registers the check chooses the target,
+//! and a server or client agent sends the request from its own position in the network.
 
 use std::cmp::Reverse;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-/// Metadata services of clouds that are not link-local.
-const METADATA: [IpAddr; 2] = [
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
-];
+use crate::valid::is_local_address;
 
 /// Reason why a target is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Forbidden {
-    /// The address would lead to the server itself, or to its link.
+    /// The address would lead to the agent itself, or to its link.
     #[error(
-        "{0} is a loopback, link-local or metadata address, and servers run this check: use the address of the instance, or add its network to cluster_checks.allow"
+        "{0} is a loopback, link-local or metadata address: use the address of the instance, add its network to cluster_checks.allow, or register with the agent on its machine and a token that has service:write"
     )]
     Local(IpAddr),
     /// The settings deny the address.
@@ -41,14 +37,6 @@ pub struct TargetRules {
     pub denied_ports: Vec<u16>,
 }
 
-fn is_local(ip: IpAddr) -> bool {
-    let is_on_link = match ip {
-        IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast() || ip.octets()[0] == 0,
-        IpAddr::V6(ip) => ip.is_unicast_link_local() || ip.is_unspecified(),
-    };
-    is_on_link || ip.is_loopback() || ip.is_multicast() || METADATA.contains(&ip)
-}
-
 impl TargetRules {
     /// Returns whether an address can only mean the machine that uses it, or its link.
     #[must_use]
@@ -56,9 +44,12 @@ impl TargetRules {
         let ip = ip.to_canonical();
         let is_exception = |it: &RangeInclusive<IpAddr>| {
             let (first, last) = (*it.start(), *it.end());
-            it.contains(&ip) && is_local(first) && is_local(last) && !first.is_unspecified()
+            it.contains(&ip)
+                && is_local_address(first)
+                && is_local_address(last)
+                && !first.is_unspecified()
         };
-        is_local(ip) && !self.allowed.iter().any(is_exception)
+        is_local_address(ip) && !self.allowed.iter().any(is_exception)
     }
 
     /// Checks the port of a target.

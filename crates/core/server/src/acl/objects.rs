@@ -3,6 +3,7 @@
 
 use acl::Level::{Read, Write};
 use acl::Resource::{Mesh, Node, Query, Service, Session};
+use model::{TextMap, TxnOp, reserved};
 use state::{Command, View};
 pub use state::{NODE_MAINTENANCE, NodeContents, Object, SERVICE_MAINTENANCE_PREFIX, WriteSet};
 
@@ -10,20 +11,73 @@ use super::guard::Caller;
 use super::{mesh, registration};
 use crate::request::RequestError;
 
-/// End of the names under which the operator registers the exports of a cluster set.
-const CLUSTER_SET_SUFFIX: &str = ".clusterset";
-
-/// Authorizes a change of a service. A rule for the prefix `web` also matches the export of `web`
-/// in every Kubernetes namespace, so it is not enough for those.
-fn write_service(caller: &Caller, name: &str) -> Result<(), RequestError> {
-    caller.require(Service, name, Write)?;
-    if !name.to_lowercase().ends_with(CLUSTER_SET_SUFFIX) {
-        return Ok(());
-    }
+/// Requires `mesh:write`. The error names the `purpose`, because Consul needs no such permission.
+fn write_mesh(caller: &Caller, purpose: &str) -> Result<(), RequestError> {
     caller.require(Mesh, "", Write).map_err(|mut error| {
-        error.message.push_str(" (needed for the exports of a Kubernetes cluster set)");
+        error.message = format!("{} (needed for {purpose})", error.message);
         error
     })
+}
+
+/// Authorizes a change of a service. Rules for prefixes also match the names of the operator's data,
+/// as `web` matches `web.shop.clusterset`, so they are not enough for those.
+fn write_service(caller: &Caller, name: &str) -> Result<(), RequestError> {
+    caller.require(Service, name, Write)?;
+    if reserved::is_operator_service(name) {
+        write_mesh(caller, "a service name that is reserved for the Kubernetes operator")?;
+    }
+    Ok(())
+}
+
+/// Authorizes the reserved parts of a write to a node or to anything on it. `meta` is the new
+/// metadata of the node, if the write sets it.
+fn write_on_node(
+    view: &View,
+    caller: &Caller,
+    node: &str,
+    meta: Option<&TextMap>,
+) -> Result<(), RequestError> {
+    if reserved::is_operator_node(node) {
+        write_mesh(caller, "a node that is reserved for the Kubernetes operator")?;
+    }
+    // The operator removes failed members with its mark from the gossip pool, so the rule
+    // `registration` is not enough to set a mark.
+    let stored = |key: &str| view.node(node)?.meta.as_ref()?.get(key);
+    let mut marks = meta.into_iter().flatten().filter(|(key, _)| reserved::is_concord_key(key));
+    if marks.any(|(key, value)| stored(key) != Some(value)) {
+        caller.require(Node, node, Write)?;
+    }
+    Ok(())
+}
+
+/// Like [`authorize_nodes`], for an operation of a transaction.
+pub(crate) fn authorize_txn_node(
+    view: &View,
+    caller: &Caller,
+    operation: &TxnOp,
+) -> Result<(), RequestError> {
+    match operation {
+        TxnOp::Node { node, .. } => write_on_node(view, caller, &node.node, node.meta.as_ref()),
+        TxnOp::Service { node, .. } => write_on_node(view, caller, node, None),
+        TxnOp::Check { check, .. } => write_on_node(view, caller, &check.node, None),
+        TxnOp::Read(_) | TxnOp::Kv(_) => Ok(()),
+    }
+}
+
+/// Authorizes the reserved nodes and node metadata that a command names. They are not part of the
+/// write set, which servers of all versions must compute alike.
+fn authorize_nodes(view: &View, caller: &Caller, command: &Command) -> Result<(), RequestError> {
+    let register = |given: &model::Registration| {
+        let sets_node = !given.skip_node_update || view.node(&given.node).is_none();
+        write_on_node(view, caller, &given.node, given.node_meta.as_ref().filter(|_| sets_node))
+    };
+    match command {
+        Command::Register(given) => register(given),
+        Command::RegisterAll(all) => all.iter().try_for_each(register),
+        Command::Deregister(given) => write_on_node(view, caller, &given.node, None),
+        Command::Txn(all) => all.iter().try_for_each(|it| authorize_txn_node(view, caller, it)),
+        _ => Ok(()),
+    }
 }
 
 /// Authorizes all objects of a write.
@@ -55,16 +109,11 @@ pub fn authorize(caller: &Caller, objects: &WriteSet) -> Result<(), RequestError
             Err(error)
         }
         Object::ConfigEntry(kind, name) => mesh::entry(caller, *kind, name, Write),
-        Object::ProxyCode => caller.require(Mesh, "", Write).map_err(|mut error| {
-            error.message.push_str(
-                " (needed for EnvoyExtensions, envoy_*_json, AccessLogs.Path, and a LocalBindSocketPath without .sock)",
-            );
-            error
-        }),
-        Object::MeshPod => caller.require(Mesh, "", Write).map_err(|mut error| {
-            error.message.push_str(" (needed for the metadata of a Kubernetes pod in the mesh)");
-            error
-        }),
+        Object::ProxyCode => write_mesh(
+            caller,
+            "EnvoyExtensions, envoy_*_json, AccessLogs.Path, and a LocalBindSocketPath without .sock",
+        ),
+        Object::MeshPod => write_mesh(caller, "the metadata of a Kubernetes pod in the mesh"),
         Object::RevealedService(service) => caller.require(Service, &**service, Read),
         Object::RevealedNode(node) => caller.require(Node, &**node, Read),
         Object::UsedId | Object::FreeId => Ok(()),
@@ -100,5 +149,6 @@ pub(crate) fn authorized_objects(
     } else {
         authorize(caller, &objects)?;
     }
+    authorize_nodes(view, caller, command)?;
     Ok(objects)
 }

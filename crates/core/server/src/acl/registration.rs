@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use acl::{Level, Resource};
-use model::{EntryKind, NodeService, Registration, TxnOp};
-use state::{CONSUL_SERVICE, Command, Object, View, WriteSet};
+use model::{EntryKind, NodeService, Registration, TxnOp, reserved};
+use state::{Command, Object, View, WriteSet};
 
 use super::guard::Caller;
 use crate::request::RequestError;
@@ -43,17 +43,13 @@ pub fn is_in_mesh(view: &View, service: &str) -> bool {
         || !view.gateways_to(EntryKind::TerminatingGateway, service).is_empty()
 }
 
-/// Returns whether an instance is neither a server nor a part of the service mesh.
+/// Returns whether an instance has no reserved name, and is not a part of the service mesh.
 #[must_use]
 pub fn is_ordinary(service: &NodeService) -> bool {
     service.kind.is_empty()
         && !service.is_native()
         && model::is_default(&service.proxy)
-        && !is_of_servers(&service.service)
-}
-
-fn is_of_servers(service: &str) -> bool {
-    service.to_lowercase() == CONSUL_SERVICE
+        && !reserved::is_service_name(&service.service)
 }
 
 /// Returns whether the caller has the rule.
@@ -99,7 +95,7 @@ pub fn authorize(
     let is_covered = |object: &Object| match object {
         Object::Service(name) | Object::Deregistered(_, name) => {
             can_read(Resource::Service, name)
-                && !is_of_servers(name)
+                && !reserved::is_service_name(name)
                 && registered.is_ordinary_service(name)
         }
         Object::Node(name) => can_read(Resource::Node, name) && registered.is_ordinary_node(name),

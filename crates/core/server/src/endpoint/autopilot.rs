@@ -2,11 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::reserved::SERVERS;
 use model::{AutopilotChange, AutopilotConfig, ServiceUsage};
 use state::{Command, View};
-
-/// Name of the servers' own service.
-const SERVERS: &str = "consul";
 
 /// Service kinds of the mesh. Each of them is reported, even if it has no instances.
 const KINDS: [&str; 7] = [

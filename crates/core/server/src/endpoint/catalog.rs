@@ -186,7 +186,7 @@ pub(super) fn prepare_instance(service: &mut NodeService) -> Result<(), RequestE
     if !service.id.is_empty() && service.service.is_empty() {
         return Err(RequestError::failed("Must provide service name with ID"));
     }
-    if matches!(service.address.as_str(), "0.0.0.0" | "::" | "[::]") {
+    if model::valid::is_unspecified(&service.address) {
         return Err(RequestError::failed("Invalid service address"));
     }
     Ok(())

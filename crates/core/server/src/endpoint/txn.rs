@@ -69,10 +69,12 @@ pub(super) fn prepare(
             }
         };
         let may_try = |written: &_| excess.is_none() && authorize(written).is_ok();
-        for (op_index, written) in
-            positions.into_iter().zip(view.txn_write_sets(&prepared, may_try))
+        for ((op_index, operation), written) in
+            positions.into_iter().zip(&prepared).zip(view.txn_write_sets(&prepared, may_try))
         {
-            let denied = authorize(&written).err();
+            let denied = authorize(&written)
+                .and_then(|()| objects::authorize_txn_node(view, caller, operation))
+                .err();
             refused.errors.extend(denied.map(|error| TxnError { op_index, what: error.message }));
         }
         refused.errors.sort_by_key(|error| error.op_index);

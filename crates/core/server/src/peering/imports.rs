@@ -79,11 +79,8 @@ fn follow_servers(peering: &mut Peering, reported: &[String]) -> bool {
         .peer_server_addresses
         .iter()
         .all(|text| parse(text).is_some_and(|it| it.ip().is_loopback()));
-    let is_allowed = |it: &SocketAddr| {
-        let ip = it.ip().to_string();
-        (is_here && it.ip().is_loopback())
-            || valid::Host::parse(&ip).is_some_and(|host| !host.is_local())
-    };
+    let is_allowed =
+        |it: &SocketAddr| (is_here && it.ip().is_loopback()) || !valid::is_local_address(it.ip());
     let allowed = reported.iter().take(PEERING_ADDRESSES_MAX).filter_map(parse).filter(is_allowed);
     let addresses: Vec<String> = allowed.map(|it| it.to_string()).collect();
     if !peering.follows_servers

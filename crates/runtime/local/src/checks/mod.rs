@@ -84,6 +84,12 @@ impl CheckContext {
         }
     }
 
+    /// Returns the addresses that a check may connect to.
+    #[must_use]
+    pub fn reach(&self, spec: &crate::spec::CheckSpec) -> Reach {
+        if spec.is_restricted { self.restricted.reach() } else { Reach::Any }
+    }
+
     /// Runs a check once, after waiting for a free slot. The timeout does not include the waiting
     /// time. `token` has registered the check. With a restricted reach, the output omits the body
     /// of a response.

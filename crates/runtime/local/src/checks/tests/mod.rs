@@ -255,7 +255,7 @@ async fn checks_that_never_end_leave_capacity_for_those_of_other_tokens() {
     let quick =
         crate::Action::Tcp { address: open.local_addr().expect("bound").to_string(), tls: None };
     let (mut context, forever) = (
-        super::CheckContext::new(Default::default(), client::dial::Reach::Remote),
+        super::CheckContext::new(Default::default(), client::dial::Reach::remote()),
         Duration::from_secs(3600),
     );
     context.probes = budget::FairQueue::new(SLOTS);
