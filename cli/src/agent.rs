@@ -120,6 +120,8 @@ fn from_environment() -> impl Iterator<Item = Source> {
     let variables = [
         ("CONSUL_INTRO_TOKEN", "auto_config.intro_token"),
         ("CONCORD_RESTART_GRACE", "restart_grace"),
+        ("CONCORD_TRACK_SERVICE_OWNERS", "track_service_owners"),
+        ("CONCORD_RESOLVE_HOST_NAMES", "dns_config.resolve_host_names"),
     ];
     variables.into_iter().filter_map(|(variable, key)| {
         let value = std::env::var(variable).ok().filter(|value| !value.is_empty())?;

@@ -114,6 +114,8 @@ pub struct Config {
     pub leave_on_terminate: bool,
     /// Time for which the node stays healthy after the agent stops without leaving.
     pub restart_grace: Duration,
+    /// Stamp registrations, and let a supervisor bind them to owners.
+    pub track_service_owners: bool,
     /// Stop without leaving on SIGINT; defaults to true on servers and false on clients.
     pub skip_leave_on_interrupt: bool,
 
@@ -449,6 +451,8 @@ pub struct Dns {
     pub recursor_timeout: Duration,
     /// Select the first recursor at random for each request.
     pub random_recursor: bool,
+    /// Without recursors, resolve the host names in the catalog with the name servers of the system.
+    pub resolve_host_names: bool,
     /// Do not compress names in responses.
     pub disable_compression: bool,
     /// Most records in a UDP answer to a plain client.

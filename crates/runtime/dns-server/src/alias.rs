@@ -1,17 +1,17 @@
 //! Resolution of addresses that are hostnames: the records of the hostname are added to the
 //! response.
 //!
-//! Names in the DNS zone are looked up in the catalog, others are resolved by recursors. Only the
-//! requested address family is resolved, whereas Consul 1.8.7 adds every family it finds.
+//! Names in the DNS zone are looked up in the catalog, others are resolved by recursors or by
+//! `system_resolver`. Only the requested address family is resolved, whereas Consul 1.8.7 adds
+//! every family it finds.
 
 use budget::{Class, Flow, Reservation};
 use dns::{Context, Data, Draft, Group, Name, Owner, Plan, Question, Record, RecordType};
 use futures::future::join_all;
-use hickory_proto::op::Message;
-use hickory_proto::rr::RData;
 
 use super::DnsServer;
 use super::limits::{ALIASES_MAX, TARGETS_MAX};
+use super::recursor::read_addresses;
 
 impl DnsServer {
     /// Adds the addresses of aliases and of SRV targets outside the zone, as far as there is memory
@@ -83,7 +83,11 @@ impl DnsServer {
         let draft = match dns::plan(context) {
             Plan::Reply(draft) => Some(draft),
             Plan::Lookup(lookup) => self.look_up(context, &lookup).await,
-            Plan::Recurse if self.recursors.is_empty() => None,
+            Plan::Recurse if self.recursors.is_empty() => match &self.system_resolver {
+                // Clients resolve the targets of SRV records themselves.
+                Some(system) if is_family => return Box::pin(system.resolve(context)).await,
+                _ => None,
+            },
             Plan::Recurse => {
                 let outside = question(if is_family { asked } else { RecordType::A });
                 let request = dns::request(&outside);
@@ -116,23 +120,4 @@ fn has_address(extras: &[Record], target: &Name) -> bool {
         matches!(record.data, Data::A(_) | Data::Aaaa(_))
             && matches!(&record.owner, Owner::Name(name) if name == target)
     })
-}
-
-/// Extracts the addresses and aliases from the response of another server.
-fn read_addresses(answer: &[u8]) -> Vec<Record> {
-    let Ok(message) = Message::from_vec(answer) else { return Vec::new() };
-    let records = message.answers.iter().filter_map(|record| {
-        let data = match &record.data {
-            RData::A(ip) => Data::A(ip.0),
-            RData::AAAA(ip) => Data::Aaaa(ip.0),
-            RData::CNAME(name) => Data::Cname(read_name(&name.0)?),
-            _ => return None,
-        };
-        Some(Record { owner: Owner::Name(read_name(&record.name)?), ttl: record.ttl, data })
-    });
-    records.collect()
-}
-
-fn read_name(name: &hickory_proto::rr::Name) -> Option<Name> {
-    Name::from_labels(name.iter()).ok()
 }

@@ -12,6 +12,7 @@ mod recursor_cache;
 mod server;
 mod settings;
 mod shuffle_cache;
+mod system_resolver;
 mod tcp;
 mod udp;
 

@@ -37,6 +37,9 @@ pub const LOOKUP_WAIT: Duration = Duration::from_secs(4);
 /// Maximum length of an alias chain in one response.
 pub const ALIASES_MAX: usize = 5;
 
+/// Maximum length of an alias chain outside the zone that the agent follows itself.
+pub const EXTERNAL_ALIASES_MAX: usize = 12;
+
 /// Maximum number of SRV targets outside the catalog that are resolved for one response.
 pub const TARGETS_MAX: usize = 16;
 

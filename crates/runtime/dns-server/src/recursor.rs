@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use backend::connection_limit::ConnectionLimiter;
 use backend::listen::Callers;
-use dns::Transport;
+use dns::{Data, Name, Owner, Record, Transport};
+use hickory_proto::op::Message;
+use hickory_proto::rr::RData;
 use nix::sys::resource::{Resource, getrlimit};
 use rand::seq::SliceRandom as _;
 use tokio::io::{AsyncWriteExt, Interest};
@@ -143,6 +145,25 @@ impl Recursors {
         }
         None
     }
+}
+
+/// Extracts the addresses and aliases from the response of another server.
+pub(super) fn read_addresses(answer: &[u8]) -> Vec<Record> {
+    let Ok(message) = Message::from_vec(answer) else { return Vec::new() };
+    let records = message.answers.iter().filter_map(|record| {
+        let data = match &record.data {
+            RData::A(ip) => Data::A(ip.0),
+            RData::AAAA(ip) => Data::Aaaa(ip.0),
+            RData::CNAME(name) => Data::Cname(read_name(&name.0)?),
+            _ => return None,
+        };
+        Some(Record { owner: Owner::Name(read_name(&record.name)?), ttl: record.ttl, data })
+    });
+    records.collect()
+}
+
+fn read_name(name: &hickory_proto::rr::Name) -> Option<Name> {
+    Name::from_labels(name.iter()).ok()
 }
 
 async fn query_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {

@@ -31,6 +31,7 @@ use tracing::debug;
 use super::Recursors;
 use super::limits::LOOKUP_WAIT;
 use super::shuffle_cache::ShuffleCache;
+use super::system_resolver::SystemResolver;
 
 /// Required freshness of the data in responses.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +62,8 @@ pub struct DnsServer {
     pub(super) settings: DnsSettings,
     freshness: Freshness,
     pub(super) recursors: Recursors,
+    /// Resolver for the host names in the catalog, if there are no recursors.
+    pub(super) system_resolver: Option<SystemResolver>,
     pub(super) tokens: Arc<Tokens>,
     /// Node name of this agent.
     node: NodeName,
@@ -95,6 +98,7 @@ impl DnsServer {
             settings,
             freshness,
             recursors,
+            system_resolver: None,
             tokens,
             node: NodeName::default(),
             locality: None,

@@ -9,6 +9,7 @@ use backend::tokens::Tokens;
 use config::Config;
 use dns::{DnsSettings, Name, ServiceTtls, Soa};
 
+use super::system_resolver::SystemResolver;
 use super::{DnsServer, Freshness, Recursors};
 
 /// Creates the DNS server for a configuration. Lookups use the default token of `tokens`.
@@ -27,6 +28,9 @@ pub fn server_of(config: &Config, backend: Backend, tokens: Arc<Tokens>) -> DnsS
     )
     .in_random_order(config.dns.random_recursor);
     let mut server = DnsServer::new(backend, settings(config), freshness, recursors, tokens);
+    if config.dns.resolve_host_names {
+        server.system_resolver = SystemResolver::load(config.dns.recursor_timeout);
+    }
     server.locality.clone_from(&config.locality);
     server.on_node((*config.node_name).into())
 }
