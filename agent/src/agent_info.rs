@@ -62,6 +62,7 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
         expose_ports: config.ports.exposed.0..=config.ports.exposed.1,
         tokens,
         flap_half_life: config.check_flap_half_life,
+        tracks_owners: config.track_service_owners,
         restricted_reach: Reach::Within(crate::sharing::targets(config)),
         check_tls: if config.tls.for_checks {
             TlsSettings {

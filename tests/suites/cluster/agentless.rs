@@ -679,3 +679,46 @@ fn a_denied_registration_does_not_affect_heartbeats() {
     let same_proxy = Caller { token: ROOT.to_owned(), ..spy };
     same_proxy.put("/v1/agent/check/pass/service:web", &Value::Null);
 }
+
+#[test]
+fn a_supervisor_only_removes_the_registration_that_it_has_seen() {
+    const OWNER: &str = "/v1/agent/service-owner";
+    let mut cluster = Cluster { servers: Vec::new() };
+    let tracking = "-hcl=track_service_owners = true";
+    cluster.add(&Program::ours(), &["-bootstrap-expect=1", SHARING, tracking, &acls()]);
+    let root = administrator(&cluster.servers);
+    let app = root.with_rules(&cluster.servers, "web", r#"service "web" { policy = "write" }"#);
+    let supervisor =
+        root.with_rules(&cluster.servers, "nodes", r#"node_prefix "" { policy = "write" }"#);
+    // A service with an alias check stays local.
+    for check in [json!({"TTL": "10m"}), json!({"AliasService": "web"})] {
+        let service = json!({"Name": "web", "Address": app.ip, "Check": check});
+        let next_change = |earlier: &Value, ended: bool| {
+            eventually("a changed instance", TIMEOUT, || {
+                let row = root.get("/v1/health/service/web").get(0).cloned().ok_or("none")?;
+                let stored = serde_json::from_value(row["Service"].clone()).unwrap();
+                let change = json!({
+                    "Node": row["Node"]["Node"], "ServiceID": "web", "Owner": "pod", "Ended": ended,
+                    "Expected": model::owner::Ownership::of(&stored),
+                });
+                if change["Expected"] == earlier["Expected"] {
+                    Err(row.to_string())
+                } else {
+                    Ok(change)
+                }
+            })
+        };
+        app.put(REGISTER, &service);
+        let binding = next_change(&Value::Null, false);
+        app.refused(OWNER, &binding, (403, "Permission denied"));
+        assert_eq!(supervisor.put(OWNER, &binding), true);
+        let outdated = next_change(&binding, true);
+        root.put(REGISTER, &service);
+        assert_eq!(supervisor.put(OWNER, &outdated), false);
+        let removal = next_change(&outdated, true);
+        assert_eq!(removal["Expected"]["OwnedBy"], "pod");
+        assert_eq!(supervisor.put(OWNER, &removal), true);
+        root.wait_for("/v1/health/service/web", |all| rows(all).is_empty());
+        assert_eq!(root.get("/v1/agent/services"), json!({}));
+    }
+}

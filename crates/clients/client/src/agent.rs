@@ -179,6 +179,13 @@ impl Client {
         self.command(agent("service/deregister").below(id.as_bytes())).await
     }
 
+    /// Binds an instance to its owner, or removes it. Returns false if the instance has changed.
+    pub async fn change_owner(&self, change: &model::owner::OwnerChange) -> Result<bool, Error> {
+        let body = Bytes::from(serde_json::json!(change).to_string());
+        let reply = self.send(Method::Put, "/v1/agent/service-owner", body).await?.ok()?;
+        Ok(reply.text().trim() == "true")
+    }
+
     /// Registers a check with a definition in the API's JSON format.
     pub async fn register_check(&self, definition: &Json) -> Result<(), Error> {
         self.put(&agent("check/register"), definition.to_string()).await.map(drop)

@@ -12,10 +12,11 @@ use model::agentless::{
     CALLER_ADDRESS_TAG, Origin, ProbedCheck, SESSION_NODE, SharedChange, SharedRegistration,
     caller_of, node_for,
 };
+use model::owner::{self, OwnerChange};
 use model::valid::shown;
 use model::{
-    CheckDefinition, Deregistration, HealthCheck, Node, NodeName, NodeService, SERF_CHECK_ID,
-    ServiceAddress, Session, Status, parse_nanos,
+    CheckDefinition, Deregistration, HealthCheck, Node, NodeName, NodeService, ObjectVerb,
+    SERF_CHECK_ID, ServiceAddress, Session, Status, TxnOp, parse_nanos,
 };
 use server::acl::Caller;
 use server::acl::registration::{self, Registered};
@@ -46,6 +47,8 @@ pub enum Action {
     Heartbeat(Arc<HealthCheck>, Status, String),
     /// Authorize and create a session.
     CreateSession(Box<Session>),
+    /// Write an authorized compare-and-set operation on an instance.
+    Replace(Box<TxnOp>),
 }
 
 /// Callers whose instances were removed. A replica that is gone must not keep another one alive,
@@ -243,6 +246,7 @@ pub fn resolve(
             let check = found.and_then(|found| found.check);
             check.map(|check| Action::Heartbeat(Arc::clone(check), *status, output.clone()))
         }
+        SharedChange::Owner(change) => resolver.change_owner(change)?,
         SharedChange::CreateSession(session) => resolver.session(session)?,
     };
     Ok(action.unwrap_or(Action::NotShared))
@@ -386,7 +390,9 @@ impl<'a> Resolver<'a> {
         if stored.is_some() && given.is_copy {
             return Ok(Some(Action::Nothing));
         }
-        if stored.is_none() {
+        if let Some(stored) = stored {
+            owner::inherit(&mut service, &stored.service);
+        } else {
             NAMESAKES
                 .check("this service ID", view.shared_instances_with(&service.id).count() + 1)?;
         }
@@ -417,6 +423,21 @@ impl<'a> Resolver<'a> {
             ..Share::default()
         };
         Ok(Some(Action::Share(Box::new(share), succeeded)))
+    }
+
+    /// Returns the write for a supervisor; `None` if the instance has changed since it was read.
+    fn change_owner(&self, change: &OwnerChange) -> Result<Option<Action>, RequestError> {
+        let node = node_for(&change.expected.address);
+        let mut objects = WriteSet::default();
+        objects.insert(Object::Node(node.clone()));
+        server::acl::objects::authorize(self.caller, &objects)?;
+        model::valid::address(&change.owner)?;
+        let stored = self.view.instance(&node, &change.service_id);
+        Ok(stored.filter(|it| change.matches(&it.service)).map(|stored| {
+            let verb = if change.ended { ObjectVerb::DeleteCas } else { ObjectVerb::Cas };
+            let service = change.bind(&stored.service);
+            Action::Replace(Box::new(TxnOp::Service { verb, node, service }))
+        }))
     }
 
     fn register_check(&self, given: &ProbedCheck) -> Result<Option<Action>, RequestError> {

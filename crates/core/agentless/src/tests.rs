@@ -104,7 +104,7 @@ impl World {
             &self.settings,
         )? {
             Action::NotShared => return Ok(false),
-            Action::Nothing | Action::CreateSession(_) => {}
+            Action::Nothing | Action::CreateSession(_) | Action::Replace(_) => {}
             Action::Share(share, succeeded) => {
                 self.apply(&Command::Share(*share));
                 succeeded.into_iter().for_each(|it| self.apply(&Command::Deregister(it)));

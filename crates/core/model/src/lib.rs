@@ -40,6 +40,7 @@ mod multi_error;
 mod node;
 mod opaque;
 mod operator;
+pub mod owner;
 mod peering;
 mod port;
 mod prepared_query;

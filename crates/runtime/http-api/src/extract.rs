@@ -38,6 +38,10 @@ const PARTITION: HeaderName = HeaderName::from_static("x-consul-partition");
 #[derive(Clone, Copy, Debug)]
 pub struct Client(pub IpAddr);
 
+/// Source port of the client, attached to its PUT requests.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientPort(pub u16);
+
 /// Parsed request.
 pub struct Call<'a> {
     /// Shared state of the HTTP server.
@@ -52,6 +56,8 @@ pub struct Call<'a> {
     pub headers: &'a HeaderMap,
     /// Client address.
     pub client: Option<IpAddr>,
+    /// Source port of the client, for a PUT request.
+    pub client_port: Option<u16>,
     /// Request body, until it is taken. The mutex is never contended; it only allows sharing a
     /// `Call` across await points.
     pub body: Mutex<Body>,

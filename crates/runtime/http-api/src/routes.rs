@@ -299,6 +299,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/agent/service/register" => { PUT Objects => agent::register_service }
     "/v1/agent/service/deregister/" => { PUT Objects => agent::deregister_service }
     "/v1/agent/service/maintenance/" => { PUT Objects => agent::service_maintenance }
+    "/v1/agent/service-owner" => { PUT Objects => agent::change_owner }
     "/v1/agent/health/service/id/" => { GET Objects => agent::service_health_by_id }
     "/v1/agent/health/service/name/" => { GET Objects => agent::service_health_by_name }
     "/v1/agent/checks" => { GET Objects => agent::checks }

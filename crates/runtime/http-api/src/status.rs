@@ -2,11 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use http::StatusCode;
+use http::{HeaderName, HeaderValue, StatusCode};
 use server::request::{Action, Availability, Cluster, Response};
 
 use super::extract::{Call, unexpected};
 use super::reply::{HttpResult, Reply};
+
+/// Header of [`ready`] that says whether DNS lookups have a token. The operator waits for it before
+/// it ends anonymous access.
+const HAS_DNS_TOKEN: HeaderName = HeaderName::from_static("x-concord-has-dns-token");
 
 /// Time for which a report of [`cut_off`] is valid.
 const REPORT_LIFETIME: Duration = Duration::from_secs(15);
@@ -41,7 +45,7 @@ pub async fn ready(call: &mut Call<'_>) -> HttpResult {
     let leader_exists = reported.is_some_and(|at| at.elapsed() < REPORT_LIFETIME);
     let ready = |text| Reply::text(StatusCode::OK, text);
     let unready = |reason: &str| Reply::text(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned());
-    Ok(match response {
+    let reply = match response {
         Ok(Response::Leader(address)) if !address.is_empty() => ready("ready"),
         Ok(Response::Availability(availability)) => match availability {
             Availability::Full => ready("ready"),
@@ -55,7 +59,10 @@ pub async fn ready(call: &mut Call<'_>) -> HttpResult {
         },
         Ok(_) => unready("no leader is known"),
         Err(failure) => unready(&format!("no server responded: {}", failure.message())),
-    })
+    };
+    let is_anonymous = call.state.acl_resolver.tokens().dns().secret().is_empty();
+    let has_token = HeaderValue::from_static(if is_anonymous { "false" } else { "true" });
+    Ok(reply.with_header(HAS_DNS_TOKEN, has_token))
 }
 
 /// Records that the cluster has a leader; not in Consul. A server that reaches no other one cannot

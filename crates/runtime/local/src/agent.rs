@@ -12,6 +12,7 @@ use backend::tokens::Tokens;
 use client::dial::Reach;
 use client::tls::TlsSettings;
 use futures::future::BoxFuture;
+use model::owner::{self, OwnerChange};
 use model::{CheckId, Node, NodeService, ServiceId, Status, Token};
 use parking_lot::{Mutex, MutexGuard};
 use server::acl::Caller;
@@ -67,6 +68,8 @@ pub struct LocalSettings {
     pub restricted_reach: Reach,
     /// Half-life of the penalty for flapping checks; zero disables damping.
     pub flap_half_life: Duration,
+    /// Stamp registrations, and let a supervisor bind them to owners; see [`model::owner`].
+    pub tracks_owners: bool,
 }
 
 impl Default for LocalSettings {
@@ -84,6 +87,7 @@ impl Default for LocalSettings {
             check_tls: TlsSettings::default(),
             restricted_reach: Reach::remote(),
             flap_half_life: Duration::ZERO,
+            tracks_owners: false,
         }
     }
 }
@@ -270,7 +274,7 @@ impl LocalAgent {
         author: &Author,
         replace_checks: bool,
     ) -> Result<Vec<CheckId>, LocalError> {
-        let service = build_service(spec)?;
+        let mut service = build_service(spec)?;
         let checks = build_service_checks(&self.settings.node.node, &service, spec)?;
         let _alone = match spec.sidecar() {
             // Prevents two sidecars from choosing the same port.
@@ -280,6 +284,11 @@ impl LocalAgent {
                 self.mutations.lock(names.chain([service.id.as_str()])).await
             }
         };
+        self.with_registry(|registry| {
+            if let Some(stored) = registry.services().get(&service.id) {
+                owner::inherit(&mut service, &stored.service);
+            }
+        });
         let sidecar =
             spec.sidecar().map(|given| self.build_sidecar(given, &service, spec)).transpose()?;
         let source = author.source;
@@ -450,6 +459,43 @@ impl LocalAgent {
                 if node.registry.services().contains_key(id) { id } else { &sidecar },
             );
         })?;
+        self.remove_with_sidecar(id).await
+    }
+
+    /// Binds a service of the HTTP API to its owner, or removes it. The change must be authorized.
+    /// Returns false if the service is not the expected registration.
+    ///
+    /// # Errors
+    /// If the owner is invalid, or the change cannot be stored.
+    pub async fn change_owner(&self, change: &OwnerChange) -> Result<bool, LocalError> {
+        let id = &change.service_id;
+        let _alone = self.hold(id).await;
+        let entry = self.with_registry(|registry| registry.services().get(id).cloned());
+        let Some(entry) =
+            entry.filter(|it| it.source == Source::Remote && change.matches(&it.service))
+        else {
+            return Ok(false);
+        };
+        if change.ended {
+            tracing::info!(target: "agent::local", service = %id, "deregistering a service whose owner has ended");
+            return self.remove_with_sidecar(id).await;
+        }
+        let service = change.bind(&entry.service);
+        service.validate()?;
+        server::cost::check_service_limits(&service)?;
+        let registration = Registration {
+            service,
+            checks: Vec::new(),
+            token: entry.token,
+            source: entry.source,
+            is_sidecar: entry.is_sidecar,
+        };
+        self.put_service(registration, false).await.map(|()| true)
+    }
+
+    /// Removes a service whose locks the caller holds, and its sidecar. Returns whether it existed.
+    async fn remove_with_sidecar(&self, id: &ServiceId) -> Result<bool, LocalError> {
+        let sidecar = sidecar::sidecar_id(id);
         let was_there = self.remove_service(id).await?;
         if self.with_registry(|registry| {
             registry.services().get(&sidecar).is_some_and(|entry| entry.is_sidecar)

@@ -41,7 +41,9 @@ pub struct Sender {
 }
 
 impl Sender {
-    fn address_of(self, spec: &ServiceSpec) -> String {
+    /// Returns the address of a service, which defaults to the address of a remote sender.
+    #[must_use]
+    pub fn address_of(self, spec: &ServiceSpec) -> String {
         match self.address {
             Some(ip) if spec.address.is_empty() && !self.is_own => ip.to_string(),
             _ => spec.address.clone(),

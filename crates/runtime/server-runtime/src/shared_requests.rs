@@ -5,7 +5,7 @@ use std::sync::Arc;
 use agentless::limits::RUNS;
 use agentless::{Action, resolve};
 use model::agentless::{Origin, Reply, Report, Request, SESSION_NODE, SharedChange, Work};
-use model::{Deregistration, HealthCheck, Status, Token};
+use model::{Deregistration, HealthCheck, ObjectVerb, Status, Token, TxnOp};
 use raft::node::ProposeError;
 use server::acl::{Caller, rows, table};
 use server::endpoint::{self, Prepared};
@@ -134,6 +134,15 @@ impl Server {
                     view.instance(node, service_id)
                         .inspect(|it| scheduler.departures().add(&view, it));
                 }
+                // A pod that was deleted by force can still send requests for a moment.
+                Action::Replace(operation) => {
+                    if let TxnOp::Service { verb: ObjectVerb::DeleteCas, node, service } =
+                        &**operation
+                        && let Some(instance) = view.instance(node, &service.id)
+                    {
+                        scheduler.departures().add(&view, instance);
+                    }
+                }
                 Action::Share(share, _) => {
                     scheduler.departures().add_replaced(&view, share, &origin.caller);
                 }
@@ -158,6 +167,7 @@ impl Server {
                     self.remove_shared(token, earlier).await?;
                 }
             }
+            Action::Replace(operation) => return Box::pin(self.replace_shared(*operation)).await,
             Action::Remove(removal) => self.remove_shared(token, removal).await?,
             Action::Heartbeat(check, status, _) => self.await_status(term, &check, status).await?,
             Action::CreateSession(session) => {
@@ -180,6 +190,15 @@ impl Server {
             Attempt::Done(response) => failed(response).map(drop),
             Attempt::Retry | Attempt::Refused | Attempt::Lost => Err(ProposeError::NotLeader),
         }
+    }
+
+    /// Writes a compare-and-set operation. It changes nothing if a registration has overtaken it.
+    async fn replace_shared(&self, operation: TxnOp) -> Result<Reply, ProposeError> {
+        let outcome = self.propose_limited(&Command::Txn(vec![operation])).await?;
+        Ok(match failed(endpoint::finish_write(outcome))? {
+            Response::Txn(response) if response.errors.is_empty() => Reply::Done,
+            _ => Reply::NotShared,
+        })
     }
 
     async fn remove_shared(

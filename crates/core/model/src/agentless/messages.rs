@@ -76,6 +76,8 @@ pub enum SharedChange {
     },
     /// Create a session on the node of its shared checks, or on [`super::SESSION_NODE`].
     CreateSession(Box<Session>),
+    /// Bind an instance to its owner, or remove it because the owner has ended.
+    Owner(Box<crate::owner::OwnerChange>),
 }
 
 /// Instance with its checks.

@@ -6,6 +6,7 @@ mod checks;
 mod context;
 mod membership;
 mod metrics;
+mod owner;
 mod services;
 pub(crate) mod shared;
 #[cfg(test)]
@@ -16,6 +17,7 @@ pub use checks::{checks, deregister_check, register_check, set_check, update_che
 pub use context::{AgentContext, Identity, StatGroups};
 pub use membership::{force_leave, join, leave, members, reload, self_view, version};
 pub use metrics::{host, log_level, metrics, metrics_stream, monitor, set_log_level};
+pub use owner::change_owner;
 pub use services::{
     deregister_service, maintenance, register_service, service, service_health_by_id,
     service_health_by_name, service_maintenance, services,

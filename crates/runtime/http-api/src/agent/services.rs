@@ -128,6 +128,7 @@ pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
         spec.token = call.token();
     }
     let author = authorize::of_registration(call, &spec).await?;
+    super::owner::stamp(call, &mut spec);
     let replace = call.query.has("replace-existing-checks");
     if shared::register_service(call, &spec, &author, replace).await? {
         return done();

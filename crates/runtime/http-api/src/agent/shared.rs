@@ -145,7 +145,7 @@ fn is_unknown_to_leader(failure: &Failure) -> bool {
 }
 
 /// Sends a change to the leader. Returns false if it concerns nothing that is shared.
-async fn send(call: &Call<'_>, change: SharedChange) -> Result<bool, Failure> {
+pub(super) async fn send(call: &Call<'_>, change: SharedChange) -> Result<bool, Failure> {
     send_from(call, origin(call), change).await
 }
 

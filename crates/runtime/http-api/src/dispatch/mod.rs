@@ -161,6 +161,7 @@ async fn serve_route(
         query,
         headers,
         client,
+        client_port: head.extensions.get::<crate::extract::ClientPort>().map(|port| port.0),
         body,
         forwarding,
         head_bytes: budgets::head_bytes(&head),

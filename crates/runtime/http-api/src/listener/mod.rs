@@ -319,6 +319,9 @@ impl Server {
     fn handle(&self, mut request: Request<Body>, peer: Option<SocketAddr>) -> Answer {
         if let Some(peer) = peer {
             request.extensions_mut().insert(Client(peer.ip()));
+            if request.method() == Method::PUT {
+                request.extensions_mut().insert(crate::extract::ClientPort(peer.port()));
+            }
         }
         if request.method() != Method::GET || is_blocking(&request) {
             detach(&mut request);

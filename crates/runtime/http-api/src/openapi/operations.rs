@@ -593,6 +593,8 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Removes a service from the agent.";
     PUT "/v1/agent/service/maintenance/{id}" ["enable reason"] Nothing => Nothing,
         "Switches maintenance mode of a service.";
+    PUT "/v1/agent/service-owner" [] json::<model::owner::OwnerChange>() => json::<bool>(),
+        "Binds an instance to its owner or removes it, unless it was registered again.";
     GET "/v1/agent/health/service/id/{id}" ["format"] Nothing => JsonOr(of::<Object>, "text/plain"),
         "Returns the health of an instance; the status is 429 for a warning and 503 if it is critical.";
     GET "/v1/agent/health/service/name/{name}" ["format"] Nothing => JsonOr(of::<Vec<Object>>, "text/plain"),
