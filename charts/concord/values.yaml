@@ -26,6 +26,7 @@ operator:
   resources:
     requests: {cpu: 50m, memory: 32Mi}
     limits: {memory: 256Mi}
+  # Added to kubernetes.io/os: linux.
   nodeSelector: {}
   tolerations: []
   affinity: {}

@@ -35,7 +35,7 @@ valid:
   - {client: {network: HostPort, podTemplate: {metadata: {labels: {tier: c}}}, tolerations: [{key: a, operator: Equal, value: b, effect: NoExecute, tolerationSeconds: 5}]}}
   - {disruption: {maxUnavailable: 3}}
   - {disruption: {enabled: false}}
-  - {dns: {service: {annotations: {note: a}}}, services: {http: {type: NodePort, annotations: {note: a}}}}
+  - {dns: {service: {type: NodePort, nodePort: 30053, annotations: {note: a}}}, services: {http: {type: NodePort, annotations: {note: a}}}}
   - {dns: {coreDNS: {namespace: missing, configMap: missing}}}
   - {federation: {sharedWith: [west]}}
   - {gossip: {rotationInterval: 24h}}
@@ -48,7 +48,7 @@ valid:
   - {recovery: {replaceLostServer: Manual, replaceAfter: 1s}}
   - {server: {replicas: 1}}
   - {server: {storage: {size: 20Gi, onScaleDown: Retain}}}
-  - {tls: {certificateDuration: 24h, authorityDuration: 48h, extraDNSNames: [consul.example], clusterDomain: example}}
+  - {tls: {certificateDuration: 24h, authorityDuration: 48h, extraDNSNames: [consul.example], clusterDomain: example, caNamespaces: [kube-public]}}
   - {update: {strategy: Supervised, windows: [{days: [Sun], start: "03:00", hours: 1}]}}
 
 # The status must report these, and clients must not notice them.

@@ -50,9 +50,7 @@ imagePullSecrets: {{- range . }}
 {{- $security := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") }}
 {{- $user := ternary dict (dict "runAsUser" 65532 "runAsGroup" 65532) .Values.assignedUsers }}
 securityContext: {{ mergeOverwrite $security $user .Values.operator.podSecurityContext | toJson }}
-{{- with .Values.operator.nodeSelector }}
-nodeSelector: {{- toYaml . | nindent 2 }}
-{{- end }}
+nodeSelector: {{ mergeOverwrite (dict "kubernetes.io/os" "linux") (.Values.operator.nodeSelector | default dict) | toJson }}
 {{- with .Values.operator.tolerations }}
 tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}

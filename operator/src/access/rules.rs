@@ -48,8 +48,9 @@ pub fn rules() -> Vec<PolicyRule> {
 pub fn cluster_rules() -> Vec<PolicyRule> {
     let names: Vec<String> = crds::all().iter().map(ResourceExt::name_any).collect();
     vec![
-        // To find out whether a volume is tied to a node that no longer exists.
-        rule("", &["nodes"], &["get", "list"]),
+        // To find out whether a volume is tied to a node that no longer exists, and to register
+        // node ports in the catalog.
+        rule("", &["nodes"], &["get", "list", "watch"]),
         rule("", &["persistentvolumes"], &["get"]),
         // To find out whether CoreDNS can read ServiceImports.
         rule("authorization.k8s.io", &["subjectaccessreviews"], &["create"]),
@@ -122,6 +123,8 @@ fn other_resources() -> Vec<PolicyRule> {
             &["endpointslices"],
             &["get", "list", "watch", "create", "patch", "delete"],
         ),
+        // A catalog sync can register the addresses of Ingresses.
+        rule("networking.k8s.io", &["ingresses"], &["list", "watch"]),
         // The UID of the namespace identifies this Kubernetes cluster in Consul's catalog, and
         // labels say which namespaces take part in the mesh.
         rule("", &["namespaces"], &["get", "list", "watch"]),

@@ -117,6 +117,7 @@ impl Trust {
         let fields = [
             ("spec.dns.coreDNS.mode: Patch", dns.core_dns.mode == CoreDnsMode::Patch),
             ("spec.mesh.enabled", mesh.enabled),
+            ("spec.tls.caNamespaces", tls.ca_namespaces.iter().any(|other| *other != namespace)),
             (
                 "spec.federation.cluster",
                 federation.cluster.as_ref().is_some_and(|other| other.namespace != namespace),
@@ -217,6 +218,7 @@ mod tests {
         };
         for (spec, field) in [
             (json!({"dns": {"coreDNS": {"mode": "Patch"}}}), "spec.dns.coreDNS.mode"),
+            (json!({"tls": {"caNamespaces": ["*"]}}), "spec.tls.caNamespaces"),
             (json!({"paused": true, "mesh": {"enabled": true}}), "spec.mesh.enabled"),
             (
                 json!({"federation": {"cluster": {"name": "c", "namespace": "shop"}}}),

@@ -53,6 +53,8 @@ pub struct Context {
     /// Locks for stopping servers.
     pub locks: ClusterLocks,
     pub(crate) trust: Trust,
+    /// The only namespace that the operator watches; all if absent.
+    namespace: Option<String>,
     clusters: Store<ConsulCluster>,
     recorder: Recorder,
     times: Mutex<HashMap<String, Instant>>,
@@ -75,6 +77,7 @@ impl Context {
             client,
             defaults: scope.defaults,
             trust: scope.trust,
+            namespace: scope.namespace,
             locks: scope.locks,
             clusters,
             ids: KnownIds::default(),
@@ -91,6 +94,13 @@ impl Context {
     pub fn refusal(&self, cluster: &ConsulCluster) -> Option<String> {
         if let Err(error) = self.trust.check_cluster(cluster) {
             return Some(error.to_string());
+        }
+        if let Some(only) = &self.namespace
+            && cluster.spec.tls.ca_namespaces.iter().any(|other| other != only)
+        {
+            return Some(format!(
+                "spec.tls.caNamespaces: the operator only watches the namespace {only}; remove the field"
+            ));
         }
         let clusters = self.clusters.state();
         let holder = mesh::holder(&self.trust, clusters.iter().map(|other| &**other))?;

@@ -17,8 +17,8 @@ use operator_api::ConsulCluster;
 use operator_api::names::MANAGER;
 
 use crate::cluster::context::{Context, FAILURE_GRACE, ReconcileError};
-use crate::cluster::dns;
 use crate::cluster::reconcile::{fail, reconcile};
+use crate::cluster::{ca_copies, dns};
 use crate::process::metrics::Metrics;
 use crate::process::scope::Scope;
 use crate::resources::context::run_controller;
@@ -51,8 +51,10 @@ pub async fn run(client: Client, scope: Scope, metrics: Arc<Metrics>) {
         metrics,
         has_monitors(&client).await,
     );
+    let context = Arc::new(context);
     tokio::select! {
-        () = run_controller(controller, run_once, Arc::new(context)) => {}
+        () = run_controller(controller, run_once, Arc::clone(&context)) => {}
+        () = Box::pin(ca_copies::maintain(&context, &clusters)), if namespace.is_none() => {}
         () = dns::clean(&client, &clusters, &scope) => {}
     }
 }

@@ -3,6 +3,7 @@
 pub mod act;
 pub mod apply;
 pub mod build;
+mod ca_copies;
 pub mod consul;
 pub mod context;
 pub mod controller;

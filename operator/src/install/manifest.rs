@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubernetes_catalog::pods::LABEL;
 use operator_api::names::MANAGER;
 use operator_api::objects::{
-    self, Labels, container_port, env, env_from_field, http_probe, labels, named_port,
+    self, Labels, container_port, env, env_from_field, http_probe, labels, linux_nodes, named_port,
     non_root_pod, selector, some, strings, to_json, unprivileged,
 };
 use operator_api::{Resources, crds};
@@ -203,6 +203,7 @@ fn deployment(image: &str, only: Option<&str>, trusted: &str) -> Deployment {
         spec: Some(PodSpec {
             service_account_name: some(MANAGER),
             security_context: Some(non_root_pod()),
+            node_selector: Some(linux_nodes()),
             containers: vec![container],
             ..Default::default()
         }),

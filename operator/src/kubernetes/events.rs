@@ -43,6 +43,8 @@ pub enum Reason {
     GossipKeyRotation,
     /// Machines need the next CA of the agents.
     AuthorityRotation,
+    /// A namespace in `spec.tls.caNamespaces` did not get the CA certificates.
+    AuthorityNotCopied,
     /// A one-time operation has ended.
     RequestEnded,
     /// An action failed and will be retried.
@@ -70,6 +72,7 @@ pub const REASONS: &[(Reason, EventType)] = &[
     (Reason::QuorumRecovery, EventType::Warning),
     (Reason::GossipKeyRotation, EventType::Normal),
     (Reason::AuthorityRotation, EventType::Warning),
+    (Reason::AuthorityNotCopied, EventType::Warning),
     (Reason::RequestEnded, EventType::Normal),
     (Reason::ActionFailed, EventType::Warning),
     (Reason::AgentRemoved, EventType::Normal),

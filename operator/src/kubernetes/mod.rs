@@ -2,6 +2,7 @@
 
 pub mod events;
 pub mod lease;
+pub(crate) mod projection;
 
 pub use kube_support::{
     adoption, api_error, applied, diagnosis, finalizers, hash, local_volumes, lookup, readable,

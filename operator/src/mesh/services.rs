@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, Patch, PatchParams, PostParams};
-use kube::runtime::events::EventType;
 use kube::{Client, Resource as _, ResourceExt as _};
 use kubernetes_catalog::annotations;
 use kubernetes_catalog::identity::{self, Identities};
@@ -14,13 +13,10 @@ use kubernetes_catalog::pods::proxy_id;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use serde_json::json;
-use tokio::sync::Mutex;
 
 use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
-
-/// Maximum number of events in one reconciliation, so that they do not delay registrations.
-const EVENTS_MAX: usize = 20;
+use crate::resources::warnings::Warnings;
 
 /// Returns the services of the pods. New owners of names are stored first, so that a name keeps its
 /// owner while it has no pods.
@@ -56,9 +52,9 @@ pub async fn assign(
     Ok(identities)
 }
 
-/// Warnings that were published, by the UID of the pod and the message.
+/// Warnings about pods that were published.
 #[derive(Default)]
-pub struct PodWarnings(Mutex<BTreeSet<(String, String)>>);
+pub struct PodWarnings(Warnings);
 
 impl PodWarnings {
     /// Publishes each warning once, as an event of its pod. `failures` are messages by the ID of a
@@ -72,8 +68,7 @@ impl PodWarnings {
     ) {
         let failures: BTreeMap<&String, &String> =
             failures.iter().map(|(id, message)| (id, message)).collect();
-        let mut published = self.0.lock().await;
-        let (before, mut budget) = (std::mem::take(&mut *published), EVENTS_MAX);
+        let mut current = Vec::new();
         for pod in pods {
             let Some(uid) = pod.uid().filter(|uid| identities.services.contains_key(uid)) else {
                 continue;
@@ -85,14 +80,9 @@ impl PodWarnings {
                 ("MeshNotCurrent", failure.map(|message| (*message).clone())),
             ];
             for (reason, message) in warnings {
-                let Some(key) = message.map(|message| (uid.clone(), message)) else { continue };
-                if !before.contains(&key) {
-                    let Some(left) = budget.checked_sub(1) else { continue };
-                    budget = left;
-                    resources.event(&**pod, EventType::Warning, reason, &key.1).await;
-                }
-                published.insert(key);
+                current.extend(message.map(|message| (&**pod, reason, message)));
             }
         }
+        self.0.publish(resources, current).await;
     }
 }

@@ -33,7 +33,7 @@ use crate::process::shutdown;
 
 /// Retry interval after a failure.
 pub const REQUEUE_FAILED: Duration = Duration::from_secs(3);
-/// Maximum length of an event's note in Kubernetes, in characters.
+/// Maximum length of an event's note in Kubernetes, in bytes.
 const NOTE_MAX: usize = 1000;
 
 /// A namespaced custom resource of the operator.
@@ -124,10 +124,8 @@ pub struct ResourceContext {
 impl ResourceContext {
     /// Creates a context that publishes events as the operator.
     pub fn new(client: Client, scope: Scope) -> Self {
-        let reporter =
-            Reporter { controller: MANAGER.to_owned(), instance: std::env::var("HOSTNAME").ok() };
         Self {
-            recorder: Recorder::new(client.clone(), reporter),
+            recorder: recorder(&client),
             client,
             defaults: scope.defaults,
             namespace: scope.namespace,
@@ -234,18 +232,44 @@ impl ResourceContext {
         reason: &str,
         note: &str,
     ) {
-        let name = format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any());
-        tracing::info!(kind = %K::kind(&()), name, reason, "{note}");
-        let event = Event {
-            type_,
-            reason: reason.to_owned(),
-            note: Some(note.chars().take(NOTE_MAX).collect()),
-            action: "Reconcile".to_owned(),
-            secondary: None,
-        };
-        if let Err(error) = self.recorder.publish(&event, &object.object_ref(&())).await {
-            tracing::warn!("cannot publish the event {reason}: {error}");
-        }
+        publish(&self.recorder, object, type_, reason, note).await;
+    }
+
+    /// Publishes a warning as a new event. [`Self::event`] only counts a repetition of a recent
+    /// reason, and keeps the earlier note.
+    pub async fn separate_warning<K: NamespacedResource>(
+        &self,
+        object: &K,
+        reason: &str,
+        note: &str,
+    ) {
+        publish(&recorder(&self.client), object, EventType::Warning, reason, note).await;
+    }
+}
+
+fn recorder(client: &Client) -> Recorder {
+    let instance = std::env::var("HOSTNAME").ok();
+    Recorder::new(client.clone(), Reporter { controller: MANAGER.to_owned(), instance })
+}
+
+async fn publish<K: NamespacedResource>(
+    recorder: &Recorder,
+    object: &K,
+    type_: EventType,
+    reason: &str,
+    note: &str,
+) {
+    let name = format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any());
+    tracing::info!(kind = %K::kind(&()), name, reason, "{note}");
+    let event = Event {
+        type_,
+        reason: reason.to_owned(),
+        note: Some(note[..note.floor_char_boundary(NOTE_MAX)].to_owned()),
+        action: "Reconcile".to_owned(),
+        secondary: None,
+    };
+    if let Err(error) = recorder.publish(&event, &object.object_ref(&())).await {
+        tracing::warn!("cannot publish the event {reason}: {error}");
     }
 }
 

@@ -19,6 +19,7 @@ pub mod once;
 mod revocation;
 pub mod secrets;
 mod teams;
+pub mod warnings;
 
 use std::sync::Arc;
 

@@ -141,6 +141,8 @@ pub struct SecretValues {
     pub agent: Token,
     /// Token for DNS lookups, if they are not anonymous.
     pub dns: Option<Token>,
+    /// CA certificates of the agents in PEM format; `None` without TLS, or until they are issued.
+    pub authorities: Option<String>,
 }
 
 /// Existing and newly created Secrets.
@@ -214,6 +216,9 @@ impl<'a> Store<'a> {
         if let Some(secrets) = &cluster.spec.tls.secrets {
             let rejected = self.copy_certificates(cluster, secrets, now).await?;
             stored.rejected.extend(rejected.as_ref().map(SecretError::to_string));
+        }
+        if cluster.spec.tls.mode != TlsMode::None {
+            stored.secret_values.authorities = self.mounted(cluster).await?.authorities();
         }
         let (in_use, has_servers) = (self.in_use(cluster).await?, cluster.spec.has_servers());
         if !has_servers {

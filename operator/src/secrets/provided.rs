@@ -17,7 +17,7 @@ const CHANGED: &str = "changed";
 type Named = (String, Data);
 
 /// Secrets of the servers and of the client agents, if the cluster has them.
-struct Pair {
+pub(super) struct Pair {
     server: Option<Named>,
     client: Option<Named>,
 }
@@ -25,6 +25,22 @@ struct Pair {
 impl Pair {
     fn iter(&self) -> impl Iterator<Item = &Named> {
         self.server.iter().chain(&self.client)
+    }
+
+    /// Returns the CA certificates that the agents trust. The result is public, so it omits all other
+    /// content of `ca.crt`, such as a private key that a user has stored there by mistake.
+    pub(super) fn authorities(&self) -> Option<String> {
+        let mut certificates = Vec::new();
+        for text in self.iter().filter_map(|(_, data)| data.get(AUTHORITIES)) {
+            for block in pem::parse_many(text).ok()? {
+                if block.tag() == "CERTIFICATE" && !certificates.contains(&block) {
+                    certificates.push(block);
+                }
+            }
+        }
+        let format = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+        let blocks = certificates.iter().map(|block| pem::encode_config(block, format));
+        (!certificates.is_empty()).then(|| blocks.collect())
     }
 
     fn validate(&self, name: &str, now: i64) -> Result<Certificates, Invalid> {
@@ -192,7 +208,7 @@ impl Store<'_> {
         Ok(None)
     }
 
-    async fn mounted(&self, cluster: &ConsulCluster) -> Result<Pair, SecretError> {
+    pub(super) async fn mounted(&self, cluster: &ConsulCluster) -> Result<Pair, SecretError> {
         let [server, client] = ["server", "client"].map(|it| self.names.certificate_secret(it));
         self.pair(cluster, TlsSecrets { server: Some(server), client }).await
     }
@@ -217,6 +233,18 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
     use super::*;
+
+    #[test]
+    fn only_certificates_become_public() {
+        let key = KeyPair::generate().unwrap();
+        let certificate = CertificateParams::default().self_signed(&key).unwrap().pem();
+        let text = format!("a comment\n{}{certificate}", key.serialize_pem());
+        let secret = Some((String::new(), Data::from([(AUTHORITIES.to_owned(), text)])));
+        assert_eq!(
+            Pair { server: secret.clone(), client: secret }.authorities(),
+            Some(certificate)
+        );
+    }
 
     #[test]
     fn an_expired_authority_can_be_left_but_not_chosen() {

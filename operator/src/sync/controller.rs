@@ -15,22 +15,25 @@ use kube::runtime::controller::{Action as Requeue, Config};
 use kube::runtime::events::EventType;
 use kube::runtime::{Controller, watcher};
 use kube::{Resource as _, ResourceExt};
-use kubernetes_catalog::services::desired;
+use kubernetes_catalog::services::{Desired, Warning, desired};
 use kubernetes_catalog::to_kubernetes::{SERVERS, SYNC, ServiceObjects, chosen, objects};
 use kubernetes_catalog::{Instances, Step, deregistration, plan, present, registration};
 use model::CheckServiceNode;
 use operator_api::catalog_sync::{ConsulCatalogSync, SyncStatus};
 use operator_api::names::MANAGER;
+use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::cache::{CatalogCache, Scope};
 use super::watches::Watches;
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::lookup::Lookup as _;
+use crate::kubernetes::projection::NoList;
 use crate::resources::ResourceContext;
 use crate::resources::access::{self, AccessError};
 use crate::resources::conditions::{ConditionUpdate, condition};
 use crate::resources::context::{REQUEUE_FAILED, deleted_since, run_controller};
+use crate::resources::warnings::Warnings;
 
 /// Finalizer that keeps a sync until its instances are removed from Consul's catalog.
 const FINALIZER: &str = "concord.dev/in-catalog";
@@ -57,6 +60,8 @@ enum SyncError {
     NoFullList,
     #[error("the catalog does not list Consul's own servers, so it is considered incomplete")]
     NoWholeCatalog,
+    #[error("spec.toConsul.addresses: {0}")]
+    NoEntryPoints(#[from] NoList),
     #[error(transparent)]
     Access(#[from] AccessError),
     #[error(transparent)]
@@ -71,6 +76,17 @@ type Skipped = Vec<(String, String)>;
 struct Context {
     resources: Arc<ResourceContext>,
     watches: Watches,
+    /// Published warnings about Services, by the UID of the sync.
+    warnings: Mutex<BTreeMap<String, Arc<Warnings>>>,
+}
+
+impl Context {
+    /// Releases the watch and the state of a sync.
+    fn forget(&self, sync: &ConsulCatalogSync) {
+        let uid = sync.uid().unwrap_or_default();
+        self.watches.forget(&uid);
+        self.warnings.lock().remove(&uid);
+    }
 }
 
 /// Runs the controller until the program is stopped.
@@ -83,7 +99,8 @@ pub async fn run(resources: Arc<ResourceContext>) {
         Controller::new(resources.watched::<ConsulCatalogSync>(), watcher::Config::default())
             .with_config(Config::default().debounce(DEBOUNCE))
             .reconcile_all_on(woken);
-    run_controller(controller, reconcile, Arc::new(Context { resources, watches })).await;
+    let context = Context { resources, watches, warnings: Mutex::default() };
+    run_controller(controller, reconcile, Arc::new(context)).await;
 }
 
 async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube::Result<Requeue> {
@@ -103,10 +120,19 @@ async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube:
         Err(error) => Err(AccessError::from(error).into()),
     };
     if matches!(outcome, Err(SyncError::Access(AccessError::NotPermitted(_)))) {
-        context.watches.forget(&sync.uid().unwrap_or_default());
+        context.forget(&sync);
     }
+    new.skipped.sort();
+    new.skipped.dedup();
+    new.skipped.truncate(SKIPPED_MAX);
     let verdict = match &outcome {
-        Ok(()) => ConditionUpdate::yes("Synced", "both sides are synchronized"),
+        Ok(()) if new.skipped.is_empty() => {
+            ConditionUpdate::yes("Synced", "both sides are synchronized")
+        }
+        Ok(()) => ConditionUpdate::yes(
+            "Synced",
+            "some services or annotations are left out: see status.skipped",
+        ),
         Err(SyncError::Access(AccessError::NotPermitted(error))) => {
             ConditionUpdate::no("NotPermitted", error.to_string())
         }
@@ -140,36 +166,62 @@ async fn synchronize(
     let consul = access::connect(&sync.spec.cluster, &context.resources, &namespace).await?;
     let (node, owner) = identity(&context.resources, sync).await?;
     let has_services = sync.spec.to_kubernetes.enabled;
-    let scope = Scope { node: node.clone(), owner: owner.clone(), has_services };
+    let scope = Scope { node, owner, has_services };
     let cache = context.watches.watch_consul(&sync.uid().unwrap_or_default(), &consul, scope);
     let catalog = consul.services(&QueryOptions::default()).await?.rows;
     if !catalog.contains_key(SERVERS) {
         return Err(SyncError::NoWholeCatalog);
     }
-    let instances = if sync.spec.to_consul.enabled {
-        let list = context.watches.full_list().await.ok_or(SyncError::NoFullList)?;
-        desired(&list, &sync.spec.to_consul, &namespace, &owner)
-    } else {
-        Instances::new()
-    };
-    let instances = Arc::new(instances);
-    let registered = match cache.registered(&instances) {
-        Some(registered) => registered,
-        None => read_instances(&consul, &node, &owner).await?,
-    };
-    let mut skipped = change_instances(&consul, &node, &instances, &registered).await?;
-    let taken = instances.keys().filter(|id| registered.1.contains(*id));
-    skipped.extend(taken.map(|id| (id.clone(), "registered by another client".to_owned())));
-    status.instances = u32::try_from(instances.len()).unwrap_or(u32::MAX);
-    status.skipped.extend(skipped.into_iter().map(|(id, reason)| format!("{id}: {reason}")));
+    let denial = Box::pin(to_consul(context, sync, &consul, &cache, status)).await?;
     let listed = catalog.keys().filter(|name| !name.ends_with(cluster_set::record::SUFFIX));
     let names = chosen(listed, &sync.spec.to_kubernetes);
     let created = read_services(&consul, &cache, &names, sync, status).await?;
     status.services = u32::try_from(created.len()).unwrap_or(u32::MAX);
     ensure_services(&context.resources, sync, &created, status).await?;
-    status.skipped.sort();
-    status.skipped.truncate(SKIPPED_MAX);
-    Ok(())
+    denial.map_or(Ok(()), |error| Err(error.into()))
+}
+
+/// Registers the Services, and reports their problems in events and in the status. Returns the first
+/// error for a registration that the token does not permit, if any.
+async fn to_consul(
+    context: &Context,
+    sync: &ConsulCatalogSync,
+    consul: &Client,
+    cache: &CatalogCache,
+    status: &mut SyncStatus,
+) -> Result<Option<client::Error>, SyncError> {
+    let Scope { node, owner, .. } = &cache.scope;
+    let options = &sync.spec.to_consul;
+    let Desired { instances, sources, mut warnings } = if options.enabled {
+        let entry_points = context.watches.entry_points(options.addresses).await?;
+        let list = context.watches.full_list().await.ok_or(SyncError::NoFullList)?;
+        desired(&list, &entry_points, options, &sync.namespace().unwrap_or_default(), owner)
+    } else {
+        Desired::default()
+    };
+    let instances = Arc::new(instances);
+    let registered = match cache.registered(&instances) {
+        Some(registered) => registered,
+        None => read_instances(consul, node, owner).await?,
+    };
+    let refused = apply_changes(consul, node, &instances, &registered).await?;
+    for (id, error) in &refused {
+        let warning = Warning::Refused(error.to_string());
+        warnings.extend(sources.get(id).map(|service| (Arc::clone(service), warning)));
+    }
+    let taken = instances.keys().filter(|id| registered.1.contains(*id));
+    status.skipped.extend(taken.map(|id| format!("{id}: registered by another client")));
+    status.instances = u32::try_from(instances.len()).unwrap_or(u32::MAX);
+    let mut events = Vec::new();
+    for (service, warning) in &warnings {
+        let namespace = service.namespace().unwrap_or_default();
+        status.skipped.push(format!("{namespace}/{}: {warning}", service.name_any()));
+        events.push((&**service, warning.reason(), warning.to_string()));
+    }
+    let published =
+        Arc::clone(context.warnings.lock().entry(sync.uid().unwrap_or_default()).or_default());
+    published.publish(&context.resources, events).await;
+    Ok(refused.into_iter().map(|(_, error)| error).find(is_denial))
 }
 
 /// Returns the name of the catalog node for this Kubernetes cluster, and the owner mark of the
@@ -214,20 +266,41 @@ pub async fn change_instances(
     consul: &Client,
     node: &str,
     desired: &Instances,
-    (ours, others): &(Instances, BTreeSet<String>),
+    registered: &(Instances, BTreeSet<String>),
 ) -> Result<Skipped, client::Error> {
-    let mut refused = Skipped::new();
+    let refused = apply_changes(consul, node, desired, registered).await?.into_iter();
+    refused
+        .map(|(id, error)| if is_denial(&error) { Err(error) } else { Ok((id, error.to_string())) })
+        .collect()
+}
+
+fn is_denial(error: &client::Error) -> bool {
+    error.status() == Some(FORBIDDEN)
+}
+
+/// Applies the changes, and returns the errors of refused registrations by the ID of the instance.
+/// A name that the token may not write is tried once, and does not block other names.
+async fn apply_changes(
+    consul: &Client,
+    node: &str,
+    desired: &Instances,
+    (ours, others): &(Instances, BTreeSet<String>),
+) -> Result<Vec<(String, client::Error)>, client::Error> {
+    let mut refused = Vec::new();
+    let mut denied = BTreeSet::new();
     for step in plan(desired, ours, others) {
         match step {
+            Step::Register(_, instance) if denied.contains(&instance.name) => {}
             Step::Register(id, instance) => {
                 if let Err(error) =
                     consul.catalog_register(&registration(node, &id, &instance)).await
                 {
                     // Consul has the same status for invalid instances and for its own failures.
-                    if error.status().is_none_or(|status| status == FORBIDDEN) {
+                    if error.status().is_none() {
                         return Err(error);
                     }
-                    refused.push((id, error.to_string()));
+                    denied.extend(is_denial(&error).then_some(instance.name));
+                    refused.push((id, error));
                 }
             }
             Step::Deregister(id) => {
@@ -377,6 +450,6 @@ async fn finalize(
         }
         resources.set_finalizer(sync, FINALIZER, false).await?;
     }
-    context.watches.forget(&sync.uid().unwrap_or_default());
+    context.forget(sync);
     Ok(Requeue::await_change())
 }

@@ -1,22 +1,27 @@
-//! Triggers of a synchronization: changes of Services and EndpointSlices, and changes of Consul's
-//! catalog and health.
+//! Triggers of a synchronization: changes of Services, EndpointSlices, nodes and Ingresses, and
+//! changes of Consul's catalog and health.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use client::{Client, Error, QueryOptions};
 use futures::{StreamExt as _, TryStreamExt as _};
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{NodeAddress, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::Api;
 use kube::runtime::reflector::{self, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
-use kubernetes_catalog::services::FullList;
+use kubernetes_catalog::services::{
+    EntryPoints, FullList, IngressRoute, ingress_routes, node_addresses,
+};
+use operator_api::catalog_sync::{Addresses, IngressAddresses, NodePortAddresses};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::cache::{CatalogCache, Scope};
+use crate::kubernetes::projection::{NoList, Projection};
 use crate::resources::ResourceContext;
 
 /// Duration of blocking queries to Consul.
@@ -50,6 +55,8 @@ pub(crate) struct Watches {
     resources: Arc<ResourceContext>,
     wake: mpsc::Sender<()>,
     lists: Mutex<Option<Arc<Lists>>>,
+    nodes: OnceLock<Projection<Vec<NodeAddress>>>,
+    ingresses: OnceLock<Projection<Vec<IngressRoute>>>,
     catalogs: Mutex<HashMap<String, CatalogWatch>>,
 }
 
@@ -58,7 +65,15 @@ impl Watches {
     pub(crate) fn new(resources: Arc<ResourceContext>) -> (Self, mpsc::Receiver<()>) {
         // One pending notification is enough, because it triggers a complete comparison.
         let (wake, woken) = mpsc::channel(1);
-        (Self { resources, wake, lists: Mutex::default(), catalogs: Mutex::default() }, woken)
+        let watches = Self {
+            resources,
+            wake,
+            lists: Mutex::default(),
+            nodes: OnceLock::new(),
+            ingresses: OnceLock::new(),
+            catalogs: Mutex::default(),
+        };
+        (watches, woken)
     }
 
     /// Returns the sender of notifications, for further watches.
@@ -83,6 +98,30 @@ impl Watches {
             }
             _ => None,
         }
+    }
+
+    /// Returns the nodes and Ingresses, as far as these options need them.
+    pub(crate) async fn entry_points(&self, options: Addresses) -> Result<EntryPoints, NoList> {
+        let wake = self.waker();
+        let notify = move || {
+            // A notification is already pending if this fails.
+            let _ = wake.try_send(());
+        };
+        let all = watcher::Config::default;
+        let mut found = EntryPoints::default();
+        if options.node_port != NodePortAddresses::Pods {
+            let api = Api::all(self.resources.client.clone());
+            let start = || Projection::start(api, all(), node_addresses, notify.clone());
+            let nodes = self.nodes.get_or_init(start).values().await?;
+            found.nodes = nodes.iter().map(|((_, name), it)| (name.clone(), it.clone())).collect();
+        }
+        if options.ingress != IngressAddresses::None {
+            let start =
+                || Projection::start(self.resources.watched(), all(), ingress_routes, notify);
+            let ingresses = self.ingresses.get_or_init(start).values().await?;
+            found.routes = ingresses.values().flatten().cloned().collect();
+        }
+        Ok(found)
     }
 
     /// Watches the catalog for the resource with this UID, and returns its cache. Restarts the watch

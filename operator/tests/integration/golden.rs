@@ -9,8 +9,8 @@ use operator::cluster::plan::PlanState;
 use operator::cluster::validate::validate;
 use operator::secrets::SecretValues;
 use operator::secrets::gossip::Keys;
-use operator_api::ConsulCluster;
 use operator_api::names::Names;
+use operator_api::{ConsulCluster, TlsMode};
 use serde_json::Value;
 
 const CASES: &[(&str, &str, Option<&str>)] = &[
@@ -37,7 +37,7 @@ const CASES: &[(&str, &str, Option<&str>)] = &[
           client: {network: HostPort, data: HostPath, updateMaxUnavailable: 3, nodeSelector: {agents: 'yes'}, \
           tolerations: [{operator: Exists}], extraConfig: {node_meta: {rack: a}}}, \
           services: {http: {type: LoadBalancer, annotations: {example.test/internal: 'true'}}}, \
-          dns: {coreDNS: {mode: Patch}, service: {clusterIP: 10.96.0.53}, recursors: [10.96.0.10]}, \
+          dns: {coreDNS: {mode: Patch}, service: {clusterIP: 10.96.0.53, type: LoadBalancer, nodePort: 30053}, recursors: [10.96.0.10]}, \
           tls: {mode: CertManager, http: Only, minVersion: TLSv1_3, issuerRef: {name: internal}, \
           extraAuthorities: {name: company, key: roots}}, acl: {enabled: true}, \
           networkPolicy: {enabled: true, agents: [{cidr: 10.9.0.0/16}], clients: [{namespaceLabels: {team: a}}], \
@@ -73,6 +73,7 @@ fn build_of(cluster: &ConsulCluster, dns_address: Option<&str>) -> Objects {
         management,
         agent,
         dns: None,
+        authorities: (cluster.spec.tls.mode != TlsMode::None).then(|| "certificates".to_owned()),
     };
     build(&Input {
         cluster,

@@ -237,7 +237,7 @@ pub fn is_as_promised(environment: &Environment) -> Result<()> {
     let names = |objects: &[&Value]| {
         objects.iter().map(|object| text(object, "/metadata/name")).collect::<Vec<_>>()
     };
-    ensure!(owned.len() == 14, "{} objects: {:?}", owned.len(), names(&owned));
+    ensure!(owned.len() == 15, "{} objects: {:?}", owned.len(), names(&owned));
     // Like the volumes, keys and certificates outlive the cluster.
     let secrets = [
         "consul-agent-acl-token",

@@ -288,7 +288,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kube-support", &["operator-api"]),
     ("kubectl-plugin", &["config", "model", "operator-api"]),
     ("cluster-set", &["model", "operator-api"]),
-    ("kubernetes-catalog", &["model", "operator-api"]),
+    ("kubernetes-catalog", &["lenient", "model", "operator-api"]),
     ("telemetry", &["client", "config", "host-lookup", "model", "stored-file"]),
     ("xtask", &[]),
     ("acl", &["hcl"]),

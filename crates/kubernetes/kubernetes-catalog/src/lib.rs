@@ -12,7 +12,9 @@ pub mod to_kubernetes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Deregistration, HealthCheck, NodeService, Registration, ServiceKind, Status, TextMap};
+use model::{
+    Deregistration, HealthCheck, NodeService, Registration, ServiceKind, Status, TextMap, Weights,
+};
 
 use envoy::Upstream;
 
@@ -25,14 +27,16 @@ pub const OWNER: &str = "concord-owner";
 pub struct Instance {
     /// Name of the service.
     pub name: String,
-    /// Address of the pod.
+    /// IP address or host name.
     pub address: String,
-    /// Port of the pod.
+    /// Port at that address.
     pub port: i64,
     /// Tags.
     pub tags: Vec<String>,
     /// Metadata, including the owner.
     pub meta: TextMap,
+    /// Weights in DNS SRV records.
+    pub weights: Weights,
     /// The endpoint receives requests.
     pub ready: bool,
     /// Set if the instance is the proxy of another one.
@@ -101,6 +105,7 @@ pub fn owned<'a>(
         port: service.port,
         tags: service.tags.clone(),
         meta: meta.clone(),
+        weights: service.weights,
         proxy_for: proxy_for(service),
         ready: check.is_some_and(|check| check.status.as_str() == Status::Passing.as_str()),
     })
@@ -174,6 +179,7 @@ pub fn registration(node: &str, id: &str, instance: &Instance) -> Registration {
             address: instance.address.clone(),
             port: instance.port,
             meta: Some(instance.meta.clone()),
+            weights: instance.weights,
             ..proxy(instance)
         }),
         check: Some(HealthCheck {
@@ -208,6 +214,7 @@ mod tests {
             port: port.into(),
             tags: Vec::new(),
             meta: [(OWNER.to_owned(), "o".to_owned())].into(),
+            weights: Weights::default(),
             ready,
             proxy_for: None,
         });

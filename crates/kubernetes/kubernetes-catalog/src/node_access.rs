@@ -271,6 +271,7 @@ mod tests {
             tags: Vec::new(),
             meta: [(mesh_pod::KUBERNETES_NODE.to_owned(), node.to_owned())].into(),
             ready: true,
+            weights: model::Weights::default(),
             proxy_for: Some(crate::ProxyFor {
                 service: name.to_owned(),
                 id: String::new(),

@@ -73,6 +73,7 @@ pub fn instances(
             tags,
             meta,
             ready: true,
+            weights: model::Weights::default(),
             proxy_for: None,
         };
         instances.insert(name.to_owned(), list);
@@ -181,6 +182,7 @@ fn instance(pod: &Pod, service: &str, routes: &Routes<'_>) -> Option<Instance> {
         tags: Vec::new(),
         meta,
         ready,
+        weights: model::Weights::default(),
         proxy_for: None,
     })
 }

@@ -59,6 +59,93 @@ pub struct ToConsul {
     /// Tags to add to all instances.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
+    /// Prefix of the names in Consul. It does not apply to a name in an annotation.
+    #[schemars(length(max = 62))]
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub prefix: String,
+    /// Addresses to register. Defaults to the pods, which machines usually cannot reach.
+    pub addresses: Addresses,
+    /// Adds the ports of the Service and the pod, node and zone to the metadata of each instance,
+    /// with the keys of consul-k8s.
+    pub kubernetes_meta: bool,
+}
+
+/// Addresses to register for each type of Service.
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct Addresses {
+    /// Addresses for Services of the type `ClusterIP`. `None` skips these Services.
+    #[serde(rename = "clusterIP")]
+    pub cluster_ip: ClusterIpAddresses,
+    /// Addresses for Services of the type `NodePort`: the pods, or the external or internal IP
+    /// address of each node that runs one of them.
+    pub node_port: NodePortAddresses,
+    /// Addresses for Services of the type `LoadBalancer`.
+    pub load_balancer: LoadBalancerAddresses,
+    /// Registers the `externalIPs` of a Service that has some, instead of any other address.
+    #[serde(rename = "externalIPs")]
+    pub external_ips: bool,
+    /// Address that replaces the pods if an Ingress sends the path `/` to the Service: the host of
+    /// the rule, or the load balancer of the Ingress.
+    pub ingress: IngressAddresses,
+}
+
+/// See [`Addresses::cluster_ip`].
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub enum ClusterIpAddresses {
+    /// The pods.
+    #[default]
+    Pods,
+    /// These Services are not registered.
+    None,
+}
+
+/// See [`Addresses::node_port`].
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub enum NodePortAddresses {
+    /// The pods.
+    #[default]
+    Pods,
+    /// The external IP address of a node, or else its internal one.
+    ExternalFirst,
+    /// The external IP address of a node.
+    ExternalOnly,
+    /// The internal IP address of a node.
+    InternalOnly,
+}
+
+impl NodePortAddresses {
+    /// Returns the types in a node's `status.addresses`, in the order of preference.
+    pub fn address_types(self) -> &'static [&'static str] {
+        match self {
+            Self::Pods => &[],
+            Self::ExternalFirst => &["ExternalIP", "InternalIP"],
+            Self::ExternalOnly => &["ExternalIP"],
+            Self::InternalOnly => &["InternalIP"],
+        }
+    }
+}
+
+/// See [`Addresses::load_balancer`].
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub enum LoadBalancerAddresses {
+    /// The pods.
+    #[default]
+    Pods,
+    /// The IP addresses or host names of the load balancer.
+    LoadBalancer,
+}
+
+/// See [`Addresses::ingress`].
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub enum IngressAddresses {
+    /// Ingresses are ignored.
+    #[default]
+    None,
+    /// The host of the rule.
+    Host,
+    /// The IP addresses or host names in the status of the Ingress.
+    LoadBalancer,
 }
 
 /// Selection of Services.
@@ -94,7 +181,7 @@ pub struct SyncStatus {
     pub instances: u32,
     /// Number of Services in Kubernetes that come from Consul.
     pub services: u32,
-    /// First skipped services, with the reason.
+    /// First skipped services and annotations, with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<String>,
     /// Condition Ready.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::ServiceType;
 use crate::validation::rules;
 
 /// DNS settings.
@@ -27,15 +28,23 @@ pub struct Dns {
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
     ("!has(self.clusterIP) || isIP(self.clusterIP)", "spec.dns.service.clusterIP must be an address"),
+    ("!has(self.nodePort) || self.type != 'ClusterIP'", "spec.dns.service.nodePort needs the type NodePort or LoadBalancer"),
     ("has(self.clusterIP) == has(oldSelf.clusterIP) && (!has(self.clusterIP) || self.clusterIP == oldSelf.clusterIP)", "spec.dns.service.clusterIP cannot be changed"),
 ])))]
 pub struct DnsService {
     /// Creates the Service.
     pub enabled: bool,
+    /// Type of the Service. With `NodePort` or `LoadBalancer`, machines can query it.
+    #[serde(rename = "type")]
+    pub type_: ServiceType,
+    /// Port on the nodes, for both UDP and TCP. If unset, Kubernetes chooses the ports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub node_port: Option<i32>,
     /// Cluster IP of the Service. Immutable.
     #[serde(rename = "clusterIP", skip_serializing_if = "Option::is_none")]
     pub cluster_ip: Option<String>,
-    /// Annotations of the Service.
+    /// Annotations of the Service, for example for an internal load balancer.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }
@@ -70,7 +79,13 @@ pub enum CoreDnsMode {
 
 impl Default for DnsService {
     fn default() -> Self {
-        Self { enabled: true, cluster_ip: None, annotations: BTreeMap::new() }
+        Self {
+            enabled: true,
+            type_: ServiceType::default(),
+            node_port: None,
+            cluster_ip: None,
+            annotations: BTreeMap::new(),
+        }
     }
 }
 

@@ -110,6 +110,11 @@ impl Names {
         format!("{}-ca", self.cluster)
     }
 
+    /// Returns the name of the ConfigMap with the public CA certificates, which applications mount.
+    pub fn public_ca(&self) -> String {
+        format!("{}-ca.crt", self.cluster)
+    }
+
     /// Returns the name of the Secret with the certificate of the agents of a component: `server`
     /// or `client`.
     pub fn certificate_secret(&self, component: &str) -> String {

@@ -155,3 +155,8 @@ pub fn non_root_pod() -> PodSecurityContext {
         ..Default::default()
     }
 }
+
+/// Returns the node selector for Linux, the only system for which the image exists.
+pub fn linux_nodes() -> Labels {
+    labels(&[("kubernetes.io/os", "linux")])
+}

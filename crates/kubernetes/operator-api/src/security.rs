@@ -48,6 +48,7 @@ pub struct SecretKey {
 #[schemars(extend("x-kubernetes-validations" = rules(&[
     ("(self.mode == 'None') == (oldSelf.mode == 'None')", "spec.tls.mode cannot be changed from or to None: agents with and without certificates refuse each other"),
     ("(self.mode == 'CertManager') == has(self.issuerRef)", "spec.tls.issuerRef is needed with mode CertManager, and only there"),
+    ("self.mode != 'None' || !has(self.caNamespaces) || size(self.caNamespaces) == 0", "spec.tls.caNamespaces needs certificates: set spec.tls.mode"),
     ("(self.mode == 'Secret') == has(self.secrets)", "spec.tls.secrets is needed with mode Secret, and only there"),
     ("duration(self.certificateDuration) < duration(self.authorityDuration)", "spec.tls.certificateDuration must be shorter than spec.tls.authorityDuration"),
     ("duration(self.certificateDuration) >= duration('1h')", "spec.tls.certificateDuration must be at least 1h"),
@@ -75,6 +76,11 @@ pub struct Tls {
     #[serde(rename = "extraDNSNames", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub extra_dns_names: Vec<String>,
+    /// Other namespaces that get a copy of the ConfigMap `<name>-ca.crt` with the public CA
+    /// certificates. `*` selects all. Needs a trusted namespace.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(inner(regex(pattern = r"^(\*|[a-z0-9-]{1,63})$")))]
+    pub ca_namespaces: Vec<String>,
     /// Issuer for the mode `CertManager`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
@@ -262,6 +268,7 @@ impl Default for Tls {
             certificate_duration: Span::new("2160h"),
             authority_duration: Span::new("43800h"),
             extra_dns_names: Vec::new(),
+            ca_namespaces: Vec::new(),
             issuer_ref: None,
             secrets: None,
         }

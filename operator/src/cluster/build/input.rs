@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{LocalObjectReference, PodSecurityContext, PodSpec};
 use operator_api::names::Names;
-use operator_api::objects::{USER, non_root_pod, unless_empty};
+use operator_api::objects::{USER, linux_nodes, non_root_pod, unless_empty};
 use operator_api::{ConsulCluster, ConsulClusterSpec};
 
 use crate::cluster::plan::PlanState;
@@ -40,6 +40,7 @@ impl Defaults {
         PodSpec {
             automount_service_account_token: Some(false),
             enable_service_links: Some(false),
+            node_selector: Some(linux_nodes()),
             security_context: Some(PodSecurityContext {
                 run_as_user: user,
                 run_as_group: user,

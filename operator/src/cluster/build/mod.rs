@@ -63,6 +63,9 @@ pub fn build(input: &Input<'_>) -> Objects {
         let is_requested = spec.tls.mode == TlsMode::CertManager;
         objects.want_if(is_requested, certificates::request(input, component));
     }
+    if let Some(certificates) = &input.secret_values.authorities {
+        objects.want(trust::public_ca(names, certificates));
+    }
     let is_limited = spec.disruption.enabled && spec.server.replicas >= 3;
     objects.want_if(is_limited, workloads::disruption_budget(input));
     objects.want(workloads::servers(input));

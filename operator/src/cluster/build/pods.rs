@@ -170,7 +170,7 @@ fn advertise_node(container: &mut Container, host_port: u16) {
 
 /// Restricts a pod to the nodes of the client agents.
 pub fn choose_client_nodes(pod: &mut PodSpec, spec: &ConsulClusterSpec) {
-    pod.node_selector = unless_empty(spec.client.node_selector.clone());
+    pod.node_selector.get_or_insert_default().extend(spec.client.node_selector.clone());
     pod.tolerations =
         unless_empty(spec.client.tolerations.iter().cloned().map(Into::into).collect());
 }

@@ -87,9 +87,11 @@ pub fn dns(names: &Names, spec: &ConsulClusterSpec) -> Service {
     // The selector includes the node proxies, which have no ports with these names.
     let ports = [("dns", "UDP"), ("dns-tcp", "TCP")].map(|(name, protocol)| ServicePort {
         target_port: Some(named_port(name)),
+        node_port: desired.node_port,
         ..port(name, 53, protocol)
     });
     let spec = ServiceSpec {
+        type_: some(desired.type_.as_str()),
         cluster_ip: desired.cluster_ip.clone(),
         selector: Some(names.selector()),
         ports: some(ports),

@@ -1,15 +1,26 @@
 //! CA certificates in pods: the CA certificates of the agents, and the user's additions to the
 //! public ones.
 
-use k8s_openapi::api::core::v1::{KeyToPath, PodSpec, SecretVolumeSource, Volume};
+use k8s_openapi::api::core::v1::{ConfigMap, KeyToPath, PodSpec, SecretVolumeSource, Volume};
 use operator_api::ConsulClusterSpec;
 use operator_api::names::Names;
-use operator_api::objects::{env, read_only_mount, some, volume};
+use operator_api::objects::{env, metadata, read_only_mount, some, volume};
 
 /// Key of the CA certificates in the Secret of a certificate.
 pub const CA_KEY: &str = "ca.crt";
+/// Component label of the ConfigMap with the CA certificates, and of its copies.
+pub const CA_COMPONENT: &str = "public-ca";
 /// Directory of the public CA certificates in the image.
 const PUBLIC_DIR: &str = "/etc/ssl/certs";
+
+/// Returns the ConfigMap with which applications verify the agents.
+pub fn public_ca(names: &Names, certificates: &str) -> ConfigMap {
+    ConfigMap {
+        metadata: metadata(names.public_ca(), names.labels(CA_COMPONENT)),
+        data: some([(CA_KEY.to_owned(), certificates.to_owned())]),
+        ..Default::default()
+    }
+}
 
 /// Lets the command line in a pod verify the agents of a component. The pod gets no private key.
 pub fn verify_agents(pod: &mut PodSpec, names: &Names, spec: &ConsulClusterSpec, component: &str) {

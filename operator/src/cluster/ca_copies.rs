@@ -1,0 +1,182 @@
+//! Copies of the ConfigMap with a cluster's CA certificates, for `spec.tls.caNamespaces`.
+//!
+//! A pod can only mount ConfigMaps of its own namespace, and an owner reference cannot cross
+//! namespaces. One task therefore compares the copies of all clusters with their originals, and also
+//! deletes the copies of deleted clusters. It never changes a ConfigMap without the label of a copy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
+use kube::runtime::reflector::Store;
+use kube::runtime::watcher::Config;
+use operator_api::ConsulCluster;
+use operator_api::names::{MANAGER, Names};
+use operator_api::objects::{labels, metadata};
+
+use super::build::trust::{CA_COMPONENT, CA_KEY};
+use super::context::Context;
+use crate::kubernetes::api_error::error_message;
+use crate::kubernetes::events::Reason;
+use crate::kubernetes::hash::hash;
+use crate::kubernetes::projection::{Projection, Values};
+
+/// Label of a copy with the namespace of its original.
+const SOURCE: &str = "concord.dev/copied-from";
+/// Labels of originals and copies.
+const LABELS: [(&str, &str); 2] =
+    [("app.kubernetes.io/managed-by", MANAGER), ("app.kubernetes.io/component", CA_COMPONENT)];
+/// Interval for comparing the caches, which needs no requests.
+const POLL: Duration = Duration::from_secs(1);
+/// Delay before a failed write is retried.
+const RETRY: Duration = Duration::from_secs(30);
+
+/// Cached part of an original or a copy.
+#[derive(Clone, PartialEq)]
+struct Summary {
+    /// Namespace of the original; `None` for an original.
+    source: Option<String>,
+    /// Hash of the certificates.
+    digest: String,
+}
+
+/// Change of one copy.
+enum Step<'a> {
+    Create(&'a ConsulCluster),
+    Update(&'a ConsulCluster),
+    Delete,
+}
+
+/// Keeps the copies current until it is dropped. It needs access to all namespaces.
+pub async fn maintain(context: &Context, clusters: &Store<ConsulCluster>) {
+    let selector = LABELS.map(|(name, value)| format!("{name}={value}")).join(",");
+    let summarize = |map: &ConfigMap| Summary {
+        source: map.labels().get(SOURCE).cloned(),
+        digest: hash(&serde_json::json!(map.data.as_ref().and_then(|it| it.get(CA_KEY)))),
+    };
+    let is_active = |namespace: &Namespace| namespace.metadata.deletion_timestamp.is_none();
+    let client = || context.client.clone();
+    let maps = Projection::start(
+        Api::all(client()),
+        Config::default().labels(&selector),
+        summarize,
+        || (),
+    );
+    let namespaces = Projection::start(Api::all(client()), Config::default(), is_active, || ());
+    let mut failures: Values<Instant> = Values::new();
+    loop {
+        tokio::time::sleep(POLL).await;
+        let (Ok(maps), Ok(namespaces)) = (maps.values().await, namespaces.values().await) else {
+            continue;
+        };
+        // Without the complete list of clusters, their copies would be deleted.
+        if clusters.wait_until_ready().await.is_err() {
+            continue;
+        }
+        let clusters = clusters.state();
+        failures.retain(|_, time| time.elapsed() < RETRY);
+        for (key, step) in plan(&wanted(context, &clusters, &namespaces), &maps) {
+            if !failures.contains_key(&key)
+                && let Err(error) = execute(context, &key, &step).await
+            {
+                report(context, &key, &step, &error).await;
+                failures.insert(key, Instant::now());
+            }
+        }
+    }
+}
+
+/// Returns the clusters that ask for each copy. Clusters with the same name can compete for one.
+fn wanted<'a>(
+    context: &Context,
+    clusters: &'a [Arc<ConsulCluster>],
+    namespaces: &Values<bool>,
+) -> Values<Vec<&'a ConsulCluster>> {
+    let mut wanted = BTreeMap::<_, Vec<_>>::new();
+    for cluster in clusters {
+        let names = Names::of(cluster);
+        let listed = &cluster.spec.tls.ca_namespaces;
+        if listed.is_empty() || !context.trust.includes(&names.namespace) {
+            continue;
+        }
+        for ((_, namespace), is_active) in namespaces {
+            if *is_active && listed.iter().any(|it| it == "*" || it == namespace) {
+                wanted.entry((namespace.clone(), names.public_ca())).or_default().push(&**cluster);
+            }
+        }
+    }
+    // In its own namespace, a cluster needs the name for its original.
+    for names in clusters.iter().map(|cluster| Names::of(cluster)) {
+        wanted.remove(&(names.namespace.clone(), names.public_ca()));
+    }
+    wanted
+}
+
+/// Returns the changes. A copy stays as it is while its original is missing or its cluster is paused.
+fn plan<'a>(
+    wanted: &Values<Vec<&'a ConsulCluster>>,
+    maps: &Values<Summary>,
+) -> Vec<((String, String), Step<'a>)> {
+    let mut steps = Vec::new();
+    for (key, copy) in maps.iter().filter(|(_, map)| map.source.is_some()) {
+        if wanted.get(key).into_iter().flatten().all(|it| it.metadata.namespace != copy.source) {
+            steps.push((key.clone(), Step::Delete));
+        }
+    }
+    for (key, clusters) in wanted {
+        for cluster in clusters.iter().filter(|cluster| !cluster.spec.paused) {
+            let original = maps.get(&(cluster.namespace().unwrap_or_default(), key.1.clone()));
+            let Some(original) = original.filter(|it| it.source.is_none()) else { continue };
+            match maps.get(key).filter(|copy| copy.source == cluster.metadata.namespace) {
+                Some(copy) if copy.digest == original.digest => {}
+                Some(_) => steps.push((key.clone(), Step::Update(cluster))),
+                None => steps.push((key.clone(), Step::Create(cluster))),
+            }
+        }
+    }
+    // The failure of a competing cluster must not delay the update of an existing copy.
+    steps.sort_by_key(|(_, step)| matches!(step, Step::Create(_)));
+    steps
+}
+
+async fn execute(
+    context: &Context,
+    (namespace, name): &(String, String),
+    step: &Step<'_>,
+) -> kube::Result<()> {
+    let api = |namespace: &str| Api::<ConfigMap>::namespaced(context.client.clone(), namespace);
+    let (Step::Create(cluster) | Step::Update(cluster)) = step else {
+        return api(namespace).delete(name, &DeleteParams::default()).await.map(drop);
+    };
+    let source = cluster.namespace().unwrap_or_default();
+    let data = api(&source).get(name).await?.data;
+    let mut copy =
+        ConfigMap { metadata: metadata(name, labels(&LABELS)), data, ..Default::default() };
+    copy.labels_mut().insert(SOURCE.to_owned(), source);
+    if matches!(step, Step::Create(_)) {
+        // This fails if someone else has a ConfigMap with the name.
+        api(namespace).create(&PostParams::default(), &copy).await.map(drop)
+    } else {
+        api(namespace).patch(name, &PatchParams::default(), &Patch::Merge(&copy)).await.map(drop)
+    }
+}
+
+async fn report(
+    context: &Context,
+    (namespace, name): &(String, String),
+    step: &Step<'_>,
+    error: &kube::Error,
+) {
+    let cause = error_message(error);
+    match step {
+        Step::Create(cluster) | Step::Update(cluster) => {
+            let note =
+                format!("cannot copy the CA certificates to the namespace {namespace}: {cause}");
+            context.publish(cluster, Reason::AuthorityNotCopied, &note).await;
+        }
+        Step::Delete => tracing::warn!("cannot delete the ConfigMap {namespace}/{name}: {cause}"),
+    }
+}
