@@ -3,6 +3,8 @@
 //!
 //! Each input is either converted or reported as a [`Loss`].
 
+mod agents;
+mod catalog_sync;
 mod entries;
 mod values;
 
@@ -38,12 +40,30 @@ enum Impact {
 struct Conversion {
     resources: Vec<Value>,
     losses: Vec<Loss>,
+    /// Tasks for the user, such as creating a Secret.
+    tasks: Vec<String>,
+    /// Secret with the token for resources, if the operator has no management token.
+    token_secret: Option<String>,
 }
 
 impl Conversion {
     fn add(&mut self, kind: &str, name: &str, spec: &Value) {
+        let mut spec = spec.clone();
+        if let Some(secret) = self.token_secret.clone()
+            && let Some(cluster) = spec.get_mut("cluster").filter(|it| it["token"].is_null())
+        {
+            cluster["token"] = json!({"name": secret, "key": "token"});
+            self.add_task(format!("create the Secret {secret} with the key token: a token that can write the objects of each {kind}"));
+        }
         let resource = json!({"apiVersion": "concord.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
         self.resources.push(resource);
+    }
+
+    fn add_task(&mut self, task: impl Into<String>) {
+        let task = task.into().replace(char::is_control, " ");
+        if !self.tasks.contains(&task) {
+            self.tasks.push(task);
+        }
     }
 
     fn report_unsupported(
@@ -129,6 +149,9 @@ fn render(conversion: &Conversion, is_partial: bool) -> Result<String> {
     );
     let mut text = list("# NOT CONVERTED, SECURITY: ", Impact::Security)
         + &list("# Not converted: ", Impact::Feature);
+    for task in &conversion.tasks {
+        writeln!(text, "# To do: {task}")?;
+    }
     for resource in &conversion.resources {
         write!(text, "---\n{}", serde_yaml::to_string(resource)?)?;
     }

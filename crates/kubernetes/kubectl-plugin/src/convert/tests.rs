@@ -127,8 +127,9 @@ fn the_loss_of_a_protection_needs_a_confirmation() {
         ("server: {extraConfig: '{\"acl\": {\"enabled\": true}}'}".to_owned(), "extraConfig.acl"),
         ("connectInject: {default: true}".to_owned(), "connectInject.default"),
         (
-            "syncCatalog: {enabled: true, syncClusterIPServices: false}".to_owned(),
-            "syncClusterIPServices",
+            "externalServers: {enabled: true, hosts: [a]}\nconnectInject: {enabled: true}"
+                .to_owned(),
+            "no intentions",
         ),
         (
             "server: {extraEnvironmentVars: {CONSUL_LOCAL_CONFIG: x}}".to_owned(),
@@ -159,11 +160,16 @@ fn the_loss_of_a_protection_needs_a_confirmation() {
 
 #[test]
 fn values_that_the_schema_would_refuse_are_rewritten() {
-    let input = "server: {replicas: 2}\nglobal: {datacenter: dc-EAST, logLevel: INFO, \
+    let input = "server: {replicas: 2, disruptionBudget: {maxUnavailable: 0}}\nglobal: {datacenter: dc-EAST, logLevel: INFO, \
         tls: {enabled: true, httpsOnly: false, serverAdditionalDNSSANs: [\"'a.example'\"]}}";
     let output = run(&[input], false).unwrap();
-    for line in ["datacenter: dc-east", "logLevel: info", "allowEvenReplicas: true", "- a.example"]
-    {
+    for line in [
+        "datacenter: dc-east",
+        "logLevel: info",
+        "allowEvenReplicas: true",
+        "- a.example",
+        "maxUnavailable: 1",
+    ] {
         assert!(output.contains(line), "{line} is missing in {output}");
     }
 }
@@ -179,4 +185,71 @@ fn invalid_input_is_refused() {
     ] {
         assert!(run(&[input], true).is_err(), "{input}");
     }
+}
+
+fn specs(values: &str) -> Vec<Value> {
+    resources(&run(&[values], false).unwrap()).iter().map(|it| it["spec"].clone()).collect()
+}
+
+#[test]
+fn the_api_stays_on_the_nodes_that_had_it() {
+    for (values, expected) in [
+        ("client: {enabled: true}", json!("HostPort")),
+        ("client: {grpc: true}", json!("HostPort")),
+        ("global: {image: 'registry.test:5000/consul:1.9.4'}", json!("HostPort")),
+        ("client: {enabled: true, hostNetwork: true}", json!("HostNetwork")),
+        ("client: {enabled: false}", Value::Null),
+        ("global: {image: 'consul:1.16.0'}\nclient: {grpc: true}", Value::Null),
+    ] {
+        assert_eq!(specs(values)[0]["client"]["network"], expected, "{values}");
+    }
+}
+
+#[test]
+fn external_servers_keep_their_protections() {
+    let secure = specs(
+        "global: {enabled: false, tls: {enabled: true, caCert: {secretName: ca}}, acls: {manageSystemACLs: true}}\n\
+         externalServers: {enabled: true, hosts: ['exec=discover -q addrs provider=aws tag_key=a']}\n\
+         syncCatalog: {enabled: true}",
+    );
+    let secret = "consul-external-servers";
+    let expected = json!({
+        "externalServers": {"join": ["provider=aws tag_key=a"], "network": "HostPort"},
+        "acl": {"enabled": true, "agentToken": {"name": secret, "key": "token"}},
+        "gossip": {"secretRef": {"name": secret, "key": "gossip-key"}},
+        "tls": {"mode": "Secret", "http": "Only", "secrets": {"client": secret}},
+    });
+    assert_eq!(secure[0], expected);
+    assert_eq!(secure[1]["cluster"]["token"]["name"], "consul-resources-token");
+    let expected = json!({
+        "externalServers": {"join": ["10.0.0.1"], "network": "PodNetwork"},
+        "client": {"network": "HostPort"},
+        "gossip": {"encrypted": false},
+        "tls": {"mode": "None"},
+    });
+    assert_eq!(specs("server: {enabled: false}\nclient: {join: [10.0.0.1]}"), [expected]);
+}
+
+#[test]
+fn the_sync_keeps_its_addresses() {
+    let addresses = |values: &str| {
+        let all = &specs(&format!("syncCatalog: {{enabled: true, {values}}}"))[1]["toConsul"]["addresses"];
+        ["clusterIP", "nodePort", "loadBalancer", "ingress"].map(|field| all[field].clone())
+    };
+    assert_eq!(addresses(""), ["Pods", "ExternalFirst", "LoadBalancer", "None"]);
+    let values = "syncClusterIPServices: false, nodePortSyncType: InternalOnly, \
+        syncLoadBalancerEndpoints: true, ingress: {enabled: true}";
+    assert_eq!(addresses(values), ["None", "InternalOnly", "Pods", "Host"]);
+}
+
+#[test]
+fn dns_is_only_exposed_with_its_restrictions() {
+    let service = |more: &str| {
+        specs(&format!("dns: {{type: LoadBalancer, {more}}}"))[0]["dns"]["service"].clone()
+    };
+    assert_eq!(
+        service("annotations: 'a: b'"),
+        json!({"type": "LoadBalancer", "annotations": {"a": "b"}})
+    );
+    assert_eq!(service("additionalSpec: 'loadBalancerSourceRanges: [10.0.0.0/8]'"), Value::Null);
 }

@@ -6,7 +6,8 @@ use operator_api::ConsulClusterSpec;
 use operator_api::extra_config::reserved;
 use serde_json::{Value, json};
 
-use super::{Conversion, Impact, merge};
+use super::agents::{self, Clients};
+use super::{Conversion, Impact, catalog_sync, merge};
 
 /// Values that only move: the path in the chart, and that in the spec of a `ConsulCluster`.
 const MOVED: &[(&str, &str)] = &[
@@ -98,28 +99,48 @@ const ADVICE: &[(&str, &str, bool)] = &[
     ),
     ("server.snapshotAgent", "create a ConsulBackupSchedule", false),
     ("server.exposeService", "see spec.services.http", false),
+    (
+        "server.exposeGossipAndRPCPorts",
+        "set spec.server.network; see docs/guides/machines.md",
+        false,
+    ),
+    ("client.exposeGossipPorts", "set spec.server.network; see docs/guides/machines.md", false),
+    ("server.ports", "the ports are fixed; see docs/guides/machines.md", false),
+    ("client.join", "see spec.join", false),
+    ("client.nodeMeta", "set node_meta in spec.client.extraConfig", false),
+    ("externalServers.", "client agents reach the servers through gossip and RPC", false),
+    ("dns.", "see spec.dns", false),
     ("server.affinity", "see spec.server.spread, or use spec.server.podTemplate", false),
     ("server.", "see spec.server.podTemplate", false),
     ("client.", "see spec.client.podTemplate", false),
     ("ui.", "see spec.services.http, and ui in the values of Concord's chart", false),
     ("meshGateway", "the operator runs no gateways; see docs/guides/mesh.md", false),
-    ("ingressGateways", "the operator runs no gateways; see docs/guides/mesh.md", false),
+    ("ingressGateways", "use an ingress controller; see docs/guides/mesh-ingress.md", false),
     ("terminatingGateways", "the operator runs no gateways; see docs/guides/mesh.md", false),
     ("connectInject.", "the mesh has no such setting; see spec.mesh", false),
 ];
 
 /// Values that are not yet converted.
-struct Input(Value);
+pub(super) struct Input(pub Value);
 
 impl Input {
+    /// Returns a value without removing it; `None` if it is missing or empty.
+    pub fn get(&self, path: &str) -> Option<&Value> {
+        self.0.pointer(&format!("/{}", path.replace('.', "/"))).filter(|value| !is_empty(value))
+    }
+
+    pub fn has(&self, path: &str) -> bool {
+        self.get(path).is_some()
+    }
+
     /// Removes a value. Returns `None` if it is missing, empty, or `-`, with which the chart
     /// selects a default.
-    fn take(&mut self, path: &str) -> Option<Value> {
+    pub fn take(&mut self, path: &str) -> Option<Value> {
         let value = self.0.pointer_mut(&format!("/{}", path.replace('.', "/")))?.take();
         Some(value).filter(|value| !is_empty(value) && value != "-")
     }
 
-    fn flag(&mut self, path: &str) -> Result<Option<bool>> {
+    pub fn flag(&mut self, path: &str) -> Result<Option<bool>> {
         match self.take(path) {
             None => Ok(None),
             Some(Value::Bool(flag)) => Ok(Some(flag)),
@@ -130,7 +151,7 @@ impl Input {
 
     /// Returns whether a section is enabled. The values of a disabled one have no effect and are
     /// removed.
-    fn is_enabled(&mut self, section: &str, default: bool) -> Result<bool> {
+    pub fn is_enabled(&mut self, section: &str, default: bool) -> Result<bool> {
         let is_enabled = self.flag(&format!("{section}.enabled"))?.unwrap_or(default);
         if !is_enabled {
             self.take(section);
@@ -143,16 +164,25 @@ fn is_empty(value: &Value) -> bool {
     value.is_null() || *value == "" || *value == json!([]) || *value == json!({})
 }
 
-fn set(target: &mut Value, path: &str, value: Value) {
+pub(super) fn set(target: &mut Value, path: &str, value: Value) {
     let nested = path.rsplit('.').fold(value, |inner, name| json!({name: inner}));
     merge(target, nested);
 }
 
 /// Converts the values into a `ConsulCluster` and a `ConsulCatalogSync`.
 pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion) -> Result<()> {
-    if !["global", "server", "client", "connectInject", "syncCatalog", "ui", "dns"]
-        .iter()
-        .any(|it| values[it].is_object())
+    if ![
+        "global",
+        "server",
+        "externalServers",
+        "client",
+        "connectInject",
+        "syncCatalog",
+        "ui",
+        "dns",
+    ]
+    .iter()
+    .any(|it| values[it].is_object())
     {
         bail!(
             "these are not values of consul-k8s; if they belong to a parent chart, pass only the part for Consul"
@@ -160,14 +190,17 @@ pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion)
     }
     let mut input = Input(values);
     let is_default_on = input.flag("global.enabled")?.unwrap_or(true);
-    if !input.is_enabled("server", is_default_on)? {
-        bail!("these values run no servers; a ConsulCluster always has its own");
-    }
+    let is_external = input.is_enabled("externalServers", false)?;
+    let has_servers = input.is_enabled("server", is_default_on && !is_external)?;
     let mut spec = json!({});
-    // The default of Concord stays unless the values disable the client agents, because its mesh
-    // needs them.
-    let has_mesh = input.is_enabled("connectInject", is_default_on)?;
-    if !input.is_enabled("client", true)? && !has_mesh {
+    let clients = Clients::of(&mut input, is_default_on)?;
+    let asks_for_mesh = input.has("connectInject");
+    // Charts before 1.0 have no mesh by default.
+    let is_mesh_default =
+        (is_default_on || asks_for_mesh) && agents::has_old_image(&input) != Some(true);
+    let has_mesh = input.is_enabled("connectInject", is_mesh_default)?;
+    // The mesh of Concord and external servers need client agents.
+    if clients == Clients::Disabled && has_servers && !has_mesh {
         set(&mut spec, "client.enabled", json!(false));
     }
     for (section, field) in
@@ -181,16 +214,29 @@ pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion)
         let is_only = input.flag("global.tls.httpsOnly")?.unwrap_or(true);
         set(&mut spec, "tls.http", json!(if is_only { "Only" } else { "Both" }));
     }
-    if has_mesh {
+    if has_mesh && has_servers {
         mesh(&mut input, &mut spec, conversion)?;
+    } else if has_mesh {
+        input.take("connectInject");
+        conversion.report_unsupported(
+            "connectInject",
+            "pods get no mutual TLS and no intentions, because the mesh needs servers that the operator manages",
+            if asks_for_mesh { Impact::Security } else { Impact::Feature },
+        );
     }
+    dns_type(&mut input, &mut spec, conversion);
     move_values(&mut input, &mut spec, conversion)?;
-    adjust(&mut spec);
+    agents::node_access(&mut input, clients, cluster, &mut spec, conversion)?;
+    if !has_servers {
+        agents::external_servers(&mut input, clients, cluster, &mut spec, conversion)?;
+    }
+    remove_managed_settings(&mut spec, conversion);
+    adjust(&mut spec, conversion);
     serde_json::from_value::<ConsulClusterSpec>(spec.clone())
         .context("a value has the wrong type or format")?;
     conversion.add("ConsulCluster", cluster, &spec);
     if input.is_enabled("syncCatalog", false)? {
-        catalog_sync(&mut input, cluster, conversion)?;
+        catalog_sync::convert(&mut input, cluster, conversion)?;
     }
     UNNEEDED.iter().for_each(|path| drop(input.take(path)));
     report(&input.0, &[], conversion);
@@ -231,6 +277,23 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
             set(spec, &format!("server.extraConfig.limits.request_limits.{to}"), value);
         }
     }
+    Ok(())
+}
+
+/// Converts the type of the DNS Service, unless a setting that may restrict its callers is lost.
+fn dns_type(input: &mut Input, spec: &mut Value, conversion: &mut Conversion) {
+    let Some(type_) = input.take("dns.type").filter(|it| it != "ClusterIP") else { return };
+    let contains = |path, part| input.get(path).is_some_and(|it| it.to_string().contains(part));
+    if contains("dns.additionalSpec", "loadBalancer") || contains("dns.annotations", "{{ ") {
+        let advice = "settings of its load balancer are lost, which could make DNS public; see spec.dns.service";
+        conversion.report_unsupported("dns.type", advice, Impact::Feature);
+    } else {
+        set(spec, "dns.service.type", type_);
+    }
+}
+
+/// Removes and reports the settings in `extraConfig` that the operator sets itself.
+fn remove_managed_settings(spec: &mut Value, conversion: &mut Conversion) {
     for agents in ["server", "client"] {
         let Some(Value::Object(config)) = spec.pointer_mut(&format!("/{agents}/extraConfig"))
         else {
@@ -247,11 +310,19 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
             );
         }
     }
-    Ok(())
 }
 
 /// Rewrites values that the chart accepts and the schema of a `ConsulCluster` does not.
-fn adjust(spec: &mut Value) {
+fn adjust(spec: &mut Value, conversion: &mut Conversion) {
+    if let Some(limit) = spec.pointer_mut("/disruption/maxUnavailable").filter(|it| **it == 0) {
+        *limit = json!(1);
+        let advice = "one server can always be evicted, so that nodes can be drained";
+        conversion.report_unsupported(
+            "server.disruptionBudget.maxUnavailable",
+            advice,
+            Impact::Feature,
+        );
+    }
     // Consul ignores the case of these.
     for field in ["datacenter", "domain", "logLevel"] {
         if let Some(Value::String(text)) = spec.get_mut(field) {
@@ -286,65 +357,6 @@ fn mesh(input: &mut Input, spec: &mut Value, conversion: &mut Conversion) -> Res
         advice,
         if joins_all { Impact::Security } else { Impact::Feature },
     );
-    Ok(())
-}
-
-fn catalog_sync(input: &mut Input, cluster: &str, conversion: &mut Conversion) -> Result<()> {
-    let mut flag = |name: &str| {
-        Ok::<_, anyhow::Error>(input.flag(&format!("syncCatalog.{name}"))?.unwrap_or(true))
-    };
-    let mut spec = json!({
-        "cluster": {"name": cluster},
-        "toConsul": {
-            "enabled": flag("toConsul")?,
-            "services": if flag("default")? { "All" } else { "Annotated" },
-            "namespaceSuffix": flag("addK8SNamespaceSuffix")?,
-        },
-        "toKubernetes": {"enabled": flag("toK8S")?},
-    });
-    let mut names = |name: &str, default: &[&str]| {
-        // An empty list is not the same as a missing one.
-        match input.0.pointer_mut(&format!("/syncCatalog/{name}")).map(Value::take) {
-            None | Some(Value::Null) => Ok(default.iter().map(|it| (*it).to_owned()).collect()),
-            Some(list) => serde_json::from_value::<Vec<String>>(list)
-                .with_context(|| format!("syncCatalog.{name} must be a list of names")),
-        }
-    };
-    let mut allowed = names("k8sAllowNamespaces", &["*"])?;
-    let denied = names("k8sDenyNamespaces", &["kube-system", "kube-public"])?;
-    if let Some(only) = input.take("syncCatalog.k8sSourceNamespace") {
-        let only = only.as_str().context("syncCatalog.k8sSourceNamespace must be a name")?;
-        let is_allowed = allowed.iter().any(|name| name == "*" || name == only);
-        allowed = is_allowed.then(|| only.to_owned()).into_iter().collect();
-    }
-    // An empty list would select the namespace of the resource.
-    if allowed.is_empty() {
-        set(&mut spec, "toConsul.enabled", json!(false));
-    }
-    if spec["toConsul"]["enabled"] == false && spec["toKubernetes"]["enabled"] == false {
-        input.take("syncCatalog");
-        return Ok(());
-    }
-    set(&mut spec, "toConsul.namespaces", json!(allowed));
-    set(&mut spec, "toConsul.excludedNamespaces", json!(denied));
-    if input.flag("syncCatalog.syncClusterIPServices")? == Some(false) {
-        let advice = "Services of all types are synchronized; select them with annotations";
-        let is_disclosing = spec["toConsul"]["enabled"] == true;
-        conversion.report_unsupported(
-            "syncCatalog.syncClusterIPServices",
-            advice,
-            if is_disclosing { Impact::Security } else { Impact::Feature },
-        );
-    }
-    set(
-        &mut spec,
-        "toConsul.tags",
-        json!([input.take("syncCatalog.k8sTag").unwrap_or(json!("k8s"))]),
-    );
-    if let Some(prefix) = input.take("syncCatalog.k8sPrefix") {
-        set(&mut spec, "toKubernetes.prefix", prefix);
-    }
-    conversion.add("ConsulCatalogSync", cluster, &spec);
     Ok(())
 }
 
