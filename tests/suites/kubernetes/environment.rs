@@ -24,6 +24,8 @@ pub struct Environment {
     pub prometheus: String,
     /// Network namespace from which Services are reachable.
     pub node_namespace: String,
+    /// Network namespace with the bridge that connects the nodes.
+    pub bridge_namespace: String,
     /// Image under test, as `repository:tag`.
     pub image: String,
     /// Image with a shell.
@@ -51,6 +53,7 @@ impl Environment {
             plugin: variable("CONCORD_PLUGIN")?,
             prometheus: variable("CONCORD_PROMETHEUS")?,
             node_namespace: variable("CONCORD_NODE_NAMESPACE")?,
+            bridge_namespace: variable("CONCORD_BRIDGE_NAMESPACE")?,
             image: variable("CONCORD_IMAGE")?,
             shell_image: variable("CONCORD_SHELL_IMAGE")?,
             envoy_image: variable("CONCORD_ENVOY_IMAGE")?,

@@ -34,6 +34,7 @@ mod production;
 mod resources;
 mod sidecar;
 mod site;
+mod switching;
 mod tutorial;
 
 use std::process::ExitCode;
@@ -56,6 +57,8 @@ const SERVERS: &str = "servers";
 const SECRETS: &str = "secrets";
 /// Group with Envoy as a sidecar container.
 const SIDECARS: &str = "sidecars";
+/// Group with converted values of consul-k8s, a machine and an ingress controller. It needs IPv4.
+const SWITCHING: &str = "switching";
 /// Groups that run on `examples/production.yaml`.
 const PRODUCTION: &[&str] = &[MAIN, SERVERS, SECRETS];
 
@@ -63,7 +66,7 @@ const PRODUCTION: &[&str] = &[MAIN, SERVERS, SECRETS];
 const CASES: &[Grouped<Test>] = &[
     ("kubectl_apply_works_the_first_time_and_delete_cleans_up", install::by_kubectl, &[INSTALLATION]),
     ("helm_install_with_its_cluster_works_the_first_time", install::by_helm, &[INSTALLATION]),
-    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, SERVERS, SECRETS, SIDECARS]),
+    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, SERVERS, SECRETS, SWITCHING, SIDECARS]),
     ("the_example_cluster_gets_ready", cluster::becomes_ready, PRODUCTION),
     ("status_columns_and_pods_are_as_promised", cluster::is_as_promised, &[MAIN]),
     ("a_write_on_one_node_is_read_through_the_agent_of_another", discovery::write_and_read_across_nodes, PRODUCTION),
@@ -95,6 +98,9 @@ const CASES: &[Grouped<Test>] = &[
     ("pods_run_envoy_on_request", sidecar::on_request, &[SIDECARS]),
     ("pods_run_envoy_with_acls", sidecar::with_acls, &[SIDECARS]),
     ("deleting_the_cluster_cleans_up", install::cluster_deleted, &[MAIN]),
+    ("converted_values_serve_the_pods_of_a_team", switching::converted_values, &[SWITCHING]),
+    ("a_machine_finds_and_calls_a_node_port", switching::node_port, &[SWITCHING]),
+    ("traefik_enters_the_mesh_with_an_intention", switching::ingress_guide, &[SWITCHING]),
     ("a_deleted_namespace_returns_from_s3", drill::from_the_docs, &[INSTALLATION]),
     ("an_operator_with_injected_faults_loses_nothing", interrupted::whole_life, &[INSTALLATION]),
     ("two_datacenters_answer_for_each_other", federation::two_datacenters, &[INSTALLATION]),

@@ -21,6 +21,7 @@ mod peering;
 mod problems;
 mod recreated;
 mod refusals;
+mod switching;
 mod tenants;
 mod world;
 
@@ -73,6 +74,12 @@ const CASES: &[Grouped<Test>] = &[
     ("a_schedule_waits_for_a_backup_that_hangs", backups::skipped, &[BACKUPS]),
     ("services_of_kubernetes_are_in_the_catalog", catalog::to_consul, &[MAIN]),
     ("services_of_consul_are_in_kubernetes", catalog::to_kubernetes, &[MAIN]),
+    ("annotations_of_consul_k8s_apply_or_get_an_event", switching::annotations, &[MAIN]),
+    ("the_catalog_has_addresses_for_machines", switching::addresses, &[MAIN]),
+    ("a_denied_name_blocks_no_other_service", switching::denied_name, &[ACCESS]),
+    ("converted_values_are_valid", switching::converted_values, &[MAIN]),
+    ("teams_get_the_public_ca", switching::public_ca, &[CLUSTERS]),
+    ("dns_can_be_exposed_and_pods_need_linux", switching::dns_and_linux, &[CLUSTERS]),
     ("a_cluster_set_confines_its_peer", cluster_set::hostile_peer, &[ACCESS]),
     ("a_catalog_sync_reads_only_changes", catalog::reads_only_changes, &[MAIN]),
     ("every_spelling_is_applied_once", applying::spellings, &[CLUSTERS]),

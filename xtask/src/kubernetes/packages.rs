@@ -15,6 +15,8 @@ pub const NEEDED: &[(&str, &str)] = &[
     ("iptables", "iptables"),
     ("nft", "nftables"),
     ("conntrack", "conntrack"),
+    ("curl", "curl"),
+    ("dig", "bind9-dnsutils"),
     ("socat", "socat"),
     ("ipset", "ipset"),
     ("openssl", "openssl"),

@@ -12,7 +12,7 @@ use super::layout::{Layout, Purpose};
 use super::{component, components, images, packages, stop};
 use crate::fetch::Needs;
 use crate::stage::{self, Log};
-use crate::{clients, debian, image, mesh, runner, tools};
+use crate::{clients, conda, debian, image, mesh, runner, tools};
 
 /// Image of Envoy.
 const ENVOY_IMAGE: &str = "concord-test/envoy:1";
@@ -21,6 +21,11 @@ const ORACLE_IMAGE: &str = "concord-test/oracle:1";
 
 /// Group of tests that changes Secrets. A fast delivery of these changes would hide outages.
 const SECRETS_GROUP: &str = "secrets";
+
+/// Group of tests that needs Traefik, whose image is too large to load for all groups.
+const TRAEFIK_GROUP: &str = "switching";
+/// Version of Traefik in `examples/mesh-ingress.yaml`.
+const TRAEFIK: &str = "3.7.1";
 
 /// Tests that have a counterpart for the real Consul, and the tests that they depend on.
 const COMPARED: &[&str] = &[
@@ -65,7 +70,15 @@ pub fn run(log: &Log, group: Option<&str>) -> Result<()> {
     let image = image::build_for_tests(log)?;
     let mut layout = Layout::new(Purpose::Test)?;
     layout.has_default_timing |= group == Some(SECRETS_GROUP);
-    on_cluster(&layout, |cluster| test(cluster, log, &image, &cases))
+    let needs_traefik =
+        group == Some(TRAEFIK_GROUP) || cases.iter().any(|it| it.contains("traefik"));
+    let traefik = needs_traefik.then(traefik_image).transpose()?;
+    on_cluster(&layout, |cluster| {
+        if let Some(archive) = &traefik {
+            cluster.load_image(archive)?;
+        }
+        test(cluster, log, &image, &cases)
+    })
 }
 
 /// Subject of `cargo xtask compare`, other than server failures.
@@ -170,6 +183,7 @@ fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()
     cargo.env("CONCORD_OPERATOR", tools::target_dir().join("debug/consul-operator"));
     cargo.env("CONCORD_PLUGIN", tools::target_dir().join("debug/kubectl-consul"));
     cargo.env("CONCORD_NODE_NAMESPACE", cluster.first().namespace());
+    cargo.env("CONCORD_BRIDGE_NAMESPACE", cluster.layout.fabric());
     cargo.env("CONCORD_PROMETHEUS", clients::program("prometheus")?);
     cargo.env("CONCORD_S3", clients::program("versitygw")?);
     cargo.env("CONCORD_IMAGE", image::name());
@@ -198,6 +212,22 @@ fn envoy_image(log: &Log) -> Result<PathBuf> {
             ENVOY_IMAGE,
             &archive,
         )?;
+    }
+    Ok(archive)
+}
+
+/// Returns the archive of an image with Traefik from conda-forge. Builds it if it is not cached.
+fn traefik_image() -> Result<PathBuf> {
+    let image = format!("traefik:v{TRAEFIK}");
+    let archive = images::archive(&tools::cache()?, &image);
+    if !archive.exists() {
+        let dir = tools::cache()?.join("bin").join(format!("traefik-{TRAEFIK}"));
+        if !dir.exists() {
+            conda::download(&[&format!("traefik={TRAEFIK}")], &["traefik"], &dir)
+                .context("Traefik comes from conda-forge, which needs micromamba")?;
+        }
+        let settings = r#"ENTRYPOINT ["/bin/traefik"]"#;
+        images::image_from_programs(&[dir.join("traefik")], settings, &image, &archive)?;
     }
     Ok(archive)
 }
