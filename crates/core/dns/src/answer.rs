@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use model::{CheckServiceNode, Node, NodeService, QueryExecution, VIRTUAL_ADDRESS_TAG};
+use model::{CheckServiceNode, Node, NodeService, QueryExecution};
 use rand::Rng;
 use rand::seq::index;
 
@@ -66,14 +66,9 @@ pub fn node(context: Context<'_>, datacenter: &str, node: Option<&Node>) -> Draf
     draft.with_soa(context)
 }
 
-/// Creates the response with the virtual address of a service, which is stored in each of its mesh
-/// instances.
+/// Creates the response with the virtual address of a service.
 #[must_use]
-pub fn virtual_address(context: Context<'_>, rows: &[CheckServiceNode]) -> Draft {
-    let tagged = rows.iter().find_map(|row| row.service.tagged_addresses.get(VIRTUAL_ADDRESS_TAG));
-    let Some(ip) = tagged.and_then(|tagged| tagged.address.parse().ok()) else {
-        return Draft::no_such_name(context);
-    };
+pub fn virtual_address(context: Context<'_>, ip: IpAddr) -> Draft {
     let mut draft = Draft::empty(context, Rcode::NoError);
     if let Some(data) = address_data(&Address::Ip(ip), context.question.record_type) {
         draft.push(Owner::Question, context.settings.node_ttl, data);

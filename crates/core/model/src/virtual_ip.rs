@@ -18,7 +18,7 @@ pub struct VirtualIps {
     /// Service name.
     pub service: ServiceName,
     /// Address allocated by the servers from 240.0.0.0/4; none while the service has no mesh
-    /// instance.
+    /// instance and no config entry.
     pub allocated: Option<Ipv4Addr>,
     /// Addresses assigned by users.
     pub manual: BTreeSet<String>,

@@ -227,6 +227,7 @@ pub(crate) fn apply_step(draft: &mut Draft, index: u64, step: MigrationStep) -> 
         _ => return Outcome::Bool(false),
     };
     draft.tables.migration = Some(next);
+    draft.allocate_configured_virtual_ips(draft.tables.index);
     Outcome::Bool(true)
 }
 

@@ -111,6 +111,7 @@ pub fn leads_to_others(key: &InputKey) -> bool {
         | InputKey::ServiceNames
         | InputKey::Datacenters
         | InputKey::IntentionsFrom
+        | InputKey::VirtualIps
         | InputKey::Addresses { .. }
         | InputKey::PreparedQuery { .. }
         | InputKey::Peers { .. }
@@ -147,6 +148,7 @@ pub fn affected(key: &InputKey) -> &'static [Kind] {
         | InputKey::ServiceNames
         | InputKey::Datacenters
         | InputKey::IntentionsFrom
+        | InputKey::VirtualIps
         | InputKey::Imported { .. }
         | InputKey::Addresses { .. } => {
             &[Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Routes]

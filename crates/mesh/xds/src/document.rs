@@ -35,6 +35,8 @@ pub(crate) enum Content {
     Instances(Vec<Instance>, Option<PeerMeta>),
     Query(QueryResult),
     Addresses(Addresses),
+    /// Services with their virtual addresses, by their names in lower case.
+    VirtualIps(BTreeMap<String, (String, IpAddr)>),
     /// A config entry that this version cannot decode, or a list with one.
     InvalidEntry,
     /// Something else that cannot be decoded.
@@ -102,6 +104,7 @@ impl Document {
             | InputKey::Gateways { .. }
             | InputKey::Imported { .. } => instances(&json).unwrap_or(Content::Invalid),
             InputKey::Addresses { .. } => addresses(&json).unwrap_or(Content::Invalid),
+            InputKey::VirtualIps => virtual_ips(&json).unwrap_or(Content::Invalid),
             // See `Self::of_query`.
             InputKey::PreparedQuery { .. } => Content::Invalid,
             InputKey::ServiceNames => names(&json).unwrap_or(Content::Invalid),
@@ -172,6 +175,9 @@ impl Document {
             }
             Content::Query(it) => of_instances(&it.instances) + texts_bytes(&it.identities),
             Content::Addresses(it) => 2 * size_of::<IpAddr>() * it.len(),
+            Content::VirtualIps(all) => {
+                2 * (texts_bytes(all.keys()) + size_of::<IpAddr>() * all.len())
+            }
             Content::InvalidEntry | Content::Invalid => 0,
         }
     }
@@ -278,6 +284,12 @@ fn addresses(json: &[u8]) -> Option<Content> {
         all.dialed_directly.extend(own.filter(|_| is_direct));
     })?;
     Some(Content::Addresses(all))
+}
+
+fn virtual_ips(json: &[u8]) -> Option<Content> {
+    let all = serde_json::from_slice::<BTreeMap<String, IpAddr>>(json).ok()?.into_iter();
+    let valid = all.filter(|(name, _)| model::valid::name("", name).is_ok());
+    Some(Content::VirtualIps(valid.map(|(name, ip)| (name.to_lowercase(), (name, ip))).collect()))
 }
 
 fn names(json: &[u8]) -> Option<Content> {

@@ -94,6 +94,8 @@ pub enum InputKey {
         /// Name of the service.
         service: String,
     },
+    /// Virtual addresses of all services, including services that only have config entries.
+    VirtualIps,
     /// Peered clusters with their roots.
     Peers {
         /// True if it lists all exported and imported services, and not only the service of the
@@ -165,6 +167,7 @@ impl InputKey {
             | Self::IntentionsOf { .. }
             | Self::ServiceNames
             | Self::Datacenters
+            | Self::VirtualIps
             | Self::Addresses { .. }
             | Self::Imported { .. }
             | Self::PreparedQuery { .. } => false,
@@ -204,6 +207,7 @@ impl InputKey {
             | Self::GatewayServices
             | Self::ServiceNames
             | Self::Datacenters
+            | Self::VirtualIps
             | Self::Peers { .. } => None,
         }
     }
@@ -240,6 +244,7 @@ impl InputKey {
             | Self::InstancesOutside { .. }
             | Self::Gateways { .. }
             | Self::Datacenters
+            | Self::VirtualIps
             | Self::IntentionsFrom
             | Self::Addresses { .. }
             | Self::Peers { .. }

@@ -1,7 +1,7 @@
 //! Transparent mode: the kernel redirects all connections of a service to its proxy, which chooses
 //! the upstream by the address that the service has dialed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::entry::{MutualTlsMode, ProxyDefaults};
@@ -23,7 +23,8 @@ const DEFAULTS: InputKey = InputKey::ConfigEntries { kind: EntryKind::ServiceDef
 
 /// Returns the inputs of a transparent proxy.
 pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
-    let mut keys = vec![InputKey::ServiceNames, InputKey::IntentionsFrom, DEFAULTS];
+    let mut keys =
+        vec![InputKey::ServiceNames, InputKey::VirtualIps, InputKey::IntentionsFrom, DEFAULTS];
     if snapshot.inputs.has(&InputKey::IntentionsFrom) {
         keys.extend(
             candidates(snapshot).into_iter().map(|service| InputKey::Addresses { service }),
@@ -49,7 +50,23 @@ fn candidates(snapshot: &Snapshot<'_>) -> Vec<String> {
             .find(decides)
             .map_or(snapshot.proxy.allows_by_default, |it| it.rule() != IntentionRule::Deny)
     };
-    snapshot.service_names().iter().filter(|it| may_call(it)).cloned().collect()
+    let registered = snapshot.service_names();
+    let known: BTreeSet<String> = registered.iter().map(|it| it.to_lowercase()).collect();
+    let others = virtual_ips(snapshot.inputs).iter().filter(|(key, _)| !known.contains(*key));
+    // Sorted together, so that the listener does not change when a service loses its last instance.
+    let all: BTreeSet<&String> =
+        registered.iter().chain(others.map(|(_, (name, _))| name)).collect();
+    all.into_iter().filter(|it| may_call(it)).cloned().collect()
+}
+
+/// Returns the services with virtual addresses by their names in lower case; none if not known.
+fn virtual_ips(inputs: &Inputs) -> &BTreeMap<String, (String, IpAddr)> {
+    static NONE: BTreeMap<String, (String, IpAddr)> = BTreeMap::new();
+    if let Some(Content::VirtualIps(all)) = inputs.content(&InputKey::VirtualIps) {
+        all
+    } else {
+        &NONE
+    }
 }
 
 /// Returns whether the agent has no memory for the addresses of some service. Then any address that
@@ -76,7 +93,11 @@ pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
     let mut claim = |addresses: &BTreeSet<IpAddr>| -> Vec<IpAddr> {
         addresses.iter().copied().filter(|address| taken.insert(*address)).collect()
     };
-    let allocated: Vec<Vec<IpAddr>> = services.iter().map(|(_, it)| claim(&it.allocated)).collect();
+    let claim_allocated = |(service, addresses): &(String, &Addresses)| {
+        let listed = virtual_ips(snapshot.inputs).get(&service.to_lowercase());
+        claim(&addresses.allocated.iter().copied().chain(listed.map(|(_, ip)| *ip)).collect())
+    };
+    let allocated: Vec<Vec<IpAddr>> = services.iter().map(claim_allocated).collect();
     // Any service can name any address, so none may win.
     let shared = claimed_twice(services.iter().map(|(_, it)| &it.of_platform));
     let mut all = Vec::new();

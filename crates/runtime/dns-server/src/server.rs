@@ -20,6 +20,7 @@ use model::entry::LocalityPreference;
 use model::reserved::SERVERS;
 use model::{
     CheckServiceNode, EntryKind, LocalityPolicy, Node, NodeName, NodeService, QueryExecution,
+    VIRTUAL_ADDRESS_TAG,
 };
 use server::request::{
     Action, Body, Cluster, Consistency, ErrorKind, ExecuteQuery, Form, MeshQuery, Query,
@@ -174,8 +175,8 @@ impl DnsServer {
                 }
             }
             Target::Virtual { service } => {
-                let rows = self.mesh(datacenter, service, false).await;
-                rows.map(|rows| answer::virtual_address(context, &rows))
+                let address = self.virtual_address(datacenter, service).await;
+                address.map(|address| answer::virtual_address(context, address))
             }
             Target::Ingress { service } => {
                 let (near, meta) = Default::default();
@@ -258,6 +259,25 @@ impl DnsServer {
         let (near, meta) = Default::default();
         self.health(datacenter, Query::MeshHealth { service: service.into(), passing, near, meta })
             .await
+    }
+
+    /// Looks up the virtual address of a service. Its instances come first, because a client agent
+    /// keeps them during an outage of the servers.
+    async fn virtual_address(&self, datacenter: &str, service: &str) -> Result<IpAddr, Failure> {
+        let tagged = |row: &CheckServiceNode| -> Option<IpAddr> {
+            row.service.tagged_addresses.get(VIRTUAL_ADDRESS_TAG)?.address.parse().ok()
+        };
+        if let Some(address) = self.mesh(datacenter, service, false).await?.iter().find_map(tagged)
+        {
+            return Ok(address);
+        }
+        let query = Query::Mesh(MeshQuery::VirtualIp { service: service.into() });
+        match self.fetch(datacenter, query).await? {
+            Rows::Document(found) => {
+                found.and_then(|it| it.as_str()?.parse().ok()).ok_or(Failure::NoSuchName)
+            }
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Returns the response with the nearest healthy instances if a service has

@@ -224,6 +224,8 @@ impl Server {
             failed(prepared).map(|prepared| (!is_stored).then_some(prepared))?
         };
         let Some(Prepared::Propose(command, cost)) = prepared else { return Ok(()) };
+        // By this identity, a restore recognizes the snapshots of this cluster.
+        self.identify_data().await;
         match self.propose_counted(token, command, 0, cost.delay(), true).await? {
             // The request is resolved and authorized again.
             Outcome::Outdated => Err(ProposeError::NotLeader),

@@ -77,9 +77,16 @@ impl Server {
     pub(super) fn begin_restore(&self) -> Result<Response, RequestError> {
         let raft = self.raft().clone();
         let size_max = raft.reader().load().replacement_size_max(self.quota);
-        let transfer = self
-            .transfers()
-            .receive(move |pieces| async move { restore(&raft, pieces, size_max).await })?;
+        let datacenter = self.datacenter.clone();
+        let shares_services = self.schedule.settings.shares_services;
+        let transfer = self.transfers().receive(move |pieces| async move {
+            let before = raft.reader().load().data_id(&datacenter);
+            restore(&raft, pieces, size_max).await?;
+            if shares_services && raft.reader().load().data_id(&datacenter) != before {
+                tracing::warn!(target: "agent::server", "the snapshot comes from other servers, so the shared instances that registered there after it are unknown: restart the applications that have started since the snapshot");
+            }
+            Ok(())
+        })?;
         Ok(Response::Transfer { server: self.raft().id(), transfer, meta: ReadMeta::default() })
     }
 }

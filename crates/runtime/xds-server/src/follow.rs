@@ -460,6 +460,7 @@ impl InputQuery {
             InputKey::Registration { filter } => {
                 Some((String::new(), mesh_health(&self.source.service), filter.clone()))
             }
+            InputKey::VirtualIps => own(MeshQuery::VirtualIps),
             InputKey::Roots => own(MeshQuery::CaRoots),
             InputKey::ServiceDefaults => {
                 own(entry(EntryKind::ServiceDefaults, &self.source.service))

@@ -33,6 +33,7 @@ pub(super) fn check_query(caller: &Caller, query: &MeshQuery) -> Result<(), Requ
         // The results are filtered instead.
         MeshQuery::ConfigEntries { .. } | MeshQuery::Intentions => Ok(()),
         MeshQuery::Intention { .. } | MeshQuery::ExactIntention { .. } => Ok(()),
+        MeshQuery::VirtualIp { .. } | MeshQuery::VirtualIps => Ok(()),
         // All clients need the roots to verify certificates.
         MeshQuery::CaRoots => Ok(()),
     }

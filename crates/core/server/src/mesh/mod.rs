@@ -20,13 +20,14 @@ pub(crate) mod sameness;
 pub(crate) mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use filter::Filter;
 use model::entry::Protocol;
 use model::{
     CaConfiguration, CaRoots, ChainResponse, EntryKind, Intention, IntentionSide, Json, Open,
-    Timestamp, WILDCARD,
+    Timestamp, VirtualIps, WILDCARD,
 };
 use state::{Command, DeleteConfigEntry, DeleteIntention, PutConfigEntry, Source, Table, View};
 
@@ -58,6 +59,7 @@ pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
         MeshQuery::VirtualIpChange { .. } => {
             Source::Tables(&[Table::VirtualIps, Table::ConfigEntries])
         }
+        MeshQuery::VirtualIp { .. } | MeshQuery::VirtualIps => Source::Tables(&[Table::VirtualIps]),
         MeshQuery::CaRoots | MeshQuery::CaConfiguration => Source::Tables(&[Table::MeshCa]),
         MeshQuery::Peers { service } if service.is_empty() => Source::Tables(&[
             Table::Peerings,
@@ -137,6 +139,14 @@ pub(crate) fn evaluate(
             permissions::can_read_service(caller, it)
         }))
         .map(Some),
+        MeshQuery::VirtualIp { service } => {
+            let found = view.virtual_ips_of(service).and_then(|it| visible_virtual_ip(caller, it));
+            Ok(found.map(|(_, address)| address.to_string().into()))
+        }
+        MeshQuery::VirtualIps => {
+            let all = view.virtual_ips().filter_map(|it| visible_virtual_ip(caller, it));
+            return Document::encode(bytes_max, &all.collect::<BTreeMap<_, _>>());
+        }
         MeshQuery::CaRoots => roots(view).map(Some),
         MeshQuery::CaConfiguration => ca_configuration(view).map(Some),
         MeshQuery::Chain { service, datacenter, overrides } => {
@@ -149,6 +159,12 @@ pub(crate) fn evaluate(
         }
     };
     value.map(Document::Value)
+}
+
+/// Returns a service with its allocated address, if it has one and the caller can read it.
+fn visible_virtual_ip<'a>(caller: &Caller, row: &'a VirtualIps) -> Option<(&'a str, Ipv4Addr)> {
+    let service = row.service.as_str();
+    permissions::can_read_service(caller, service).then_some((service, row.allocated?))
 }
 
 /// Returns the protocol of a service.

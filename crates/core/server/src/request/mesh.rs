@@ -41,6 +41,10 @@ pub enum MeshQuery {
     Chain { service: ServiceName, datacenter: String, overrides: Overrides },
     /// Peered clusters, for the proxy of a service; for a gateway if the name is empty.
     Peers { service: String },
+    /// Allocated virtual address of a service.
+    VirtualIp { service: ServiceName },
+    /// Allocated virtual addresses by service.
+    VirtualIps,
 }
 
 /// Check whether a service can connect to another one.

@@ -148,7 +148,7 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         Command::NoteConfiguredEntry(entry) => note_configured_entry(draft, index, &entry),
         Command::Share(share) => shared::apply_share(draft, index, &share),
         Command::ChangeChecks(body) => shared::apply_changes(draft, index, body.changes),
-        Command::Checkpoint(level) => raise_level(draft, level),
+        Command::Checkpoint(level) => raise_level(draft, index, level),
         Command::PutDataId(body) => put_data_id(draft, body),
         Command::Migration(step) => crate::migration::apply_step(draft, index, step),
         Command::ImportServices(body) => Outcome::Bool(draft.import_services(index, body)),
@@ -169,7 +169,10 @@ fn note_configured_entry(draft: &mut Draft, index: u64, entry: &crate::Configure
     Outcome::Bool(true)
 }
 
-fn raise_level(draft: &mut Draft, level: Level) -> Outcome {
-    draft.tables.level = draft.tables.level.max(level);
+fn raise_level(draft: &mut Draft, index: u64, level: Level) -> Outcome {
+    if level > draft.tables.level {
+        draft.tables.level = level;
+        draft.allocate_configured_virtual_ips(index);
+    }
     Outcome::Bool(true)
 }

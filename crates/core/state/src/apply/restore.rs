@@ -41,6 +41,7 @@ pub(crate) fn apply_restore(
             let chunks = Chunks::new(&current.chunks);
             let mut restored = snapshot::read(chunks)
                 .map_err(|error| Rejection::Invalid(format!("failed to restore: {error}")))?;
+            let outdated = restored.tables.shared_nodes_before(&draft.tables);
             // Later indexes must be higher than all indexes in the snapshot and in the previous
             // state.
             let next = index.max(restored.tables.index + 1);
@@ -65,8 +66,13 @@ pub(crate) fn apply_restore(
             // The limits of the key history are settings of this cluster.
             let limits = draft.tables.history.limits;
             restored.keep_revocations(&draft.tables);
+            let live = draft.tables.clone();
             draft.replace(restored);
             draft.limit_history(next, limits);
+            if live.level >= Level::LIFETIMES {
+                draft.keep_shared(next, &live, &outdated);
+            }
+            draft.allocate_configured_virtual_ips(next);
         }
         RestoreStep::Abort => *staged = None,
     }

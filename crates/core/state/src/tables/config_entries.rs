@@ -46,7 +46,9 @@ impl Draft {
         entry.create_index = existing.map_or(index, |existing| existing.create_index);
         entry.modify_index = index;
         self.bump_intentions(entry.kind(), index);
-        self.insert_config_entry(Arc::new(entry));
+        let entry = Arc::new(entry);
+        self.insert_config_entry(Arc::clone(&entry));
+        self.update_virtual_ip(index, entry.kind(), &entry.name);
         self.bump(Table::ConfigEntries, index);
         true
     }
@@ -77,6 +79,7 @@ impl Draft {
             .is_some()
         {
             self.bump_intentions(kind, index);
+            self.update_virtual_ip(index, kind, name);
             self.bump(Table::ConfigEntries, index);
         }
         true

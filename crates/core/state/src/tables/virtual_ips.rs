@@ -1,21 +1,49 @@
-//! Virtual addresses: one for each service with mesh endpoints, and those assigned by users.
+//! Virtual addresses: one for each service with mesh endpoints or config entries, and those
+//! assigned by users.
 
 use std::collections::{BTreeSet, HashSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use model::{ServiceName, VirtualIpChange, VirtualIps};
+use model::{EntryKind, MigrationPhase, ServiceName, VirtualIpChange, VirtualIps, WILDCARD};
 
 use super::{Draft, Tables};
 use crate::key::key;
+use crate::level::Level;
 use crate::source::Table;
 
 /// First address of the range, 240.0.0.1.
 const FIRST: u32 = 0xF000_0001;
 /// Number of addresses in the range, up to 255.255.255.254.
 const COUNT: u32 = 0x0FFF_FFFE;
+/// Kinds of config entries that give their service an address, as in Consul since 1.16. Such a
+/// service may have no instances, and fail over or redirect to another service.
+const ADDRESSED_KINDS: [EntryKind; 5] = [
+    EntryKind::ServiceDefaults,
+    EntryKind::ServiceIntentions,
+    EntryKind::ServiceResolver,
+    EntryKind::ServiceRouter,
+    EntryKind::ServiceSplitter,
+];
 
 impl Tables {
+    /// Returns whether a config entry gives a service a virtual address.
+    fn is_configured(&self, service: &str) -> bool {
+        self.level >= Level::LIFETIMES
+            && service != WILDCARD
+            && ADDRESSED_KINDS.iter().any(|kind| self.config_entry(*kind, service).is_some())
+    }
+
+    /// Returns all allocated and assigned addresses.
+    fn taken_virtual_ips(&self) -> HashSet<Ipv4Addr> {
+        self.virtual_ips
+            .iter()
+            .flat_map(|it| {
+                it.manual.iter().filter_map(|text| text.parse().ok()).chain(it.allocated)
+            })
+            .collect()
+    }
+
     /// Returns the virtual addresses of a service.
     pub(crate) fn virtual_ips_of(&self, service: &str) -> Option<&Arc<VirtualIps>> {
         self.virtual_ips.get(&key([service]))
@@ -51,6 +79,43 @@ fn preferred(service: &str) -> u32 {
 impl Draft {
     /// Returns the virtual address of a service, and allocates one if necessary.
     pub(crate) fn allocate_virtual_ip(&mut self, index: u64, service: &ServiceName) -> Ipv4Addr {
+        self.allocate_among(index, service, &mut None)
+    }
+
+    /// Allocates or releases the address of a service after a change of one of its config entries.
+    pub(super) fn update_virtual_ip(&mut self, index: u64, kind: EntryKind, service: &str) {
+        if self.tables.level < Level::LIFETIMES || !ADDRESSED_KINDS.contains(&kind) {
+            return;
+        }
+        if self.tables.is_configured(service) {
+            self.allocate_virtual_ip(index, &service.into());
+        } else if self.tables.mesh_instances.prefix(&key([service])).next().is_none() {
+            self.release_virtual_ip(index, service);
+        }
+    }
+
+    /// Allocates the addresses for config entries from a lower feature level or from Consul.
+    pub(crate) fn allocate_configured_virtual_ips(&mut self, index: u64) {
+        // Until a migration ends, the state must equal the state of Consul.
+        if self.tables.migration.is_some_and(|it| it.phase != MigrationPhase::Switched) {
+            return;
+        }
+        let entries = self.tables.config_entries.clone();
+        let mut taken = None;
+        for entry in entries.iter() {
+            if self.tables.is_configured(&entry.name) {
+                self.allocate_among(index, &entry.name.as_str().into(), &mut taken);
+            }
+        }
+    }
+
+    /// Like [`Self::allocate_virtual_ip`]. `taken` caches the addresses in use between calls.
+    fn allocate_among(
+        &mut self,
+        index: u64,
+        service: &ServiceName,
+        taken: &mut Option<HashSet<Ipv4Addr>>,
+    ) -> Ipv4Addr {
         let existing = self.tables.virtual_ips_of(service);
         if let Some(allocated) = existing.and_then(|existing| existing.allocated) {
             return allocated;
@@ -59,15 +124,8 @@ impl Draft {
         let candidates =
             (0..COUNT).map(|step| FIRST + preferred(service).wrapping_add(step) % COUNT);
         // Collected once, because names can be chosen so that all their addresses collide.
-        let taken: HashSet<Ipv4Addr> = self
-            .tables
-            .virtual_ips
-            .iter()
-            .flat_map(|other| {
-                other.manual.iter().filter_map(|text| text.parse().ok()).chain(other.allocated)
-            })
-            .collect();
-        let free = candidates.map(Ipv4Addr::from).find(|address| !taken.contains(address));
+        let taken = taken.get_or_insert_with(|| self.tables.taken_virtual_ips());
+        let free = candidates.map(Ipv4Addr::from).find(|address| taken.insert(*address));
         let address = free.unwrap_or(Ipv4Addr::from(FIRST));
         self.insert_virtual_ips(VirtualIps {
             service: service.clone(),
@@ -78,8 +136,12 @@ impl Draft {
         address
     }
 
-    /// Releases the allocated address of a service without mesh endpoints.
+    /// Releases the allocated address of a service without mesh endpoints, unless a config entry
+    /// keeps it.
     pub(crate) fn release_virtual_ip(&mut self, index: u64, service: &str) {
+        if self.tables.is_configured(service) {
+            return;
+        }
         let Some(existing) =
             self.tables.virtual_ips_of(service).map(|existing| VirtualIps::clone(existing))
         else {

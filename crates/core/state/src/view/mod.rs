@@ -330,6 +330,11 @@ impl View {
         entries.flat_map(|entry| entry.intentions()).collect()
     }
 
+    /// Returns the virtual addresses of all services.
+    pub fn virtual_ips(&self) -> impl Iterator<Item = &Arc<VirtualIps>> {
+        self.tables.virtual_ips.iter()
+    }
+
     /// Returns the virtual addresses of a service, ignoring case.
     #[must_use]
     pub fn virtual_ips_of(&self, service: &str) -> Option<&Arc<VirtualIps>> {
