@@ -116,11 +116,16 @@ impl Draft {
     }
 
     /// Deletes the entries that expire up to a given time, sorted by expiration time and limited to
-    /// `max`.
+    /// `max`. A locked entry starts its lock-delay, because the holder has not released the lock.
     pub(crate) fn expire_keys(&mut self, index: u64, until: Timestamp, max: usize) {
-        let due: Vec<Key> = self.tables.due(until, max).map(|entry| entry.key.clone()).collect();
-        for key in &due {
-            self.delete_key(index, key);
+        let due: Vec<Arc<KvEntry>> = self.tables.due(until, max).cloned().collect();
+        for entry in &due {
+            self.delete_key(index, &entry.key);
+            if self.tables.level >= Level::LIFETIMES
+                && let Some(holder) = self.tables.session(&entry.session).cloned()
+            {
+                self.start_lock_delay(index, &entry.key, &holder);
+            }
         }
     }
 

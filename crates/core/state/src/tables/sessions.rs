@@ -81,6 +81,15 @@ impl Draft {
         self.tables.lock_delays.insert(&at, Arc::new(delay), &mut self.changes);
     }
 
+    /// Starts the lock-delay of a session for a key that the session has lost.
+    pub(super) fn start_lock_delay(&mut self, index: u64, locked: &Key, session: &Session) {
+        let nanos = u64::try_from(session.lock_delay).unwrap_or(0).min(LOCK_DELAY_MAX_NANOS);
+        if nanos > 0 {
+            self.insert_lock_delay(LockDelay { key: locked.clone(), index, nanos });
+            self.bump(Table::LockDelays, index);
+        }
+    }
+
     /// Destroys a session. Its keys are released or deleted, and cannot be locked during its
     /// lock-delay. Unknown sessions are ignored.
     pub(crate) fn invalidate_session(&mut self, index: u64, id: &SessionId) {
@@ -92,18 +101,12 @@ impl Draft {
             self.tables.session_checks.remove(&key([&session.node, check, id]), &mut self.changes);
         }
         let held: Vec<Arc<HeldLock>> = self.tables.held_locks.prefix(&key([id])).cloned().collect();
-        let nanos = u64::try_from(session.lock_delay).unwrap_or(0).min(LOCK_DELAY_MAX_NANOS);
         for lock in &held {
             self.take_away(index, &lock.key, session.behavior);
-            if nanos > 0 {
-                self.insert_lock_delay(LockDelay { key: lock.key.clone(), index, nanos });
-            }
+            self.start_lock_delay(index, &lock.key, &session);
         }
         self.delete_prepared_queries_of(index, id);
         self.refresh_session_checks(index, &session, Status::Critical);
-        if nanos > 0 && !held.is_empty() {
-            self.bump(Table::LockDelays, index);
-        }
         self.bump(Table::Sessions, index);
     }
 
