@@ -18,13 +18,13 @@ pub(crate) enum Address {
 
 impl Address {
     /// Parses a catalog address. Returns `None` if it is empty or neither an IP address nor a
-    /// hostname.
+    /// hostname. An IPv4-mapped address such as `::ffff:10.0.0.1` is an IPv4 address, as in Consul.
     pub(crate) fn read(text: &str) -> Option<Self> {
         if text.is_empty() {
             return None;
         }
-        match text.parse() {
-            Ok(ip) => Some(Self::Ip(ip)),
+        match text.parse::<IpAddr>() {
+            Ok(ip) => Some(Self::Ip(ip.to_canonical())),
             Err(_) => Name::parse(text).ok().map(Self::Host),
         }
     }
