@@ -83,6 +83,9 @@ pub struct CachedResult {
     pub body: CachedBody,
     /// Age of the result at a time; `None` while a leader keeps it up to date.
     lost: Option<(Duration, Instant)>,
+    /// Number of times that the JSON has changed without a higher index, as it does when the
+    /// permissions of the token change.
+    revision: u64,
     spent: Arc<SizeGuard>,
 }
 
@@ -92,6 +95,13 @@ impl CachedResult {
     #[must_use]
     pub fn age(&self) -> Duration {
         self.lost.map_or(Duration::ZERO, |(age, at)| age + at.elapsed())
+    }
+
+    /// Returns the revision of the result that replaces this one.
+    fn next_revision(&self, meta: &ReadMeta, body: &CachedBody) -> u64 {
+        let is_revised = meta.index <= self.meta.index
+            && matches!((&self.body, body), (CachedBody::Json(old), CachedBody::Json(new)) if old != new);
+        self.revision + u64::from(is_revised)
     }
 
     /// Returns the metadata of the result, with the current knowledge about the leader.
@@ -203,8 +213,8 @@ impl Default for ResponseCache {
 
 impl ResponseCache {
     /// Returns the result of a query and whether it was already cached. With `min_index`, waits
-    /// until the index of the result is greater, but no longer than `deadline`. Returns `None` if
-    /// the cache is full.
+    /// until the index of the result is greater or new permissions change the result, but no longer
+    /// than `deadline`. Returns `None` if the cache is full.
     ///
     /// # Errors
     /// Returns the servers' error.
@@ -231,8 +241,11 @@ impl ResponseCache {
         was_old: Option<bool>,
         deadline: Instant,
     ) -> Result<Option<(CachedResult, bool)>, RequestError> {
-        let is_changed = |held: &CachedResult| {
-            held.meta.index > min_index || was_old.is_some_and(|it| it != held.lost.is_some())
+        let mut first_revision = None;
+        let mut is_changed = |held: &CachedResult| {
+            held.meta.index > min_index
+                || *first_revision.get_or_insert(held.revision) != held.revision
+                || was_old.is_some_and(|it| it != held.lost.is_some())
         };
         let Some(in_use) = self.follow(backend, key) else { return Ok(None) };
         let mut seen = watch::Receiver::clone(&in_use);
@@ -432,7 +445,11 @@ impl Follower {
         let bytes = body.bytes(self.sender.borrow().as_ref().and_then(|it| it.as_ref().ok()));
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let spent = Arc::new(SizeGuard { bytes, total: Arc::clone(&self.bytes) });
-        let result = CachedResult { meta, body, lost, spent };
+        let revision = match &*self.sender.borrow() {
+            Some(Ok(previous)) => previous.next_revision(&meta, &body),
+            _ => 0,
+        };
+        let result = CachedResult { meta, body, lost, revision, spent };
         // The previous result is dropped in both cases. Without one, callers ask the servers.
         let replaced =
             self.sender.borrow().as_ref().and_then(|it| Some(it.as_ref().ok()?.spent.bytes));
