@@ -32,7 +32,11 @@ fn run(parsed: &Parsed) -> Outcome {
         let found = found.context("Error querying Consul agent")?;
         let row = |row: &model::KvEntry| {
             let value = base64::engine::general_purpose::STANDARD.encode(&row.value.0);
-            json!({"key": row.key.to_text(), "flags": row.flags, "value": value})
+            let mut entry = json!({"key": row.key.to_text(), "flags": row.flags, "value": value});
+            if row.expire_time != model::Timestamp::default() {
+                entry["expire_time"] = row.expire_time.to_rfc3339().into();
+            }
+            entry
         };
         let text = pretty_json(&Value::Array(found.rows.iter().map(row).collect()), b"\t");
         Ok(Report { err: super::warning(&found), ..Report::line(text) })

@@ -1,8 +1,11 @@
 //! `consul kv import`.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use anyhow::{Context as _, anyhow, bail};
 use client::PutOptions;
 use lenient::Node;
+use model::Timestamp;
 use serde::Deserialize;
 
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
@@ -31,6 +34,15 @@ struct Entry {
     flags: u64,
     #[serde(default)]
     value: Option<String>,
+    #[serde(default)]
+    expire_time: Option<Timestamp>,
+}
+
+/// Returns the TTL with which a key expires at a time, rounded up to seconds; `None` if that time
+/// has passed.
+fn ttl_until(expiration: Timestamp) -> Option<String> {
+    let left = (UNIX_EPOCH + Duration::from_nanos(expiration.0)).duration_since(SystemTime::now());
+    left.ok().map(|left| format!("{}s", left.as_secs() + 1))
 }
 
 fn run(parsed: &Parsed) -> Outcome {
@@ -46,12 +58,20 @@ fn run(parsed: &Parsed) -> Outcome {
     let prefix = parsed.value(PREFIX).unwrap_or_default();
     let datacenter = parsed.value(DATACENTER).unwrap_or_default();
     with_agent(parsed, async |client| {
-        for Entry { key, flags, value } in entries {
+        for Entry { key, flags, value, expire_time } in entries {
             let key = format!("{prefix}{key}");
             let value = model::decode_base64(value.unwrap_or_default())
                 .with_context(|| format!("Error base 64 decoding value for key {key}"))?;
-            let options =
-                PutOptions { flags, datacenter: datacenter.to_owned(), ..PutOptions::default() };
+            let Some(ttl) = expire_time.map_or(Some(String::new()), ttl_until) else {
+                println!("Skipped, because it has expired: {key}");
+                continue;
+            };
+            let options = PutOptions {
+                flags,
+                ttl,
+                datacenter: datacenter.to_owned(),
+                ..PutOptions::default()
+            };
             let failed = || format!("Error! Failed writing data for key {key}");
             let to = super::key_to_write(&key).with_context(failed)?;
             client.kv_put(&to, value, &options).await.with_context(failed)?;

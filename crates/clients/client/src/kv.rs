@@ -84,7 +84,8 @@ impl Client {
     }
 
     /// Returns all entries with a prefix, optionally as of an index, which Consul does not support.
-    /// Unlike [`Self::kv_list`], it reads pages if they do not fit into one response.
+    /// Unlike [`Self::kv_list`], it includes their times, and reads pages if they do not fit into
+    /// one response.
     pub async fn kv_scan(
         &self,
         prefix: &Key,
@@ -92,7 +93,7 @@ impl Client {
         options: &QueryOptions,
     ) -> Result<KvScan<KvEntry>, Error> {
         let at = at_index.map(|index| index.to_string()).unwrap_or_default();
-        let to = target(prefix).key("recurse").optional("at-index", &at);
+        let to = target(prefix).key("recurse").key("times").optional("at-index", &at);
         let found = self.scan(to, options, |row: &KvEntry| row.key.to_text().into_owned()).await?;
         Ok(KvScan { is_mixed: found.is_mixed && at_index.is_none(), ..found })
     }
