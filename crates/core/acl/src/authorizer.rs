@@ -249,6 +249,15 @@ impl Authorizer {
         })
     }
 
+    /// Returns the first name with a prefix, in byte order, that a rule names and for which a level
+    /// is granted.
+    #[must_use]
+    pub fn first_granted(&self, resource: Resource, prefix: &str, level: Level) -> Option<&str> {
+        let names =
+            self.named.get(&resource)?.all().filter_map(|(it, _)| std::str::from_utf8(it).ok());
+        names.filter(|name| name.starts_with(prefix) && self.allows(resource, name, level)).min()
+    }
+
     /// Returns the decision for a request and the rule behind it.
     #[must_use]
     pub fn explain(&self, resource: Resource, name: &str, level: Level) -> Decision {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use agentless::limits::RUNS;
 use agentless::{Action, resolve};
-use model::agentless::{Origin, Reply, Report, Request, SESSION_NODE, SharedChange, Work};
+use model::agentless::{Origin, Reply, Report, Request, SharedChange, Work};
 use model::{Deregistration, HealthCheck, ObjectVerb, Status, Token, TxnOp};
 use raft::node::ProposeError;
 use server::acl::{Caller, rows, table};
@@ -171,12 +171,14 @@ impl Server {
             Action::Remove(removal) => self.remove_shared(token, removal).await?,
             Action::Heartbeat(check, status, _) => self.await_status(term, &check, status).await?,
             Action::CreateSession(session) => {
-                let is_homeless = self.raft.reader().load().node(&session.node).is_none();
+                let node = session.node.clone();
+                let is_homeless = session.bound_checks().next().is_none()
+                    && self.raft.reader().load().node(&node).is_none();
                 let write = Write::SessionCreate(*session);
                 if is_homeless {
                     failed(table::check_write(&failed(self.caller(token))?, &write))?;
                     let datacenter = self.datacenter.clone();
-                    let share = Share { node: SESSION_NODE.into(), datacenter, ..Share::default() };
+                    let share = Share { node, datacenter, ..Share::default() };
                     self.propose_limited(&Command::Share(share)).await?;
                 }
                 self.write_once(token, &write).await?;

@@ -24,6 +24,8 @@ use crate::{HealthCheck, Node, NodeName, NodeService};
 pub const NODE_PREFIX: &str = "shared-services--";
 /// Node of the sessions that belong to no server.
 pub const SESSION_NODE: &str = "shared-services--sessions";
+/// Start of the names of further nodes for such sessions, which policies choose.
+pub const SESSION_NODE_PREFIX: &str = "shared-services--sessions--";
 /// Metadata key that shared nodes have, with the value `true`.
 pub const NODE_META_KEY: &str = "shared-node";
 /// Tagged address of an instance with the address of the caller that has registered it, if the two

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use acl::{Authorizer, Level, Resource, Rules, Syntax};
+use model::agentless::{SESSION_NODE, SESSION_NODE_PREFIX};
 use model::{
     ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclLink, AclToken, NodeIdentity, ServiceIdentity,
     TemplatedPolicy, Timestamp, Token,
@@ -169,6 +170,20 @@ impl Caller {
         (self.0.as_ref()).is_none_or(|known| {
             known.scope.rules.authorizer.allows_some_below(resource, prefixes, level)
         })
+    }
+
+    /// Returns the node for the caller's sessions that belong to no server. Permissions for sessions
+    /// are granted by node, so a policy separates an application by naming another node than the
+    /// common one.
+    #[must_use]
+    pub fn session_node(&self) -> &str {
+        let restricted =
+            self.0.as_ref().filter(|_| !self.allows(Resource::Session, SESSION_NODE, Level::Write));
+        let own = restricted.and_then(|known| {
+            let authorizer = &known.scope.rules.authorizer;
+            authorizer.first_granted(Resource::Session, SESSION_NODE_PREFIX, Level::Write)
+        });
+        own.unwrap_or(SESSION_NODE)
     }
 
     /// Returns whether the caller has a level for all names.
