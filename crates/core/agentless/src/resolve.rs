@@ -5,12 +5,11 @@
 //! instance.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::agentless::{
     CALLER_ADDRESS_TAG, Origin, ProbedCheck, SESSION_NODE, SharedChange, SharedRegistration,
-    caller_of, node_for,
+    caller_of, is_other_host, node_for,
 };
 use model::owner::{self, OwnerChange};
 use model::valid::shown;
@@ -149,14 +148,6 @@ impl Departures {
             instance.service.create_index <= *index && hash(&instance.service.address) != *address
         })
     }
-}
-
-/// Returns whether a caller is certainly not at an address. One host can use both families, and a
-/// name says nothing.
-fn is_other_host(caller: &str, address: &str) -> bool {
-    let parse = |text: &str| text.parse::<IpAddr>().ok();
-    let both = parse(caller).zip(parse(address));
-    both.is_some_and(|(one, other)| one.is_ipv4() == other.is_ipv4() && one != other)
 }
 
 fn is_self_registered(service: &NodeService) -> bool {
@@ -336,8 +327,7 @@ impl<'a> Resolver<'a> {
         permits: impl Fn(&Candidate<'_>) -> Result<(), RequestError>,
     ) -> Result<Option<Candidate<'a>>, RequestError> {
         let Origin { caller, selected, has_local } = self.origin;
-        let selectable =
-            all.filter(|it| selected.is_empty() || it.address().eq_ignore_ascii_case(selected));
+        let selectable = all.filter(|it| self.origin.selects(&it.node.node, it.address()));
         let is_own = |it: &Candidate<'_>| {
             it.is_of(caller) && !(*has_local && is_other_host(caller, it.address()))
         };
@@ -358,7 +348,7 @@ impl<'a> Resolver<'a> {
         }
         match found.pop() {
             Some(_) if !found.is_empty() => Err(refusal(format!(
-                "several instances have the ID {:?}, and the address of this request does not tell them apart: give each its own ID (in Spring Cloud, spring.cloud.consul.discovery.instance-id), or select one with ?address=",
+                "several instances have the ID {:?}, and the address of this request does not tell them apart: give each its own ID (in Spring Cloud, spring.cloud.consul.discovery.instance-id), or select one with ?address=, or by its key ID@NODE in /v1/agent/services or /v1/agent/checks",
                 shown(id)
             ))),
             Some(only) => Ok(Some(only)),

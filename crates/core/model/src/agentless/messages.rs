@@ -43,11 +43,20 @@ pub enum Reply {
 pub struct Origin {
     /// IP address of the caller, or the one that a proxy names; empty if it is unknown.
     pub caller: String,
-    /// `?address`: registered address of the instance; empty if it is not given.
+    /// Address of the instance from `?address`, or its node from a key `ID@NODE`; empty for neither.
     pub selected: String,
     /// True if the caller has a local instance with this ID, so that the instances of other callers
     /// are not meant.
     pub has_local: bool,
+}
+
+impl Origin {
+    /// Returns whether the selection includes an instance with this node and address.
+    #[must_use]
+    pub fn selects(&self, node: &str, address: &str) -> bool {
+        self.selected.is_empty()
+            || [node, address].iter().any(|it| it.eq_ignore_ascii_case(&self.selected))
+    }
 }
 
 /// Change of a shared registration.

@@ -71,6 +71,15 @@ pub fn caller_of(service: &NodeService) -> &str {
     service.tagged_addresses.get(CALLER_ADDRESS_TAG).map_or(&service.address, |it| &it.address)
 }
 
+/// Returns whether a caller is certainly not at an address. One host can use both families, and a
+/// name says nothing.
+#[must_use]
+pub fn is_other_host(caller: &str, address: &str) -> bool {
+    let parse = |text: &str| text.parse::<IpAddr>().ok();
+    let both = parse(caller).zip(parse(address));
+    both.is_some_and(|(one, other)| one.is_ipv4() == other.is_ipv4() && one != other)
+}
+
 /// Check together with its private probe. This is the only form in which the probe is encoded, so
 /// no result of a query can contain it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -9,8 +9,9 @@ use model::agentless::SharedChange;
 use model::{CheckId, Json};
 use server::acl::rows::can_read;
 
+use super::keys::{self, Key};
 use super::shared::{self, Named};
-use super::{authorize, done, registered, tail_text};
+use super::{authorize, done, registered};
 use crate::decode;
 use crate::extract::Call;
 use crate::reply::{Failure, HttpResult, Reply};
@@ -58,16 +59,19 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
     let caller = call.caller().await?;
     let filter = filter_of(call, &filter::CHECK, "")?;
     let shared = shared::checks(call).await?;
-    let all = shared::with_local(call, shared, |registry| {
+    let mut all = shared::with_local(call, shared, |registry| {
         let local = registry.checks().values();
         local.map(|it| (it.source, &it.check.service_id, Arc::clone(&it.check))).collect()
     });
-    let (mut rendered, mut is_filtered) = (BTreeMap::new(), false);
-    for check in &all {
-        if !can_read(&caller, &check.node, &check.service_name) {
-            is_filtered = true;
-        } else if RowFilter::passes(filter.as_ref(), check)? {
-            shared::insert(&mut rendered, &check.check_id, &check.node, check);
+    let count = all.len();
+    all.retain(|(_, check)| can_read(&caller, &check.node, &check.service_name));
+    let is_filtered = all.len() < count;
+    let entries =
+        all.iter().map(|(relation, it)| (*relation, it.check_id.as_str(), it.node.as_str()));
+    let mut rendered = BTreeMap::new();
+    for (key, (_, check)) in keys::assign(call, entries).into_iter().zip(&all) {
+        if RowFilter::passes(filter.as_ref(), check)? {
+            rendered.insert(key, check);
         }
     }
     Ok(Reply::json_of(&rendered)?.with_hidden_rows(is_filtered))
@@ -96,7 +100,7 @@ pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
 /// `PUT /v1/agent/check/deregister/:id`
 pub async fn deregister_check(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let id = CheckId::from(tail_text(call));
+    let id = CheckId::from(Key::of(call).id);
     if shared::change(call, Named::Check(&id), || SharedChange::DeregisterCheck(id.clone())).await?
     {
         return done();
@@ -120,7 +124,7 @@ pub async fn update_check(call: &mut Call<'_>) -> HttpResult {
 }
 
 async fn heartbeat(call: &Call<'_>, status: &str, output: &str) -> HttpResult {
-    let id = CheckId::from(tail_text(call));
+    let id = CheckId::from(Key::of(call).id);
     match status.parse() {
         Ok(status) => {
             let output =

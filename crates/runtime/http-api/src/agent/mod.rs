@@ -4,6 +4,7 @@ mod authorize;
 
 mod checks;
 mod context;
+mod keys;
 mod membership;
 mod metrics;
 mod owner;

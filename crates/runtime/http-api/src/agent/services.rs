@@ -14,6 +14,7 @@ use server::acl::Caller;
 use tokio::time::Instant;
 
 use super::checks::RowFilter;
+use super::keys::{self, Key};
 use super::shared::{self, Named, Wanted};
 use super::views::{HealthView, aggregate, check_of_health, with_hash};
 use super::{authorize, done, enable_of, registered, tail_text};
@@ -38,19 +39,25 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
         "Failed to create boolean expression evaluator: ",
     )?;
     let shared = shared::instances(call, Wanted::All).await?;
-    let shared = shared.into_iter().map(|row| (row.node.node.clone(), row.service));
-    let all = shared::with_local(call, shared, |registry| {
+    let address = shared::origin(call).caller;
+    let shared = shared.into_iter().map(|row| {
+        (shared::relation(&address, &row.service), (row.node.node.clone(), row.service))
+    });
+    let mut all = shared::with_local(call, shared, |registry| {
         let row = |service| (call.state.node_name.clone(), Arc::clone(service));
         let local = registry.services().values();
         local.map(|it| (it.source, &it.service.id, row(&it.service))).collect()
     });
-    let (mut rendered, mut is_filtered) = (BTreeMap::new(), false);
-    for (node, service) in &all {
+    let count = all.len();
+    all.retain(|(_, (_, it))| caller.allows(Resource::Service, &*it.service, Level::Read));
+    let is_filtered = all.len() < count;
+    let entries =
+        all.iter().map(|(relation, (node, it))| (*relation, it.id.as_str(), node.as_str()));
+    let mut rendered = BTreeMap::new();
+    for (key, (_, (_, service))) in keys::assign(call, entries).into_iter().zip(&all) {
         let view = AgentService::new(service, &call.state.datacenter);
-        if !caller.allows(Resource::Service, &*service.service, Level::Read) {
-            is_filtered = true;
-        } else if RowFilter::passes(filter.as_ref(), &view)? {
-            shared::insert(&mut rendered, &service.id, node, view);
+        if RowFilter::passes(filter.as_ref(), &view)? {
+            rendered.insert(key, view);
         }
     }
     Ok(Reply::json_of(&rendered)?.with_hidden_rows(is_filtered))
@@ -59,7 +66,7 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
 /// `GET /v1/agent/service/:id`. With `?hash` it waits until the service has changed.
 pub async fn service(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let id = tail_text(call);
+    let id = Key::of(call).id;
     let wanted = call.query.text("hash");
     let wait = match call.query.text("wait") {
         "" => WAIT_DEFAULT,
@@ -141,7 +148,7 @@ pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
 /// `PUT /v1/agent/service/deregister/:id`
 pub async fn deregister_service(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let id = ServiceId::from(tail_text(call));
+    let id = ServiceId::from(Key::of(call).id);
     let removal = || SharedChange::DeregisterService(id.clone());
     if shared::change(call, Named::Service(&id), removal).await? {
         return done();
@@ -154,7 +161,7 @@ pub async fn deregister_service(call: &Call<'_>) -> HttpResult {
 /// `PUT /v1/agent/service/maintenance/:id`
 pub async fn service_maintenance(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let id = ServiceId::from(tail_text(call));
+    let id = ServiceId::from(Key::of(call).id);
     if id.is_empty() {
         return Err(Failure::bad_request("Missing service ID"));
     }
@@ -193,7 +200,7 @@ pub async fn maintenance(call: &Call<'_>) -> HttpResult {
 /// `GET /v1/agent/health/service/id/:id`
 pub async fn service_health_by_id(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let id = tail_text(call);
+    let id = Key::of(call).id;
     if id.is_empty() {
         return Err(Failure::internal("Bad request: Missing serviceID"));
     }

@@ -8,14 +8,17 @@ use acl::{Level, Resource};
 use http::{HeaderMap, StatusCode};
 use local::{Author, Registry, Sender, ServiceSpec, Source, StandaloneCheckSpec};
 use model::agentless::{
-    NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_shared_node, node_for,
+    NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_other_host, is_shared_node,
+    node_for,
 };
 use model::{
-    CheckId, CheckServiceNode, HealthCheck, NodeName, ServiceId, ServiceName, Session, TextMap,
+    CheckId, CheckServiceNode, HealthCheck, NodeName, NodeService, ServiceId, ServiceName, Session,
+    TextMap,
 };
 use server::acl::registration;
 use server::request::{Action, Body, Cluster, Consistency, Query, ReadOptions, Response, Rows};
 
+use super::keys::{Key, Place, Relation};
 use crate::extract::{Call, unexpected};
 use crate::reply::Failure;
 
@@ -38,6 +41,7 @@ impl Named<'_> {
     /// such an object.
     fn local_claim(self, call: &Call<'_>) -> Option<(Claim, ServiceName)> {
         let claimant = Claimant::of(call);
+        let place = Key::of(call).place;
         call.state.agent.local.with_registry(|registry| {
             let (source, service) = match self {
                 Self::Service(id) => (registry.services().get(id)?.source, id),
@@ -46,7 +50,12 @@ impl Named<'_> {
                 }
             };
             let name = registry.services().get(service).map(|it| it.service.service.clone());
-            Some((claimant.claim(registry, source, service), name.unwrap_or_default()))
+            let claim = match place {
+                Place::Any => claimant.claim(registry, source, service),
+                Place::Local => Claim::Sole,
+                Place::Shared(_) => Claim::Excluded,
+            };
+            Some((claim, name.unwrap_or_default()))
         })
     }
 }
@@ -87,24 +96,36 @@ impl Claimant {
     }
 }
 
-/// Returns local and shared rows in the order in which they get the keys of a list. `local` returns
-/// the local ones, each with its source and its service.
+/// Returns shared and local rows, each with its relation to the caller. `local` returns the local
+/// rows, each with its source and its service.
 pub fn with_local<T>(
     call: &Call<'_>,
-    shared: impl IntoIterator<Item = T>,
+    shared: impl IntoIterator<Item = (Relation, T)>,
     local: impl FnOnce(&Registry) -> Vec<(Source, &ServiceId, T)>,
-) -> Vec<T> {
+) -> Vec<(Relation, T)> {
     let claimant = Claimant::of(call);
-    let (mut first, mut last) = (Vec::new(), Vec::new());
+    let mut all = Vec::from_iter(shared);
     call.state.agent.local.with_registry(|registry| {
         for (source, service, row) in local(registry) {
-            match claimant.claim(registry, source, service) {
-                Claim::Sole | Claim::ByAddress => first.push(row),
-                Claim::Last | Claim::Excluded => last.push(row),
-            }
+            let relation = match claimant.claim(registry, source, service) {
+                Claim::Sole | Claim::ByAddress => Relation::Local,
+                Claim::Last | Claim::Excluded => Relation::Other,
+            };
+            all.push((relation, row));
         }
     });
-    first.into_iter().chain(shared).chain(last).collect()
+    all
+}
+
+/// Returns the relation of a shared instance to the address of a caller.
+pub fn relation(caller: &str, service: &NodeService) -> Relation {
+    if service.address != caller && caller_of(service) != caller {
+        Relation::Other
+    } else if is_other_host(caller, &service.address) {
+        Relation::Forwarded
+    } else {
+        Relation::Own
+    }
 }
 
 /// Returns the valid addresses in `Forwarded` (RFC 7239) and `X-Forwarded-For`, the original client
@@ -134,9 +155,14 @@ pub fn sender(call: &Call<'_>) -> Sender {
     }
 }
 
-fn origin(call: &Call<'_>) -> Origin {
+/// Returns the address of the caller, and the instance that the request selects.
+pub fn origin(call: &Call<'_>) -> Origin {
     let caller = sender(call).address.map(|ip| ip.to_string()).unwrap_or_default();
-    Origin { caller, selected: call.query.text("address").to_owned(), has_local: false }
+    let selected = match Key::of(call).place {
+        Place::Shared(node) => node,
+        Place::Any | Place::Local => call.query.text("address").to_owned(),
+    };
+    Origin { caller, selected, has_local: false }
 }
 
 /// Returns whether the leader is older than shared registrations. Other errors can quote the request.
@@ -365,19 +391,19 @@ pub async fn instances(
         },
     };
     let Some(Rows::Health(rows)) = read(call, query).await? else { return Ok(Vec::new()) };
-    let Origin { caller, selected, .. } = origin(call);
+    let origin = origin(call);
     let mut rows = Arc::unwrap_or_clone(rows);
     rows.retain(|row| {
         is_shared_node(&row.node.node)
-            && (selected.is_empty() || row.service.address == selected)
+            && origin.selects(&row.node.node, &row.service.address)
             && !matches!(wanted, Wanted::Id(id) if *row.service.id != *id)
     });
-    rows.sort_by_key(|row| row.service.address != caller && caller_of(&row.service) != caller);
+    rows.sort_by_key(|row| relation(&origin.caller, &row.service) == Relation::Other);
     Ok(rows)
 }
 
-/// Returns the shared checks, those at the address of the caller first.
-pub async fn checks(call: &Call<'_>) -> Result<Vec<Arc<HealthCheck>>, Failure> {
+/// Returns the shared checks, each with its relation to the caller.
+pub async fn checks(call: &Call<'_>) -> Result<Vec<(Relation, Arc<HealthCheck>)>, Failure> {
     let query =
         |meta| Query::ChecksInState { state: "any".to_owned(), near: NodeName::default(), meta };
     let Some(Rows::Checks(mut rows)) = read(call, query).await? else { return Ok(Vec::new()) };
@@ -386,8 +412,9 @@ pub async fn checks(call: &Call<'_>) -> Result<Vec<Arc<HealthCheck>>, Failure> {
     rows.retain(|it| {
         is_shared_node(&it.node) && chosen.as_ref().is_none_or(|node| it.node == *node)
     });
-    rows.sort_by_key(|check| check.node != own);
-    Ok(rows)
+    let relation =
+        |check: &HealthCheck| if check.node == own { Relation::Own } else { Relation::Other };
+    Ok(rows.into_iter().map(|check| (relation(&check), check)).collect())
 }
 
 /// Version of a shared instance.
@@ -423,12 +450,6 @@ pub async fn await_change(call: &Call<'_>, known: &Version, wait: std::time::Dur
     options.wait_ms = (wait.as_millis() as u64).max(1);
     // The caller reads the instance again, and reports any error then.
     drop(ask(options).await);
-}
-
-/// Adds a row to a list by ID. Further rows with an ID get `ID@NODE` as their key.
-pub fn insert<T>(list: &mut std::collections::BTreeMap<String, T>, id: &str, node: &str, row: T) {
-    let key = if list.contains_key(id) { format!("{id}@{node}") } else { id.to_owned() };
-    list.insert(key, row);
 }
 
 #[cfg(test)]
