@@ -214,6 +214,7 @@ async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
                 server.hand_over().await;
             }
             if !config.restart_grace.is_zero() {
+                parts.local.expect_restart(config.restart_grace).await;
                 announce_restart(&parts.lan, config.restart_grace).await;
             }
         }

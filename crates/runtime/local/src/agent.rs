@@ -26,6 +26,7 @@ use super::build::{
     build_standalone_check,
 };
 use super::checks::CheckContext;
+use super::downtime::RestartDeadline;
 use super::error::LocalError;
 use super::expose::rerouted;
 use super::keyed_locks::KeyedLocks;
@@ -112,6 +113,7 @@ pub struct LocalAgent {
     node: ArcSwap<Node>,
     discards_output: AtomicBool,
     pub(super) store: Option<Store>,
+    pub(super) restart_deadline: Option<Arc<RestartDeadline>>,
     pub(super) runner: Runner,
     registry: Mutex<Registry>,
     changes: watch::Sender<u64>,
@@ -127,6 +129,7 @@ impl LocalAgent {
     pub(super) fn new(
         settings: LocalSettings,
         store: Option<Store>,
+        restart_deadline: Option<RestartDeadline>,
         registry: Registry,
         send_request: Option<ServerCall>,
         this: Weak<Self>,
@@ -142,6 +145,7 @@ impl LocalAgent {
             discards_output: AtomicBool::new(settings.discard_check_output),
             settings,
             store,
+            restart_deadline: restart_deadline.map(Arc::new),
             registry: Mutex::new(registry),
             changes: watch::Sender::new(0),
             synced: watch::Sender::new(None),
@@ -754,6 +758,7 @@ impl LocalAgent {
         Box::pin(async move {
             tokio::join!(
                 Arc::clone(&self).reap_critical_services(),
+                self.move_restart_deadline(),
                 self.runner.expire_ttls(),
                 self.runner.follow_aliases(self.watch())
             );

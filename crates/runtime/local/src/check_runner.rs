@@ -4,7 +4,7 @@
 //! local services; every other check has its own task. Results are passed to [`LocalAgent`], which owns the runner.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -42,8 +42,18 @@ pub struct Runner {
     generation: AtomicU64,
     /// Has one receiver for each check of a previous run that has no result yet.
     restored: watch::Sender<()>,
-    /// True while the checks of a previous run are started.
-    is_restoring: AtomicBool,
+    start: Mutex<Start>,
+}
+
+/// Occasion on which checks start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    /// They were registered.
+    Registration,
+    /// The agent has restarted quickly. They run at once, and continue from their earlier status.
+    ShortRestart,
+    /// The agent was down for longer. They run at once, and their earlier status is void.
+    Outage,
 }
 
 enum RunningCheck {
@@ -79,7 +89,7 @@ impl Runner {
             flap_half_life,
             generation: AtomicU64::new(0),
             restored: watch::Sender::new(()),
-            is_restoring: AtomicBool::new(false),
+            start: Mutex::new(Start::Registration),
         }
     }
 
@@ -132,9 +142,9 @@ impl Runner {
         let (local, context, id) = (self.local.clone(), Arc::clone(&self.context), id.clone());
         let flap_half_life = self.flap_half_life;
         let may_be_exposed = matches!(action, Action::Http(_) | Action::Grpc(_));
-        let mut awaited =
-            self.is_restoring.load(Ordering::Relaxed).then(|| self.restored.subscribe());
-        let is_undecided = awaited.is_some();
+        let start = *self.start.lock();
+        let mut awaited = (start != Start::Registration).then(|| self.restored.subscribe());
+        let is_undecided = start == Start::ShortRestart;
         // Spread the first runs, so that an agent does not run all its checks at once.
         let delay = match awaited {
             Some(_) => {
@@ -210,7 +220,7 @@ impl Runner {
         let task = alias.follow_remote(self.local.clone(), send_request, token.clone(), report);
         Some(RunningCheck::Task {
             generation,
-            is_undecided: self.is_restoring.load(Ordering::Relaxed),
+            is_undecided: *self.start.lock() == Start::ShortRestart,
             _task: AbortOnDropHandle::new(tokio::spawn(task)),
             _slot: Some(slot),
         })
@@ -238,15 +248,15 @@ impl Runner {
         }
     }
 
-    /// Sets whether the checks that start from now on come from a previous run of the agent.
-    pub fn set_restoring(&self, is_restoring: bool) {
-        self.is_restoring.store(is_restoring, Ordering::Relaxed);
+    /// Sets the occasion for the checks that start from now on.
+    pub fn set_start(&self, start: Start) {
+        *self.start.lock() = start;
     }
 
     /// Waits briefly until the checks of a previous run have a result, so that the catalog gets
     /// their current status.
     pub async fn first_results(&self) {
-        // A slower check continues with its previous status.
+        // A slower check continues with its previous status, or is critical after an outage.
         let _ = tokio::time::timeout(FIRST_RESULTS_WAIT, self.restored.closed()).await;
     }
 

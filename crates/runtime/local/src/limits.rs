@@ -88,6 +88,13 @@ pub const REGISTRATION_BYTES_PER_WRITE_MAX: usize = 256 << 10;
 /// Maximum SRV weight.
 pub const WEIGHT_MAX: i64 = 65_535;
 
+/// Longest unannounced downtime of an agent after which its checks keep their status. Gossip needs
+/// about as long to report the failure of a node.
+pub const SHORT_RESTART: Duration = Duration::from_secs(5);
+
+/// Interval at which an agent with periodic checks records that it still runs.
+pub const RESTART_DEADLINE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Time between the first runs of two checks after a restart.
 pub const FIRST_RUN_SPACING: Duration = Duration::from_millis(5);
 

@@ -2,14 +2,18 @@
 //!
 //! Definitions in configuration files override stored registrations with the same ID. Stored checks
 //! start as critical, so that no traffic is sent to services of unknown health, except for TTL
-//! checks whose last result has not expired.
+//! checks whose last result has not expired. After a short restart, they then continue with their
+//! status in the catalog; see `downtime`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::Probe;
+use crate::check_runner::Start;
+use crate::downtime::RestartDeadline;
+use crate::limits::RESTART_DEADLINE_INTERVAL;
 use crate::store::StoredCheckState;
 use model::{CheckId, ServiceId, Status};
 
@@ -62,22 +66,50 @@ impl LocalAgent {
         send_request: Option<ServerCall>,
     ) -> Result<Arc<Self>, OpenError> {
         let store = data_dir.map(Store::open).transpose()?;
+        let (deadline, start) =
+            match data_dir.map(|dir| RestartDeadline::open(dir, SystemTime::now())) {
+                Some((deadline, true)) => (Some(deadline), Start::ShortRestart),
+                Some((deadline, false)) => (Some(deadline), Start::Outage),
+                None => (None, Start::Registration),
+            };
         let stored = store.as_ref().map(Store::load).transpose()?.unwrap_or_default();
         let registry = restore_services(stored.services);
         let local = Arc::new_cyclic(|this| {
-            Self::new(settings, store, registry, send_request, this.clone())
+            Self::new(settings, store, deadline, registry, send_request, this.clone())
         });
-        local.runner.set_restoring(data_dir.is_some());
+        local.runner.set_start(start);
         local.define(services, checks).await?;
         // Stored checks can belong to the services of configuration files.
         for check in stored.checks {
             local.restore_check(check);
         }
-        local.runner.set_restoring(false);
+        local.runner.set_start(Start::Registration);
         local.with_registry_mut(|registry| {
             restore_results(registry, &stored.states, SystemTime::now(), Instant::now());
         });
         Ok(local)
+    }
+
+    /// Lets the checks keep their status if the agent starts again within a few seconds plus `grace`.
+    pub async fn expect_restart(&self, grace: Duration) {
+        let Some(deadline) = self.restart_deadline.clone() else { return };
+        // The task only fails when the runtime shuts down.
+        let _ =
+            tokio::task::spawn_blocking(move || deadline.extend(SystemTime::now(), grace)).await;
+    }
+
+    /// Keeps the deadline for a restart current while checks depend on it. Runs until dropped.
+    pub(super) async fn move_restart_deadline(&self) {
+        let mut changes = self.watch();
+        loop {
+            let (_, periodic) = self.runner.counts();
+            if periodic > 0 {
+                self.expect_restart(Duration::ZERO).await;
+            } else if changes.changed().await.is_err() {
+                return;
+            }
+            tokio::time::sleep(RESTART_DEADLINE_INTERVAL).await;
+        }
     }
 
     /// Replaces the registrations of the previous configuration files. Registrations from the API

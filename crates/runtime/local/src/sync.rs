@@ -116,7 +116,8 @@ async fn sync_full(
     let stored_id = dump.as_ref().map(|(stored, _)| &stored.node.id);
     if stored_id.is_some_and(|id| !id.is_empty() && !id.eq_ignore_ascii_case(&own.id)) {
         // The records belong to another agent with this name. The servers only give the name
-        // away if that one has failed.
+        // away if that one has failed. The status of its checks says nothing about this machine.
+        local.runner.continue_from(&[]);
         let action = Action::Write(super::compare::node_registration(&own));
         call(Request { datacenter: String::new(), token: local.agent_token(), action }).await?;
     }
