@@ -34,6 +34,7 @@ pub fn reconcile(
         [
             mark_replaced(view, member, datacenter),
             move_node(view, member),
+            end_server_role(view, member, datacenter),
             reconcile_member(view, member, own, datacenter),
         ]
     };
@@ -125,6 +126,23 @@ fn move_node(view: &View, member: &AgentMember) -> Option<Write> {
         ..Node::clone(node)
     };
     is_alive.then(|| Write::Txn(vec![TxnOp::Node { verb: ObjectVerb::Cas, node: moved() }]))
+}
+
+/// Removes the service `consul` from a server that has returned as a client agent. Agents leave this
+/// service to the leader.
+fn end_server_role(view: &View, member: &AgentMember, datacenter: &str) -> Option<Write> {
+    let instance = view.instance(&member.name, CONSUL_SERVICE)?;
+    let was_server = instance.service.meta.as_ref()?.contains_key("raft_version");
+    let is_client =
+        member.status == MemberStatus::Alive.number() && consul_service(member).is_none();
+    (was_server && is_client).then(|| {
+        Write::Deregister(Deregistration {
+            node: instance.node.node.clone(),
+            datacenter: datacenter.to_owned(),
+            service_id: ServiceId::new(CONSUL_SERVICE),
+            ..Deregistration::default()
+        })
+    })
 }
 
 fn is_same_agent(node: &Node, member: &AgentMember) -> bool {

@@ -236,3 +236,12 @@ fn members_with_invalid_tags_or_names_do_not_hold_up_the_others() {
     assert_eq!(settle(&mut fixture, &members), 1);
     assert_eq!(fixture.reader.load().instance("n3", "consul").map(|it| it.service.port), Some(0));
 }
+
+#[test]
+fn a_server_that_returns_as_a_client_agent_leaves_the_service_consul() {
+    let mut fixture = Fixture::new();
+    for (role, count) in [("consul", 1), ("node", 0)] {
+        settle(&mut fixture, &[member(2, role, MemberStatus::Alive)]);
+        assert_eq!(fixture.reader.view().instances_of("consul").count(), count);
+    }
+}
