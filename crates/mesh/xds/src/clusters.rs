@@ -10,13 +10,14 @@ use model::{ChainResolver, ChainTarget, DiscoveryChain, Json, LocalityPolicy};
 use crate::cluster_names::{
     cluster_of, exposed_cluster, failover_name, local_name, query_cluster, target_name,
 };
-use crate::document::{Content, QueryResult};
+use crate::document::{Content, QueryResult, texts_bytes};
 use crate::envoy::{
     CONNECT_TIMEOUT, address, extension, fixed_cluster, outbound_tls, pipe, text, this_stream,
-    with_protocol,
+    with_protocol, with_short_connections,
 };
 use crate::inputs::InputKey;
 use crate::knowledge::Knowledge;
+use crate::limits::RESULTS_PART;
 use crate::meter::{self, Part, Plan};
 use crate::peers::{self, Imported};
 use crate::settings::{DnsDiscovery, PassiveHealthCheck, UpstreamConfig, milliseconds};
@@ -55,6 +56,16 @@ pub(crate) fn clusters<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
 pub(crate) fn endpoints<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
     let parts = targets(snapshot, |_, it| (!it.has_host_names()).then(|| load_assignment(it)));
     Plan { own: Vec::new(), parts }
+}
+
+/// Returns the names of the clusters whose endpoints are unknown.
+pub(crate) fn with_unknown_endpoints(snapshot: &Snapshot<'_>) -> BTreeSet<String> {
+    if !snapshot.inputs.has_unreadable() {
+        return BTreeSet::new();
+    }
+    let parts = targets(snapshot, |_, it| it.has_unknown_endpoints.then(|| json!(it.name)));
+    let name = |json: Json| json.as_str().unwrap_or_default().to_owned();
+    Part::collect(&parts, RESULTS_PART, name, |names| texts_bytes(names)).into_iter().collect()
 }
 
 fn local_service(snapshot: &Snapshot<'_>) -> Json {
@@ -117,10 +128,17 @@ fn chain_targets<'s>(
         let count = resolver.targets().count();
         for (at, target) in resolver.targets().enumerate() {
             let Some(target) = chain.targets.get(target) else { continue };
+            let mut has_unknown_endpoints = false;
+            // The endpoints of a peer do not show whether they are gateways.
+            let mut is_behind_gateways = true;
             let (tls, endpoints) = if target.peer.is_empty() {
                 let uris = [snapshot.uri(&target.service, &target.datacenter)];
-                let endpoints =
-                    TargetInputs::new(snapshot, target, has_failover).endpoints(snapshot, target);
+                let inputs = TargetInputs::new(snapshot, target, has_failover);
+                let source = inputs.gateways.as_ref().or(inputs.instances.as_ref());
+                has_unknown_endpoints =
+                    source.is_some_and(|key| snapshot.inputs.is_unreadable(key));
+                is_behind_gateways = inputs.gateways.is_some();
+                let endpoints = inputs.endpoints(snapshot, target);
                 (outbound_tls(&snapshot.mesh, &target.sni, &uris), endpoints)
             } else {
                 let imported = Imported::new(snapshot, &target.peer, &target.service);
@@ -146,6 +164,8 @@ fn chain_targets<'s>(
                 tls,
                 options: Json::Null,
                 endpoints,
+                has_unknown_endpoints,
+                is_behind_gateways,
                 knowledge: if at + 1 < count { knowledge_of(snapshot, target) } else { None },
             });
         }
@@ -334,7 +354,9 @@ fn query_target<'s>(
         services.iter().map(|service| snapshot.uri(service, datacenter)).collect();
     let instances = result.into_iter().flat_map(|it| &it.instances);
     let instances = healthy(instances, datacenter != snapshot.proxy.datacenter, false);
-    let gateways = query_gateways(snapshot, upstream).filter(|_| !instances.is_empty());
+    let gateways = query_gateways(snapshot, upstream);
+    let is_behind_gateways = gateways.is_some();
+    let gateways = gateways.filter(|_| !instances.is_empty());
     let timeout = Some(upstream.config.connect_timeout_ms).filter(|timeout| *timeout > 0);
     Some(TargetCluster {
         name,
@@ -342,6 +364,10 @@ fn query_target<'s>(
         protocol: upstream.config.protocol.known(),
         connect_timeout: timeout.map_or_else(|| CONNECT_TIMEOUT.to_owned(), milliseconds),
         tls: outbound_tls(&snapshot.mesh, &snapshot.server_name("", service, datacenter), &uris),
+        has_unknown_endpoints: snapshot
+            .inputs
+            .is_unreadable(gateways.as_ref().unwrap_or(&upstream.input)),
+        is_behind_gateways,
         endpoints: gateways.map_or(instances, |gateways| gateway_endpoints(snapshot, &gateways)),
         ..TargetCluster::default()
     })
@@ -358,6 +384,8 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
         tls,
         options,
         endpoints,
+        has_unknown_endpoints: _,
+        is_behind_gateways,
         knowledge,
     } = target;
     let defaults = UpstreamConfig::default();
@@ -393,7 +421,11 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
     if let Some(load_balancer) = load_balancer {
         add_load_balancer(&mut cluster, load_balancer);
     }
-    let cluster = with_protocol(cluster, *protocol);
+    let cluster = if *is_behind_gateways && config.envoy_cluster_json.is_none() {
+        with_short_connections(cluster, *protocol)
+    } else {
+        with_protocol(cluster, *protocol)
+    };
     config
         .envoy_cluster_json
         .as_ref()

@@ -6,6 +6,7 @@ use model::Json;
 use model::entry::{GatewayTls, Mesh, Protocol, TlsParameters, TlsVersion};
 
 use crate::encode::TYPE_PREFIX;
+use crate::limits::GATEWAY_CONNECTION_AGE;
 use crate::meter;
 
 /// Name of the secret with the certificate of the proxy's service.
@@ -242,12 +243,32 @@ pub(crate) fn fixed_cluster(name: &str, address: &Json) -> Json {
     cluster
 }
 
+const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
+
+/// Like [`with_protocol`], for a service behind mesh gateways. A gateway cannot see requests, so a
+/// connection stays with one instance, also when that instance fails its checks or leaves. Old
+/// connections therefore get no new requests. Envoy closes them after their last request or stream.
+pub(crate) fn with_short_connections(mut cluster: Json, protocol: Option<Protocol>) -> Json {
+    let version = match protocol {
+        None | Some(Protocol::Tcp) => return cluster,
+        Some(protocol) if protocol.is_http2() => "http2_protocol_options",
+        Some(_) => "http_protocol_options",
+    };
+    let options = json!({
+        "common_http_protocol_options": {"max_connection_duration": GATEWAY_CONNECTION_AGE},
+        "explicit_http_config": {version: {}},
+    });
+    cluster["typed_extension_protocol_options"] =
+        json!({ HTTP_OPTIONS: any(HTTP_OPTIONS, options) });
+    cluster
+}
+
 /// Adds that a service speaks HTTP/2, if it does.
 pub(crate) fn with_protocol(mut cluster: Json, protocol: Option<Protocol>) -> Json {
     if protocol.is_some_and(Protocol::is_http2) {
-        let message = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
-        let options = any(message, json!({"explicit_http_config": {"http2_protocol_options": {}}}));
-        cluster["typed_extension_protocol_options"] = json!({ message: options });
+        let options =
+            any(HTTP_OPTIONS, json!({"explicit_http_config": {"http2_protocol_options": {}}}));
+        cluster["typed_extension_protocol_options"] = json!({ HTTP_OPTIONS: options });
     }
     cluster
 }

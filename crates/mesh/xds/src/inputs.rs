@@ -276,8 +276,11 @@ pub enum Value {
     Known(Document),
     /// The last instances from another datacenter, whose changes no longer arrive.
     Old(Document),
-    /// It cannot be read now. A known document remains in force.
+    /// It cannot be read now. A known document remains in force, and so do the endpoints that a
+    /// proxy has from an earlier stream.
     Unreadable,
+    /// The servers refuse the query. Only a known document remains in force.
+    Refused,
     /// The agent has no memory for it. Its changes would be missed, so a known document is dropped.
     TooLarge,
 }
@@ -294,7 +297,11 @@ impl Value {
     /// Returns whether it takes the place of an earlier value.
     #[must_use]
     pub fn replaces(&self, earlier: Option<&Self>) -> bool {
-        earlier.is_none_or(|earlier| *self != Self::Unreadable && self != earlier)
+        earlier.is_none_or(|earlier| match self {
+            Self::Unreadable => false,
+            Self::Refused => *earlier == Self::Unreadable,
+            Self::Known(_) | Self::Old(_) | Self::TooLarge => self != earlier,
+        })
     }
 }
 
@@ -309,7 +316,7 @@ impl Inputs {
             Value::Known(document) => (*document.content() == Content::InvalidEntry)
                 .then_some("a config entry that it cannot decode"),
             Value::TooLarge => key.protects_proxy().then_some("settings that need too much memory"),
-            Value::Old(_) | Value::Unreadable => None,
+            Value::Old(_) | Value::Unreadable | Value::Refused => None,
         };
         match denial {
             Some(reason) => self.denials.insert(Arc::clone(&key), reason),
@@ -372,12 +379,22 @@ impl Inputs {
         self.values.get(key) == Some(&Value::TooLarge)
     }
 
+    /// Returns whether the servers have neither answered nor refused the query for an input.
+    pub(crate) fn is_unreadable(&self, key: &InputKey) -> bool {
+        self.values.get(key) == Some(&Value::Unreadable)
+    }
+
+    /// Returns whether [`Self::is_unreadable`] is true for any input.
+    pub(crate) fn has_unreadable(&self) -> bool {
+        self.values.values().any(|value| *value == Value::Unreadable)
+    }
+
     /// Returns the state of the knowledge about the instances in an input.
     pub(crate) fn knowledge(&self, key: &InputKey) -> Knowledge {
         match self.values.get(key) {
             Some(Value::Known(_)) => Knowledge::Current,
             Some(Value::Old(_)) => Knowledge::Old,
-            Some(Value::Unreadable | Value::TooLarge) | None => Knowledge::Unknown,
+            Some(Value::Unreadable | Value::Refused | Value::TooLarge) | None => Knowledge::Unknown,
         }
     }
 

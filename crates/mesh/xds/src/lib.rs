@@ -38,6 +38,8 @@
 //!   traffic of the proxy.
 //! - An input that cannot be read never opens anything: the proxy keeps its configuration, or
 //!   denies its callers.
+//! - Unknown endpoints are not empty. A proxy that reconnects keeps its endpoints in another
+//!   datacenter until the servers there answer or refuse the query.
 //! - Each resource says what replaces it if Envoy rejects it, because the previous version may
 //!   allow more.
 //! - `crates/core/model/src/protection/mod.rs` decides which settings cannot be enforced. Writes

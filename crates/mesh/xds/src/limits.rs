@@ -95,6 +95,8 @@ pub const HEADER_BYTES_MAX: u32 = 8 * 1024;
 /// Time after which a connection without a stream is closed.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Age from which an HTTP connection through mesh gateways gets no new requests.
+pub(crate) const GATEWAY_CONNECTION_AGE: &str = "5s";
 /// Largest limit for the headers of a request that Envoy accepts, in kilobytes.
 pub(crate) const HEADERS_KB_MAX: u64 = 8192;
 /// Longest server name for TLS that Envoy accepts, in bytes.

@@ -198,22 +198,31 @@ pub(crate) fn chains<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, Json>> {
 
 /// Returns the resources of the other datacenters, of the imported services and of the local ones.
 pub(crate) fn targets<'s>(snapshot: &'s Snapshot<'_>, render: Render) -> Vec<Part<'s, Json>> {
-    let remote = move |name: String, metrics_name: Option<String>, endpoints: Vec<Endpoint<'s>>| {
-        let (resolver, options) = (Resolver::default(), keepalive(&snapshot.config));
-        let target =
-            TargetCluster { metrics_name, options, ..resolver.cluster(snapshot, name, endpoints) };
-        Vec::from_iter(render(snapshot, &target))
-    };
+    let remote =
+        move |name: String, metrics_name: Option<String>, endpoints: Option<Vec<Endpoint<'s>>>| {
+            let (resolver, options) = (Resolver::default(), keepalive(&snapshot.config));
+            let target = TargetCluster {
+                metrics_name,
+                options,
+                has_unknown_endpoints: endpoints.is_none(),
+                ..resolver.cluster(snapshot, name, endpoints.unwrap_or_default())
+            };
+            Vec::from_iter(render(snapshot, &target))
+        };
     let mut all = Vec::new();
     for datacenter in other_datacenters(snapshot) {
         let name = suffix(snapshot, &datacenter);
-        let gateways = snapshot.inputs.instances(&InputKey::Gateways { datacenter });
-        let compute = move || remote(name.clone(), None, targets::healthy(gateways, true, false));
+        let key = InputKey::Gateways { datacenter };
+        let gateways =
+            (!snapshot.inputs.is_unreadable(&key)).then(|| snapshot.inputs.instances(&key));
+        let compute = move || {
+            remote(name.clone(), None, gateways.map(|all| targets::healthy(all, true, false)))
+        };
         all.push(Part::new("the gateways of a datacenter", compute));
     }
     for (name, service) in imported(snapshot) {
         all.push(Part::new(name, move || {
-            remote(name.to_owned(), service.gateway_metrics_name(), service.endpoints())
+            remote(name.to_owned(), service.gateway_metrics_name(), Some(service.endpoints()))
         }));
     }
     all.extend(services(snapshot, move |service, resolver| {

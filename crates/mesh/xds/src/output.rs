@@ -76,10 +76,17 @@ impl Snapshot<'_> {
             };
             all = Part::collect(&self.intention_filters(), RESULTS_PART, encode, share);
         }
+        let unknown = match kind {
+            Kind::Cluster | Kind::Endpoints => clusters::with_unknown_endpoints(self),
+            Kind::Secret | Kind::Filter | Kind::Listener | Kind::Routes => BTreeSet::new(),
+        };
         let (mut resources, mut errors) = (Vec::new(), Vec::new());
         for (name, resource) in distinct(all.into_iter()) {
             match resource {
-                Ok(resource) => resources.push(resource),
+                Ok(resource) => {
+                    resources
+                        .push(Resource { is_placeholder: unknown.contains(&name), ..resource });
+                }
                 Err(error) => errors.push((name, error)),
             }
         }

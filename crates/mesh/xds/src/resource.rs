@@ -102,6 +102,9 @@ pub struct Resource {
     pub bytes: Bytes,
     /// Reaction if the proxy rejects this version.
     pub on_rejection: OnRejection,
+    /// True if it only lacks endpoints because they are unknown. A proxy that has a version from an
+    /// earlier stream keeps that version.
+    pub is_placeholder: bool,
 }
 
 /// Reaction to the rejection of a resource. Without one, Envoy keeps the previous version, which
@@ -140,6 +143,7 @@ impl Resource {
             version: Version::of(&bytes),
             bytes,
             on_rejection: OnRejection::Keep,
+            is_placeholder: false,
         })
     }
 }

@@ -30,6 +30,10 @@ pub(crate) struct TargetCluster<'s> {
     /// Options of its connections; null for none.
     pub options: Json,
     pub endpoints: Vec<Endpoint<'s>>,
+    /// True if it has no endpoints because their servers have not answered yet.
+    pub has_unknown_endpoints: bool,
+    /// True if its endpoints can be mesh gateways, which choose an instance for each connection.
+    pub is_behind_gateways: bool,
     /// Set for a target in another cluster that further failover targets follow.
     pub knowledge: Option<Knowledge>,
 }

@@ -247,6 +247,27 @@ fn new_destinations_cannot_displace_the_inputs_of_known_ones() {
 }
 
 #[test]
+fn endpoints_are_unknown_until_their_servers_answer_or_refuse() {
+    let mut sidecar = Mesh::new(ServiceKind::ConnectProxy, upstreams(&names("s", 1)));
+    sidecar.chain("s0", 1);
+    let mut gateway = Mesh::new(ServiceKind::MeshGateway, json!({}));
+    gateway.set(InputKey::Datacenters, &json!(["dc2"]));
+    for (mut mesh, key) in [
+        (sidecar, InputKey::instances("s0", "dc1", "")),
+        (gateway, InputKey::Gateways { datacenter: "dc2".to_owned() }),
+    ] {
+        for (value, count) in [(Value::Unreadable, 1), (Value::Refused, 0), (Value::Unreadable, 0)]
+        {
+            mesh.inputs.set(key.clone(), value);
+            for kind in [Kind::Cluster, Kind::Endpoints] {
+                let (all, _) = Snapshot::new(&mesh.proxy, &mesh.inputs).resources(kind);
+                assert_eq!(all.iter().filter(|it| it.is_placeholder).count(), count, "{key:?}");
+            }
+        }
+    }
+}
+
+#[test]
 fn an_input_without_memory_does_not_stay_in_force() {
     let mut mesh = Mesh::new(ServiceKind::ConnectProxy, json!({}));
     for (value, is_open) in

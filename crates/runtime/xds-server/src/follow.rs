@@ -145,9 +145,10 @@ impl InputState {
     }
 
     /// Notes a failed read. Returns the streams to wake.
-    fn fail(&mut self, marks_old: bool) -> Vec<Arc<Notify>> {
+    fn fail(&mut self, error: &RequestError, marks_old: bool) -> Vec<Arc<Notify>> {
         let value = match &self.value {
             Some(Value::Known(document)) if marks_old => Value::Old(document.clone()),
+            _ if retry::is_refusal(error) => Value::Refused,
             _ => Value::Unreadable,
         };
         self.set(value)
@@ -316,12 +317,9 @@ impl InputQuery {
                         let Source { service, key, .. } = &self.source;
                         tracing::warn!(target: "agent::xds", %service, input = ?key, %error, "cannot read a part of a proxy's configuration, will retry");
                     }
-                    // During an overload, a proxy that has reconnected must keep its configuration.
-                    let is_overload = error.kind == ErrorKind::Busy && !self.has_remote_instances();
-                    if retry::is_refusal(&error) || !(self.source.key.is_essential() || is_overload)
-                    {
+                    if !self.awaits_retry(&error) {
                         last.is_old = self.has_remote_instances();
-                        let streams = self.state.lock().fail(last.is_old);
+                        let streams = self.state.lock().fail(&error, last.is_old);
                         self.shared.inputs.wake(&streams).await;
                     }
                     let backoff = retry::backoff(failures, RETRY_FIRST, RETRY_MAX);
@@ -330,6 +328,21 @@ impl InputQuery {
                 }
             }
         }
+    }
+
+    /// Returns whether the proxies without this input get no changes until a retry succeeds. During
+    /// an overload or an outage of the local servers, a proxy that has reconnected must keep its
+    /// configuration. Another datacenter must not delay changes.
+    fn awaits_retry(&self, error: &RequestError) -> bool {
+        let is_local = self.query().map(|(it, ..)| it.is_empty() || it == self.shared.datacenter);
+        let is_temporary = match error.kind {
+            ErrorKind::Busy => is_local != Some(false),
+            ErrorKind::NoLeader | ErrorKind::Unknown => {
+                is_local == Some(true) || self.source.key == InputKey::Datacenters
+            }
+            _ => false,
+        };
+        is_temporary || self.source.key.is_essential() && !retry::is_refusal(error)
     }
 
     /// Returns whether the input has instances of another datacenter. Other inputs never become old,
@@ -351,7 +364,7 @@ impl InputQuery {
                 let is_kept = match self.state.lock().value {
                     Some(Value::Known(_)) => !last.is_old,
                     Some(Value::Old(_)) => last.is_old,
-                    Some(Value::Unreadable | Value::TooLarge) | None => false,
+                    Some(Value::Unreadable | Value::Refused | Value::TooLarge) | None => false,
                 };
                 if std::mem::replace(&mut last.hash, hash) == hash && is_kept {
                     return Ok(Vec::new());

@@ -102,7 +102,7 @@ impl Registration {
                     Some((_, Value::TooLarge)) => {
                         return Err(exhausted(self.shared.backend.admission().memory_error()));
                     }
-                    Some((_, Value::Old(_) | Value::Unreadable)) | None => {}
+                    Some((_, Value::Old(_) | Value::Unreadable | Value::Refused)) | None => {}
                 }
             },
         }

@@ -57,6 +57,9 @@ struct Subscription {
     /// Resources that the proxy has, or was sent. `None` if it was notified that the resource does
     /// not exist.
     known: HashMap<String, Option<Version>>,
+    /// Versions of the placeholders in place of which the proxy keeps the resources of an earlier
+    /// stream. `None` before the first comparison.
+    withheld: Option<BTreeMap<String, Version>>,
     /// Response that is not acknowledged yet, with the names in it.
     pending: Option<(String, Vec<String>)>,
     /// Rejections of the current version of a resource, and then of its replacements.
@@ -97,7 +100,8 @@ impl Subscription {
         let only_known = self.known.keys().filter(|name| !self.names.contains(*name));
         let twice = self.names.iter().chain(self.rejected.values().flatten().map(|it| &it.reason));
         let bytes = |text: &String| SESSION_ENTRY_BYTES + text.len();
-        only_known.map(bytes).sum::<usize>() + 2 * twice.map(bytes).sum::<usize>()
+        let withheld = self.withheld.iter().flat_map(BTreeMap::keys);
+        only_known.chain(withheld).map(bytes).sum::<usize>() + 2 * twice.map(bytes).sum::<usize>()
     }
 }
 
@@ -401,14 +405,29 @@ impl Subscription {
         Some(resource)
     }
 
+    /// Gives placeholders the versions that the proxy has from an earlier stream, so that they are
+    /// not sent. A placeholder that changes is sent, because its new settings may allow less.
+    fn withhold_placeholders(&mut self, current: &mut [Resource]) {
+        let earlier = self.withheld.take();
+        let withheld = self.withheld.insert(BTreeMap::new());
+        for Resource { name, version, .. } in current.iter_mut().filter(|it| it.is_placeholder) {
+            if let Some(Some(kept)) = self.known.get(name.as_str())
+                && earlier.as_ref().is_none_or(|all| all.get(name.as_str()) == Some(&*version))
+            {
+                withheld.insert(name.clone(), std::mem::replace(version, *kept));
+            }
+        }
+    }
+
     /// Compares what the proxy has with the current resources. Returns the changed ones, each with
     /// whether the proxy had another version, and the names of removed ones.
     fn update(
         &mut self,
         kind: Kind,
-        current: Vec<Resource>,
+        mut current: Vec<Resource>,
         may_remove: bool,
     ) -> (Vec<(Resource, bool)>, Vec<String>) {
+        self.withhold_placeholders(&mut current);
         let mut earlier = std::mem::take(&mut self.rejected);
         for resource in &current {
             let first = earlier.get(&resource.name).and_then(|all| all.first());

@@ -263,3 +263,24 @@ fn a_rejected_certificate_is_retried_with_new_bytes_but_not_the_roots_of_a_peer(
     let rejected: Vec<_> = stream.session.rejections().map(|(_, name, _)| name).collect();
     assert_eq!(rejected, ["peer/a/roots"]);
 }
+
+#[test]
+fn a_placeholder_only_replaces_a_resource_of_an_earlier_stream_when_it_changes() {
+    let mut stream = Stream::default();
+    let names = ["answered", "changed", "kept", "new"];
+    let had = names[..3].iter().map(|name| ((*name).to_owned(), "1".to_owned()));
+    let first = DeltaDiscoveryRequest {
+        initial_resource_versions: had.collect(),
+        ..request(Kind::Cluster)
+    };
+    stream.session.handle(first).unwrap();
+    let placeholder =
+        |name, content| Resource { is_placeholder: true, ..resource(Kind::Cluster, name, content) };
+    stream.resources.insert(Kind::Cluster, names.map(|name| placeholder(name, "")).into());
+    assert_eq!(stream.respond(), ["cluster +new"]);
+    let all = stream.resources.get_mut(&Kind::Cluster).unwrap();
+    all[0].is_placeholder = false;
+    all[1] = placeholder("changed", "2");
+    stream.session.outdate(&[Kind::Cluster]);
+    assert_eq!(stream.acknowledge(Kind::Cluster, None), ["cluster +answered +changed"]);
+}
