@@ -180,6 +180,8 @@ pub struct Config {
     pub reconnect_timeout: Duration,
     /// The same for the WAN pool.
     pub reconnect_timeout_wan: Duration,
+    /// Time after which others remove this client agent once it has failed; zero for their default.
+    pub advertise_reconnect_timeout: Duration,
     /// Limits for clients.
     pub limits: Limits,
     /// Return WAN addresses to other datacenters.

@@ -206,6 +206,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         gossip_wan: gossip(reader, &WAN_KEYS),
         reconnect_timeout: reader.duration("reconnect_timeout"),
         reconnect_timeout_wan: reader.duration("reconnect_timeout_wan"),
+        advertise_reconnect_timeout: reader.duration("advertise_reconnect_timeout"),
         limits: limits(reader),
         translate_wan_addrs: reader.flag("translate_wan_addrs"),
         discovery_max_stale: reader.duration("discovery_max_stale"),

@@ -36,3 +36,7 @@ pub use wire::WireError;
 pub use wire::serf::UserEvent;
 pub use wire::swim::Versions;
 pub use wire::tags::Tags;
+
+/// Tag with which a member replaces the `reconnect_timeout` that others apply to it, as in Consul
+/// since 1.9. Its value is a duration such as `15m0s`.
+pub const RECONNECT_TIMEOUT_TAG: &str = "rc_tm";

@@ -103,6 +103,12 @@ pub fn tags(config: &Config, node_id: &str) -> BTreeMap<String, String> {
         }
     } else {
         set("role", "node".to_owned());
+        if !config.advertise_reconnect_timeout.is_zero() {
+            set(
+                gossip::RECONNECT_TIMEOUT_TAG,
+                model::format_duration(config.advertise_reconnect_timeout),
+            );
+        }
     }
     tags
 }

@@ -110,7 +110,7 @@ impl Server {
     }
 
     /// Gives the data of this datacenter an identity, before another one replicates it for the
-    /// first time.
+    /// first time, and before its first shared registration.
     pub(super) async fn identify_data(&self) {
         let id = DataId(rand::random_range(1..=u64::MAX));
         if let Err(ProposeError::Failed(error)) = self.record_first_id(&self.datacenter, id).await {

@@ -211,12 +211,6 @@ pub(super) static FOREIGN: &[Setting] = &[
         "{}",
         "the tagged addresses come from advertise_addr and advertise_addr_wan",
     ),
-    no_effect(
-        "advertise_reconnect_timeout",
-        Duration,
-        "\"\"",
-        "reconnect_timeout of the servers decides",
-    ),
     // Settings that Consul reads for its own tests.
     no_op("version", Text, "\"\"", "The agent reports its own version."),
     no_op("version_prerelease", Text, "\"\"", "The agent reports its own version."),

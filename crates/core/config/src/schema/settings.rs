@@ -307,6 +307,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("gossip_wan.suspicion_mult", Int, "6", "Multiplier for the time before an unresponsive member is marked as failed."),
     row("gossip_wan.retransmit_mult", Int, "4", "Multiplier for the number of times that a message is sent."),
     row("reconnect_timeout", Duration, "\"72h\"", "Time after which a failed member is removed from the LAN pool; at least 8h."),
+    row("advertise_reconnect_timeout", Duration, "\"0s\"", "Time after which the other agents remove this client agent once it has failed; 0s leaves that to their reconnect_timeout."),
     row("reconnect_timeout_wan", Duration, "\"72h\"", "Same as reconnect_timeout, for the WAN pool."),
     row("disable_remote_exec", Bool, "true", "Ignore `consul exec`, which lets other nodes run commands on this host."),
     row("disable_coordinates", Bool, "false", "Do not send network coordinates to the servers."),

@@ -118,7 +118,11 @@ impl GossipCore {
             .values()
             .filter(|peer| {
                 let limit = match peer.status {
-                    Status::Failed => self.timing.reconnect_timeout,
+                    Status::Failed => peer
+                        .tags
+                        .get(crate::RECONNECT_TIMEOUT_TAG)
+                        .and_then(|text| humantime::parse_duration(text).ok())
+                        .unwrap_or(self.timing.reconnect_timeout),
                     Status::Left => self.timing.tombstone_timeout,
                     Status::Alive | Status::Leaving => return false,
                 };
