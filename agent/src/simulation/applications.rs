@@ -1,5 +1,8 @@
 //! Applications with shared registrations, and the real runners of their checks. Only the probes are
 //! simulated.
+//!
+//! Discovery must be true: each answer only has addresses at which the requested service runs, or
+//! ran until at most [`NOTICE`] ago, and it has each running instance that the servers probe.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -11,13 +14,15 @@ use model::agentless::{
     SharedRegistration, node_for,
 };
 use model::{CheckDefinition, HealthCheck, Nanos, NodeService, Status};
-use server::request::{Action, Cluster, ErrorKind, RequestError, Response};
+use server::request::{
+    Action, Body, Cluster, ErrorKind, Form, Query, ReadOptions, RequestError, Response, Rows,
+};
 use server_runtime::schedule::Schedule;
 use server_runtime::server::Server;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::world::{self, CLIENTS};
-use super::{probes, truth};
+use super::{host, probes, truth};
 
 /// TTL of the checks with heartbeats.
 const TTL: Duration = Duration::from_secs(10);
@@ -31,6 +36,8 @@ pub const NOTICE: Duration = Duration::from_secs(20);
 /// Application with one instance and one check.
 #[derive(Clone, Copy, Debug)]
 struct Application {
+    service: &'static str,
+    /// Number of its address.
     number: usize,
     sends_heartbeats: bool,
     /// True if it stops at [`stop_some`].
@@ -41,14 +48,32 @@ thread_local! {
     /// Servers that reach no application.
     static BLIND: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
     static HAS_NO_FAULTS: Cell<bool> = const { Cell::new(true) };
-    static HAVE_STOPPED: Cell<bool> = const { Cell::new(false) };
+    /// Times of [`stop_some`] and of [`start_successors`], in nanoseconds.
+    static STOPPED_AT: Cell<Option<u64>> = const { Cell::new(None) };
+    static SUCCEEDED_AT: Cell<Option<u64>> = const { Cell::new(None) };
+    /// Number of answers that were compared with the applications.
+    static ANSWERS: Cell<usize> = const { Cell::new(0) };
 }
 
 fn all() -> impl Iterator<Item = Application> {
     (0..12).map(|number| Application {
+        service: "web",
         number,
         sends_heartbeats: number < 4,
         stops: number % 4 == 0,
+    })
+}
+
+/// Returns the applications of [`start_successors`], once they run: another service at the address
+/// of a stopped application, and a replacement at a new address.
+fn successors() -> impl Iterator<Item = Application> {
+    let started =
+        [("billing", 4), ("web", 12)].into_iter().filter(|_| SUCCEEDED_AT.get().is_some());
+    started.map(|(service, number)| Application {
+        service,
+        number,
+        sends_heartbeats: false,
+        stops: false,
     })
 }
 
@@ -75,7 +100,9 @@ pub async fn run_checks(server: usize, node: String, local: Arc<Server>) {
     });
     let execute = move |job: Job| async move {
         let is_blind = BLIND.with_borrow(|blind| blind.contains(&server));
-        let responds = all().any(|it| it.target() == job.probe.target && it.runs()) && !is_blind;
+        let responds =
+            all().chain(successors()).any(|it| it.target() == job.probe.target && it.runs())
+                && !is_blind;
         // A packet is refused or lost.
         let took_ms = if responds || rand::random() { 1 } else { job.timeout_ms };
         sleep(Duration::from_millis(took_ms)).await;
@@ -95,7 +122,7 @@ impl Application {
     }
 
     fn runs(self) -> bool {
-        !(self.stops && HAVE_STOPPED.get())
+        !(self.stops && STOPPED_AT.get().is_some())
     }
 
     /// Returns its registration. All replicas have the same IDs, as with Spring Cloud.
@@ -116,7 +143,7 @@ impl Application {
             definition: definition.into(),
             ..HealthCheck::default()
         };
-        let (id, service, address) = ("web".into(), "web".into(), self.address());
+        let (id, service, address) = (self.service.into(), self.service.into(), self.address());
         SharedChange::Register(Box::new(SharedRegistration {
             service: NodeService { id, service, address, ..NodeService::default() },
             checks: vec![ProbedCheck { check, probe }],
@@ -166,6 +193,9 @@ impl Application {
 pub fn start() {
     world::on_machine(CLIENTS, || all().for_each(|it| drop(tokio::spawn(it.run()))));
     world::run_for(TTL);
+    for service in ["web", "billing"] {
+        world::on_machine(CLIENTS, move || drop(tokio::spawn(discover(service))));
+    }
     HAS_NO_FAULTS.set(false);
     require_status(Some(Status::Passing));
 }
@@ -177,7 +207,53 @@ pub fn blind(servers: &[usize]) {
 
 /// Stops a part of the applications.
 pub fn stop_some() {
-    HAVE_STOPPED.set(true);
+    STOPPED_AT.set(Some(host::now()));
+}
+
+/// Starts further applications after the stopped ones were removed.
+pub fn start_successors() {
+    SUCCEEDED_AT.set(Some(host::now()));
+    world::on_machine(CLIENTS, || successors().for_each(|it| drop(tokio::spawn(it.run()))));
+}
+
+/// Looks a service up through all client agents in turn, and checks each answer.
+async fn discover(service: &'static str) {
+    let is_noticed =
+        |at: Option<u64>| at.is_some_and(|at| host::now() > at + NOTICE.as_nanos() as u64);
+    for agent in (0..probes::client_agents().count()).cycle() {
+        sleep(INTERVAL / 2).await;
+        let may_be_listed = |it: &Application| it.runs() || !is_noticed(STOPPED_AT.get());
+        let allowed = Vec::from_iter(all().filter(may_be_listed));
+        let registered = all().chain(successors().filter(|_| is_noticed(SUCCEEDED_AT.get())));
+        let required = Vec::from_iter(registered.filter(|it| !it.sends_heartbeats));
+        let (tags, near, meta) = Default::default();
+        let query =
+            Query::ServiceHealth { service: service.into(), tags, passing: true, near, meta };
+        let action =
+            Action::Read(ReadOptions { form: Form::Rows, ..ReadOptions::default() }, query);
+        let response = probes::call(&probes::client_agent(agent), action).await;
+        // An error is no false answer. `require_answers` limits errors.
+        let Ok(Response::Read(_, Body::Rows(Rows::Health(rows)))) = response else { continue };
+        ANSWERS.set(ANSWERS.get() + 1);
+        for address in rows.iter().map(|row| &row.service.address) {
+            let mut known = allowed.iter().copied().chain(successors());
+            if !known.any(|it| it.service == service && it.address() == *address) {
+                violate(format!("discovery leads to {address}, where {service} does not run"));
+            }
+        }
+        for it in required.iter().filter(|it| it.service == service && it.runs()) {
+            if rows.iter().all(|row| row.service.address != it.address()) {
+                violate(format!("discovery lacks {it:?}"));
+            }
+        }
+    }
+}
+
+/// Checks that discovery has answered since the last call.
+pub fn require_answers() {
+    if ANSWERS.take() == 0 {
+        violate("discovery does not answer".to_owned());
+    }
 }
 
 /// Checks that all running applications that are probed are healthy. Heartbeats may have failed.

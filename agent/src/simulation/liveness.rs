@@ -258,6 +258,7 @@ pub fn keep_instances(seed: u64, root: &Path) {
     world::switch_on(CLIENTS, std::future::pending());
     probes::start_agents();
     applications::start();
+    let backup = truth::newest_state().snapshot();
     let mut order: Vec<usize> = servers::all().collect();
     order.shuffle(random);
     if random.random_ratio(2, 3) {
@@ -284,6 +285,7 @@ pub fn keep_instances(seed: u64, root: &Path) {
             truth::wait_for_any_server(RECOVERY);
             applications::require_probed_healthy();
         }
+        applications::require_answers();
     };
     observe(RECOVERY + NOTICE);
     applications::require_status(None);
@@ -292,6 +294,10 @@ pub fn keep_instances(seed: u64, root: &Path) {
     applications::require_status(Some(Status::Critical));
     observe(applications::REMOVAL);
     applications::require_status(None);
+    applications::start_successors();
+    observe(applications::NOTICE);
+    restore(backup, 1);
+    observe(applications::NOTICE / 2);
 }
 
 /// Restores an earlier state, to which the followers must return.

@@ -13,26 +13,26 @@ use tests::pki::TestCa;
 use tests::{Agent, Cluster, Program, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const ROOT: &str = "9f3b1c52-7d0e-4a61-8b47-2c5e6f7a8d90";
+pub(crate) const ROOT: &str = "9f3b1c52-7d0e-4a61-8b47-2c5e6f7a8d90";
 const EXTERNAL: &str = "-hcl=external_checks { enabled = true }";
-const REGISTER: &str = "/v1/agent/service/register";
+pub(crate) const REGISTER: &str = "/v1/agent/service/register";
 
 /// Caller with an address and a token, behind a balancer.
 #[derive(Clone)]
-struct Caller {
-    ip: IpAddr,
+pub(crate) struct Caller {
+    pub(crate) ip: IpAddr,
     api: SocketAddr,
-    token: String,
+    pub(crate) token: String,
 }
 
 impl Caller {
-    fn new(servers: &[Agent], token: &str) -> Self {
+    pub(crate) fn new(servers: &[Agent], token: &str) -> Self {
         let ip = application_address();
         Self { ip, api: balancer::start(servers, ip), token: token.to_owned() }
     }
 
     /// Sends a request again while it fails because of an election.
-    fn send(&self, method: &str, path: &str, body: &Value) -> Response {
+    pub(crate) fn send(&self, method: &str, path: &str, body: &Value) -> Response {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let headers = [("X-Consul-Token", self.token.as_str())];
         eventually(path, TIMEOUT, || {
@@ -42,14 +42,14 @@ impl Caller {
     }
 
     #[track_caller]
-    fn put(&self, path: &str, body: &Value) -> Value {
+    pub(crate) fn put(&self, path: &str, body: &Value) -> Value {
         let response = self.send("PUT", path, body);
         assert_eq!(response.status, 200, "{path}: {}", response.text());
         serde_json::from_slice(&response.body).unwrap_or_default()
     }
 
     #[track_caller]
-    fn refused(&self, path: &str, body: &Value, (status, text): (u16, &str)) {
+    pub(crate) fn refused(&self, path: &str, body: &Value, (status, text): (u16, &str)) {
         let response = self.send("PUT", path, body);
         let found = response.text();
         assert!(
@@ -59,18 +59,18 @@ impl Caller {
         );
     }
 
-    fn get(&self, path: &str) -> Value {
+    pub(crate) fn get(&self, path: &str) -> Value {
         self.send("GET", path, &Value::Null).json()
     }
 
-    fn wait_for(&self, path: &str, fits: impl Fn(&Value) -> bool) -> Value {
+    pub(crate) fn wait_for(&self, path: &str, fits: impl Fn(&Value) -> bool) -> Value {
         eventually(path, TIMEOUT, || {
             let found = self.get(path);
             if fits(&found) { Ok(found) } else { Err(found.to_string()) }
         })
     }
 
-    fn has_status(&self, service: &str, status: &str) -> Value {
+    pub(crate) fn has_status(&self, service: &str, status: &str) -> Value {
         self.wait_for(&format!("/v1/health/checks/{service}"), |all| {
             rows(all).iter().all(|check| check["Status"] == status && check["Output"] != "")
                 && *all != json!([])
@@ -78,24 +78,24 @@ impl Caller {
     }
 
     /// Creates a token with these rules.
-    fn with_rules(&self, servers: &[Agent], name: &str, rules: &str) -> Self {
+    pub(crate) fn with_rules(&self, servers: &[Agent], name: &str, rules: &str) -> Self {
         self.put("/v1/acl/policy", &json!({"Name": name, "Rules": rules}));
         let token = self.put("/v1/acl/token", &json!({"Policies": [{"Name": name}]}));
         Self::new(servers, token["SecretID"].as_str().unwrap())
     }
 }
 
-fn rows(list: &Value) -> &[Value] {
+pub(crate) fn rows(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn acls() -> String {
+pub(crate) fn acls() -> String {
     let tokens =
         format!("tokens {{ initial_management = {ROOT:?} agent = {ROOT:?} dns = {ROOT:?} }}");
     format!(r#"-hcl=acl {{ enabled = true default_policy = "deny" {tokens} }}"#)
 }
 
-fn administrator(servers: &[Agent]) -> Caller {
+pub(crate) fn administrator(servers: &[Agent]) -> Caller {
     let root = Caller::new(servers, ROOT);
     eventually("the first token", TIMEOUT, || {
         let response = root.send("GET", "/v1/acl/token/self", &Value::Null);
@@ -105,13 +105,13 @@ fn administrator(servers: &[Agent]) -> Caller {
 }
 
 /// HTTP server that records the heads of requests, and responds with a head that can be changed.
-struct Target {
-    address: SocketAddr,
+pub(crate) struct Target {
+    pub(crate) address: SocketAddr,
     state: Arc<Mutex<(String, String)>>,
 }
 
 impl Target {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let listener = TcpListener::bind((application_address(), 0)).unwrap();
         let state = Arc::new(Mutex::new(("200 OK".to_owned(), String::new())));
         let target = Self { address: listener.local_addr().unwrap(), state: Arc::clone(&state) };
@@ -132,7 +132,7 @@ impl Target {
         target
     }
 
-    fn respond(&self, head: &str) {
+    pub(crate) fn respond(&self, head: &str) {
         head.clone_into(&mut self.state.lock().unwrap().0);
     }
 }

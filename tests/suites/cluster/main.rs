@@ -21,6 +21,7 @@ mod full_disk;
 mod guides;
 mod history;
 mod large_lists;
+mod lifetimes;
 mod linearizability;
 mod locks;
 mod log_files;

@@ -95,7 +95,8 @@ fn valid_check_results_survive_a_restart() {
 #[test]
 fn a_failure_after_a_restart_continues_from_the_earlier_status() {
     let in_file = r#"-hcl=check { name = "file" tcp = "127.0.0.1:1" interval = "1s" status = "passing" failures_before_warning = 1 failures_before_critical = 10 }"#;
-    let mut agent = Agent::server(&Program::ours(), &["-node=n1", in_file]);
+    let grace = r#"-hcl=restart_grace = "2m""#;
+    let mut agent = Agent::server(&Program::ours(), &["-node=n1", in_file, grace]);
     let tolerant = json!({
         "Name": "api", "TCP": "127.0.0.1:1", "Interval": "1s", "Status": "passing",
         "FailuresBeforeWarning": 1, "FailuresBeforeCritical": 1000,
@@ -112,6 +113,7 @@ fn a_failure_after_a_restart_continues_from_the_earlier_status() {
     let indexes =
         |agent: &Agent| [wait_for(agent, "file", "critical"), wait_for(agent, "api", "warning")];
     let before = indexes(&agent);
+    agent.terminate();
     agent.restart();
     agent.wait_for_leader();
     // This one shows that the agent has updated the catalog.

@@ -2,6 +2,7 @@
 //!
 //! `cargo xtask test mesh` fetches Envoy and names it in `CONCORD_ENVOY`.
 
+mod datacenters;
 mod gateways;
 mod grpc;
 mod hostile;

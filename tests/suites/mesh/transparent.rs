@@ -20,6 +20,15 @@ fn until(url: &str, wanted: &str) {
     });
 }
 
+/// Returns the URL of the path `/x` at the virtual address of `api`.
+fn virtual_url(agent: &Agent) -> String {
+    eventually("api has a virtual address", TIMEOUT, || {
+        let rows = agent.get_json("/v1/health/connect/api");
+        let address = rows[0]["Service"]["TaggedAddresses"]["consul-virtual"]["Address"].as_str();
+        address.map(|address| format!("http://{address}/x")).ok_or_else(|| rows.to_string())
+    })
+}
+
 #[test]
 fn all_connections_of_a_service_pass_its_proxy() {
     let ([pod, other], dir) = (pods::pair(), tempfile::tempdir().expect("a temporary folder"));
@@ -41,11 +50,7 @@ fn all_connections_of_a_service_pass_its_proxy() {
         let exceptions = ["-exclude-outbound-cidr=192.0.2.0/24", "-exclude-inbound-port=1:9", "-consul-dns-port=8600"];
         let _ = agent.output_of(&[&redirect[..], &exceptions].concat());
         let _ = agent.output_of(&[&redirect[..], &["-consul-dns-ip=127.0.0.1", "-netns", &pod.network()]].concat());
-        let api = eventually("api has a virtual address", TIMEOUT, || {
-            let rows = agent.get_json("/v1/health/connect/api");
-            let address = rows[0]["Service"]["TaggedAddresses"]["consul-virtual"]["Address"].as_str();
-            address.map(|address| format!("http://{address}/x")).ok_or_else(|| rows.to_string())
-        });
+        let api = virtual_url(&agent);
         until(&api, "api /x");
         until(&outside, "outside /");
         other.inside(|| until(&inbound, ""));
@@ -61,6 +66,34 @@ fn all_connections_of_a_service_pass_its_proxy() {
         until(&api, "api /x");
         set_intention(&agent, &json!({"Action": "deny"}));
         until(&api, "");
+    });
+}
+
+#[test]
+fn a_virtual_address_fails_over_after_the_last_instance_has_left() {
+    let [pod, _other] = pods::pair();
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    pod.inside(|| {
+        let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
+        http_at(agent.address().port(5000), "spare");
+        set_entry(
+            &agent,
+            &crate::entry("service-defaults", "spare", json!({"Mode": "transparent"})),
+        );
+        let failover = json!({"Failover": {"*": {"Service": "spare"}}});
+        set_entry(&agent, &crate::entry("service-resolver", "api", failover));
+        register(&agent, "spare", 5000, 21000, &[]);
+        register(&agent, "api", 5001, 21001, &[]);
+        let url = virtual_url(&agent);
+        agent.put("/v1/agent/service/deregister/api", "");
+        let _proxy = RunningEnvoy::start(&agent, "spare", 19000, dir.path());
+        let _ = agent.output_of(&[
+            "connect",
+            "redirect-traffic",
+            "-proxy-inbound-port=21000",
+            "-proxy-uid=0",
+        ]);
+        until(&url, "spare /x");
     });
 }
 

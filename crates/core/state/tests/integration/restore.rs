@@ -203,3 +203,25 @@ fn revocations_and_the_deletion_of_all_keys_are_recorded_from_their_level_on() {
         assert_eq!(store.reader().view().is_acl_secret_used(&Token::new("s")), is_recorded);
     }
 }
+
+#[test]
+fn config_entries_of_a_lower_level_get_virtual_addresses_in_an_upgrade_and_in_a_restore() {
+    let has_address = |store: &mut Store| {
+        store.publish();
+        store.reader().view().virtual_ips_of("api").is_some()
+    };
+    let fields = model::Json::Object(Default::default());
+    let entry =
+        model::ConfigEntry::from_fields(model::EntryKind::ServiceResolver, "api", &fields).unwrap();
+    let mut store = Store::new();
+    store.apply(1, &Command::Checkpoint(Level::ACL_RESERVE).encode());
+    store.apply(2, &Command::PutConfigEntry(state::PutConfigEntry { entry, cas: None }).encode());
+    assert!(!has_address(&mut store), "older servers must have the same state");
+    let snapshot = written(&store);
+    store.apply(3, &Command::Checkpoint(Level::LIFETIMES).encode());
+    assert!(has_address(&mut store));
+    for (index, next) in (4..).zip([RestoreStep::Begin, chunk(0, &snapshot), RestoreStep::Finish]) {
+        assert_eq!(step(&mut store, index, 1, next), Outcome::Bool(true));
+    }
+    assert!(has_address(&mut store));
+}
