@@ -83,7 +83,7 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
 pub(crate) struct Handles<'a> {
     pub local: &'a Arc<LocalAgent>,
     pub sharing: Option<local::Sharing>,
-    pub lan: &'a Pool,
+    pub inspector: inspection::Inspector,
     pub wan: Option<Pool>,
     pub events: Arc<Events>,
     pub raft: Option<&'a RaftNode>,
@@ -92,12 +92,14 @@ pub(crate) struct Handles<'a> {
 
 /// Returns the context of the `/v1/agent` endpoints.
 pub(crate) fn context(config: &Config, rendered: Json, handles: Handles<'_>) -> Arc<AgentContext> {
-    let Handles { local, sharing, lan, wan, events, raft, control } = handles;
-    let (raft, members) = (raft.cloned(), lan.clone());
+    let Handles { local, sharing, inspector, wan, events, raft, control } = handles;
+    let raft = raft.cloned();
+    let members = inspector.lan.clone();
     Arc::new(AgentContext {
         local: local.clone(),
         sharing,
-        lan: lan.clone(),
+        lan: inspector.lan.clone(),
+        inspector,
         wan,
         events,
         resolver: Resolver::new(config.ports.serf_lan),

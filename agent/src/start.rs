@@ -163,7 +163,7 @@ pub(crate) async fn start(
     };
     let backend = match &server {
         Some(server) => server.backend(),
-        None => remote_backend(&config, connections, &directory, &rates),
+        None => remote_backend(&config, connections.clone(), &directory, &rates),
     };
     follow_authority(&config, &tasks, &tls, &backend, &tokens, issued)?;
     let lan = serf_pools::start_lan(&config, &id).await.inspect(|lan| watch_name(&tasks, lan))?;
@@ -199,7 +199,7 @@ pub(crate) async fn start(
     let handles = agent_info::Handles {
         local: &local,
         sharing,
-        lan: &lan,
+        inspector: inspection::Inspector { lan: lan.clone(), connections, directory },
         wan: wan.clone(),
         events,
         raft,
@@ -583,6 +583,8 @@ fn start_interfaces(
     let audit =
         config.audit.as_ref().map(Audit::open).transpose().context("cannot open the audit log")?;
     let policy = http_api::Policy::new(&config.http, config.acl.default_allow)?;
+    let dns_handler = dns_server::server_of(config, backend.clone(), acl_resolver.shared_tokens());
+    let dns_handler = Arc::new(dns_server::Current::from_pointee(dns_handler));
     let state = Arc::new(HttpState {
         backend: backend.clone(),
         agent,
@@ -608,6 +610,7 @@ fn start_interfaces(
         ui: config.ui.enabled.then(|| http_api::Ui::new(ui_settings(config))),
         metrics_proxy: config.ui.metrics.as_ref().map(http_api::MetricsProxy::new).transpose()?,
         audit,
+        dns: (!sockets.dns.is_empty()).then(|| dns_handler.clone()),
         limits: http_api::Limits {
             kv_value_bytes_max: config.limits.kv_max_value_size,
             txn_bytes_max: config.limits.txn_max_req_len,
@@ -631,8 +634,6 @@ fn start_interfaces(
         sockets.http_connections,
         tasks.stop.clone(),
     ));
-    let dns_handler = dns_server::server_of(config, backend.clone(), acl_resolver.shared_tokens());
-    let dns_handler = Arc::new(dns_server::Current::from_pointee(dns_handler));
     tasks.spawn_critical(dns_server::serve(dns_handler.clone(), sockets.dns, tasks.stop.clone()));
     Ok(dns_handler)
 }

@@ -22,6 +22,7 @@ pub mod complete;
 mod connect;
 mod debug;
 mod descendants;
+mod diagnose;
 mod entrypoint;
 mod event;
 mod exec;
@@ -174,6 +175,7 @@ pub static COMMANDS: &[Command] = &[
     operator::raft::REMOVE_PEER,
     operator::raft::TRANSFER_LEADER,
     operator::replication::COMMAND,
+    diagnose::TOP,
     operator::usage::COMMAND,
     operator::usage::INSTANCES,
     peering::COMMAND,
@@ -190,6 +192,7 @@ pub static COMMANDS: &[Command] = &[
     services::export::EXPORT,
     services::export::EXPORTED,
     services::export::IMPORTED,
+    diagnose::HEALTH,
     services::register::COMMAND,
     snapshot::COMMAND,
     snapshot::agent::COMMAND,
@@ -203,6 +206,8 @@ pub static COMMANDS: &[Command] = &[
     tls::CERT,
     tls::cert::CREATE,
     mesh::troubleshoot::COMMAND,
+    diagnose::CLUSTER,
+    diagnose::DNS,
     ports::COMMAND,
     mesh::troubleshoot::PROXY,
     validate::COMMAND,

@@ -1,5 +1,6 @@
 //! Shapes of output that several commands share: tables and indented JSON.
 
+pub use diagnostics::text::table;
 use serde::Serialize as _;
 use serde_json::Value;
 
@@ -7,30 +8,6 @@ use serde_json::Value;
 /// holds.
 pub(crate) fn write_line(mut to: impl std::io::Write, text: std::fmt::Arguments<'_>) {
     let _ = writeln!(to, "{text}");
-}
-
-/// Columns padded to their widest cell, two spaces apart, nothing after the last. Widths count
-/// characters.
-#[must_use]
-pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
-    let header: Vec<String> = header.iter().map(ToString::to_string).collect();
-    let all: Vec<&Vec<String>> = std::iter::once(&header).chain(rows).collect();
-    let width = |column: usize| {
-        all.iter()
-            .filter_map(|row| row.get(column))
-            .map(|cell| cell.chars().count())
-            .max()
-            .unwrap_or_default()
-    };
-    let widths: Vec<usize> = (0..header.len()).map(width).collect();
-    let line = |row: &Vec<String>| {
-        let last = row.len().saturating_sub(1);
-        let padded = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| {
-            if column == last { cell.clone() } else { format!("{cell:width$}  ") }
-        });
-        padded.collect::<String>()
-    };
-    all.into_iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns JSON with an indent for each level.

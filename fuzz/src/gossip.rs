@@ -73,7 +73,7 @@ pub(super) fn sealed(bytes: &[u8]) {
     for part in parts(bytes) {
         let _ = core.on_datagram(now, PEER, &writer.seal_datagram(part));
         if let Ok(Some(frame)) = FrameReader::new().push(&writer.seal_frame(part)) {
-            core.on_frame(now, frame);
+            core.on_frame(now, ([127, 0, 0, 9], 8301).into(), frame);
         }
         now = now + STEP;
         core.on_timer(now);
@@ -97,7 +97,7 @@ pub(super) fn stream(bytes: &[u8]) {
         assert_eq!(Frame::decode(&frame.encode()).as_ref(), Ok(&frame));
     }
     let mut core = core(false);
-    if let Some(response) = core.on_frame(Time::ZERO, frame) {
+    if let Some(response) = core.on_frame(Time::ZERO, ([127, 0, 0, 9], 8301).into(), frame) {
         assert!(
             matches!(FrameReader::new().push(&response), Ok(Some(_))),
             "answers are whole frames"

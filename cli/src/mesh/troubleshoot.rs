@@ -14,8 +14,8 @@ use crate::output::table;
 /// The row of the group.
 pub const COMMAND: Command = super::group(
     "troubleshoot",
-    "Shows the state of Envoy proxies and ports",
-    "Shows what the Envoy proxies of an agent got and rejected, and which ports of a host are open.",
+    "Finds problems of the cluster, DNS, proxies and ports",
+    "Diagnoses the cluster and DNS answers. Shows what the Envoy proxies of an agent got and rejected, and which ports of a host are open.",
 );
 
 const PROXY_ID: Flag =

@@ -22,6 +22,7 @@
 //! - The check scheduler holds the wanted status until the state has it. A write names the version
 //!   of its check, and is skipped for any other.
 
+pub mod cause;
 pub mod definition;
 mod entry;
 pub mod flapping;

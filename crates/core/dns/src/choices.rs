@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use model::{CheckServiceNode, Node};
+use model::{CheckServiceNode, HealthCheck, Node};
 use rand::Rng;
 use rand::seq::{IndexedRandom as _, index};
 
@@ -96,6 +96,12 @@ impl Choices {
         self.len() * RECORD_BYTES + extras.chain(shared).map(bytes).sum::<usize>()
     }
 
+    /// Returns whether it has host names, which responses only use for lack of addresses.
+    #[must_use]
+    pub fn has_aliases(&self) -> bool {
+        !self.hosts.is_empty()
+    }
+
     /// Returns whether there are no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -134,9 +140,13 @@ impl Choices {
 /// Returns whether the checks of an instance let it appear in responses.
 #[must_use]
 pub fn is_usable(row: &CheckServiceNode, only_passing: bool) -> bool {
-    row.checks
-        .iter()
-        .all(|check| if only_passing { check.is_passing() } else { !check.is_critical() })
+    !row.checks.iter().any(|check| excludes(check, only_passing))
+}
+
+/// Returns whether a check keeps its instances out of responses.
+#[must_use]
+pub fn excludes(check: &HealthCheck, only_passing: bool) -> bool {
+    if only_passing { !check.is_passing() } else { check.is_critical() }
 }
 
 /// Returns the distinct addresses and the hostnames.

@@ -24,7 +24,7 @@ mod question;
 mod settings;
 mod writer;
 
-pub use choices::{Choices, is_usable};
+pub use choices::{Choices, excludes, is_usable};
 pub use context::{Context, Transport};
 pub use draft::{Data, Draft, Group, Owner, Record};
 pub use name::{Name, WrongName};

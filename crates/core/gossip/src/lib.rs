@@ -24,8 +24,8 @@ pub mod wire;
 
 pub use crate::coordinate::Coordinate;
 pub use crate::core::{
-    Admission, CommandError, CoreConfig, Encryption, GossipCore, KeyChange, Output, QueryId,
-    QueryRequest, QueryResponses, StreamId, is_concord,
+    Admission, CommandError, CoreConfig, Encryption, GossipCore, KeyChange, Output, Problem,
+    ProblemKind, QueryId, QueryRequest, QueryResponses, StreamId, is_concord,
 };
 pub use keyring::{FrameVerifier, KeyError, Keyring};
 pub use member::{Member, PoolEvent, Status};

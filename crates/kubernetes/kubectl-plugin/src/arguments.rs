@@ -1,9 +1,13 @@
 //! Command line of `kubectl consul`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+
+/// Options that are shared with `consul`, in its spelling.
+const SHARED_OPTIONS: &[&str] = &["-format", "-limit", "-sort", "-type"];
 
 const TOKEN_HELP: &str = "CONSUL_HTTP_TOKEN is the access token; default: the cluster's management \
                           token, if you may read its Secret.";
@@ -26,11 +30,28 @@ pub struct Arguments {
     pub(crate) namespace: Vec<String>,
 }
 
+impl Arguments {
+    /// Parses a command line. The options that `consul` has too can have one dash, as they do there.
+    ///
+    /// # Errors
+    /// Returns the help, or a mistake with the usage.
+    pub fn from_words(words: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
+        Self::try_parse_from(words.into_iter().map(|word| match word.to_str() {
+            Some(text) if SHARED_OPTIONS.contains(&text.split('=').next().unwrap_or_default()) => {
+                format!("-{text}").into()
+            }
+            _ => word,
+        }))
+    }
+}
+
 /// Command of the plug-in.
 #[derive(Debug, PartialEq, Eq, Subcommand)]
 pub(crate) enum Command {
     /// Show the state of the cluster and its servers.
     Status,
+    #[command(flatten)]
+    Diagnose(crate::diagnose::Command),
     /// List the servers in the Raft configuration.
     Peers,
     /// Connect two clusters, or repair their link.

@@ -7,12 +7,15 @@ mod arguments;
 mod calls;
 mod cluster;
 mod convert;
+mod diagnose;
 mod join;
 mod peer;
 mod report;
 mod show;
 
 use anyhow::{Context as _, Result, bail};
+use diagnostics::Severity;
+use diagnostics::command::Output;
 
 pub use arguments::Arguments;
 use arguments::Command;
@@ -22,9 +25,12 @@ use cluster::Cluster;
 ///
 /// # Errors
 /// Returns a message for the user, with instructions.
-pub async fn run(arguments: &Arguments) -> Result<String> {
+pub async fn run(arguments: &Arguments) -> Result<Output> {
     let find = || Box::pin(Cluster::find(arguments));
-    match &arguments.command {
+    let text = match &arguments.command {
+        Command::Diagnose(command) => {
+            return Box::pin(diagnose::run(&find().await?, command)).await;
+        }
         Command::Convert { files, is_partial } => {
             let files = files.iter().map(|name| read(name)).collect::<Result<Vec<_>>>()?;
             convert::convert(&files, arguments.cluster.last().map(String::as_str), *is_partial)
@@ -57,7 +63,8 @@ pub async fn run(arguments: &Arguments) -> Result<String> {
         }
         Command::JoinConfig(machine) => Box::pin(join::write(&find().await?, machine)).await,
         Command::Report { folder } => report::write(&find().await?, folder).await,
-    }
+    }?;
+    Ok(Output { text, status: Severity::Passing })
 }
 
 /// Returns the name and the text of a file, or of stdin for `-`.

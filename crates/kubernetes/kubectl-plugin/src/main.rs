@@ -4,12 +4,11 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
-use clap::Parser as _;
 use kubectl_plugin::Arguments;
 
 fn main() -> ExitCode {
     match run_plugin() {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
             ExitCode::FAILURE
@@ -19,7 +18,16 @@ fn main() -> ExitCode {
 
 /// Runs the command in the arguments and prints its output.
 #[tokio::main]
-async fn run_plugin() -> Result<()> {
-    let output = Box::pin(kubectl_plugin::run(&Arguments::parse())).await?;
-    std::io::stdout().write_all(output.as_bytes()).context("cannot print")
+async fn run_plugin() -> Result<ExitCode> {
+    let arguments = match Arguments::from_words(std::env::args_os()) {
+        Ok(arguments) => arguments,
+        Err(error) => {
+            error.print()?;
+            // clap would exit with 2, which the diagnostic commands use for warnings.
+            return Ok(u8::from(error.use_stderr()).into());
+        }
+    };
+    let output = Box::pin(kubectl_plugin::run(&arguments)).await?;
+    std::io::stdout().write_all(output.text.as_bytes()).context("cannot print")?;
+    Ok(output.status.exit_code().into())
 }

@@ -277,7 +277,11 @@ impl AclResolver {
                 cached.permissions?.into_caller()
             }
             (DownPolicy::Deny, _) | (DownPolicy::ExtendCache | DownPolicy::AsyncCache, None) => {
-                Err(denied())
+                let message = format!(
+                    "{}: this agent cannot verify the token with a server: {error}",
+                    denied()
+                );
+                Err(RequestError::new(ErrorKind::Denied, message))
             }
         }
     }

@@ -1,11 +1,17 @@
 //! Summaries of frequent failures, so that they do not flood the log.
 
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 /// Minimum interval between warnings about one kind of failure.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Maximum number of addresses in [`RecentRefusals`].
+const REFUSALS_MAX: usize = 32;
+/// Maximum length of the reason for a refusal, in bytes.
+const REASON_BYTES_MAX: usize = 300;
 
 /// Counter of the failures of one kind since the last warning.
 #[derive(Debug, Default)]
@@ -33,6 +39,28 @@ impl Failures {
         }
         unreported.warned_at = Some(now);
         Some(std::mem::take(&mut unreported.count))
+    }
+}
+
+/// Last refusal of each recently refused address, for `consul troubleshoot cluster`.
+#[derive(Debug, Default)]
+pub struct RecentRefusals(Mutex<Vec<(IpAddr, String, Instant)>>);
+
+impl RecentRefusals {
+    /// Remembers a refusal, if necessary in place of the oldest one.
+    pub fn note(&self, address: IpAddr, reason: &str) {
+        let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
+        let mut all = self.0.lock();
+        all.retain(|(other, ..)| *other != address);
+        all.insert(0, (address, reason.to_owned(), Instant::now()));
+        all.truncate(REFUSALS_MAX);
+    }
+
+    /// Returns the address, reason and age of each refusal that is younger than `age_max`.
+    pub fn within(&self, age_max: Duration) -> Vec<(IpAddr, String, Duration)> {
+        let all = self.0.lock();
+        let aged = all.iter().map(|(address, reason, at)| (*address, reason.clone(), at.elapsed()));
+        aged.filter(|(.., age)| *age < age_max).collect()
     }
 }
 

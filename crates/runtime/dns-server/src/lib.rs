@@ -6,6 +6,7 @@
 
 mod alias;
 mod bind;
+mod explain;
 mod limits;
 mod recursor;
 mod recursor_cache;

@@ -138,9 +138,11 @@ impl Recursors {
                     answer[3] |= 0x80;
                     return Some(answer);
                 }
-                Ok(Ok(_)) => debug!("recursor {server} did not resolve a name"),
-                Ok(Err(error)) => debug!("recursor {server} failed: {error}"),
-                Err(_) => debug!("recursor {server} did not answer within {:?}", self.wait),
+                Ok(Ok(_)) => debug!(peer = %server, "a recursor did not resolve a name"),
+                Ok(Err(error)) => tracing::error!(peer = %server, %error, "a recursor failed"),
+                Err(_) => {
+                    tracing::error!(peer = %server, timeout = ?self.wait, "a recursor did not answer")
+                }
             }
         }
         None

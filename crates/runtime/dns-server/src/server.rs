@@ -11,6 +11,8 @@ use backend::cache::{CachedBody, Key, ResponseCache};
 use backend::query_cache::{Execution, QueryCache};
 use backend::retry::is_refusal;
 use backend::tokens::Tokens;
+use budget::Flow;
+use budget::meter::Endpoint;
 use dns::{
     Context, DnsSettings, Draft, Lookup, Plan, Question, RecordType, Rejected, Target, Transport,
     answer,
@@ -27,7 +29,7 @@ use server::request::{
     QuerySource, ReadMeta, ReadOptions, Request, RequestError, Response, Rows,
 };
 use telemetry::Timer;
-use tracing::debug;
+use tracing::{debug, error, warn};
 
 use super::Recursors;
 use super::limits::LOOKUP_WAIT;
@@ -67,7 +69,7 @@ pub struct DnsServer {
     pub(super) system_resolver: Option<SystemResolver>,
     pub(super) tokens: Arc<Tokens>,
     /// Node name of this agent.
-    node: NodeName,
+    pub(super) node: NodeName,
     /// Region and zone of this agent.
     pub(super) locality: Option<model::Locality>,
     pub(super) memory: Arc<Caches>,
@@ -79,8 +81,9 @@ static DOMAIN: Timer = Timer::new("dns.domain_query");
 static REVERSE: Timer = Timer::new("dns.ptr_query");
 
 /// Reason for a failed lookup.
-enum Failure {
+pub(super) enum Failure {
     NoSuchName,
+    Request(RequestError),
     Other,
 }
 
@@ -134,18 +137,39 @@ impl DnsServer {
             transport,
             unix_seconds: unix_seconds(),
         };
+        self.backend.admission().meter().count(
+            &Flow::unverified(Some(client)),
+            Endpoint("DNS", "query"),
+            false,
+        );
         let draft = match dns::plan(context) {
-            Plan::Reply(draft) => draft,
+            Plan::Reply(draft) => {
+                if draft.rcode == dns::Rcode::NameError {
+                    warn!(target: "agent::dns", name = logged_name(context), from = %client, "invalid name in a query");
+                }
+                Some(draft)
+            }
             Plan::Lookup(lookup) => match self.look_up(context, &lookup).await {
-                Some(draft) => self.follow_aliases(context, draft).await,
-                None => return Some(self.recurse(context, packet).await),
+                Some(draft) => Some(self.follow_aliases(context, draft).await),
+                None => None,
             },
-            Plan::Recurse => return Some(self.recurse(context, packet).await),
+            Plan::Recurse => None,
         };
-        let timer: &Timer =
-            if question.record_type == RecordType::Ptr { &REVERSE } else { &DOMAIN };
-        timer.since(started);
-        Some(dns::pack(context, &draft))
+        let response = match &draft {
+            Some(draft) => {
+                let timer: &Timer =
+                    if question.record_type == RecordType::Ptr { &REVERSE } else { &DOMAIN };
+                timer.since(started);
+                dns::pack(context, draft)
+            }
+            None => self.recurse(context, packet).await,
+        };
+        debug!(
+            target: "agent::dns", name = logged_name(context), record_type = ?question.record_type,
+            from = %client, ?transport, latency = ?started.elapsed(),
+            result = draft.as_ref().map(|it| tracing::field::debug(it.rcode)), "request served from client"
+        );
+        Some(response)
     }
 
     /// Returns the response from the catalog, or `None` if the recursors should handle the request.
@@ -217,7 +241,12 @@ impl DnsServer {
         };
         Some(draft.unwrap_or_else(|failure| match failure {
             Failure::NoSuchName => Draft::no_such_name(context),
-            Failure::Other => Draft::failed(context),
+            Failure::Request(error) => {
+let from = context.client.map(tracing::field::display);
+error!(target: "agent::dns", name = logged_name(context), from, %error, "a lookup failed");
+if error.kind == ErrorKind::NoPath { Draft::no_such_name(context) } else { Draft::failed(context) }
+}
+Failure::Other => Draft::failed(context),
         }))
     }
 
@@ -282,13 +311,13 @@ impl DnsServer {
 
     /// Returns the response with the nearest healthy instances if a service has
     /// `PrioritizeByLocality`, and otherwise with all.
-    async fn of_nearest(
+    pub(super) async fn of_nearest<T>(
         &self,
         datacenter: &str,
         service: &str,
         rows: Arc<Vec<CheckServiceNode>>,
-        draft: impl Fn(&Arc<Vec<CheckServiceNode>>) -> Draft,
-    ) -> Draft {
+        draft: impl Fn(&Arc<Vec<CheckServiceNode>>) -> T,
+    ) -> T {
         let is_local =
             datacenter.is_empty() || datacenter.eq_ignore_ascii_case(&self.settings.datacenter);
         let Some(own) = self.locality.as_ref().filter(|_| is_local) else { return draft(&rows) };
@@ -436,7 +465,7 @@ impl DnsServer {
             .await
     }
 
-    async fn health(
+    pub(super) async fn health(
         &self,
         datacenter: &str,
         query: Query,
@@ -526,7 +555,20 @@ impl DnsServer {
         self.read(datacenter, query).await.map_err(|error| failure(&error))
     }
 
-    async fn read(&self, datacenter: &str, query: Query) -> Result<(ReadMeta, Rows), RequestError> {
+    fn read(
+        &self,
+        datacenter: &str,
+        query: Query,
+    ) -> impl Future<Output = Result<(ReadMeta, Rows), RequestError>> {
+        self.read_as(self.tokens.dns(), datacenter, query)
+    }
+
+    pub(super) async fn read_as(
+        &self,
+        token: model::Token,
+        datacenter: &str,
+        query: Query,
+    ) -> Result<(ReadMeta, Rows), RequestError> {
         let consistency =
             if self.freshness.allows_stale { Consistency::Stale } else { Consistency::Default };
         let options = ReadOptions {
@@ -539,11 +581,16 @@ impl DnsServer {
         };
         let request = Request {
             datacenter: datacenter.to_owned(),
-            token: self.tokens.dns(),
+            token,
             action: Action::Read(options, query),
         };
         match tokio::time::timeout(LOOKUP_WAIT, self.backend.call(request)).await {
-            Ok(Ok(Response::Read(meta, Body::Rows(answer)))) => Ok((meta, answer)),
+            Ok(Ok(Response::Read(meta, Body::Rows(answer)))) => {
+                if meta.is_filtered {
+                    debug!(target: "agent::dns", caller = "DNS", "ACLs have removed results; check acl.tokens.dns");
+                }
+                Ok((meta, answer))
+            }
             Ok(Ok(other)) => {
                 Err(RequestError::new(ErrorKind::Failed, format!("unexpected response: {other:?}")))
             }
@@ -563,6 +610,10 @@ impl DnsServer {
         {
             return dns::relay(context, answer);
         }
+        if self.settings.has_recursors {
+            let from = context.client.map(tracing::field::display);
+            error!(target: "agent::dns", name = logged_name(context), from, "no recursor has resolved a name");
+        }
         let is_reverse = context
             .question
             .name
@@ -579,11 +630,23 @@ impl DnsServer {
 }
 
 fn failure(error: &RequestError) -> Failure {
-    if matches!(error.kind, ErrorKind::NotFound | ErrorKind::NoPath) {
-        return Failure::NoSuchName;
+    if error.kind == ErrorKind::NotFound {
+        Failure::NoSuchName
+    } else {
+        Failure::Request(error.clone())
     }
-    debug!("a DNS lookup failed: {error}");
-    Failure::Other
+}
+
+/// Returns the requested name, unless it has the ID of a prepared query, which grants access.
+fn logged_name(context: Context<'_>) -> String {
+    match dns::plan(context) {
+        Plan::Lookup(Lookup { target: Target::Query { name }, .. })
+            if name.len() == 36 && name.matches('-').count() == 4 =>
+        {
+            "<hidden>.query".to_owned()
+        }
+        _ => context.question.name.to_string(),
+    }
 }
 
 /// Handles an unexpected response, which a server of another version may send.

@@ -571,6 +571,7 @@ pub async fn set_agent_token(call: &mut Call<'_>) -> HttpResult {
     let set = tokio::task::spawn_blocking(move || acl_resolver.tokens().set(kind, token)).await;
     set.map_err(|error| Failure::internal(error.to_string()))?
         .map_err(|error| Failure::internal(error.to_string()))?;
+    tracing::info!(target: "agent::agent", kind = name, caller = call.account().flow().to_string(), "Updated agent's ACL token");
     call.state.agent.local.sync_now();
     Ok(Reply::empty(StatusCode::OK))
 }

@@ -69,7 +69,15 @@ pub(crate) fn is_system(head: &Parts) -> bool {
     match head.method {
         // Clients monitor their locks and semaphores with consistent reads.
         Method::GET if path.starts_with("kv/") => has("consistent"),
-        Method::GET => is_below(&["status/", "agent/metrics", "acl/token/"]) && !has("index"),
+        Method::GET => {
+            is_below(&[
+                "status/",
+                "agent/metrics",
+                "acl/token/",
+                "operator/top",
+                "operator/diagnosis",
+            ]) && !has("index")
+        }
         Method::PUT if path.starts_with("kv/") => has("acquire") || has("release"),
         Method::PUT => is_below(&[
             "session/",
@@ -81,6 +89,12 @@ pub(crate) fn is_system(head: &Parts) -> bool {
         Method::DELETE => path.starts_with("acl/token/"),
         _ => false,
     }
+}
+
+/// Returns whether a request is a blocking query.
+pub(crate) fn is_blocking(call: &Call<'_>, head: &Parts) -> bool {
+    head.method == Method::GET
+        && ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"))
 }
 
 /// Admitted blocking query.
@@ -98,8 +112,7 @@ pub(crate) async fn admit<'a, 'c: 'a>(
 ) -> Result<Option<Watch<'a>>, Failure> {
     let (is_read, is_system, body) =
         (head.method == Method::GET, is_system(head), call.small_body_bytes());
-    let blocks =
-        is_read && ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"));
+    let blocks = is_blocking(call, head);
     if is_read && !blocks && body == 0 && head.version != Version::HTTP_2 {
         // A client agent forwards reads without resolving their tokens. The connection would then
         // count toward the cap on unverified callers, although it has a valid token.

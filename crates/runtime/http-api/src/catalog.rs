@@ -5,15 +5,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use server::request::{Body, Cluster, Form, MeshQuery, Query, Response, Rows, Write};
 
-use super::decode;
 use super::extract::{Call, unexpected};
 use super::reply::{Failure, HttpResult, Reply};
 use super::wan_addresses::translated;
+use super::{audit_log, decode};
 
 /// Registers a node with an optional service and checks.
 pub async fn register(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let mut registration: Registration = local_change(call).await?;
+    call.audit(|| audit_log::of_registration(&registration));
     if let Some(service) = &mut registration.service {
         refuse_peer("Service.PeerName", &service.peer_name)?;
         service.accept_from_client();
@@ -30,6 +31,7 @@ pub async fn register(call: &mut Call<'_>) -> HttpResult {
 pub async fn deregister(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let deregistration: Deregistration = local_change(call).await?;
+    call.audit(|| [audit_log::of_deregistration(&deregistration)]);
     let datacenter = deregistration.datacenter.clone();
     Ok(Reply::boolean(call.write_in(&datacenter, Write::Deregister(deregistration)).await?))
 }

@@ -67,6 +67,8 @@ pub struct Call<'a> {
     pub head_bytes: usize,
     /// Memory that the admission controller has granted.
     pub(crate) memory: RequestMemory,
+    /// Objects of the request for the audit log; empty without one.
+    pub(crate) audited: Vec<telemetry::audit::AuditedObject>,
 }
 
 /// Returns the token of a request; see [`Call::token`].

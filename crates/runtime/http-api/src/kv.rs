@@ -5,6 +5,7 @@ use http::StatusCode;
 use model::{Blob, Key, SessionId, parse_nanos};
 use server::request::{Action, Body, Form, KvChange, KvCopy, KvVerb, Query, Response, Rows, Write};
 
+use super::audit_log;
 use super::extract::{Call, parse_u64, unexpected};
 use super::reply::{Failure, HttpResult, Reply};
 use super::stream;
@@ -118,7 +119,7 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
 
 /// Copies or moves all keys with a prefix (`?copy-from`, `?move-from`) to the prefix in the path,
 /// atomically.
-async fn copy(call: &Call<'_>) -> HttpResult {
+async fn copy(call: &mut Call<'_>) -> HttpResult {
     let others = ["cas", "acquire", "release", "flags", "ttl"];
     let pairs: Vec<(&str, &str)> =
         others.iter().flat_map(|other| [("copy-from", *other), ("move-from", *other)]).collect();
@@ -127,6 +128,7 @@ async fn copy(call: &Call<'_>) -> HttpResult {
     let is_move = call.query.has("move-from");
     let from = Key::new(call.query.bytes(if is_move { "move-from" } else { "copy-from" }));
     let copy = KvCopy { from, to: Key::new(call.path_suffix), is_move, ..KvCopy::default() };
+    call.audit(|| [audit_log::of_key(if is_move { "move-from" } else { "copy-from" }, &copy.from)]);
     Ok(Reply::boolean(call.write_in(call.query.text("dc"), Write::KvCopy(copy)).await?))
 }
 
@@ -142,6 +144,7 @@ pub async fn delete(call: &mut Call<'_>) -> HttpResult {
             "Conflicting flags: ttl is for writing a key, not for deleting it",
         ));
     }
+    call.audit(|| is_recurse.then(|| audit_log::of_key("delete-tree", &key)));
     let (verb, index) = match (is_recurse, number(call, "cas")?) {
         (true, _) => (KvVerb::DeleteTree, 0),
         (false, Some(index)) => (KvVerb::DeleteCas, index),

@@ -21,6 +21,7 @@ mod forwarding;
 pub mod control;
 mod coordinate;
 pub mod decode;
+mod diagnosis;
 mod dispatch;
 mod escape;
 mod event;
@@ -47,6 +48,7 @@ mod profile;
 mod query;
 mod redirect;
 pub mod reply;
+mod request_log;
 mod routes;
 mod session;
 mod snapshot;
@@ -127,6 +129,8 @@ pub struct HttpState {
     pub has_coordinates: bool,
     /// Indent all JSON responses, as in development mode.
     pub pretty_always: bool,
+    /// DNS server, if enabled.
+    pub dns: Option<Arc<dns_server::Current>>,
     /// Web UI, if enabled.
     pub ui: Option<Ui>,
     /// Metrics for the web UI, if configured.

@@ -244,6 +244,12 @@ impl Failure {
         &self.message
     }
 
+    /// Returns the status of the response.
+    #[must_use]
+    pub fn status(&self) -> StatusCode {
+        self.status
+    }
+
     /// Returns whether the status is 500 or higher.
     #[must_use]
     pub fn is_server_error(&self) -> bool {

@@ -18,8 +18,8 @@ use super::authorize::Access;
 use super::extract::Call;
 use super::reply::HttpResult;
 use super::{
-    acl, agent, autopilot, catalog, coordinate, event, health, internal, keyring, kv, mesh,
-    metrics_proxy, migration, openapi, operator, peering, prepared_query, profile, session,
+    acl, agent, autopilot, catalog, coordinate, diagnosis, event, health, internal, keyring, kv,
+    mesh, metrics_proxy, migration, openapi, operator, peering, prepared_query, profile, session,
     snapshot, status, txn,
 };
 
@@ -212,6 +212,8 @@ pub static ROUTES: &[Route] = routes! {
     }
     "/v1/operator/autopilot/health" => { GET Servers => autopilot::health }
     "/v1/operator/autopilot/state" => { GET Servers => autopilot::state }
+    "/v1/operator/diagnosis" => { GET Operator(Read) => diagnosis::cluster }
+    "/v1/operator/top" => { GET Operator(Read) => diagnosis::top }
     "/v1/operator/usage" => { GET Servers => autopilot::usage }
     "/v1/operator/replication" => { GET Servers => operator::replication }
     "/v1/operator/replication/accept" => { POST Servers => operator::accept_source }
@@ -283,6 +285,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/agent/connect/ca/roots" => { GET Servers => mesh::connect_ca::agent_roots }
     "/v1/agent/connect/proxies" => { GET Objects => mesh::proxies::list }
     "/v1/agent/connect/proxy/" => { GET Objects => mesh::proxies::configuration }
+    "/v1/agent/dns/" => { GET Servers => diagnosis::dns }
     "/v1/agent/ready" => { GET Nothing => status::ready }
     "/v1/agent/cut-off" => { PUT Agent(Write) => status::cut_off }
     "/v1/agent/self" => { GET Objects => agent::self_view }

@@ -9,6 +9,7 @@ use server::request::{
     Rows, Write,
 };
 
+use super::audit_log;
 use super::extract::{Call, unexpected};
 use super::reply::{Failure, HttpResult, Reply};
 use super::txn_body::{CheckOperation, KvOperation, NodeOperation, Operation, ServiceOperation};
@@ -62,6 +63,7 @@ async fn read_operations(call: &mut Call<'_>) -> Result<Vec<TxnOp>, Failure> {
             ),
         ));
     }
+    call.audit(|| operations.iter().filter_map(audit_log::of_operation));
     let mut converted = Vec::with_capacity(operations.len());
     for operation in operations {
         converted.extend(convert(operation, limits.kv_value_bytes_max)?);

@@ -40,7 +40,7 @@ use super::sidecar;
 use super::spec::{CheckSpec, ServiceSpec, Source, StandaloneCheckSpec};
 use super::store::{Store, StoreError, StoredCheck, StoredCheckState, StoredService};
 use crate::check_runner::Runner;
-use crate::checks::output;
+use crate::checks::{Outcome, output};
 
 /// Settings for local registrations.
 #[derive(Clone, Debug)]
@@ -716,24 +716,55 @@ impl LocalAgent {
 
     /// Sets the result of a check. Results of removed checks are ignored.
     pub fn set_result(&self, id: &CheckId, status: Status, output: &str) {
+        if self.store_result(id, status, output) {
+            self.log_status(id, status, output, None);
+        }
+    }
+
+    /// Like [`Self::set_result`], for a check that this agent has run.
+    pub(crate) fn set_outcome(&self, id: &CheckId, outcome: &Outcome) {
+        if self.store_result(id, outcome.status, &outcome.output) {
+            self.log_status(id, outcome.status, &outcome.output, outcome.cause.as_deref());
+        }
+    }
+
+    /// Logs the status of a check with its cause, which by default is taken from the output.
+    pub(crate) fn log_status(
+        &self,
+        id: &CheckId,
+        status: Status,
+        output: &str,
+        cause: Option<&str>,
+    ) {
+        let cause = cause.map(str::to_owned).or_else(|| {
+            self.with_registry(|registry| {
+                Some(agentless::cause::of_output(&registry.checks().get(id)?.check.kind, output))
+            })
+        });
+        if status == Status::Passing {
+            tracing::info!(target: "agent::checks", check = %id, cause, "Check is now passing");
+        } else {
+            tracing::warn!(target: "agent::checks", check = %id, cause, "Check is now {status}");
+        }
+    }
+
+    /// Stores the result of a check, and returns whether its status has changed.
+    fn store_result(&self, id: &CheckId, status: Status, output: &str) -> bool {
         let settings = &self.settings;
         let output = if self.discards_output.load(Ordering::Relaxed) { "" } else { output };
         let delay = match settings.check_update_interval {
             Duration::ZERO => OutputDelay::None,
             interval => OutputDelay::After(interval / 2 + interval.mul_f64(rand::random::<f64>())),
         };
-        match self.with_registry_mut(|registry| {
+        let change = self.with_registry_mut(|registry| {
             let limit = settings.check_output_max_size.saturating_add(OUTPUT_EXTRA_BYTES);
             let limit = limit.min(OUTPUTS_BYTES_MAX / registry.checks().len().max(1));
             registry.set_result(id, status, &output::truncate(output, limit), delay, Instant::now())
-        }) {
-            Some(Change::Status) => {
-                tracing::info!(target: "agent::agent", check = %id, %status, "Check changed its status");
-                self.notify();
-            }
-            Some(Change::Output) => self.notify(),
-            Some(Change::Nothing) | None => {}
+        });
+        if matches!(change, Some(Change::Status | Change::Output)) {
+            self.notify();
         }
+        change == Some(Change::Status)
     }
 
     /// Removes services that have been critical for longer than `DeregisterCriticalServiceAfter`.

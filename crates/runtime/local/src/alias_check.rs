@@ -40,15 +40,14 @@ impl Alias {
         if !self.service.is_empty() && !service_exists {
             let output =
                 format!("Service {} could not be found on node {}", self.service, self.node);
-            return Outcome { status: Status::Critical, output };
+            return Outcome::new(Status::Critical, output);
         }
         let others = checks.filter(|check| check.check_id != self.id);
         let of_service = others
             .clone()
             .filter(|check| !self.service.is_empty() && check.service_id == self.service);
         let of_node = others.filter(|check| check.service_id.is_empty());
-        let mut outcome =
-            Outcome { status: Status::Passing, output: "No checks found.".to_owned() };
+        let mut outcome = Outcome::new(Status::Passing, "No checks found.".to_owned());
         for check in of_service.chain(of_node) {
             let status = status_of(check);
             if status > outcome.status {
@@ -56,7 +55,7 @@ impl Alias {
                 // Aliases of each other would extend their outputs forever.
                 let cause = if check.output.starts_with(FAILING) { "" } else { &check.output };
                 let output = format!("{FAILING} {name:?} failing: {cause}");
-                outcome = Outcome { status, output };
+                outcome = Outcome::new(status, output);
             } else if outcome.status == Status::Passing {
                 "All checks passing.".clone_into(&mut outcome.output);
             }

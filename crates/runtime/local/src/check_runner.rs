@@ -157,6 +157,7 @@ impl Runner {
             let mut thresholds = Thresholds::new(timing.thresholds);
             let mut damper = FlapDamper::new(flap_half_life, Instant::now());
             let mut was_routed = false;
+            let mut is_first_run = true;
             loop {
                 let routed =
                     may_be_exposed.then(|| local.upgrade()?.routed(&id, &action)).flatten();
@@ -166,6 +167,18 @@ impl Runner {
                 let action = routed.as_ref().unwrap_or(&action);
                 let outcome = context.run(action, reach, &token, timing.timeout, output_max).await;
                 let Some(local) = local.upgrade() else { return };
+                // A new check starts as critical, so its first failure changes no status.
+                if std::mem::take(&mut is_first_run)
+                    && outcome.status == Status::Critical
+                    && local.runner.decided_status(&id) != Some(Status::Passing)
+                {
+                    local.log_status(
+                        &id,
+                        outcome.status,
+                        &outcome.output,
+                        outcome.cause.as_deref(),
+                    );
+                }
                 let counted = match local.runner.decided_status(&id) {
                     Some(current) => thresholds.take(outcome.status, current),
                     // Whether a failure means a warning depends on the status before the restart.
@@ -180,7 +193,11 @@ impl Runner {
                     } else {
                         format!("Flapping, held at {held} until stable: {}", outcome.output)
                     };
-                    local.runner.report(&id, generation, &Outcome { status: held, output });
+                    local.runner.report(
+                        &id,
+                        generation,
+                        &Outcome { status: held, output, cause: outcome.cause },
+                    );
                 }
                 drop(local);
                 // The later runs are spread over the interval.
@@ -299,7 +316,7 @@ impl Runner {
             && *generation == reporter
         {
             *is_undecided = false;
-            local.set_result(id, outcome.status, &outcome.output);
+            local.set_outcome(id, outcome);
         }
     }
 
@@ -347,7 +364,6 @@ impl Runner {
         for (id, running) in self.running.lock().iter_mut() {
             let RunningCheck::Ttl(ttl) = running else { continue };
             if let Some(text) = ttl.expire(now) {
-                tracing::warn!(target: "agent::checks", check = %id, "missed its TTL, is now critical");
                 local.set_result(id, Status::Critical, &text);
             } else if let Some(deadline) = ttl.deadline() {
                 next = Some(next.map_or(deadline, |earlier| earlier.min(deadline)));

@@ -24,7 +24,7 @@ impl LocalAgent {
     ) -> Result<(), LocalError> {
         let id = CheckId::from(NODE_MAINTENANCE);
         if !enable {
-            return self.deregister_check(&id, author).await.map(|_| ());
+            return self.end_maintenance(&id, author).await;
         }
         let check = self.maintenance_check(id, "Node Maintenance Mode", None, "node", reason);
         self.add_maintenance(check, token, author).await
@@ -51,7 +51,7 @@ impl LocalAgent {
             self.authorize(&author.caller, &[], |written, node| {
                 written.change_service(node, service);
             })?;
-            return self.deregister_check(&id, author).await.map(|_| ());
+            return self.end_maintenance(&id, author).await;
         }
         let check =
             self.maintenance_check(id, "Service Maintenance Mode", Some(&known), "service", reason);
@@ -95,6 +95,15 @@ impl LocalAgent {
         }
     }
 
+    async fn end_maintenance(&self, id: &CheckId, author: &Author) -> Result<(), LocalError> {
+        let was_enabled = self.with_registry(|registry| registry.checks().contains_key(id));
+        self.deregister_check(id, author).await?;
+        if was_enabled {
+            tracing::info!(target: "agent::agent", check = %id, "Left maintenance mode");
+        }
+        Ok(())
+    }
+
     async fn add_maintenance(
         &self,
         check: HealthCheck,
@@ -115,6 +124,7 @@ impl LocalAgent {
             source: Source::Local,
         };
         self.on_disk(move |store| store.put_check(&stored)).await?;
+        tracing::info!(target: "agent::agent", check = %check.check_id, "Entered maintenance mode");
         self.with_registry_mut(|registry| registry.put_fixed_check(check, token, Instant::now()));
         self.notify();
         Ok(())

@@ -87,7 +87,7 @@ fn log_failure(failures: u32, full: bool, error: &RequestError, wait: Duration) 
     if failures < 4 {
         tracing::debug!(target: "agent::anti_entropy", full, %error, retry_in_ms, "failed to sync");
     } else {
-        tracing::warn!(target: "agent::anti_entropy", full, %error, retry_in_ms, "failed to sync remote state");
+        tracing::error!(target: "agent::anti_entropy", full, %error, retry_in_ms, "failed to sync remote state");
     }
 }
 
@@ -230,7 +230,7 @@ async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), 
     }
     match response {
         Ok(_) => {
-            tracing::debug!(target: "agent::anti_entropy", registration = %push.settles, "synced");
+            log_success(&push.settles);
             local.with_registry_mut(|registry| registry.settle(&push.settles));
             Ok(())
         }
@@ -240,6 +240,24 @@ async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), 
             Ok(())
         }
         Err(error) => Err(error),
+    }
+}
+
+fn log_success(settled: &Settled) {
+    if settled.node {
+        tracing::info!(target: "agent::anti_entropy", "Synced node info");
+    }
+    for (service, _) in &settled.services {
+        tracing::info!(target: "agent::anti_entropy", %service, "Synced service");
+    }
+    for (check, _) in &settled.checks {
+        tracing::info!(target: "agent::anti_entropy", %check, "Synced check");
+    }
+    if let Some(service) = &settled.gone_service {
+        tracing::info!(target: "agent::anti_entropy", %service, "Deregistered service");
+    }
+    if let Some(check) = &settled.gone_check {
+        tracing::info!(target: "agent::anti_entropy", %check, "Deregistered check");
     }
 }
 

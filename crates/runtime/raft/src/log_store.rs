@@ -67,6 +67,8 @@ struct LogIndex {
     writing_since: Option<Instant>,
     /// Longest write since this was last read.
     longest_write: Duration,
+    /// Durations of the latest durable writes.
+    recent_writes: [Duration; 5],
 }
 
 impl LogIndex {
@@ -291,6 +293,13 @@ impl LogStore {
     /// Returns the time since the start of the write that is in progress; zero without one.
     pub(crate) fn pending_write(&self) -> Duration {
         self.memory.lock().writing_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Returns the median duration of the latest durable writes.
+    pub(crate) fn typical_write(&self) -> Duration {
+        let mut recent = self.memory.lock().recent_writes;
+        recent.sort_unstable();
+        recent[recent.len() / 2]
     }
 
     /// Returns the duration of the longest write that has ended since the last call.
@@ -652,6 +661,10 @@ impl LogWriter {
             memory.evict();
             memory.writing_since = None;
             memory.longest_write = memory.longest_write.max(started.elapsed());
+            if has_work {
+                memory.recent_writes.rotate_right(1);
+                memory.recent_writes[0] = started.elapsed();
+            }
         }
         for waiter in waiters.drain(..) {
             waiter.notify(result.as_ref().copied());

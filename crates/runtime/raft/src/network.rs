@@ -137,16 +137,18 @@ impl Client {
         let address =
             self.network.directory.address(&self.target.to_server_id()).unwrap_or(self.configured);
         let target = Target { address, server: Some(self.target.0), connection_kind };
-        let response = self.network.pool.call(target, method as u8, payload, limit).await.map_err(
-            |error| match error {
-                CallError::NotSent(_) | CallError::Refused => {
-                    RPCError::Unreachable(Unreachable::new(&error))
-                }
-                CallError::Lost(_) | CallError::TooLarge => {
-                    RPCError::Network(NetworkError::new(&error))
-                }
-            },
-        )?;
+        let response = self.network.pool.call(target, method as u8, payload, limit).await;
+        if let Err(error) = &response {
+            tracing::error!(target: "agent::server::raft", peer = %address, ?method, %error, "failed to contact a server");
+        }
+        let response = response.map_err(|error| match error {
+            CallError::NotSent(_) | CallError::Refused => {
+                RPCError::Unreachable(Unreachable::new(&error))
+            }
+            CallError::Lost(_) | CallError::TooLarge => {
+                RPCError::Network(NetworkError::new(&error))
+            }
+        })?;
         match message::decode::<Result<T, String>>(&response) {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(cause)) => Err(RPCError::Unreachable(Unreachable::from_string(cause))),

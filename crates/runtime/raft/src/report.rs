@@ -68,6 +68,18 @@ impl RaftNode {
         Some(silence.elapsed())
     }
 
+    /// Returns the typical duration of a write to the log, or the age of a write that takes longer.
+    #[must_use]
+    pub fn write_latency(&self) -> std::time::Duration {
+        self.log.typical_write().max(self.log.pending_write())
+    }
+
+    /// Returns the index of the last applied entry.
+    #[must_use]
+    pub fn applied_index(&self) -> u64 {
+        self.metrics().last_applied.index().unwrap_or(0)
+    }
+
     /// Returns the current term if this server was a candidate in it.
     #[must_use]
     pub fn candidacy(&self) -> Option<u64> {

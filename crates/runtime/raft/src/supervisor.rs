@@ -234,8 +234,12 @@ impl Supervisor<'_> {
     /// Starts an election with a pre-vote.
     fn start_election(&mut self) {
         let raft = self.node.raft.clone();
-        // An error means that Raft has stopped.
-        start_once(&mut self.campaign, async move { drop(raft.trigger().elect(true).await) });
+        let candidate = self.node.settings.name.clone();
+        start_once(&mut self.campaign, async move {
+            tracing::warn!(target: "agent::server::raft", %candidate, "no contact with a leader, starting an election");
+            // An error means that Raft has stopped.
+            drop(raft.trigger().elect(true).await);
+        });
     }
 
     /// Sends a heartbeat, or steps down if this server cannot do the work of a leader.

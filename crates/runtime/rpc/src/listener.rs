@@ -296,7 +296,8 @@ async fn handshake<H: Handler>(
     let (mut wire, caller) = match shared.admission.tls.accept_rpc(stream, peer).await {
         Ok(accepted) => accepted,
         Err(cause) => {
-            tracing::info!(%peer, %cause, "refused a server RPC connection");
+            shared.admission.tls.refusals().note(peer.ip(), &cause.to_string());
+            tracing::error!(%peer, %cause, "refused a server RPC connection");
             return Ok(None);
         }
     };
@@ -338,7 +339,8 @@ async fn handshake<H: Handler>(
             match checked {
                 Ok(()) => (HandshakeResponse::Accepted, Some(handshake)),
                 Err(cause) => {
-                    tracing::warn!(%peer, %cause, connection_kind = ?handshake.connection_kind, "refused a server RPC connection");
+                    tls.refusals().note(peer.ip(), &cause.to_string());
+                    tracing::error!(%peer, %cause, connection_kind = ?handshake.connection_kind, "refused a server RPC connection");
                     (refusal, None)
                 }
             }

@@ -110,6 +110,12 @@ impl ConnectionPool {
         &self.admission
     }
 
+    /// Returns the TLS configuration of the agent.
+    #[must_use]
+    pub fn tls(&self) -> &AgentTls {
+        &self.tls
+    }
+
     /// Sets the origin of new connections.
     #[must_use]
     pub fn with_origin(self, origin: Origin) -> Self {
@@ -272,6 +278,28 @@ impl ConnectionPool {
             close(self.with_slots(|slots| slots.remove(&separate)), "a large probe was lost");
         }
         response
+    }
+
+    /// Tests a new connection with a small and a large probe, within `limit` in total. An open
+    /// connection would hide a new firewall rule or an expired certificate.
+    ///
+    /// # Errors
+    /// Returns the step that has failed.
+    pub async fn test_link(&self, target: Target, limit: Duration) -> Result<(), CallError> {
+        let started = Instant::now();
+        let separate = Self { slots: Arc::default(), ..self.clone() };
+        let mut result = separate.ping(target, &[], limit).await;
+        if result.is_ok() {
+            let left = limit.saturating_sub(started.elapsed());
+            result = separate.ping(target, &[0; LARGE_PROBE_BYTES], left).await.map_err(|_| {
+                CallError::Lost(format!(
+                    "only small packets reach {}; check the MTU",
+                    target.address
+                ))
+            });
+        }
+        separate.close_address(target.address, "the test has ended");
+        result.map(drop)
     }
 
     /// Opens the connection to a target if there is none, so that the next call does not have to

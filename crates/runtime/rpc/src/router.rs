@@ -127,7 +127,7 @@ impl Router {
                 Err(CallError::TooLarge) => return Err(too_large(may_repeat)),
                 Err(error) => error,
             };
-            tracing::debug!(server = %server.name, %error, "request to a server failed");
+            tracing::error!(server = %server.name, peer = %server.address, %error, "request to a server failed");
             self.selection.doubt(&server.id);
             let may_try_again = error.is_not_done() || may_repeat;
             if !may_try_again || Instant::now() >= give_up {

@@ -46,7 +46,11 @@ pub async fn run(backend: Backend, lan: Pool, node: NodeName, tokens: Arc<Tokens
         let action = Action::Write(Write::Coordinate(coordinate));
         let request = Request { datacenter: String::new(), token: tokens.agent(), action };
         if let Err(error) = backend.call(request).await {
-            tracing::debug!(target: "agent::coordinates", %error, "cannot send network coordinates, will retry");
+            if error.kind == server::request::ErrorKind::Denied {
+                tracing::warn!(target: "agent::coordinates", %error, "Coordinate update blocked by ACLs; set acl.tokens.agent");
+            } else {
+                tracing::error!(target: "agent::coordinates", %error, "cannot send network coordinates, will retry");
+            }
         }
     }
 }

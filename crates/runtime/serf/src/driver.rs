@@ -112,7 +112,15 @@ async fn put_out(
             let (shared, deadline) = (shared.clone(), shared.instant(deadline));
             tasks.spawn(async move {
                 let reply = streams::exchange(shared.bind_ip, to, &bytes, deadline).await;
-                shared.write(|inner, now| inner.core.on_reply(now, stream, reply));
+                shared.write(|inner, now| {
+                    inner.core.observe_stream(
+                        now,
+                        stream,
+                        to,
+                        reply.as_ref().err().map(String::as_str),
+                    );
+                    inner.core.on_reply(now, stream, reply);
+                });
             });
         }
         Output::StoreKeys { change } => {

@@ -31,6 +31,10 @@ impl EventLog {
             PoolEvent::Leave(member) => ("Leave", member),
             PoolEvent::Failed(member) => ("Failed", member),
             PoolEvent::Reap(member) => ("Reap", member),
+            PoolEvent::UserEvent(event) if event.name == crate::user_event::NEW_LEADER => {
+                let leader = String::from_utf8_lossy(&event.payload);
+                return tracing::info!(target: "agent::serf", ?leader, "New leader elected");
+            }
             PoolEvent::Conflict { .. }
             | PoolEvent::NameLost { .. }
             | PoolEvent::Cloned { .. }

@@ -312,6 +312,22 @@ impl Pool {
         }
     }
 
+    /// Returns the current problems with other nodes, each with the time since it was last seen.
+    pub fn problems(&self) -> Vec<(gossip::Problem, Duration)> {
+        self.0.shared.write(|inner, now| inner.core.problems(now))
+    }
+
+    /// Returns short hashes of the gossip keys, the primary key first.
+    pub fn key_hashes(&self) -> Vec<String> {
+        let keys = self.0.shared.read(GossipCore::keys);
+        keys.iter().map(|key| model::hex(&model::digest::sha256(key).as_ref()[..4])).collect()
+    }
+
+    /// Checks that the gossip port of a member accepts TCP connections from this node.
+    pub async fn test_stream(&self, to: SocketAddr) -> std::io::Result<()> {
+        streams::connect(self.0.shared.bind_ip, to).await.map(drop)
+    }
+
     /// Returns the health score: 0 is healthy. A node that misses responses has a higher score and
     /// waits longer before it suspects others.
     pub fn health_score(&self) -> u32 {

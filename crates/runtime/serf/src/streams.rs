@@ -51,7 +51,7 @@ pub(super) async fn accept(shared: Arc<PoolState>, tcp: TcpListener) {
         );
         tasks.spawn(async move {
             tokio::select! {
-                served = serve(&shared, stream, reservation) => if let Err(error) = served {
+                served = serve(&shared, stream, from, reservation) => if let Err(error) = served {
                     tracing::debug!(%from, %error, "gossip stream failed");
                 },
                 () = pending.dismissed() => tracing::debug!(%from, "gossip stream took too long"),
@@ -63,6 +63,7 @@ pub(super) async fn accept(shared: Arc<PoolState>, tcp: TcpListener) {
 async fn serve(
     shared: &PoolState,
     mut stream: TcpStream,
+    from: SocketAddr,
     reservation: Reservation,
 ) -> io::Result<()> {
     let mut first = [0];
@@ -70,7 +71,7 @@ async fn serve(
         return Ok(());
     }
     if let Err(error) = shared.read(|core| core.check_stream_start(first[0])) {
-        return refuse(shared, stream, &error).await;
+        return refuse(shared, stream, from, &error).await;
     }
     let frame = read_frame(&mut stream, Some(&reservation)).await?;
     let is_large = matches!(&frame, Frame::Sealed(bytes) if bytes.len() > UNVERIFIED_BYTES_MAX);
@@ -86,9 +87,9 @@ async fn serve(
     };
     let frame = match verified {
         Ok(frame) => frame,
-        Err(error) => return refuse(shared, stream, &error).await,
+        Err(error) => return refuse(shared, stream, from, &error).await,
     };
-    let response = shared.write(|inner, now| inner.core.on_frame(now, frame));
+    let response = shared.write(|inner, now| inner.core.on_frame(now, from, frame));
     drop(reservation);
     if let Some(response) = response {
         stream.write_all(&response).await?;
@@ -99,8 +100,13 @@ async fn serve(
 
 /// Sends the reason for a rejection. Closing the socket with unread data would reset the connection
 /// and discard it.
-async fn refuse(shared: &PoolState, mut stream: TcpStream, error: &WireError) -> io::Result<()> {
-    let response = shared.write(|inner, now| inner.core.on_invalid_stream(now, error));
+async fn refuse(
+    shared: &PoolState,
+    mut stream: TcpStream,
+    from: SocketAddr,
+    error: &WireError,
+) -> io::Result<()> {
+    let response = shared.write(|inner, now| inner.core.on_invalid_stream(now, from, error));
     stream.write_all(&response).await?;
     metrics::TCP_SENT.add(response.len() as u64);
     stream.shutdown().await?;
@@ -145,12 +151,17 @@ pub(super) async fn exchange(
     }
 }
 
-async fn try_exchange(from: IpAddr, to: SocketAddr, bytes: &[u8]) -> io::Result<Frame> {
+/// Opens a stream from the pool's own address.
+pub(super) async fn connect(from: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
     let socket = if to.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if !from.is_unspecified() && from.is_ipv4() == to.is_ipv4() {
         socket.bind(SocketAddr::new(from, 0))?;
     }
-    let mut stream = socket.connect(to).await?;
+    socket.connect(to).await
+}
+
+async fn try_exchange(from: IpAddr, to: SocketAddr, bytes: &[u8]) -> io::Result<Frame> {
+    let mut stream = connect(from, to).await?;
     stream.set_nodelay(true)?;
     metrics::TCP_CONNECT.count();
     stream.write_all(bytes).await?;

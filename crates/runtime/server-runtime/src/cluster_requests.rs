@@ -45,6 +45,9 @@ impl Server {
                     )))
                 }
                 Cluster::Availability => Some(Ok(Response::Availability(self.availability()))),
+                Cluster::Report | Cluster::Callers => {
+                    Some(Box::pin(self.inspect(&request.token, cluster)).await)
+                }
                 Cluster::Peers => {
                     let servers =
                         self.raft.configuration().servers.into_iter().filter(|server| server.voter);
@@ -213,6 +216,8 @@ impl Server {
             Cluster::Leader
             | Cluster::Availability
             | Cluster::Peers
+            | Cluster::Report
+            | Cluster::Callers
             | Cluster::Datacenters
             | Cluster::DatacenterCoordinates
             | Cluster::Migration(_)

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::{MemberStatus, ServerId};
-use parking_lot::Mutex;
 use raft::membership::{BootstrapAction, Member, Rules, Step, bootstrap_action, next_step};
 use raft::node::{NewServer, ProposeError, RaftNode};
 use rpc::directory::{Directory, KnownServer};
@@ -56,8 +55,6 @@ pub struct MembershipManager {
     rules: Rules,
     /// Logs the first rejection of an offer by a member of a cluster.
     has_found_cluster: Once,
-    /// Latest reason why this server has not bootstrapped a cluster.
-    bootstrap_obstacle: Mutex<String>,
 }
 
 impl MembershipManager {
@@ -67,16 +64,7 @@ impl MembershipManager {
     pub fn new(local: Arc<Server>, expect: u32, rules: Rules) -> Self {
         let (raft, directory, pool) =
             (local.raft().clone(), local.directory().clone(), local.pool().clone());
-        Self {
-            local,
-            raft,
-            directory,
-            pool,
-            expect,
-            rules,
-            has_found_cluster: Once::new(),
-            bootstrap_obstacle: Mutex::default(),
-        }
+        Self { local, raft, directory, pool, expect, rules, has_found_cluster: Once::new() }
     }
 
     /// Runs until Raft stops or the future is dropped.
@@ -106,7 +94,7 @@ impl MembershipManager {
                 let reason = if self.raft.is_initialized() {
                     election_obstacle(&self.raft.members(), &self.directory.servers())
                 } else {
-                    self.bootstrap_obstacle.lock().clone()
+                    self.local.bootstrap_obstacle.lock().clone()
                 };
                 tracing::warn!(target: "agent::server", "No cluster leader: {reason}");
             }
@@ -123,11 +111,11 @@ impl MembershipManager {
             match bootstrap_action(&self.raft.id(), self.expect, &known) {
                 BootstrapAction::Offer(servers) => {
                     let Err(reason) = self.offer(&servers, &known).await else { return };
-                    *self.bootstrap_obstacle.lock() = reason;
+                    *self.local.bootstrap_obstacle.lock() = reason;
                     sleep(RETRY_DELAY).await;
                     continue;
                 }
-                BootstrapAction::Wait(reason) => *self.bootstrap_obstacle.lock() = reason,
+                BootstrapAction::Wait(reason) => *self.local.bootstrap_obstacle.lock() = reason,
             }
             // Another server may bootstrap the cluster, in which case this server learns of a
             // leader.

@@ -278,7 +278,11 @@ impl Server {
                 // Boxed, to keep writes small.
                 Box::pin(self.try_read(&request.token, options, query)).await
             }
-            Action::Write(write) => self.try_write(&request.token, write).await,
+            Action::Write(write) => {
+                let attempt = self.try_write(&request.token, write).await;
+                self.note_denied_agent(write, &attempt);
+                attempt
+            }
             Action::Cluster(cluster) => {
                 match Box::pin(self.change_cluster(&request.token, cluster)).await {
                     Ok(response) => Attempt::Done(Ok(response)),

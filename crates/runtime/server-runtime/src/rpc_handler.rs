@@ -18,6 +18,7 @@ use server::request::{
 };
 use telemetry::traces::Span;
 
+use crate::request_log;
 use crate::server::{Server, busy};
 
 /// RPC handler of a server. Clones share it.
@@ -124,7 +125,12 @@ fn is_system(action: &Action) -> bool {
         }
         Action::Cluster(request) => matches!(
             request,
-            Cluster::RenewSession { .. } | Cluster::Leader | Cluster::Availability | Cluster::Peers
+            Cluster::RenewSession { .. }
+                | Cluster::Leader
+                | Cluster::Availability
+                | Cluster::Peers
+                | Cluster::Report
+                | Cluster::Callers
         ),
     }
 }
@@ -186,14 +192,29 @@ async fn respond(server: &Server, method: Method, payload: &Bytes) -> Result<Rep
         }
     };
     let (class, bytes) = (classify(&request, &account), bytes + REQUEST_OVERHEAD_BYTES);
+    let endpoint = request_log::endpoint(&request.action);
+    // The first server counts a request, and not also the leader.
+    let metered = (!matches!(method, Method::Forwarded | Method::Relayed)).then(|| {
+        account.controller().meter().count(account.flow(), endpoint, message::is_blocking(&request))
+    });
+    let finish = |error: Option<&RequestError>| {
+        if let Some(metered) = &metered {
+            request_log::finish(metered, account.flow(), endpoint, error);
+        }
+    };
+    let refuse = |error| {
+        let error = busy(error);
+        finish(Some(&error));
+        error
+    };
     let (memory, _permit) = match large {
         // Others wait for the permit, so a blocking query must not keep it.
         Some(admitted) if message::is_blocking(&request) => {
             drop(admitted);
-            (account.try_reserve(class, bytes).map_err(busy)?, Permit::default())
+            (account.try_reserve(class, bytes).map_err(refuse)?, Permit::default())
         }
         Some(admitted) => admitted,
-        None => (account.reserve(class, bytes).await.map_err(busy)?, Permit::default()),
+        None => (account.reserve(class, bytes).await.map_err(refuse)?, Permit::default()),
     };
     // A traced payload ends with the caller's span, which must not reach the leader.
     let encoded = trace.is_none().then_some(payload);
@@ -215,6 +236,7 @@ async fn respond(server: &Server, method: Method, payload: &Bytes) -> Result<Rep
             error = memory.shed() => Err(busy(error)),
         }
     };
+    finish(response.as_ref().err());
     if class <= Class::LockWatch {
         // A queued reply can no longer be shed.
         memory.reassign(account.flow(), Class::Response);

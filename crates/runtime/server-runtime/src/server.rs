@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use backend::failures::RecentRefusals;
 use backend::rate_limit::Rates;
 use backend::tokens::now;
 use backend::transfer::Transfers;
@@ -52,6 +53,10 @@ pub struct Server {
     pub(super) has_joined_all: AtomicBool,
     /// Last time at which a cluster tried to reach another server at this address.
     pub(super) misdirected_raft: Mutex<Option<tokio::time::Instant>>,
+    /// Latest reason why this server has not bootstrapped a cluster.
+    pub(super) bootstrap_obstacle: Mutex<String>,
+    /// Agents that may not write their own registrations.
+    pub(super) denied_agents: RecentRefusals,
     pub(super) sessions: SessionClocks,
     pub(super) schedule: Schedule,
     pub(super) transfers: Transfers,
@@ -179,6 +184,8 @@ impl Server {
             offer: Mutex::default(),
             has_joined_all: AtomicBool::new(false),
             misdirected_raft: Mutex::default(),
+            bootstrap_obstacle: Mutex::default(),
+            denied_agents: RecentRefusals::default(),
             sessions: config.sessions,
             schedule: config.schedule,
             transfers: Transfers::default(),

@@ -15,6 +15,7 @@ use crate::limits::{
     CAPPED_PART, LIMIT_PER_WAITER, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MEMORY_RETRY,
     MEMORY_RETRY_MAX, MEMORY_WAIT, QUEUE_WAIT, WARNING_INTERVAL, WORKING_PART,
 };
+use crate::meter::{Endpoint, Meter, Rejection};
 use crate::queue::{FairQueue, Permit, Queue};
 use crate::responses::Responses;
 use crate::throttle::Throttle;
@@ -106,6 +107,7 @@ pub(crate) struct Shared {
     waiters: Semaphore,
     queues: [FairQueue; Queue::ALL.len()],
     unlogged: Mutex<UnloggedRefusals>,
+    meter: Meter,
     pub responses: Responses,
     pub throttle: Throttle,
     /// Time at which the expensive work of unverified callers is within its share of the CPU again.
@@ -133,6 +135,7 @@ impl AdmissionController {
             waiters: Semaphore::new(limit / LIMIT_PER_WAITER),
             queues: Queue::ALL.map(|queue| queue.build(memory, settings.cores)),
             unlogged: Mutex::default(),
+            meter: Meter::default(),
             responses: Responses::default(),
             throttle: Throttle::new(settings.cores),
             unverified_paid_until: Mutex::default(),
@@ -174,6 +177,12 @@ impl AdmissionController {
     #[must_use]
     pub fn account(&self, flow: impl Into<Flow>) -> Account {
         Account { controller: self.clone(), flow: flow.into() }
+    }
+
+    /// Returns the counters of requests by caller.
+    #[must_use]
+    pub fn meter(&self) -> &Meter {
+        &self.0.meter
     }
 
     /// Returns one of the queues.
@@ -230,6 +239,12 @@ impl AdmissionController {
     /// controller report their refusals here too.
     pub fn report(&self, flow: &Flow, class: &'static str, reason: &'static str) {
         (self.0.settings.count_rejection)(class, reason);
+        // Entry points count refused requests, but never see a refused connection.
+        if class == Class::Connection.name() && reason != "timeout" {
+            self.meter()
+                .count(flow, Endpoint("TCP", "connection"), false)
+                .reject(Rejection::Throttled);
+        }
         if class == Class::Background.name() {
             return;
         }

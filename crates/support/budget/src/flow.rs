@@ -86,8 +86,14 @@ impl fmt::Display for Flow {
             Principal::Peer(id) => write!(out, "peering {id}"),
             Principal::Internal(name) => out.write_str(name),
         }?;
-        self.source.address.map_or(Ok(()), |address| write!(out, " at {address}"))?;
-        self.source.agent.map_or(Ok(()), |agent| write!(out, " through agent {agent}"))
+        match (self.source.address, self.source.agent) {
+            (Some(address), Some(agent)) => {
+                write!(out, " at {address} (reported by agent {agent})")
+            }
+            (Some(address), None) => write!(out, " at {address}"),
+            (None, Some(agent)) => write!(out, " on agent {agent}"),
+            (None, None) => Ok(()),
+        }
     }
 }
 

@@ -9,7 +9,8 @@
 //! - A [`Permit`] of a [`Queue`] for work that ends by itself. Flows are served round robin. Each stage
 //!   of a request has a separate queue, so that no request waits for a permit that it holds.
 //!
-//! Each refusal is an [`Overloaded`] error, which the controller counts and logs.
+//! Each refusal is an [`Overloaded`] error, which the controller counts and logs. Its [`meter`] has the
+//! request rates of the busiest flows.
 //!
 //! Beside the controller, [`SizeLimits`] bounds single items, [`PendingConnections`] bounds
 //! handshakes, and [`threads`] separates Raft and gossip from all requests.
@@ -19,6 +20,7 @@ mod expensive;
 mod flow;
 mod ledger;
 pub mod limits;
+pub mod meter;
 mod pending;
 mod queue;
 mod responses;

@@ -1,10 +1,10 @@
 //! Rules for accepting members. Nodes of another datacenter, or with the ID of another node, would
 //! corrupt the catalog, so they are rejected before they become members.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use super::GossipCore;
+use super::{GossipCore, ProblemKind};
 use crate::member::Status;
 use crate::wire::stream::{NodeState, PushPull};
 use crate::wire::swim::Alive;
@@ -119,14 +119,18 @@ impl GossipCore {
         }
         if !self.allows(alive.addr.ip()) {
             let (node, ip) = (&alive.node, alive.addr.ip());
-            self.warn_about_peer(&format!(
-                "Member '{node}' has address {ip}, which is in none of the allowed networks"
-            ));
+            self.note_refusal(
+                ProblemKind::Membership,
+                alive.addr,
+                &format!(
+                    "Member '{node}' has address {ip}, which is in none of the allowed networks"
+                ),
+            );
             return false;
         }
         match self.rejection_reason(&alive.node, tags) {
             Some(rejection_reason) => {
-                self.warn_about_peer(&rejection_reason);
+                self.note_refusal(ProblemKind::Membership, alive.addr, &rejection_reason);
                 false
             }
             None => true,
@@ -134,7 +138,8 @@ impl GossipCore {
     }
 
     /// Returns the reason for rejecting a push/pull state: one of its members is not accepted.
-    pub(super) fn state_rejection_reason(&self, state: &PushPull) -> Option<String> {
+    /// The address is the one that the state gives for that member.
+    pub(super) fn state_rejection_reason(&self, state: &PushPull) -> Option<(SocketAddr, String)> {
         if self.admission == Admission::Any {
             return None;
         }
@@ -145,7 +150,7 @@ impl GossipCore {
         let is_new = |alive: &Alive| *alive.node != *self.name && !self.has_admitted(alive);
         there.filter(|report| is_new(&report.alive)).find_map(|report| {
             let tags = Tags::read(&report.alive.meta).ok()?;
-            self.rejection_reason(&report.alive.node, &tags)
+            Some((report.alive.addr, self.rejection_reason(&report.alive.node, &tags)?))
         })
     }
 }

@@ -2,7 +2,7 @@
 //! allow a running pool to enable encryption: first no node verifies or encrypts, then all encrypt,
 //! then all verify.
 
-use super::{GossipCore, Output};
+use super::{GossipCore, Output, ProblemKind};
 use crate::keyring::{FrameVerifier, Keyring, SEAL_OVERHEAD};
 use crate::limits::DATAGRAM_BYTES_MAX;
 use crate::time::Time;
@@ -10,11 +10,7 @@ use crate::wire::WireError;
 use crate::wire::stream::{Frame, SEAL_HEAD};
 use crate::wire::swim::{Message, kind};
 use std::borrow::Cow;
-use std::time::Duration;
-
-/// Minimum time between two log messages about rejected packets and streams, because the sender
-/// controls their number.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+use std::net::SocketAddr;
 
 /// Encryption settings of a pool.
 #[derive(Debug)]
@@ -62,9 +58,9 @@ impl GossipCore {
     }
 
     /// Rejects an incoming stream. Returns the response for the peer.
-    pub fn on_invalid_stream(&mut self, now: Time, error: &WireError) -> Vec<u8> {
+    pub fn on_invalid_stream(&mut self, now: Time, from: SocketAddr, error: &WireError) -> Vec<u8> {
         self.now = now;
-        self.refuse(error)
+        self.refuse(ProblemKind::Key, from, error)
     }
 
     /// Decrypts a stream frame if necessary.
@@ -89,7 +85,7 @@ impl GossipCore {
     }
 
     /// Queues a datagram and encrypts it if necessary.
-    pub(super) fn put_datagram(&mut self, to: std::net::SocketAddr, plain: Vec<u8>) {
+    pub(super) fn put_datagram(&mut self, to: SocketAddr, plain: Vec<u8>) {
         let bytes = match &mut self.encryption {
             Some(encryption) if encryption.verify_outgoing => {
                 encryption.keyring.seal_datagram(&plain)
@@ -100,19 +96,14 @@ impl GossipCore {
     }
 
     /// Rejects a stream: logs the error and returns it as a message for the peer.
-    pub(super) fn refuse(&mut self, error: &dyn std::fmt::Display) -> Vec<u8> {
-        self.warn_about_peer(error);
+    pub(super) fn refuse(
+        &mut self,
+        kind: ProblemKind,
+        from: SocketAddr,
+        error: &dyn std::fmt::Display,
+    ) -> Vec<u8> {
+        self.note_refusal(kind, from, error);
         let response = Message::Error(error.to_string()).encode();
         self.seal_frame(response)
-    }
-
-    /// Logs a message about a peer that does not match the settings of this pool.
-    pub(super) fn warn_about_peer(&mut self, what: &dyn std::fmt::Display) {
-        if self.last_warning.is_none_or(|logged: Time| self.now - logged >= WARNING_INTERVAL) {
-            self.last_warning = Some(self.now);
-            tracing::warn!("refused a gossip peer: {what}");
-        } else {
-            tracing::debug!("refused a gossip peer: {what}");
-        }
     }
 }

@@ -185,7 +185,9 @@ impl GossipCore {
         }
         peer.conflict_logged = Some(now);
         let known = peer.member();
-        tracing::warn!(node = name, known = %known.addr, %claimed, "two nodes have the same name: set another node_name on one of them");
+        let reason = format!("the member at {} has the same node name", known.addr);
+        self.record_problem(super::ProblemKind::Membership, claimed, "", &reason);
+        tracing::error!(node = name, known = %known.addr, %claimed, "two nodes have the same name: set another node_name on one of them");
         self.emit(PoolEvent::Conflict { known, claimed });
     }
 

@@ -14,9 +14,12 @@ mod peer;
 mod pending;
 mod preflight;
 mod probe;
+mod problems;
 mod query;
 mod serf;
 mod streams;
+
+pub use problems::{Problem, ProblemKind};
 
 pub use admission::{Admission, is_concord};
 pub use encryption::Encryption;
@@ -242,7 +245,8 @@ pub struct GossipCore {
     encryption: Option<Encryption>,
     key_changes: BTreeMap<KeyChange, Query>,
     next_key_change: u64,
-    last_warning: Option<Time>,
+    /// Recent problems with other nodes, the oldest first.
+    problems: Vec<Problem>,
     probe: Option<Probe>,
     relays: BTreeMap<u32, Relay>,
     streams: BTreeMap<StreamId, StreamPurpose>,
@@ -304,7 +308,7 @@ impl GossipCore {
             encryption,
             key_changes: BTreeMap::new(),
             next_key_change: 0,
-            last_warning: None,
+            problems: Vec::new(),
             probe: None,
             relays: BTreeMap::new(),
             streams: BTreeMap::new(),
@@ -349,7 +353,9 @@ impl GossipCore {
         if !self.allows(from.ip()) {
             return Ok(());
         }
-        let plain = self.open_datagram(bytes).inspect_err(|error| self.warn_about_peer(error))?;
+        let plain = self
+            .open_datagram(bytes)
+            .inspect_err(|error| self.note_refusal(ProblemKind::Key, from, error))?;
         let (messages, error) = packet::decode_packet(&plain);
         for message in messages {
             self.on_message(from, message);

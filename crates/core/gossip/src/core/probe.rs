@@ -4,7 +4,7 @@
 
 use super::peer::Swim;
 use super::pending::{Probe, Relay, StreamPurpose};
-use super::{GossipCore, Timer};
+use super::{GossipCore, ProblemKind, Timer};
 use crate::coordinate::Coordinate;
 use crate::limits::{LAG_STEPS_PROBE, LAG_STEPS_SHORT, RELAYS_MAX};
 use crate::wire::swim::{Ack, FailureReport, IndirectPing, Message, Ping};
@@ -112,10 +112,11 @@ impl GossipCore {
         } else {
             self.awareness.increase(1);
         }
-        if probe.stream_answered {
-            return;
-        }
         let Some(peer) = self.peers.get(&probe.name) else { return };
+        if probe.stream_answered {
+            return self.note_blocked_udp(&probe.name, peer.addr);
+        }
+        tracing::info!(member = ?probe.name, peer = %peer.addr, "suspecting a member, because it has not answered a probe");
         let (incarnation, from) = (peer.incarnation, self.name.to_string());
         self.on_suspect(&FailureReport { incarnation, node: probe.name.to_string(), from });
     }
@@ -151,6 +152,11 @@ impl GossipCore {
             self.timers.remove(&(probe.timeout, Timer::ProbeTimeout(probe.seq)));
             self.timers.remove(&(probe.end, Timer::ProbeEnd(probe.seq)));
             self.awareness.improve();
+            if !self.problems.is_empty()
+                && let Some(peer) = self.peers.get(&probe.name)
+            {
+                self.clear_problem(ProblemKind::Udp, peer.addr);
+            }
             self.tally.probed(self.now - probe.sent);
             if !probe.indirect
                 && let Some(other) = Coordinate::decode_payload(&ack.payload)

@@ -3,7 +3,7 @@
 
 use super::peer::Swim;
 use super::pending::StreamPurpose;
-use super::{GossipCore, Lifecycle, Output, StreamId, Timer};
+use super::{GossipCore, Lifecycle, Output, ProblemKind, StreamId, Timer};
 use crate::broadcast::BroadcastQueue;
 use crate::limits::{QUIET_JOIN_MEMBERS, STREAMS_MAX};
 use crate::member::Status;
@@ -99,8 +99,8 @@ impl GossipCore {
                 self.out.push(Output::Joined { stream, result: Err(reason) });
             }
             (_, Ok(Frame::PushPull(state))) => {
-                if let Some(rejection_reason) = self.state_rejection_reason(&state) {
-                    self.warn_about_peer(&rejection_reason);
+                if let Some((member, rejection_reason)) = self.state_rejection_reason(&state) {
+                    self.note_refusal(ProblemKind::Membership, member, &rejection_reason);
                     // A clone with another name is rejected for its ID.
                     let is_clone = matches!(purpose, StreamPurpose::Preflight(_))
                         && self.ping_twin(stream, None, &state);
@@ -140,16 +140,16 @@ impl GossipCore {
 
     /// Handles a frame received on a stream opened by a peer. Returns the response, after which the
     /// stream is closed.
-    pub fn on_frame(&mut self, now: Time, frame: Frame) -> Option<Vec<u8>> {
+    pub fn on_frame(&mut self, now: Time, from: SocketAddr, frame: Frame) -> Option<Vec<u8>> {
         self.now = now;
         let frame = match self.open_frame(frame) {
             Ok(frame) => frame,
-            Err(error) => return Some(self.refuse(&error)),
+            Err(error) => return Some(self.refuse(ProblemKind::Key, from, &error)),
         };
         match frame {
             Frame::PushPull(state) => {
-                if let Some(rejection_reason) = self.state_rejection_reason(&state) {
-                    return Some(self.refuse(&rejection_reason));
+                if let Some((_, rejection_reason)) = self.state_rejection_reason(&state) {
+                    return Some(self.refuse(ProblemKind::Membership, from, &rejection_reason));
                 }
                 let response = Frame::PushPull(self.local_state(false)).encode();
                 self.merge(&state, false);

@@ -122,7 +122,7 @@ fn a_hundred_thousand_mutated_datagrams_leave_a_working_node() {
         _ => None,
     });
     let frame = FrameReader::new().push(&greeting.unwrap()).unwrap().unwrap();
-    assert!(core.on_frame(now, frame).is_some());
+    assert!(core.on_frame(now, ([127, 0, 0, 9], 8301).into(), frame).is_some());
     assert!(core.members().iter().any(|m| *m.name == *"honest"), "an honest node can still join");
 }
 
@@ -136,7 +136,7 @@ fn mutated_streams_end_in_an_error_or_wait_for_more() {
         match FrameReader::new().push(&bytes) {
             Ok(Some(frame)) => {
                 frames += 1;
-                core.on_frame(Time::ZERO, frame);
+                core.on_frame(Time::ZERO, ([127, 0, 0, 9], 8301).into(), frame);
                 core.drain();
             }
             Ok(None) => {}

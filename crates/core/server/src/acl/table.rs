@@ -216,6 +216,8 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
         | Cluster::AutopilotConfig { .. }
         | Cluster::AutopilotHealth
         | Cluster::AutopilotState
+        | Cluster::Report
+        | Cluster::Callers
         | Cluster::Replication { .. }
         | Cluster::Usage { .. } => Read,
         Cluster::RemovePeer { .. }

@@ -405,6 +405,10 @@ pub enum Cluster {
     Leader,
     /// Requests that the responding server can handle now. Any server can respond.
     Availability,
+    /// Observations of the receiving server for a diagnosis, as JSON. Never forwarded.
+    Report,
+    /// Recent callers of the receiving server, as JSON. Never forwarded.
+    Callers,
     /// RPC addresses of the voters. Any server can respond.
     Peers,
     /// Raft configuration. With `stale`, any server can respond.

@@ -251,6 +251,8 @@ fn queries_and_cluster_requests_need_exactly_their_permissions() {
         ("operator:read", Cluster::Migration(Box::new(MigrationRequest::Status))),
         ("operator:write", Cluster::Migration(Box::new(MigrationRequest::Abort))),
         ("operator:write", Cluster::RotateServerSecret),
+        ("operator:read", Cluster::Report),
+        ("operator:read", Cluster::Callers),
         ("operator:write", Cluster::AcceptSource { source: "dc1".into() }),
         ("operator:write", Cluster::TransferLeader { id: "".into() }),
     ];

@@ -26,6 +26,8 @@ pub struct AgentContext {
     pub lan: Pool,
     /// Pool of the servers of all datacenters; only on servers with WAN gossip.
     pub wan: Option<Pool>,
+    /// Source of the report of this agent for a diagnosis.
+    pub inspector: inspection::Inspector,
     /// Recent user events.
     pub events: Arc<Events>,
     /// Resolver for addresses to join.

@@ -193,6 +193,7 @@ pub async fn force_leave(call: &Call<'_>) -> HttpResult {
     if !pool.members().iter().any(is_known) {
         return Err(unknown());
     }
+    tracing::info!(target: "agent::agent", node = %name, caller = call.account().flow().to_string(), "Force leaving node");
     match pool.force_leave(&name, call.query.has("prune")).await {
         Ok(()) => done(),
         Err(error) => Err(Failure::internal(error.to_string())),

@@ -13,6 +13,7 @@ use axum::handler::Handler as _;
 use axum::middleware::{map_request, map_request_with_state};
 use axum::response::Response;
 use axum::{Extension, Router};
+use budget::meter::{self, Rejection};
 use budget::{Account, Flow, RequestContext};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -40,7 +41,7 @@ use super::reply::{
 };
 use super::routes::{Endpoint, ROUTES, Route};
 use super::ui::Ui;
-use super::{HttpState, admission, authorize, budgets, gzip};
+use super::{HttpState, admission, authorize, budgets, gzip, request_log};
 
 /// Router of the HTTP API with its layers.
 pub struct Api(BoxCloneSyncService<Request, Response, Infallible>);
@@ -166,6 +167,7 @@ async fn serve_route(
         forwarding,
         head_bytes: budgets::head_bytes(&head),
         memory,
+        audited: Vec::new(),
     };
     // The route decides, because a path has many spellings.
     let logged_path = if precedes_secret(route.pattern) { route.pattern } else { head.uri.path() };
@@ -178,16 +180,27 @@ async fn serve_route(
     let span = Span::of_request(traceparent(&head.headers), || {
         format!("{} {}", head.method, route.pattern)
     });
+    let metered = state.backend.admission().meter().count(
+        call.account().flow(),
+        meter::Endpoint(endpoint.method.as_str(), route.pattern),
+        admission::is_blocking(&call, &head),
+    );
     let reply = span.run(answer(endpoint, &mut call, &head)).await;
     series_of(endpoint, route.pattern).since(started);
     count_catalog(route.pattern, reply.is_ok());
     if let Err(failure) = &reply {
-        tracing::debug!(method = %head.method, path = logged_path, ?failure, "request failed");
+        match failure.status() {
+            StatusCode::FORBIDDEN => metered.reject(Rejection::Denied),
+            StatusCode::TOO_MANY_REQUESTS => metered.reject(Rejection::Throttled),
+            _ => {}
+        }
+        request_log::failed(&call, &head, route.pattern, failure);
     }
     let response = render(reply, render_options, &|| Some(call.account())).await;
     trace(span, &head.method, route.pattern, response.status());
+    request_log::finished(&call, &head, route.pattern, response.status(), started);
     if let Some(record) = record {
-        record.end(response.status());
+        record.end(response.status(), &call.audited);
     }
     response
 }

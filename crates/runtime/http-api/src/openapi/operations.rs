@@ -3,6 +3,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use diagnostics::cluster::Diagnosis;
+use diagnostics::dns::DnsExplanation;
+use diagnostics::top::TopCallers;
 use http::Method;
 use local::{CheckSpec, ServiceSpec};
 use model::{
@@ -215,12 +218,14 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("separator", "string", "Lists keys only up to this text."),
     ("service", "string", "Regular expression for the names of services."),
     ("servicename", "string", "Name in a service identity."),
+    ("sort", "string", "`requests`, `watches` or `rejections`."),
     ("source", "string", "Name of the calling service, or of the source of replication."),
     ("stale", FLAG, "Allows any server to respond."),
     ("tag", "string", "Returns only instances with this tag; can be repeated."),
     ("text", "string", "Words that a name must contain, in any order and case."),
     ("times", FLAG, "Adds the times of the creation, the last write and the expiration."),
     ("ttl", "string", "Lifetime of the key, such as `10s`."),
+    ("type", "string", "DNS record type: `A`, `AAAA`, `SRV` or `ANY`."),
     ("wait", "string", "Longest wait, such as `30s`; at most 10 minutes."),
     ("wan", "boolean", "Uses the pool of the servers of all datacenters."),
 ];
@@ -463,6 +468,10 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Returns the health of the servers.";
     GET "/v1/operator/autopilot/state" ["dc"] Nothing => json::<AutopilotState>(),
         "Returns the state of the servers.";
+    GET "/v1/operator/diagnosis" [] Nothing => json::<Diagnosis>(),
+        "Checks the datacenter for common problems.";
+    GET "/v1/operator/top" ["limit sort"] Nothing => json::<TopCallers>(),
+        "Lists the busiest callers.";
     GET "/v1/operator/usage" [READ, "global"] Nothing => json::<Object>(),
         "Counts nodes, services and instances.";
     GET "/v1/operator/replication" ["dc"] Nothing => json::<Json>(),
@@ -563,6 +572,8 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Returns the configuration of a connected Envoy proxy.";
     PUT "/v1/agent/cut-off" [] Nothing => Nothing,
         "Reports that a leader exists, so that the agent is not ready without it for 15 seconds.";
+    GET "/v1/agent/dns/{name}" ["type"] Nothing => json::<DnsExplanation>(),
+        "Explains why instances are in a DNS response or not.";
     GET "/v1/agent/ready" ["stale"] Nothing => Other("*/*"),
         "Returns whether the agent can handle requests.";
     GET "/v1/agent/self" [] Nothing => json::<Object>(),

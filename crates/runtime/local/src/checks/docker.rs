@@ -12,7 +12,7 @@ use http::header::{CONTENT_TYPE, HOST};
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
-use model::{Json, Status};
+use model::Json;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -66,7 +66,7 @@ pub async fn run(host: &str, container: &str, args: &[String], limit: usize) -> 
         Ok(outcome) => outcome,
         Err((step, error)) => {
             let output = format!("{step} exec failed for container {container}: {error}");
-            Outcome { status: Status::Critical, output }
+            Outcome::of_error(output)
         }
     }
 }
@@ -91,10 +91,8 @@ async fn execute(
     let path = format!("/exec/{}/json", escaped(&id));
     let ended = daemon.send_request(Method::GET, &path, Json::Null).await;
     let Ended { exit_code } = ended.map_err(|error| ("inspect", error))?;
-    Ok(Outcome {
-        status: status_of(i32::try_from(exit_code).ok()),
-        output: output.into_noted_text(),
-    })
+    let code = i32::try_from(exit_code).ok();
+    Ok(Outcome::new(status_of(code), output.into_noted_text()).with_exit_code(code))
 }
 
 /// Percent-encodes a container name for use in a URL path. Valid container IDs and names do not

@@ -49,20 +49,15 @@ struct HealthCheckResponse {
 pub async fn run(probe: &GrpcProbe, tls: &CheckTls) -> Outcome {
     let target = &probe.target;
     match send_request(probe, tls).await {
-        Ok(1) => {
-            Outcome { status: Status::Passing, output: format!("gRPC check {target}: success") }
-        }
+        Ok(1) => Outcome::new(Status::Passing, format!("gRPC check {target}: success")),
         Ok(state) => {
             let state = STATES.get(state as usize).copied().unwrap_or("UNKNOWN");
-            Outcome {
-                status: Status::Critical,
-                output: format!("gRPC {target} serving status: {state}"),
-            }
+            Outcome::new(Status::Critical, format!("gRPC {target} serving status: {state}"))
         }
-        Err(error) => Outcome {
-            status: Status::Critical,
-            output: format!("gRPC check {target}: {:?}: {}", error.code(), error.message()),
-        },
+        Err(error) => Outcome::new(
+            Status::Critical,
+            format!("gRPC check {target}: {:?}: {}", error.code(), error.message()),
+        ),
     }
 }
 

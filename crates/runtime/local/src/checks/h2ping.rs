@@ -22,12 +22,10 @@ enum PingError {
 /// Connects and sends one ping.
 pub async fn run(probe: &H2Probe, tls: &CheckTls) -> Outcome {
     match ping(probe, tls).await {
-        Ok(()) => {
-            Outcome { status: Status::Passing, output: "HTTP2 ping was successful".to_owned() }
-        }
+        Ok(()) => Outcome::new(Status::Passing, "HTTP2 ping was successful".to_owned()),
         Err(reason) => {
             let output = format!("HTTP2 ping of {} failed: {reason}", probe.address);
-            Outcome { status: Status::Critical, output }
+            Outcome::new(Status::Critical, output)
         }
     }
 }

@@ -82,15 +82,14 @@ pub async fn run(probe: &HttpProbe, tls: &CheckTls, timeout: Duration, limit: us
             };
             let reason = code.canonical_reason().unwrap_or_default();
             let body = fetched.read(deadline, limit).await;
-            Outcome {
+            Outcome::new(
                 status,
-                output: format!("HTTP {method} {url}: {} {reason} Output: {body}", code.as_u16()),
-            }
+                format!("HTTP {method} {url}: {} {reason} Output: {body}", code.as_u16()),
+            )
         }
-        Err(reason) => Outcome {
-            status: Status::Critical,
-            output: format!("{} {url:?}: {reason}", title_case(method)),
-        },
+        Err(reason) => {
+            Outcome::new(Status::Critical, format!("{} {url:?}: {reason}", title_case(method)))
+        }
     }
 }
 

@@ -160,7 +160,7 @@ async fn run_network(
             within(timeout, &what, h2ping::run(probe, dialer)).await
         }
         Action::Script(_) | Action::Docker { .. } | Action::OsService(_) => {
-            Outcome { status: Status::Critical, output: "this is no network check".to_owned() }
+            Outcome::new(Status::Critical, "this is no network check".to_owned())
         }
     }
 }
@@ -169,7 +169,7 @@ async fn run_network(
 async fn within(timeout: Duration, what: &str, run: impl Future<Output = Outcome>) -> Outcome {
     match tokio::time::timeout(timeout, run).await {
         Ok(outcome) => outcome,
-        Err(_) => Outcome { status: Status::Critical, output: format!("{what}: i/o timeout") },
+        Err(_) => Outcome::new(Status::Critical, format!("{what}: i/o timeout")),
     }
 }
 

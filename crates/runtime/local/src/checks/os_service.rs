@@ -18,11 +18,9 @@ pub async fn run(program: &str, service: &str, timeout: Duration) -> Outcome {
         Ok(ended) => {
             let text = ended.output.into_text();
             let state = text.trim();
-            Outcome { status: status_of(state), output: format!("OS service {service}: {state}") }
+            Outcome::new(status_of(state), format!("OS service {service}: {state}"))
         }
-        Err(reason) => {
-            Outcome { status: Status::Critical, output: format!("OS service {service}: {reason}") }
-        }
+        Err(reason) => Outcome::new(Status::Critical, format!("OS service {service}: {reason}")),
     }
 }
 

@@ -60,10 +60,9 @@ pub struct ProgramResult {
 /// Runs the program once.
 pub async fn run(args: &[String], timeout: Duration, limit: usize) -> Outcome {
     match execute(args, timeout, limit).await {
-        Ok(ended) => {
-            Outcome { status: status_of(ended.code), output: ended.output.into_noted_text() }
-        }
-        Err(error) => Outcome { status: Status::Critical, output: error.to_string() },
+        Ok(ended) => Outcome::new(status_of(ended.code), ended.output.into_noted_text())
+            .with_exit_code(ended.code),
+        Err(error) => Outcome::of_error(error.to_string()),
     }
 }
 

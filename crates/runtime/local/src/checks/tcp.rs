@@ -12,9 +12,7 @@ pub async fn run(address: &str, choice: Option<&TlsChoice>, tls: &CheckTls) -> O
         Err(reason) => Err(reason.into()),
     };
     match result {
-        Ok(()) => {
-            Outcome { status: Status::Passing, output: format!("TCP connect {address}: Success") }
-        }
-        Err(error) => Outcome { status: Status::Critical, output: error.to_string() },
+        Ok(()) => Outcome::new(Status::Passing, format!("TCP connect {address}: Success")),
+        Err(error) => Outcome::new(Status::Critical, error.to_string()),
     }
 }

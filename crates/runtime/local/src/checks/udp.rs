@@ -23,10 +23,8 @@ enum UdpError {
 /// Sends one datagram and waits briefly for a rejection, well within the timeout of the check.
 pub async fn run(address: &str, reach: Reach, timeout: Duration) -> Outcome {
     match send_request(address, reach, UDP_SILENCE.min(timeout / 2)).await {
-        Ok(()) => {
-            Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") }
-        }
-        Err(error) => Outcome { status: Status::Critical, output: error.to_string() },
+        Ok(()) => Outcome::new(Status::Passing, format!("UDP connect {address}: Success")),
+        Err(error) => Outcome::new(Status::Critical, error.to_string()),
     }
 }
 

@@ -1,9 +1,9 @@
 //! Expiration of the agent's certificates: a metric and a warning in the log.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use client::tls::Validity;
+use client::tls::{Validity, read_certificates, validity};
 
 /// Remaining lifetime below which a warning is logged. For short-lived certificates, [`SHARE_LEFT`]
 /// applies instead.
@@ -20,6 +20,37 @@ pub(super) struct PresentedCertificate {
     pub file: PathBuf,
     /// Validity period.
     pub time: Validity,
+}
+
+/// Remaining lifetime of a certificate file.
+#[derive(Clone, Debug)]
+pub struct Lifetime {
+    /// File of the certificate.
+    pub file: PathBuf,
+    /// Remaining time; zero if it has expired.
+    pub left: Duration,
+    /// True if it should have been renewed.
+    pub ends_soon: bool,
+}
+
+/// Returns the lifetimes of certificates and of their authority. A bundle keeps old authorities
+/// during a rotation, so its longest lifetime counts.
+pub(super) fn lifetimes(
+    presented: &[PresentedCertificate],
+    ca_file: Option<&Path>,
+) -> Vec<Lifetime> {
+    let now = now();
+    let authority = ca_file.and_then(|file| {
+        let bundle = read_certificates(file).ok()?;
+        Some((file, bundle.iter().filter_map(|it| validity(it)).max_by_key(|it| it.left(now))?))
+    });
+    let all = presented.iter().map(|it| (it.file.as_path(), it.time)).chain(authority);
+    all.map(|(file, time)| Lifetime {
+        file: file.to_owned(),
+        left: time.left(now),
+        ends_soon: is_near(time, now),
+    })
+    .collect()
 }
 
 fn now() -> i64 {

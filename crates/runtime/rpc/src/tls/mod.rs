@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
+use backend::failures::RecentRefusals;
 use client::tls::TlsError;
 use config::{Tls, TlsProtocol};
 use parking_lot::Mutex;
@@ -26,6 +27,7 @@ mod refusal;
 mod rpc;
 
 pub use bounded::BoundedTlsStream;
+pub use expiry::Lifetime;
 pub use handshake_errors::reason;
 pub use refusal::Refusal;
 pub use rpc::Dial;
@@ -66,6 +68,7 @@ pub struct AgentTls {
     given: ArcSwap<RuntimeCertificates>,
     current: ArcSwap<Current>,
     seen: Mutex<Vec<Stamp>>,
+    refusals: RecentRefusals,
 }
 
 /// TLS configurations created from the settings and files; `None` if not configured.
@@ -95,7 +98,14 @@ impl AgentTls {
         let current = ArcSwap::from_pointee(build::all(&role, settings, &given)?);
         let (settings, given) =
             (ArcSwap::from_pointee(settings.clone()), ArcSwap::from_pointee(given));
-        Ok(Arc::new(Self { role, settings, given, current, seen }))
+        Ok(Arc::new(Self {
+            role,
+            settings,
+            given,
+            current,
+            seen,
+            refusals: RecentRefusals::default(),
+        }))
     }
 
     /// Returns a configuration without TLS.
@@ -105,7 +115,14 @@ impl AgentTls {
             (ArcSwap::from_pointee(Tls::default()), ArcSwap::from_pointee(Current::default()));
         let (role, given) =
             (Role::default(), ArcSwap::from_pointee(RuntimeCertificates::default()));
-        Arc::new(Self { role, settings, given, current, seen: Mutex::default() })
+        Arc::new(Self {
+            role,
+            settings,
+            given,
+            current,
+            seen: Mutex::default(),
+            refusals: RecentRefusals::default(),
+        })
     }
 
     /// Replaces the certificate and the authorities that were received at run time.
@@ -159,6 +176,21 @@ impl AgentTls {
     #[must_use]
     pub fn expires_in(&self) -> Option<Duration> {
         expiry::soonest(&self.current.load().presented)
+    }
+
+    /// Returns the lifetimes of the agent's certificate files, and of the authority for RPC.
+    #[must_use]
+    pub fn lifetimes(&self) -> Vec<Lifetime> {
+        expiry::lifetimes(
+            &self.current.load().presented,
+            self.settings.load().internal_rpc.ca_file.as_deref(),
+        )
+    }
+
+    /// Returns the agents whose RPC connections were refused because of TLS.
+    #[must_use]
+    pub fn refusals(&self) -> &RecentRefusals {
+        &self.refusals
     }
 
     /// Returns whether only the certificate of a server can open the connections of servers.

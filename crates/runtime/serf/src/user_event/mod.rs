@@ -12,7 +12,7 @@ use crate::Pool;
 pub use format::{NAME_PREFIX, decode as decode_payload, encode};
 
 /// Name of the event sent by a new leader. Consul's agents use it to find the leader immediately.
-const NEW_LEADER: &str = "consul:new-leader";
+pub(crate) const NEW_LEADER: &str = "consul:new-leader";
 
 /// Steps with which an agent evaluates the filters of an event; about half a second at most.
 const FILTER_STEPS_MAX: u64 = 50_000_000;

@@ -108,7 +108,7 @@ async fn write_changes(server: &Server) {
         if changes.is_empty() {
             continue;
         }
-        changes.iter().for_each(log);
+        changes.iter().for_each(|change| log(&server.raft.reader().load(), change));
         let command = Command::ChangeChecks(CheckChanges { changes });
         if let Err(error) = server.propose_limited(&command).await {
             if let ProposeError::Failed(error) = error {
@@ -119,10 +119,20 @@ async fn write_changes(server: &Server) {
     }
 }
 
-fn log(CheckChange { node, check_id: check, effect, .. }: &CheckChange) {
+fn log(view: &state::View, CheckChange { node, check_id: check, effect, .. }: &CheckChange) {
     match effect {
-        CheckEffect::Health(status, _) => {
-            tracing::debug!(target: "agent::checks", %node, %check, %status, "storing the result of a check");
+        CheckEffect::Health(status, output) => {
+            let Some(stored) = view.check(node, check).filter(|it| it.status != *status) else {
+                return;
+            };
+            let cause = agentless::cause::of_output(&stored.kind, output);
+            // Checks of different nodes can have the same ID, but must not share a rate limit.
+            let check = format!("{node}/{check}");
+            if *status == model::Status::Passing {
+                tracing::info!(target: "agent::checks", %check, cause, "Check is now passing");
+            } else {
+                tracing::warn!(target: "agent::checks", %check, cause, "Check is now {status}");
+            }
         }
         CheckEffect::Output(output) => {
             tracing::warn!(target: "agent::checks", %node, %check, output, "a stored check cannot be run");

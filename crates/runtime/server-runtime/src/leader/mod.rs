@@ -296,9 +296,33 @@ fn members(lan: &Pool) -> (Vec<AgentMember>, Vec<NodeName>) {
     (members, former_servers)
 }
 
+/// Logs a change of the catalog that follows from gossip.
+fn log_member_change(write: &Write) {
+    match write {
+        Write::Register(it) => log_member_health(it),
+        Write::RegisterAll(all) => all.iter().for_each(log_member_health),
+        Write::Deregister(it) if it.service_id.is_empty() && it.check_id.is_empty() => {
+            tracing::info!(target: "agent::leader", peer = %it.node, "member left or was reaped, deregistering it");
+        }
+        _ => {}
+    }
+}
+
+fn log_member_health(registration: &model::Registration) {
+    let model::Registration { node: member, address: peer, check, checks, .. } = registration;
+    for check in check.iter().chain(checks) {
+        if check.is_passing() {
+            tracing::info!(target: "agent::leader", %member, %peer, "member joined, marking health alive");
+        } else {
+            tracing::info!(target: "agent::leader", %member, %peer, "member failed, marking health critical");
+        }
+    }
+}
+
 /// Proposes a write of the reconciliation. Returns `None` if it failed.
 async fn written(context: &LeaderContext, write: Write) -> Option<()> {
     let started = std::time::Instant::now();
+    log_member_change(&write);
     let done = propose(context, write).await;
     MEMBER.since(started);
     if let Err(error) = &done {

@@ -1,5 +1,5 @@
 //! Events of the audit log. They never contain secrets: the query string, the body and all headers
-//! except the user agent are omitted.
+//! except the user agent are omitted. Only the names of objects are taken from them.
 
 use std::net::IpAddr;
 use std::time::SystemTime;
@@ -9,6 +9,8 @@ use uuid::Uuid;
 
 /// Maximum size in bytes of a text controlled by the client.
 const TEXT_MAX: usize = 512;
+/// Maximum size in bytes of the objects of one event.
+const OBJECTS_BYTES_MAX: usize = 32 << 10;
 /// Path prefixes that are followed by a secret.
 const SECRET_PATHS: [&str; 3] = ["/v1/acl/info/", "/v1/acl/clone/", "/v1/acl/destroy/"];
 
@@ -26,6 +28,34 @@ pub struct AuditedRequest<'a> {
     pub user_agent: &'a str,
     /// Accessor ID of the client's token; empty if unknown.
     pub accessor: &'a str,
+    /// Objects that the path does not name; empty at the start of a request.
+    pub objects: &'a [AuditedObject],
+}
+
+/// Object of a request, without its content.
+pub struct AuditedObject {
+    kind: &'static str,
+    verb: String,
+    name: String,
+    node: String,
+}
+
+impl AuditedObject {
+    /// Describes an operation on a `key`, `node`, `service` or `check`. `node` is the node of a
+    /// service or check, and otherwise empty.
+    #[must_use]
+    pub fn new(kind: &'static str, verb: &str, name: &str, node: &str) -> Self {
+        let [verb, name, node] = [verb, name, node].map(|text| cut(text).to_owned());
+        Self { kind, verb, name, node }
+    }
+
+    fn json(&self) -> serde_json::Value {
+        let mut object = json!({"type": self.kind, "operation": self.verb, "name": self.name});
+        if !self.node.is_empty() {
+            object["node"] = json!(self.node);
+        }
+        object
+    }
 }
 
 /// Stage of a request.
@@ -81,6 +111,17 @@ pub fn text(asked: &AuditedRequest<'_>, stage: &Stage) -> String {
         },
         "stage": stage,
     });
+    let mut bytes = 0;
+    let listed = Vec::from_iter(asked.objects.iter().map(AuditedObject::json).take_while(|it| {
+        bytes += it.to_string().len();
+        bytes <= OBJECTS_BYTES_MAX
+    }));
+    if listed.len() < asked.objects.len() {
+        payload["request"]["objects_omitted"] = json!(asked.objects.len() - listed.len());
+    }
+    if !listed.is_empty() {
+        payload["request"]["objects"] = listed.into();
+    }
     if let Some(response) = response {
         payload["response"] = response;
     }
@@ -107,6 +148,7 @@ mod tests {
             client: None,
             user_agent: &long,
             accessor: "",
+            objects: &[],
         };
         let event = text(&asked, &Stage::Complete(200));
         assert!(!event.contains("5ec2e7") && event.len() < 1200, "{event}");

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use config::AuditSink;
 
-pub use event::{AuditedRequest, Stage, precedes_secret};
+pub use event::{AuditedObject, AuditedRequest, Stage, precedes_secret};
 
 use crate::Counter;
 use crate::background_writer::BackgroundWriter;

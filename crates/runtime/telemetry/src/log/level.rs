@@ -57,6 +57,7 @@ const OWN_CRATES: &[&str] = &[
     "backend",
     "cli",
     "client",
+    "dns_server",
     "gossip",
     "http_api",
     "local",

@@ -30,6 +30,19 @@ impl Line {
         line
     }
 
+    /// Adds the number of similar lines that the rate limit has suppressed, if any.
+    pub(super) fn after_suppressed(mut self, count: u64) -> Self {
+        self.fields.extend((count > 0).then(|| ("suppressed", count.to_string())));
+        self
+    }
+
+    /// Keeps text from another party from forging further lines.
+    pub(super) fn remove_control_characters(&mut self) {
+        for text in self.fields.iter_mut().map(|(_, value)| value).chain([&mut self.message]) {
+            text.retain(|it| !it.is_control());
+        }
+    }
+
     /// Creates a line that reports the number of lost lines.
     pub(super) fn lost(count: u64) -> Self {
         let message = format!(

@@ -10,6 +10,7 @@ mod level;
 mod line;
 mod monitor;
 mod output;
+mod rate_limit;
 mod sinks;
 mod syslog;
 

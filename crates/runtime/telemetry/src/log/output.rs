@@ -11,6 +11,7 @@ use tracing_subscriber::layer::Context;
 use super::level::{RepeatLimiter, Verbosity};
 use super::line::Line;
 use super::monitor::Monitors;
+use super::rate_limit::{PartyLimiter, party};
 use super::sinks::Sinks;
 use super::{Arc, LogSettings};
 use crate::background_writer::BackgroundWriter;
@@ -21,6 +22,7 @@ const FLUSH_WAIT: Duration = Duration::from_secs(1);
 pub(super) struct Output {
     verbosity: Mutex<Verbosity>,
     repeats: Mutex<RepeatLimiter>,
+    parties: Mutex<PartyLimiter>,
     lines: BackgroundWriter<Line>,
     monitors: Monitors,
 }
@@ -30,7 +32,13 @@ impl Output {
         let LogSettings { json, file, syslog, .. } = settings;
         let lines = write_to(Sinks { out: io::stdout(), json, file, syslog })?;
         let (verbosity, repeats) = (Mutex::new(verbosity), Mutex::default());
-        Ok(Self { verbosity, repeats, lines, monitors: Monitors::default() })
+        Ok(Self {
+            verbosity,
+            repeats,
+            parties: Mutex::default(),
+            lines,
+            monitors: Monitors::default(),
+        })
     }
 
     pub(super) fn flush(&self) {
@@ -80,7 +88,15 @@ impl<S: Subscriber> Layer<S> for Events {
         if *level <= Level::WARN && !self.0.admits_again((target, event.metadata().line())) {
             return;
         }
-        let line = Line::of(event);
+        let party = party(event);
+        let admitted = party.as_ref().map_or(Some(0), |party| {
+            self.0.parties.lock().admit(event.metadata().name(), *level, party, Instant::now())
+        });
+        let Some(suppressed) = admitted else { return };
+        let mut line = Line::of(event).after_suppressed(suppressed);
+        if party.is_some() {
+            line.remove_control_characters();
+        }
         self.0.monitors.broadcast(target, level, &line);
         if self.0.verbosity().admits(target, level) {
             self.0.lines.put(line);

@@ -33,7 +33,11 @@ fn joined(members: usize) -> GossipCore {
         Output::Connect { bytes, .. } => Some(frame(&bytes)),
         _ => None,
     });
-    let response = world.nodes[0].core.as_mut().unwrap().on_frame(Time::ZERO, request.unwrap());
+    let response = world.nodes[0].core.as_mut().unwrap().on_frame(
+        Time::ZERO,
+        ([127, 0, 0, 9], 8301).into(),
+        request.unwrap(),
+    );
     node.on_reply(Time::ZERO, stream, Ok(frame(&response.unwrap())));
     assert_eq!(node.members().len(), members + 1);
     node

@@ -327,8 +327,9 @@ impl World {
             self.push(deadline, Event::Reply { to: from, stream, reply });
             return;
         };
+        let sender = self.nodes[from].addr;
         let response = match &mut self.nodes[node].core {
-            Some(core) => core.on_frame(now, frame.expect("frames are whole")),
+            Some(core) => core.on_frame(now, sender, frame.expect("frames are whole")),
             None => None,
         };
         self.settle(node);

@@ -92,13 +92,11 @@ async fn https_verifies_certificates_unless_disabled() {
 async fn udp_passes_unless_refused() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let address = silent.local_addr().expect("bound").to_string();
-    let passing =
-        Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") };
+    let passing = Outcome::new(Status::Passing, format!("UDP connect {address}: Success"));
     assert_eq!(udp::run(&address, Reach::Any, Duration::from_secs(10)).await, passing);
     // A connected socket refuses all other senders and keeps its port from other tests.
     silent.connect("127.0.0.1:1").await.expect("connected");
-    let refused =
-        Outcome { status: Status::Critical, output: format!("udp {address}: connection refused") };
+    let refused = Outcome::new(Status::Critical, format!("udp {address}: connection refused"));
     assert_eq!(udp::run(&address, Reach::Any, Duration::from_secs(10)).await, refused);
     assert_eq!(
         udp::run("nohost", Reach::Any, Duration::from_secs(10)).await.output,
@@ -207,10 +205,7 @@ async fn grpc_and_pings_go_over_tls() {
 async fn pings_are_answered_by_http2_alone() {
     let address = grpc_server(Health::State(1), None).await.to_string();
     let outcome = h2ping::run(&H2Probe { address, tls: None }, &tls()).await;
-    assert_eq!(
-        outcome,
-        Outcome { status: Status::Passing, output: "HTTP2 ping was successful".to_owned() }
-    );
+    assert_eq!(outcome, Outcome::new(Status::Passing, "HTTP2 ping was successful".to_owned()));
     let address = server(&["HTTP/1.1 200 OK\r\n\r\n"]).await;
     assert_eq!(h2ping::run(&H2Probe { address, tls: None }, &tls()).await.status, Status::Critical);
 }
@@ -274,16 +269,13 @@ async fn docker_runs_the_program_in_the_container() {
     };
     assert_eq!(
         run("web", &["say", "0"]).await,
-        Outcome { status: Status::Passing, output: "say 0".to_owned() }
+        Outcome::new(Status::Passing, "say 0".to_owned()).with_exit_code(Some(0))
     );
     assert_eq!(run("web", &["say", "1"]).await.status, Status::Warning);
     assert_eq!(run("web", &["say", "7"]).await.status, Status::Critical);
     let text =
         r#"create exec failed for container db: status code 404: {"message":"No such container"}"#;
-    assert_eq!(
-        run("db", &["x"]).await,
-        Outcome { status: Status::Critical, output: text.to_owned() }
-    );
+    assert_eq!(run("db", &["x"]).await, Outcome::of_error(text.to_owned()));
     let gone = docker::run("unix:///nonexistent.sock", "web", &[], 100).await;
     let reason = "dial unix /nonexistent.sock: connect: no such file or directory";
     assert_eq!(gone.output, format!("create exec failed for container web: {reason}"));
@@ -304,7 +296,7 @@ async fn the_service_manager_is_asked_for_the_state() {
         ("--help", Status::Critical),
     ] {
         let outcome = os_service::run(&program, state, TIMEOUT).await;
-        assert_eq!(outcome, Outcome { status, output: format!("OS service {state}: {state}") });
+        assert_eq!(outcome, Outcome::new(status, format!("OS service {state}: {state}")));
     }
     let missing = os_service::run("/no/systemctl", "web", TIMEOUT).await;
     assert_eq!(

@@ -65,7 +65,7 @@ async fn http_statuses_become_states() {
         let outcome = get(&format!("http://{address}/x"), 4).await;
         assert_eq!(
             outcome,
-            Outcome { status, output: format!("HTTP GET http://{address}/x: {rendered}") }
+            Outcome::new(status, format!("HTTP GET http://{address}/x: {rendered}"))
         );
     }
 }
@@ -106,7 +106,7 @@ async fn http_failures_are_critical_and_say_why() {
     let outcome = get(&format!("http://{address}/"), 100).await;
     let refused =
         format!("Get \"http://{address}/\": dial tcp {address}: connect: connection refused");
-    assert_eq!(outcome, Outcome { status: Status::Critical, output: refused });
+    assert_eq!(outcome, Outcome::new(Status::Critical, refused));
     for url in ["http://", "ht tp://x", "ftp://127.0.0.1/", "https://127.0.0.1/", "nonsense"] {
         assert_eq!(get(url, 100).await.status, Status::Critical, "{url}");
     }
@@ -130,8 +130,7 @@ async fn a_silent_server_ends_with_the_timeout() {
 #[tokio::test]
 async fn tcp_checks_connect() {
     let address = server(&[""]).await;
-    let connected =
-        Outcome { status: Status::Passing, output: format!("TCP connect {address}: Success") };
+    let connected = Outcome::new(Status::Passing, format!("TCP connect {address}: Success"));
     assert_eq!(tcp::run(&address, None, &tls()).await, connected);
     let outcome = tcp::run("127.0.0.1", None, &tls()).await;
     assert_eq!(outcome.output, "dial tcp: address 127.0.0.1: missing port in address");
@@ -162,7 +161,7 @@ async fn assert_killed_with_children(text: &str, count: usize) {
         let outcome =
             shell(&format!("{{ {text}; }} >> {}", file.path().display()), timeout, 4096).await;
         let output = format!("Timed out ({}) running check", model::format_duration(timeout));
-        assert_eq!(outcome, Outcome { status: Status::Critical, output });
+        assert_eq!(outcome, Outcome::new(Status::Critical, output));
         let pids = std::fs::read_to_string(file.path()).expect("readable");
         if pids.lines().count() == count {
             break pids;
@@ -189,7 +188,7 @@ async fn exit_codes_become_states_and_both_outputs_are_kept_in_order() {
     let outcome = shell("echo one; echo two >&2; echo three", TIMEOUT, 4096).await;
     assert_eq!(
         outcome,
-        Outcome { status: Status::Passing, output: "one\ntwo\nthree\n".to_owned() }
+        Outcome::new(Status::Passing, "one\ntwo\nthree\n".to_owned()).with_exit_code(Some(0))
     );
     assert_eq!(shell("exit 1", TIMEOUT, 4096).await.status, Status::Warning);
     assert_eq!(shell("exit 2", TIMEOUT, 4096).await.status, Status::Critical);

@@ -1,0 +1,131 @@
+//! `consul troubleshoot cluster`, `troubleshoot dns`, `services health` and `operator top`. The
+//! crate `diagnostics` implements them, for `kubectl consul` too.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context as _, Result, bail};
+use client::{Client, Method};
+use diagnostics::command::{Api, Diagnostic, Format};
+use model::Timestamp;
+
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, STALE, SharedFlags, usage_error};
+use crate::connect::with_agent;
+use crate::flags::{Flag, Parsed, ValueKind};
+use crate::input::too_many;
+
+const FORMAT: Flag = Flag::new("format", ValueKind::Text("pretty|json"), "Output format.");
+const TYPE: Flag =
+    Flag::new("type", ValueKind::Text("A|AAAA|SRV"), "Record type. Defaults to any address.");
+const LIMIT: Flag = Flag::new("limit", ValueKind::Uint, "Number of callers. Defaults to 10.");
+const SORT: Flag = Flag::new(
+    "sort",
+    ValueKind::Text("requests|watches|rejections"),
+    "Order of the callers. Defaults to requests per second plus watches.",
+);
+
+/// The row of `troubleshoot cluster`.
+pub const CLUSTER: Command = Command {
+    name: "troubleshoot cluster",
+    synopsis: "Finds common problems of the cluster, and their remedies",
+    usage: "[options]",
+    about: "Checks the majority, lagging servers, disks, TCP and UDP ports, gossip keys, certificates, clocks, the \
+            quota, versions, client agents and overload. It works without a leader, and needs operator:read.\n\n\
+            The exit code is 0 without problems, 2 with warnings or incomplete checks, 3 with a critical problem, \
+            and 1 if the command fails.",
+    flags: &[FORMAT],
+    shared: SharedFlags::Http,
+    run: Run::Once(cluster),
+};
+
+/// The row of `troubleshoot dns`.
+pub const DNS: Command = Command {
+    name: "troubleshoot dns",
+    synopsis: "Explains why instances are in a DNS answer or not",
+    usage: "[options] NAME",
+    about: "Explains the answer of this agent for a service or a DNS name, with the instances that your token can \
+            read.\n\n    $ consul troubleshoot dns web\n    $ consul troubleshoot dns v2.web.service.dc2.consul\n\n\
+            The exit code is 0 if the answer has all requested instances, 2 if it lacks some, 3 if it has none, and 1 \
+            if the command fails.",
+    flags: &[FORMAT, TYPE],
+    shared: SharedFlags::Http,
+    run: Run::Once(dns),
+};
+
+/// The row of `services health`.
+pub const HEALTH: Command = Command {
+    name: "services health",
+    synopsis: "Shows instances and their failing checks",
+    usage: "[options] [NAME]",
+    about: "Shows the instances of a service, their failing checks with the output, and since when they fail. Without \
+            NAME, it lists all services and their failing instances.\n\n\
+            The exit code is 0 if all checks pass, 2 if some fail or the cluster has no leader, 3 if a service has no \
+            healthy instance, and 1 if the command fails.",
+    flags: &[FORMAT],
+    shared: SharedFlags::HttpAndServer,
+    run: Run::Once(health),
+};
+
+/// The row of `operator top`.
+pub const TOP: Command = Command {
+    name: "operator top",
+    synopsis: "Shows the busiest callers",
+    usage: "[options]",
+    about: "Shows the tokens and addresses that cause the most load on the servers and on this agent, with their \
+            endpoints, request rates, blocking queries and rejections (status 403 and 429). It needs \
+            operator:read.\n\n\
+            The exit code is 0 if all servers are included, 2 if some are missing, and 1 if the command fails.",
+    flags: &[FORMAT, LIMIT, SORT],
+    shared: SharedFlags::Http,
+    run: Run::Once(top),
+};
+
+fn cluster(parsed: &Parsed) -> Outcome {
+    run(parsed, 0, Diagnostic::Cluster)
+}
+
+fn dns(parsed: &Parsed) -> Outcome {
+    let name = parsed.args.first().ok_or_else(|| usage_error("Missing NAME argument"))?;
+    run(parsed, 1, Diagnostic::Dns { name, record_type: parsed.text(TYPE).unwrap_or_default() })
+}
+
+fn health(parsed: &Parsed) -> Outcome {
+    let command = Diagnostic::Health {
+        service: parsed.args.first().map_or("", String::as_str),
+        datacenter: parsed.text(DATACENTER).unwrap_or_default(),
+        stale: parsed.is_set(STALE),
+        now: Timestamp::default().plus(SystemTime::now().duration_since(UNIX_EPOCH)?),
+    };
+    run(parsed, 1, command)
+}
+
+fn top(parsed: &Parsed) -> Outcome {
+    let sort = parsed.text(SORT).unwrap_or_default();
+    run(parsed, 0, Diagnostic::Top { sort, limit: parsed.uint(LIMIT) })
+}
+
+/// HTTP API of an agent.
+struct Agent(Client);
+
+impl Api for Agent {
+    type Error = anyhow::Error;
+
+    async fn get(&self, target: &str) -> Result<Vec<u8>> {
+        Ok(self.0.send(Method::Get, target, Vec::new()).await?.ok()?.body.into())
+    }
+}
+
+fn run(parsed: &Parsed, arguments_max: usize, command: Diagnostic<'_>) -> Outcome {
+    if parsed.args.len() > arguments_max {
+        bail!(too_many(&arguments_max.to_string(), parsed.args.len()));
+    }
+    let format =
+        parsed.text(FORMAT).unwrap_or("pretty").parse::<Format>().map_err(anyhow::Error::msg)?;
+    with_agent(parsed, async |client| {
+        let output = command.run(&Agent(client), format).await.context("Error")?;
+        Ok(Report {
+            out: output.text.into_bytes(),
+            code: output.status.exit_code(),
+            ..Report::default()
+        })
+    })
+}

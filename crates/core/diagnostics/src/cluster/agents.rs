@@ -1,0 +1,193 @@
+//! Rules that apply to servers and client agents.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::finding::Finding;
+use super::network::shown;
+use super::servers;
+use crate::Severity::{Critical, Warning};
+use crate::evidence::{Evidence, NoReport, RefusalKind};
+use crate::text::{duration, excerpt, list};
+
+/// Difference between clocks that causes a warning, in milliseconds.
+const CLOCK_OFFSET_MS_MAX: u64 = 2000;
+
+/// Returns a finding for each reason for which agents were refused.
+fn refusals(evidence: &Evidence, kind: RefusalKind, what: &str, remedy: &str) -> Vec<Finding> {
+    let mut reasons = BTreeMap::<&str, (BTreeSet<String>, BTreeSet<&str>, u64)>::new();
+    for report in &evidence.reports {
+        for refusal in report.refusals.iter().filter(|it| it.kind == kind) {
+            let (senders, observers, age) = reasons.entry(refusal.reason.as_str()).or_insert((
+                BTreeSet::new(),
+                BTreeSet::new(),
+                u64::MAX,
+            ));
+            let mut members = evidence.members.iter().filter(|it| it.address == refusal.address);
+            senders.insert(match (members.next(), members.next()) {
+                (Some(only), None) if !only.is_hidden => {
+                    format!("{} ({})", only.name, only.address)
+                }
+                _ => refusal.address.clone(),
+            });
+            observers.insert(&report.node);
+            *age = refusal.seconds_ago.min(*age);
+        }
+    }
+    let findings = reasons.into_iter().map(|(reason, (senders, observers, age))| {
+        let cause = format!(
+            "{} refused {what} of {}, last {} ago: {}.",
+            list(observers),
+            list(senders),
+            duration(age),
+            excerpt(reason)
+        );
+        Finding::new(Warning, "", cause, remedy)
+    });
+    findings.collect()
+}
+
+/// Describes which nodes have which value; `None` if all have the same.
+fn differences<'a>(values: impl Iterator<Item = (&'a str, String)>) -> Option<String> {
+    let mut groups = BTreeMap::<String, Vec<&str>>::new();
+    values.for_each(|(node, value)| groups.entry(value).or_default().push(node));
+    let texts =
+        Vec::from_iter(groups.iter().map(|(value, nodes)| format!("{value} on {}", list(nodes))));
+    (texts.len() > 1).then(|| texts.join("; "))
+}
+
+pub(super) fn gossip_keys(evidence: &Evidence) -> Vec<Finding> {
+    let remedy = "Give that agent the primary key of `consul keyring -list` in `encrypt`, delete \
+                  serf/*.keyring* in its data directory, and restart it.";
+    let mut findings = refusals(evidence, RefusalKind::GossipKey, "the gossip", remedy);
+    let keyrings = evidence.reports.iter().map(|report| {
+        let keyring = match report.gossip_keys.split_first() {
+            None => "no key".to_owned(),
+            Some((primary, [])) => primary.clone(),
+            Some((primary, others)) => {
+                format!("{primary} with {}", list(BTreeSet::from_iter(others)))
+            }
+        };
+        (report.node.as_str(), keyring)
+    });
+    findings.push(match differences(keyrings) {
+        Some(keys) => {
+            let remedy =
+                "Complete the rotation with `consul keyring -install`, `-use` and `-remove`.";
+            Finding::new(
+                Warning,
+                "",
+                format!("The hashes of the gossip keys differ: {keys}."),
+                remedy,
+            )
+        }
+        None if evidence.reports.iter().all(|it| it.gossip_keys.is_empty()) => {
+            Finding::passing("Gossip is not encrypted.")
+        }
+        None => Finding::passing("The keys match, and no agent was refused for its key."),
+    });
+    findings
+}
+
+pub(super) fn certificates(evidence: &Evidence) -> Vec<Finding> {
+    let remedy =
+        "Give both sides valid certificates from an authority in the ca_file of the other side.";
+    let mut findings = refusals(evidence, RefusalKind::Tls, "the RPC connections", remedy);
+    for report in &evidence.reports {
+        for certificate in &report.certificates {
+            let (status, state) = match certificate.seconds_left {
+                0 => (Critical, "has expired".to_owned()),
+                left if certificate.expires_soon => {
+                    (Warning, format!("expires in {}", duration(left)))
+                }
+                _ => continue,
+            };
+            let cause = format!("The certificate {} on {} {state}.", certificate.file, report.node);
+            let remedy = "Replace the file. The agent loads it without a restart.";
+            findings.push(Finding::new(status, &report.node, cause, remedy));
+        }
+    }
+    let all = evidence.reports.iter().flat_map(|it| &it.certificates);
+    findings.push(match all.map(|it| it.seconds_left).min() {
+        Some(left) => {
+            Finding::passing(format!("The first certificate expires in {}.", duration(left)))
+        }
+        None => Finding::passing("No certificate files are configured."),
+    });
+    findings
+}
+
+pub(super) fn clocks(evidence: &Evidence) -> Vec<Finding> {
+    // The median is the reference, because the clock of the collector can be the wrong one.
+    let of_servers = evidence.reports.iter().filter(|it| it.server.is_some());
+    let mut offsets = Vec::from_iter(of_servers.map(|it| it.clock_offset_ms));
+    offsets.sort_unstable();
+    let median = offsets.get(offsets.len() / 2).copied().unwrap_or_default();
+    let mut findings = vec![Finding::passing("The clocks agree.")];
+    for report in &evidence.reports {
+        let offset = report.clock_offset_ms.abs_diff(median);
+        if offset >= CLOCK_OFFSET_MS_MAX {
+            let direction = if report.clock_offset_ms > median { "ahead" } else { "behind" };
+            let cause = format!(
+                "The clock of {} is {} {direction}.",
+                report.node,
+                duration((offset + 500) / 1000)
+            );
+            let remedy =
+                "Synchronize the clocks with NTP. Tokens, keys and certificates expire by them.";
+            findings.push(Finding::new(Warning, &report.node, cause, remedy));
+        }
+    }
+    findings
+}
+
+pub(super) fn versions(evidence: &Evidence) -> Vec<Finding> {
+    let reported = evidence.reports.iter().map(|it| (it.node.as_str(), it.version.clone()));
+    let earlier = evidence.missing.iter().filter(|(_, it)| **it == NoReport::Unsupported);
+    let earlier = earlier.map(|(node, _)| (node.as_str(), "an earlier version".to_owned()));
+    let of_consul = evidence.members.iter().filter(|it| !it.has_failed).filter_map(|it| {
+        let name = if it.is_hidden { &it.address } else { &it.name };
+        Some((name.as_str(), format!("Consul {}", it.consul_version.as_ref()?)))
+    });
+    let levels = servers::reports(evidence)
+        .map(|(node, it)| (node, format!("feature level {}", it.supported_level)));
+    let remedy = "Complete the upgrade, the servers first. New features wait for the last server.";
+    vec![
+        match differences(reported.chain(earlier).chain(of_consul)).or_else(|| differences(levels))
+        {
+            Some(all) => Finding::new(Warning, "", format!("The versions differ: {all}."), remedy),
+            None => Finding::passing("The versions match."),
+        },
+    ]
+}
+
+pub(super) fn members(evidence: &Evidence) -> Vec<Finding> {
+    let remedy = "Correct the datacenter, node_name, node ID or retry_join of that agent.";
+    let mut findings = refusals(evidence, RefusalKind::Membership, "the membership", remedy);
+    let remedy = "Its services can be missing or outdated, and its log names them. Give it a token that may \
+                  write its node (`consul acl set-agent-token agent`), and register services with valid tokens.";
+    findings.extend(refusals(evidence, RefusalKind::Token, "the catalog updates", remedy));
+    let failed =
+        Vec::from_iter(evidence.members.iter().filter(|it| it.has_failed && !it.is_server));
+    findings.push(if failed.is_empty() {
+        Finding::passing("No client agent has failed or was refused.")
+    } else {
+        let names = list(failed.iter().map(|it| shown(evidence, &it.name)));
+        let cause = format!("These client agents have failed, so their services get no traffic: {names}.");
+        let remedy = "Start them, or repair their network. Remove those that will not return with `consul force-leave`.";
+        Finding::new(Warning, "", cause, remedy)
+    });
+    findings
+}
+
+pub(super) fn load(evidence: &Evidence) -> Vec<Finding> {
+    let mut findings = vec![Finding::passing("No requests are refused because of load.")];
+    for report in evidence.reports.iter().filter(|it| it.throttled_per_second > 0.0) {
+        let cause = format!(
+            "{} refuses {:.2} requests per second because of overload or a limit.",
+            report.node, report.throttled_per_second
+        );
+        let remedy = "Find the caller with `consul operator top`. Stop it, or raise the limit that its errors name.";
+        findings.push(Finding::new(Warning, &report.node, cause, remedy));
+    }
+    findings
+}

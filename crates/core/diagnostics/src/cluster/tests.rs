@@ -1,0 +1,118 @@
+use model::Timestamp;
+
+use super::*;
+use crate::evidence::{AgentReport, BrokenLink, Certificate, Member, NoReport, Port, ServerReport};
+
+/// Returns three servers, of which `a` leads.
+fn healthy() -> Evidence {
+    let names = ["a", "b", "c"].map(str::to_owned);
+    let server = ServerReport {
+        leader: Some("a".into()),
+        voters: names.to_vec(),
+        quota_bytes: 100,
+        ..ServerReport::default()
+    };
+    let report =
+        |node| AgentReport { node, server: Some(server.clone()), ..AgentReport::default() };
+    Evidence { collector: "a".into(), reports: names.map(report).into(), ..Evidence::default() }
+}
+
+fn server(evidence: &mut Evidence, index: usize) -> &mut ServerReport {
+    evidence.reports[index].server.as_mut().unwrap()
+}
+
+fn block(evidence: &mut Evidence, port: Port, links: &[(usize, &str)]) {
+    for &(from, to) in links {
+        evidence.reports[from].broken_links.push(BrokenLink {
+            to: to.into(),
+            port,
+            error: "timeout".into(),
+        });
+    }
+}
+
+fn problems(evidence: &Evidence) -> Vec<Finding> {
+    diagnose(evidence).findings.into_iter().filter(|it| it.status > Severity::Unknown).collect()
+}
+
+#[test]
+fn a_healthy_cluster_passes_each_topic() {
+    let diagnosis = diagnose(&healthy());
+    assert_eq!((diagnosis.status, diagnosis.findings.len()), (Severity::Passing, RULES.len()));
+}
+
+#[test]
+fn one_fault_gives_one_finding_with_a_remedy() {
+    type Fault = fn(&mut Evidence);
+    let cases: &[(&str, Fault)] = &[
+        ("disk of b is slow", |it| server(it, 1).write_ms = 300),
+        ("b cannot write", |it| server(it, 1).is_disk_full = true),
+        ("only 3 MiB left", |it| server(it, 1).disk_free_bytes = Some(3 << 20)),
+        ("c does not keep up", |it| server(it, 2).is_lagging = true),
+        ("data of c differs", |it| server(it, 0).diverged = vec!["c".into()]),
+        ("85% of its quota", |it| server(it, 0).state_bytes = 85),
+        ("feature level 9 on b", |it| server(it, 1).supported_level = 9),
+        ("0.9 on c", |it| it.reports[2].version = "0.9".into()),
+        ("1f on b; no key on a, c", |it| it.reports[1].gossip_keys = vec!["1f".into()]),
+        ("on b has expired", |it| it.reports[1].certificates = vec![Certificate::default()]),
+        ("b refuses 2.00", |it| it.reports[1].throttled_per_second = 2.0),
+        ("clock of a is 30s behind", |it| {
+            it.reports[1..].iter_mut().for_each(|it| it.clock_offset_ms = 30_000);
+        }),
+        ("RPC fails to b from a, c", |it| block(it, Port::Rpc, &[(0, "b"), (2, "b")])),
+        ("RPC fails from a to b, c", |it| block(it, Port::Rpc, &[(0, "b"), (0, "c")])),
+        ("UDP fails between a and b, c", |it| {
+            block(it, Port::GossipUdp, &[(0, "b"), (1, "a"), (2, "a")])
+        }),
+        ("separate clusters", |it| {
+            server(it, 0).voters.pop();
+            server(it, 2).voters = vec!["c".into()];
+            server(it, 2).leader = Some("c".into());
+        }),
+        ("an earlier version on d", |it| {
+            it.reports[0].reached.push("d".into());
+            it.missing.insert("d".into(), NoReport::Unsupported);
+        }),
+        ("no traffic: 10.0.0.1.", |it| {
+            let member =
+                Member { name: "secret".into(), address: "10.0.0.1".into(), ..Member::default() };
+            it.members.push(Member { has_failed: true, is_hidden: true, ..member });
+        }),
+    ];
+    for (cause, fault) in cases {
+        let mut evidence = healthy();
+        fault(&mut evidence);
+        let found = problems(&evidence);
+        assert!(
+            matches!(&found[..], [it] if it.cause.contains(cause) && !it.remedy.is_empty()),
+            "{cause}: {found:#?}"
+        );
+    }
+}
+
+#[test]
+fn a_lost_majority_names_the_servers_and_lets_nothing_pass() {
+    let mut evidence = healthy();
+    evidence.reports.truncate(1);
+    server(&mut evidence, 0).leader = None;
+    block(&mut evidence, Port::Rpc, &[(0, "b"), (0, "c")]);
+    let found = problems(&evidence);
+    assert!(found[0].remedy.starts_with("Start or reconnect b, c."), "{found:#?}");
+    assert!(found.iter().all(|it| it.topic == "quorum"), "{found:#?}");
+    for diagnosis in [&evidence, &Evidence::default()].map(diagnose) {
+        assert_eq!(diagnosis.status, Severity::Critical);
+        assert!(diagnosis.findings.iter().all(|it| it.status != Severity::Passing), "{diagnosis}");
+    }
+}
+
+#[test]
+fn a_slow_response_is_no_clock_offset() {
+    let at = |seconds| Timestamp::default().plus(std::time::Duration::from_secs(seconds));
+    let offsets = [104, 120, 90].map(|time| {
+        let mut report =
+            AgentReport { started: at(time), finished: at(time), ..AgentReport::default() };
+        report.compare_clock(at(100), at(105));
+        report.clock_offset_ms
+    });
+    assert_eq!(offsets, [0, 15_000, -10_000]);
+}

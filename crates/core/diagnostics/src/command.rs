@@ -1,0 +1,183 @@
+//! The diagnostic commands, for any transport: `consul` calls an agent, and `kubectl consul` calls
+//! a server through the Kubernetes API.
+
+use std::fmt::Display;
+
+use model::history::{HistoryEntry, HistoryPage, PAGE_ENTRIES_MAX};
+use model::{CheckServiceNode, Timestamp};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::Severity;
+use crate::cluster::Diagnosis;
+use crate::dns::DnsExplanation;
+use crate::health::HealthReport;
+use crate::top::TopCallers;
+
+/// Pages of the history that are searched for the times of failures.
+const HISTORY_PAGES_MAX: usize = 20;
+
+/// Access to the HTTP API.
+pub trait Api {
+    /// Failure of a request.
+    type Error: From<serde_json::Error>;
+
+    /// Returns the body of a successful response. `target` is an encoded path with a query string.
+    fn get(&self, target: &str) -> impl Future<Output = Result<Vec<u8>, Self::Error>>;
+}
+
+/// Diagnostic command. Empty arguments select the default.
+#[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "the fields are the arguments of the commands")]
+pub enum Diagnostic<'a> {
+    /// `troubleshoot cluster`.
+    Cluster,
+    /// `troubleshoot dns`.
+    Dns { name: &'a str, record_type: &'a str },
+    /// `services health`.
+    Health { service: &'a str, datacenter: &'a str, stale: bool, now: Timestamp },
+    /// `operator top`.
+    Top { sort: &'a str, limit: Option<u64> },
+}
+
+/// Format of the output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Text for people.
+    Pretty,
+    /// Indented JSON.
+    Json,
+}
+
+impl std::str::FromStr for Format {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "pretty" => Ok(Self::Pretty),
+            "json" => Ok(Self::Json),
+            _ => Err(format!("Invalid format {text:?}: use pretty or json")),
+        }
+    }
+}
+
+/// Result of a command.
+#[derive(Debug)]
+pub struct Output {
+    /// Text for stdout.
+    pub text: String,
+    /// Severity, which determines the exit code.
+    pub status: Severity,
+}
+
+impl Format {
+    fn output(
+        self,
+        status: Severity,
+        result: &(impl Display + Serialize),
+    ) -> serde_json::Result<Output> {
+        let text = match self {
+            // Names and outputs come from other parties, and must not control the terminal.
+            Self::Pretty => {
+                result.to_string().replace(|it: char| it.is_control() && it != '\n', "?")
+            }
+            Self::Json => serde_json::to_string_pretty(result)? + "\n",
+        };
+        Ok(Output { text, status })
+    }
+}
+
+impl Diagnostic<'_> {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// Fails if the agent cannot be reached, or refuses the request.
+    pub async fn run<A: Api>(self, api: &A, format: Format) -> Result<Output, A::Error> {
+        Ok(match self {
+            Self::Cluster => {
+                let diagnosis: Diagnosis = read(api, "/v1/operator/diagnosis").await?;
+                format.output(diagnosis.status, &diagnosis)?
+            }
+            Self::Dns { name, record_type } => {
+                let target =
+                    format!("/v1/agent/dns/{}?type={}", encoded(name), encoded(record_type));
+                let explanation: DnsExplanation = read(api, &target).await?;
+                format.output(explanation.status(), &explanation)?
+            }
+            Self::Health { service, datacenter, stale, now } => {
+                let report = health(api, service, datacenter, stale, now).await?;
+                format.output(report.status, &report)?
+            }
+            Self::Top { sort, limit } => {
+                let limit = limit.map(|it| it.to_string()).unwrap_or_default();
+                let target = format!("/v1/operator/top?sort={}&limit={limit}", encoded(sort));
+                let top: TopCallers = read(api, &target).await?;
+                let is_complete = top.unreachable.is_empty() && !top.agents.is_empty();
+                format
+                    .output(if is_complete { Severity::Passing } else { Severity::Unknown }, &top)?
+            }
+        })
+    }
+}
+
+pub(crate) fn encoded(text: &str) -> impl Display {
+    utf8_percent_encode(text, NON_ALPHANUMERIC)
+}
+
+pub(crate) async fn read<A: Api, T: DeserializeOwned>(
+    api: &A,
+    target: &str,
+) -> Result<T, A::Error> {
+    Ok(serde_json::from_slice(&api.get(target).await?)?)
+}
+
+async fn health<A: Api>(
+    api: &A,
+    service: &str,
+    datacenter: &str,
+    stale: bool,
+    now: Timestamp,
+) -> Result<HealthReport, A::Error> {
+    let mut options = format!("dc={}", encoded(datacenter));
+    let leader: String = read(api, &format!("/v1/status/leader?{options}")).await?;
+    if stale || leader.is_empty() {
+        options.push_str("&stale");
+    }
+    let target = match service {
+        "" => format!("/v1/health/services?{options}"),
+        _ => format!("/v1/health/service/{}?{options}", encoded(service)),
+    };
+    let rows: Vec<CheckServiceNode> = read(api, &target).await?;
+    let has_failures = rows.iter().any(|row| row.checks.iter().any(|it| !it.is_passing()));
+    let changes =
+        if has_failures { status_changes(api, service, &options).await } else { Vec::new() };
+    let mut report = HealthReport::new(&rows, &changes, now);
+    report.is_detailed = !service.is_empty();
+    if rows.is_empty() {
+        report.notes.push(crate::health::NO_INSTANCES.to_owned());
+    }
+    if leader.is_empty() {
+        report.status = report.status.max(Severity::Unknown);
+        let note = "The cluster has no leader, so this can be outdated. Run `consul troubleshoot cluster`.";
+        report.notes.push(note.to_owned());
+    }
+    Ok(report)
+}
+
+/// Returns the changes with which checks have got their status, as far as the history is available.
+async fn status_changes(api: &impl Api, service: &str, options: &str) -> Vec<HistoryEntry> {
+    let first = format!(
+        "/v1/history?current&limit={PAGE_ENTRIES_MAX}&service={}&{options}",
+        encoded(service)
+    );
+    let mut target = first.clone();
+    let mut changes = Vec::new();
+    for _ in 0..HISTORY_PAGES_MAX {
+        let Ok(HistoryPage { entries, next, .. }) = read(api, &target).await else { break };
+        changes.extend(entries);
+        let Some(next) = next else { break };
+        target = format!("{first}&before={}", String::from(next));
+    }
+    changes
+}

@@ -1,0 +1,190 @@
+//! Facts from which a cluster is diagnosed. Agents of different versions exchange an
+//! [`AgentReport`] as JSON, so each new field needs a default.
+
+use std::collections::BTreeMap;
+
+use model::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// Everything that one agent has learned about its datacenter.
+#[derive(Clone, Debug, Default)]
+pub struct Evidence {
+    /// Node name of the agent that has collected the evidence.
+    pub collector: String,
+    /// Reports of the collector, and of the servers that have responded.
+    pub reports: Vec<AgentReport>,
+    /// Known servers without a report, by node name.
+    pub missing: BTreeMap<String, NoReport>,
+    /// Members of the gossip pool that have not left.
+    pub members: Vec<Member>,
+}
+
+/// Reason why a server has sent no report.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NoReport {
+    /// The call has failed with this error.
+    Unreachable(String),
+    /// The server runs a version without reports.
+    Unsupported,
+    /// The server has responded with this error.
+    Refused(String),
+}
+
+impl NoReport {
+    /// Returns the reason as text.
+    #[must_use]
+    pub fn reason(&self) -> &str {
+        match self {
+            Self::Unreachable(error) | Self::Refused(error) => error,
+            Self::Unsupported => "it runs an earlier version",
+        }
+    }
+}
+
+/// Member of the gossip pool.
+#[derive(Clone, Debug, Default)]
+pub struct Member {
+    /// Node name.
+    pub name: String,
+    /// IP address.
+    pub address: String,
+    /// True for a server.
+    pub is_server: bool,
+    /// True if gossip has declared it failed.
+    pub has_failed: bool,
+    /// True if the caller may not read its node.
+    pub is_hidden: bool,
+    /// Version, if it runs HashiCorp's Consul.
+    pub consul_version: Option<String>,
+}
+
+/// Observations of one agent.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AgentReport {
+    /// Node name.
+    pub node: String,
+    /// Version of Concord.
+    pub version: String,
+    /// Start of the report, on the clock of the agent.
+    pub started: Timestamp,
+    /// End of the report, on the clock of the agent.
+    pub finished: Timestamp,
+    /// Milliseconds by which its clock is at least ahead of the collector's; negative if behind.
+    #[serde(skip)]
+    pub clock_offset_ms: i64,
+    /// Short hashes of its gossip keys, the primary key first.
+    pub gossip_keys: Vec<String>,
+    /// Its certificate files.
+    pub certificates: Vec<Certificate>,
+    /// Servers that have responded on their RPC port.
+    pub reached: Vec<String>,
+    /// Ports of other agents that it cannot reach.
+    pub broken_links: Vec<BrokenLink>,
+    /// Agents that it has recently refused.
+    pub refusals: Vec<Refusal>,
+    /// Requests per second that it refuses because of overload or a rate limit.
+    pub throttled_per_second: f64,
+    /// State of a server; `None` on a client agent.
+    pub server: Option<ServerReport>,
+}
+
+impl AgentReport {
+    /// Sets the offset of the clock, from the times at which the collector has sent the request and
+    /// received the response. Delays cannot make equal clocks look different.
+    pub fn compare_clock(&mut self, sent: Timestamp, received: Timestamp) {
+        let excess_ms =
+            |a: Timestamp, b: Timestamp| (a.0.saturating_sub(b.0) / 1_000_000).cast_signed();
+        self.clock_offset_ms = excess_ms(self.finished, received) - excess_ms(sent, self.started);
+    }
+}
+
+/// Raft, disk and data of a server.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerReport {
+    /// Node name of the leader that it follows, or its own.
+    pub leader: Option<String>,
+    /// Node names of the voters; empty if it belongs to no cluster.
+    pub voters: Vec<String>,
+    /// Reason why it has not bootstrapped a cluster.
+    pub bootstrap_obstacle: String,
+    /// Index of the last applied entry.
+    pub applied_index: u64,
+    /// True if its state is several seconds old, or missing.
+    pub is_lagging: bool,
+    /// Servers whose state differs from the others, according to the leader.
+    pub diverged: Vec<String>,
+    /// Highest feature level that it supports.
+    pub supported_level: u8,
+    /// Typical duration of its latest writes to the Raft log, in milliseconds.
+    pub write_ms: u64,
+    /// True if it waits for disk space or file descriptors.
+    pub is_disk_full: bool,
+    /// Free space for its data directory in bytes; `None` without a data directory.
+    pub disk_free_bytes: Option<u64>,
+    /// Size of its state in bytes.
+    pub state_bytes: u64,
+    /// Its quota for the state in bytes.
+    pub quota_bytes: u64,
+}
+
+/// Certificate file of an agent.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Certificate {
+    /// Path of the file.
+    pub file: String,
+    /// Remaining lifetime; 0 if it has expired.
+    pub seconds_left: u64,
+    /// True if it should have been renewed.
+    pub expires_soon: bool,
+}
+
+/// Port of an agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Port {
+    /// RPC and Raft.
+    Rpc,
+    /// Gossip over TCP.
+    GossipTcp,
+    /// Gossip over UDP.
+    GossipUdp,
+}
+
+/// Failure to reach a port of another agent.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BrokenLink {
+    /// Node name of the other agent.
+    pub to: String,
+    /// Affected port.
+    pub port: Port,
+    /// Error message.
+    pub error: String,
+}
+
+/// Check that another agent has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RefusalKind {
+    /// Gossip encryption.
+    GossipKey,
+    /// Datacenter, node name, node ID or network of a member.
+    Membership,
+    /// TLS on the RPC port.
+    Tls,
+    /// Permission to write its own node and services.
+    Token,
+}
+
+/// Recent refusal of another agent.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Refusal {
+    /// Check that has failed.
+    pub kind: RefusalKind,
+    /// IP address of the other agent.
+    pub address: String,
+    /// Error message.
+    pub reason: String,
+    /// Time since the last refusal.
+    pub seconds_ago: u64,
+}

@@ -1,0 +1,22 @@
+//! Answers to the questions of someone on call, without IO.
+//!
+//! | module | question |
+//! |---|---|
+//! | [`cluster`] | What is wrong with the cluster, and how do I fix it? |
+//! | [`health`] | Which instances of a service fail, why, and since when? |
+//! | [`dns`] | Why is an instance in a DNS response, or not? |
+//! | [`top`] | Which callers cause the load? |
+//!
+//! Each module has the result type and its text. [`command`] has the requests of the commands, which
+//! `consul` and `kubectl consul` share. The crate `inspection` collects the [`evidence`].
+
+pub mod cluster;
+pub mod command;
+pub mod dns;
+pub mod evidence;
+pub mod health;
+mod severity;
+pub mod text;
+pub mod top;
+
+pub use severity::Severity;

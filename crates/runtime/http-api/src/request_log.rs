@@ -1,0 +1,97 @@
+//! Log lines for requests. They contain no tokens, no bodies and no values of parameters.
+
+use std::borrow::Cow;
+use std::time::Instant;
+
+use http::StatusCode;
+use http::request::Parts;
+use telemetry::audit::precedes_secret;
+use tracing::field::display;
+
+use crate::extract::Call;
+use crate::reply::Failure;
+
+/// Maximum length of a logged path or error in bytes.
+const TEXT_BYTES_MAX: usize = 512;
+/// Parameters whose presence changes the meaning of a request.
+const LOGGED_PARAMETERS: [&str; 8] =
+    ["recurse", "acquire", "release", "cas", "copy-from", "move-from", "index", "stale"];
+
+/// Returns whether the rest of the path may grant access. Users confuse the two IDs of a token, and
+/// the ID of a prepared query allows its execution.
+fn hides_suffix(pattern: &str) -> bool {
+    precedes_secret(pattern)
+        || ["/v1/acl/token/", "/v1/acl/rules/translate/", "/v1/query/"].contains(&pattern)
+}
+
+fn truncated(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+}
+
+fn url(call: &Call<'_>, head: &Parts, pattern: &str) -> String {
+    // The route decides, because a path has many spellings.
+    if hides_suffix(pattern) {
+        return format!("{pattern}<hidden>");
+    }
+    let names = Vec::from_iter(LOGGED_PARAMETERS.into_iter().filter(|name| call.query.has(name)));
+    let separator = if names.is_empty() { "" } else { "?" };
+    format!("{}{separator}{}", truncated(head.uri.path()), names.join("&"))
+}
+
+/// Returns the message of a failure, up to the point where it may quote the request.
+fn error<'a>(failure: &'a Failure, pattern: &str) -> Cow<'a, str> {
+    let message = truncated(failure.message());
+    if message.contains("lacks permission") && failure.is_denial()
+        || failure.status() == StatusCode::TOO_MANY_REQUESTS
+    {
+        return message.into();
+    }
+    // The IDs in these errors are not always quoted, but contain digits.
+    let has_ids = pattern.starts_with("/v1/acl/") || hides_suffix(pattern);
+    let is_data = |it: char| matches!(it, '"' | '\'' | '`') || (has_ids && it.is_ascii_digit());
+    let Some(end) = message.find(is_data) else { return message.into() };
+    format!("{}...", message[..end].trim_end_matches(|it| it != ' ')).into()
+}
+
+/// Logs a failed request with its caller.
+pub(crate) fn failed(call: &Call<'_>, head: &Parts, pattern: &str, failure: &Failure) {
+    // Missing objects and agents that are not ready yet are ordinary results.
+    if ![StatusCode::NOT_FOUND, StatusCode::SERVICE_UNAVAILABLE].contains(&failure.status()) {
+        tracing::error!(
+            target: "agent::http", method = %head.method, url = %url(call, head, pattern),
+            from = call.client.map(display), caller = call.account().flow().to_string(),
+            status = failure.status().as_u16(), error = &*error(failure, pattern), "Request error"
+        );
+    }
+}
+
+/// Logs any request at the level debug.
+pub(crate) fn finished(
+    call: &Call<'_>,
+    head: &Parts,
+    pattern: &str,
+    status: StatusCode,
+    started: Instant,
+) {
+    tracing::debug!(
+        target: "agent::http", method = %head.method, url = %url(call, head, pattern),
+        from = call.client.map(display), caller = call.account().flow().to_string(),
+        status = status.as_u16(), latency = ?started.elapsed(), "Request finished"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_do_not_quote_the_request() {
+        for (pattern, message, logged) in [
+            ("/v1/kv/", "No cluster leader", "No cluster leader"),
+            ("/v1/txn", "invalid type: string \"secret\"", "invalid type: string ..."),
+            ("/v1/acl/token", "Cannot find token abc1-2", "Cannot find token ..."),
+        ] {
+            assert_eq!(error(&Failure::internal(message), pattern), logged);
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Reports of this server for `consul troubleshoot cluster` and `consul operator top`.
+
+use std::time::Duration;
+
+use budget::RequestContext;
+use diagnostics::evidence::{RefusalKind, ServerReport};
+use inspection::Inspector;
+use model::Token;
+use server::request::{Cluster, ErrorKind, RequestError, Response, Write};
+
+use crate::server::{Attempt, Server};
+
+/// Time for which a denied update is reported. Anti-entropy repeats it within two minutes.
+const DENIAL_AGE_MAX: Duration = Duration::from_secs(130);
+
+impl Server {
+    /// Responds to [`Cluster::Report`] and [`Cluster::Callers`].
+    pub(crate) async fn inspect(
+        &self,
+        token: &Token,
+        request: &Cluster,
+    ) -> Result<Response, RequestError> {
+        self.check_cluster(token, request)?;
+        let json = if matches!(request, Cluster::Callers) {
+            serde_json::to_vec(&inspection::callers(self.pool.admission()))
+        } else {
+            let lan =
+                self.lan.get().ok_or_else(|| RequestError::failed("the server is starting"))?;
+            let inspector = Inspector {
+                lan: lan.clone(),
+                connections: self.pool.clone(),
+                directory: self.directory.clone(),
+            };
+            // Before the probes, so that all servers describe the same moment.
+            let server = self.server_report();
+            let mut report = inspector.report().await;
+            report.server = Some(server);
+            let denied = self.denied_agents.within(DENIAL_AGE_MAX).into_iter();
+            report.refusals.extend(denied.map(|it| inspection::refusal(RefusalKind::Token, it)));
+            serde_json::to_vec(&report)
+        };
+        json.map(|json| Response::Json(json.into()))
+            .map_err(|it| RequestError::failed(it.to_string()))
+    }
+
+    fn server_report(&self) -> ServerReport {
+        let raft = &self.raft;
+        let members = raft.members();
+        let name = |member: &raft::membership::Member| match self.directory.server(&member.id) {
+            Some(known) => known.name.to_string(),
+            None if member.name.is_empty() => member.address.to_string(),
+            None => member.name.clone(),
+        };
+        let leader = raft.leadership().current().leader;
+        let disk = raft.settings().data_dir.as_deref().and_then(|it| platform::disk_usage(it).ok());
+        let view = raft.reader().view();
+        ServerReport {
+            leader: leader.and_then(|(id, _)| members.iter().find(|it| it.id == id)).map(name),
+            voters: members.iter().filter(|it| it.is_voter).map(name).collect(),
+            bootstrap_obstacle: self.bootstrap_obstacle.lock().clone(),
+            applied_index: raft.applied_index(),
+            is_lagging: raft.is_lagging() || raft.lacks_state(),
+            diverged: raft.comparison().diverged,
+            supported_level: raft.settings().level.0,
+            write_ms: raft.write_latency().as_millis() as u64,
+            is_disk_full: raft.is_disk_full(),
+            disk_free_bytes: disk.map(|it| it.free),
+            state_bytes: view.size(),
+            quota_bytes: self.quota.0,
+        }
+    }
+
+    /// Remembers an agent that may not write its own node or services. No application sees that error.
+    pub(crate) fn note_denied_agent(&self, write: &Write, attempt: &Attempt) {
+        if let Attempt::Done(Err(error)) = attempt
+            && error.kind == ErrorKind::Denied
+            && matches!(write, Write::Register(_) | Write::RegisterAll(_) | Write::Coordinate(_))
+            && let source = RequestContext::current().source
+            && source.address.is_none()
+        {
+            // The reader of the report may not be allowed to know the object.
+            let reason = error.message.split(" on \"").next().unwrap_or_default();
+            self.denied_agents
+                .note(source.agent.unwrap_or(self.raft.settings().address.ip()), reason);
+        }
+    }
+}

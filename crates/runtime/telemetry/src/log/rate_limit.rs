@@ -1,0 +1,116 @@
+//! Rate limits for log lines that another party can cause.
+//!
+//! A line is limited if it has one of the [`PARTY_FIELDS`]. Each party has a token bucket for each
+//! message, so one noisy caller does not hide the others. A larger bucket bounds all parties together.
+
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use tracing::field::Field;
+use tracing::{Event, Level};
+
+/// Fields that name the other party, or the object that it changes. The first one in a line counts.
+const PARTY_FIELDS: [&str; 6] = ["from", "peer", "caller", "candidate", "check", "service"];
+/// Maximum number of buckets for single parties.
+const PARTIES_MAX: usize = 4096;
+const PER_PARTY: Rate = Rate { burst: 10, interval: Duration::from_secs(5) };
+const PER_MESSAGE: Rate = Rate { burst: 500, interval: Duration::from_millis(100) };
+/// Both limits at the levels debug and trace, whose readers want to see each request.
+const VERBOSE: [Rate; 2] = [
+    Rate { burst: 1000, interval: Duration::from_millis(10) },
+    Rate { burst: 5000, interval: Duration::from_millis(1) },
+];
+
+#[derive(Clone, Copy)]
+struct Rate {
+    burst: u32,
+    interval: Duration,
+}
+
+#[derive(Default)]
+struct Bucket {
+    /// Time at which all tokens are available again.
+    full_at: Option<Instant>,
+    suppressed: u64,
+}
+
+impl Bucket {
+    fn take(&mut self, rate: Rate, now: Instant) -> bool {
+        let full_at = self.full_at.unwrap_or(now).max(now) + rate.interval;
+        let has_token = full_at <= now + rate.interval * rate.burst;
+        if has_token {
+            self.full_at = Some(full_at);
+        } else {
+            self.suppressed += 1;
+        }
+        has_token
+    }
+}
+
+/// Returns the other party of an event, without a port.
+pub(super) fn party(event: &Event<'_>) -> Option<String> {
+    let mut party = None;
+    event.record(&mut |field: &Field, value: &dyn Debug| {
+        if party.is_none() && PARTY_FIELDS.contains(&field.name()) {
+            party = Some(format!("{value:?}"));
+        }
+    });
+    party.map(|text| text.parse::<SocketAddr>().map_or(text, |it| it.ip().to_string()))
+}
+
+/// Token buckets of all messages.
+#[derive(Default)]
+pub(super) struct PartyLimiter {
+    hasher: RandomState,
+    parties: HashMap<u64, Bucket>,
+    messages: HashMap<&'static str, Bucket>,
+}
+
+impl PartyLimiter {
+    /// Returns `None` to suppress a line, or else the number of similar lines that were suppressed
+    /// before it. `message` identifies the place in the code.
+    pub(super) fn admit(
+        &mut self,
+        message: &'static str,
+        level: Level,
+        party: &str,
+        now: Instant,
+    ) -> Option<u64> {
+        let [per_party, per_message] =
+            if level > Level::INFO { VERBOSE } else { [PER_PARTY, PER_MESSAGE] };
+        if self.parties.len() >= PARTIES_MAX {
+            self.parties.clear();
+        }
+        let own = self.parties.entry(self.hasher.hash_one((message, party))).or_default();
+        let shared = self.messages.entry(message).or_default();
+        (own.take(per_party, now) && shared.take(per_message, now))
+            .then(|| std::mem::take(&mut own.suppressed) + std::mem::take(&mut shared.suppressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_noisy_party_is_summarized_and_hides_no_other() {
+        let mut limiter = PartyLimiter::default();
+        let start = Instant::now();
+        let mut admit = |party, now| limiter.admit("denied", Level::ERROR, party, now);
+        assert_eq!((0..1000).filter_map(|_| admit("noisy", start)).count(), 10);
+        assert_eq!(admit("quiet", start), Some(0));
+        assert_eq!(admit("noisy", start + PER_PARTY.interval), Some(990));
+    }
+
+    #[test]
+    fn many_parties_are_bounded_together() {
+        let mut limiter = PartyLimiter::default();
+        let now = Instant::now();
+        let admit = |party: u32| limiter.admit("denied", Level::ERROR, &party.to_string(), now);
+        assert_eq!((0..10_000).filter_map(admit).count(), 500);
+        assert!(limiter.parties.len() <= PARTIES_MAX);
+    }
+}
