@@ -12,6 +12,7 @@ mod costs;
 mod damage;
 mod data_directory;
 mod datacenters;
+mod diagnosis;
 mod dns_links;
 mod drain;
 mod entrypoint;

@@ -4,7 +4,7 @@ use http::StatusCode;
 use http::header::USER_AGENT;
 use http::request::Parts;
 use model::{Deregistration, Key, Registration};
-use telemetry::audit::{Audit, AuditedObject, AuditedRequest, Stage};
+use telemetry::audit::{Audit, AuditedObject, AuditedRequest, Stage, precedes_secret};
 use uuid::Uuid;
 
 use super::extract::Call;
@@ -16,6 +16,8 @@ pub(super) struct Record<'a> {
     id: Uuid,
     head: &'a Parts,
     path: &'a str,
+    /// True if the path ends with the ID of a token.
+    is_of_token: bool,
     client: Option<std::net::IpAddr>,
     accessor: String,
 }
@@ -26,7 +28,7 @@ impl<'a> Record<'a> {
         audit: &'a Audit,
         call: &Call<'_>,
         head: &'a Parts,
-        path: &'a str,
+        pattern: &'a str,
     ) -> Self {
         // An invalid token is recorded without an accessor; the request is rejected later.
         let caller = call.caller().await.ok();
@@ -36,7 +38,9 @@ impl<'a> Record<'a> {
             audit,
             id: Uuid::new_v4(),
             head,
-            path,
+            // The route decides, because a path has many spellings.
+            path: if precedes_secret(pattern) { pattern } else { head.uri.path() },
+            is_of_token: pattern == "/v1/acl/token/",
             client: call.client,
             accessor: accessor.unwrap_or_default(),
         };
@@ -51,10 +55,12 @@ impl<'a> Record<'a> {
 
     fn note(&self, stage: &Stage, objects: &[AuditedObject]) {
         let user_agent = self.head.headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
+        // Users confuse the two IDs of a token. Only the success of a request suggests an accessor ID.
+        let hides_id = self.is_of_token && !matches!(stage, Stage::Complete(200));
         let asked = AuditedRequest {
             id: self.id,
             method: self.head.method.as_str(),
-            path: self.path,
+            path: if hides_id { "/v1/acl/token/<hidden>" } else { self.path },
             client: self.client,
             user_agent: user_agent.unwrap_or_default(),
             accessor: &self.accessor,

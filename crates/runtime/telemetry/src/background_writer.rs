@@ -67,9 +67,14 @@ impl<T: Send + 'static> BackgroundWriter<T> {
         let is_taken = has_capacity && self.jobs.send(Job::Item(item)).is_ok();
         if !is_taken {
             self.counts.waiting.fetch_sub(1, Ordering::Relaxed);
-            self.counts.lost.fetch_add(1, Ordering::Relaxed);
+            self.count_lost();
         }
         is_taken
+    }
+
+    /// Counts an item that was not queued.
+    pub fn count_lost(&self) {
+        self.counts.lost.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Waits until all queued items are processed. Returns false after the timeout.

@@ -21,7 +21,6 @@ use http::header::{HeaderName, HeaderValue};
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use telemetry::Timer;
-use telemetry::audit::precedes_secret;
 use telemetry::traces::{Parent, Span};
 use tower::util::BoxCloneSyncService;
 use tower::{ServiceBuilder, ServiceExt as _};
@@ -169,10 +168,8 @@ async fn serve_route(
         memory,
         audited: Vec::new(),
     };
-    // The route decides, because a path has many spellings.
-    let logged_path = if precedes_secret(route.pattern) { route.pattern } else { head.uri.path() };
     let record = match &state.audit {
-        Some(audit) => Some(Box::pin(Record::begin(audit, &call, &head, logged_path)).await),
+        Some(audit) => Some(Box::pin(Record::begin(audit, &call, &head, route.pattern)).await),
         None => None,
     };
     let started = Instant::now();

@@ -10,9 +10,11 @@ mod sink;
 pub mod verify;
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::AuditSink;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub use event::{AuditedObject, AuditedRequest, Stage, precedes_secret};
 
@@ -23,10 +25,17 @@ use sink::Sink;
 /// Maximum time to wait for the last events when the agent stops.
 const FLUSH_WAIT: Duration = Duration::from_secs(3);
 
+/// Maximum size of the queued events in bytes.
+const QUEUED_BYTES_MAX: usize = 8 << 20;
+
 static LOST: Counter = Counter::new("audit.lost");
 
 /// Destination of audit events.
-pub struct Audit(BackgroundWriter<String>);
+pub struct Audit {
+    events: BackgroundWriter<(String, OwnedSemaphorePermit)>,
+    /// One permit for each byte that can still be queued.
+    capacity: Arc<Semaphore>,
+}
 
 impl Audit {
     /// Opens the log and continues its hash chain.
@@ -35,16 +44,22 @@ impl Audit {
     /// If the file cannot be opened, or its last line is not a valid entry.
     pub fn open(settings: &AuditSink) -> io::Result<Self> {
         let mut log_writer = AuditWriter { sink: Sink::open(settings)?, is_failing: false };
-        let work = move |event: Option<String>, lost| match event {
-            Some(event) => log_writer.write(&event, lost),
+        let work = move |event: Option<(String, OwnedSemaphorePermit)>, lost| match event {
+            Some((event, _permit)) => log_writer.write(&event, lost),
             None => log_writer.end(lost),
         };
-        Ok(Self(BackgroundWriter::start("audit", work)?))
+        Ok(Self {
+            events: BackgroundWriter::start("audit", work)?,
+            capacity: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
+        })
     }
 
     /// Records an event without blocking.
     pub fn note(&self, asked: &AuditedRequest<'_>, stage: &Stage) {
-        if !self.0.put(event::text(asked, stage)) {
+        let text = event::text(asked, stage);
+        let permit = self.capacity.clone().try_acquire_many_owned(text.len() as u32);
+        let permit = permit.inspect_err(|_| self.events.count_lost());
+        if !permit.is_ok_and(|permit| self.events.put((text, permit))) {
             LOST.count();
         }
     }
@@ -52,7 +67,7 @@ impl Audit {
 
 impl Drop for Audit {
     fn drop(&mut self) {
-        if !self.0.flush(FLUSH_WAIT) {
+        if !self.events.flush(FLUSH_WAIT) {
             tracing::warn!(target: "agent::audit", "the last audit events may be missing from the audit log");
         }
     }
