@@ -11,6 +11,8 @@ use crate::Timestamp;
 
 /// Request header with the cause of a write, such as `pod ended`.
 pub const CAUSE_HEADER: &str = "x-concord-cause";
+/// Cause of the writes that store the results of checks.
+pub const CHECK_RESULT: &str = "check result";
 /// Number of entries in a page if the query has no limit.
 pub const PAGE_ENTRIES_DEFAULT: usize = 100;
 /// Maximum number of entries in a page.
@@ -404,4 +406,16 @@ impl HistoryQuery {
         query.recurse = query.name.ends_with('/');
         Ok(query)
     }
+}
+
+/// Parses the start of a period: an age such as `90m` or `2d`, or an RFC 3339 time.
+///
+/// # Errors
+/// Returns a message with examples.
+pub fn parse_since(text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    let age = crate::parse_duration(text).ok().or_else(|| humantime::parse_duration(text).ok());
+    let start = age.map(|age| Timestamp(now.0.saturating_sub(Timestamp(0).plus(age).0)));
+    start.or_else(|| Timestamp::parse(text)).ok_or_else(|| {
+        format!("invalid value {text:?} for since: use an age such as 1h or 2d, or a time such as 2027-01-31T12:00:00Z")
+    })
 }

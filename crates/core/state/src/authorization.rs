@@ -16,7 +16,7 @@ use crate::write_set::WriteSet;
 
 /// Key in the map of an authorized command, as a MessagePack string. Only the quota precedes it.
 /// Like any unknown field, it is ignored by the decoder of the command.
-const FIELD: &[u8] = b"\xa5$auth";
+pub(crate) const FIELD: &[u8] = b"\xa5$auth";
 
 /// Version of a token with its roles and policies. It changes whenever one of them is changed or
 /// deleted.

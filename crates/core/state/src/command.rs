@@ -64,6 +64,8 @@ const CHECKPOINT: u8 = 80;
 const PUT_DATA_ID: u8 = 81;
 const MIGRATION: u8 = 82;
 
+const ELECTION: u8 = IGNORABLE | 1;
+
 /// Change of the replicated state.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(
@@ -182,9 +184,9 @@ pub enum CommandError {
     },
 }
 
-/// Maximum size of the last command of a restore, in bytes. Larger restore commands are chunks,
-/// which are applied quickly and do not have to be decoded first.
-const RESTORE_FINISH_BYTES_MAX: usize = 128;
+/// Maximum size of the last command of a restore with its origin, in bytes. Larger restore commands
+/// are chunks, which are applied quickly and do not have to be decoded first.
+const RESTORE_FINISH_BYTES_MAX: usize = 512;
 /// Body of [`Command::PutConfigEntry`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PutConfigEntry {
@@ -352,6 +354,11 @@ struct MigrationBody {
     step: MigrationStep,
 }
 
+#[derive(Serialize, Deserialize)]
+struct ElectionBody {
+    leader: String,
+}
+
 #[derive(Serialize)]
 struct EmptyBody {}
 
@@ -393,6 +400,19 @@ impl Command {
             Self::Share(_) | Self::ChangeChecks(_) | Self::Migration(_) => Level::BASELINE,
             Self::Checkpoint(level) => *level,
         }
+    }
+
+    /// Returns the log entry with which a new leader announces its node name to the observers of
+    /// all stores. Servers of all versions skip it otherwise.
+    #[must_use]
+    pub fn encode_election(leader: &str) -> Vec<u8> {
+        encode(ELECTION, &ElectionBody { leader: leader.to_owned() })
+    }
+
+    /// Returns the leader in an entry of [`Self::encode_election`]; `None` for other entries.
+    pub(crate) fn elected_leader(bytes: &[u8]) -> Option<String> {
+        let [_, ELECTION, body @ ..] = bytes else { return None };
+        decode::<ElectionBody>(body).ok().map(|body| body.leader)
     }
 
     /// Returns whether an encoded command is a checkpoint.

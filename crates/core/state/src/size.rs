@@ -13,6 +13,7 @@ use model::{
     PreparedQuery, Session, Timestamp, VirtualIps,
 };
 
+use crate::effect::{Observed, Versions};
 use crate::limits::RESERVED_OUTPUT_BYTES;
 use crate::maintenance::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use crate::radix::{Stamp, Tree};
@@ -188,7 +189,7 @@ impl<T> Deref for SizedTree<T> {
     }
 }
 
-impl<T: Row> SizedTree<T>
+impl<T: Row + Observed> SizedTree<T>
 where
     Arc<T>: Stamp,
 {
@@ -216,6 +217,7 @@ where
         changes: &mut Changes,
     ) -> Option<Arc<T>> {
         let old = self.tree.insert(key, Arc::clone(&row), changes);
+        changes.note(|| T::effect(Versions { old: old.clone(), new: Some(Arc::clone(&row)) }));
         match old.as_deref() {
             Some(same) if same.has_size_of(&row) => return old,
             Some(old) => self.sums.update(old, u64::saturating_sub),
@@ -227,7 +229,10 @@ where
 
     /// See [`Tree::remove`].
     pub(crate) fn remove(&mut self, key: &[u8], changes: &mut Changes) -> Option<Arc<T>> {
-        self.tree.remove(key, changes).inspect(|old| self.sums.update(&**old, u64::saturating_sub))
+        let old = self.tree.remove(key, changes)?;
+        self.sums.update(&*old, u64::saturating_sub);
+        changes.note(|| T::effect(Versions { old: Some(Arc::clone(&old)), new: None }));
+        Some(old)
     }
 
     /// See [`Tree::remove_prefix`].

@@ -7,8 +7,11 @@ use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 
 use crate::apply;
+use crate::command::Command;
+use crate::effect::{Effect, Observer, Step};
 use crate::inventory::SnapshotError;
 use crate::limits::RETIRED_BIG_VALUES;
+use crate::origin::Origin;
 use crate::outcome::Outcome;
 use crate::restore::{Chunk, StoredChunk};
 use crate::snapshot::{self, Snapshot};
@@ -19,6 +22,7 @@ use crate::view::View;
 pub struct Store {
     draft: Draft,
     published: Arc<ArcSwap<View>>,
+    observer: Option<Observer>,
 }
 
 /// Handle for reading the published state. Cloning is cheap, and reading never waits for the
@@ -60,7 +64,25 @@ impl Store {
     pub fn new() -> Self {
         let draft = Draft::default();
         let published = Arc::new(ArcSwap::from_pointee(View { tables: draft.tables.clone() }));
-        Self { draft, published }
+        Self { draft, published, observer: None }
+    }
+
+    /// Reports each later step to an observer.
+    pub fn observe(&mut self, observer: Observer) {
+        self.observer = Some(observer);
+        self.draft.changes.effects = Some(Vec::new());
+    }
+
+    /// Passes the effects since the state had `previous_index` to the observer.
+    fn report(&mut self, previous_index: u64, command: &[u8]) {
+        let Some(observer) = &self.observer else { return };
+        let effects = &self.draft.changes.effects.replace(Vec::new()).unwrap_or_default();
+        observer(&Step {
+            previous_index,
+            index: self.index(),
+            origin: Origin::of(command),
+            effects,
+        });
     }
 
     /// Returns the index of the last applied command, whether published or not.
@@ -73,7 +95,14 @@ impl Store {
     /// state may be higher than the indexes of the log. This never panics, regardless of the input.
     /// The change is not visible before [`Self::publish`].
     pub fn apply(&mut self, index: u64, command: &[u8]) -> Outcome {
-        apply::apply(&mut self.draft, index, command)
+        let previous_index = self.index();
+        let restore_index = self.draft.tables.restored.index;
+        let outcome = apply::apply(&mut self.draft, index, command);
+        let Draft { tables, changes, .. } = &mut self.draft;
+        changes.note(|| (tables.restored.index != restore_index).then_some(Effect::Restore));
+        changes.note(|| Command::elected_leader(command).map(Effect::Leader));
+        self.report(previous_index, command);
+        outcome
     }
 
     /// Moves the chunks of a restore in progress out of the memory, until `put` returns `None`. The
@@ -91,7 +120,9 @@ impl Store {
     /// entries).
     pub fn advance(&mut self, index: u64) {
         let tables = &mut self.draft.tables;
+        let previous_index = tables.index;
         tables.index = tables.index.max(index + tables.restored.offset);
+        self.report(previous_index, &[]);
     }
 
     /// Publishes all applied changes and wakes waiting readers. Call this once per batch, before
@@ -129,6 +160,7 @@ impl Store {
         let restored = snapshot::read(input)?;
         self.published.load().tables.touch_all(&mut self.draft.changes);
         self.draft.replace(restored);
+        self.report(self.index(), &[]);
         let retired = self.publish();
         Ok(Retired { is_big: true, ..retired })
     }

@@ -14,6 +14,8 @@ use std::task::Poll;
 use event_listener::{Event, EventListener};
 use smallvec::SmallVec;
 
+use crate::effect::Effect;
+
 const FRESH: u8 = 0;
 const STALE: u8 = 1;
 const FIRED: u8 = 2;
@@ -108,16 +110,25 @@ impl Watches {
 ///
 /// Old nodes that had no watch yet share `late`: a reader that registers on an outdated view is
 /// woken by the publication that outdates it, with no allocation for each node.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Changes {
     late: Arc<Watch>,
     touched: Vec<Arc<Watch>>,
     is_late_used: bool,
     /// The changes are never published, so no watch must be triggered.
     is_ignored: bool,
+    /// Effects of the current command; `None` if the store has no observer.
+    pub(crate) effects: Option<Vec<Effect>>,
 }
 
 impl Changes {
+    /// Records an effect of the current command, if the store has an observer.
+    pub(crate) fn note(&mut self, effect: impl FnOnce() -> Option<Effect>) {
+        if let Some(effects) = &mut self.effects {
+            effects.extend(effect());
+        }
+    }
+
     /// Creates a recorder that ignores all changes, for temporary drafts.
     pub(crate) fn ignored() -> Self {
         Self { is_ignored: true, ..Self::default() }

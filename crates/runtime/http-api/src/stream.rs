@@ -74,7 +74,7 @@ where
 {
     let (sender, receiver) = mpsc::channel(STREAM_FRAMES_MAX);
     let (reason_sender, cause) = oneshot::channel();
-    let context = RequestContext { source: account.flow().source, is_background: false };
+    let context = RequestContext { source: account.flow().source, ..RequestContext::default() };
     let watch = context.scope(watch(Frames { sender: sender.clone(), account }));
     tokio::spawn(async move {
         // A waiting query must not outlive its connection, which the limits count.

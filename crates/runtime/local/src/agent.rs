@@ -208,6 +208,15 @@ impl LocalAgent {
         change(&mut self.lock())
     }
 
+    /// Changes the registry in the name of an author.
+    pub(super) fn change_as<T>(
+        &self,
+        author: &Author,
+        change: impl FnOnce(&mut Registry) -> T,
+    ) -> T {
+        author.context().enter(|| self.with_registry_mut(change))
+    }
+
     fn lock(&self) -> MutexGuard<'_, Registry> {
         self.registry.lock()
     }
@@ -323,7 +332,7 @@ impl LocalAgent {
             .map(|built| built.check.check_id.clone())
             .collect();
         for registration in all {
-            self.put_service(registration, replace_checks).await?;
+            author.context().scope(self.put_service(registration, replace_checks)).await?;
         }
         Ok(ids)
     }
@@ -500,11 +509,11 @@ impl LocalAgent {
     /// Removes a service whose locks the caller holds, and its sidecar. Returns whether it existed.
     async fn remove_with_sidecar(&self, id: &ServiceId) -> Result<bool, LocalError> {
         let sidecar = sidecar::sidecar_id(id);
-        let was_there = self.remove_service(id).await?;
+        let was_there = author.context().scope(self.remove_service(id)).await?;
         if self.with_registry(|registry| {
             registry.services().get(&sidecar).is_some_and(|entry| entry.is_sidecar)
         }) {
-            self.remove_service(&sidecar).await?;
+            author.context().scope(self.remove_service(&sidecar)).await?;
         }
         Ok(was_there)
     }
@@ -601,7 +610,7 @@ impl LocalAgent {
         .await?;
         let now = Instant::now();
         let (id, check_spec) = (built.check.check_id.clone(), built.spec.clone());
-        self.with_registry_mut(|registry| registry.put_check(built, token.clone(), source, now));
+        self.change_as(author, |registry| registry.put_check(built, token.clone(), source, now));
         self.start_check(&id, &check_spec, &token, source, now);
         self.notify();
         Ok(())
@@ -627,7 +636,7 @@ impl LocalAgent {
         let gone = id.clone();
         self.on_disk(move |store| store.remove_check(&gone)).await?;
         self.runner.stop(id);
-        self.with_registry_mut(|registry| registry.remove_check(id));
+        self.change_as(author, |registry| registry.remove_check(id));
         self.notify();
         Ok(true)
     }
@@ -657,7 +666,7 @@ impl LocalAgent {
             .runner
             .refresh_ttl(id, &text, Instant::now())
             .ok_or_else(|| LocalError::NotTtl(id.clone()))?;
-        self.set_result(id, status, &text);
+        author.context().enter(|| self.set_result(id, status, &text));
         drop(alone);
         let state =
             StoredCheckState::new(id.clone(), status.to_string(), text, ttl, SystemTime::now());
@@ -788,7 +797,8 @@ impl LocalAgent {
     pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             tokio::join!(
-                Arc::clone(&self).reap_critical_services(),
+                budget::RequestContext::caused_by("critical for too long")
+                    .scope(Arc::clone(&self).reap_critical_services()),
                 self.move_restart_deadline(),
                 self.runner.expire_ttls(),
                 self.runner.follow_aliases(self.watch())

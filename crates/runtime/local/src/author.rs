@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use budget::RequestContext;
 use model::{NodeName, NodeService, ServiceId, ServiceName, same_name};
 use server::acl::Caller;
 use server::acl::objects::{self, NodeContents, Object, WriteSet};
@@ -35,6 +36,16 @@ impl Author {
     #[must_use]
     pub fn remote(caller: Caller) -> Self {
         Self { source: Source::Remote, sidecar: caller.clone(), caller, is_restricted: false }
+    }
+
+    /// Returns the context in which its changes are made, so that the history names it.
+    pub(crate) fn context(&self) -> RequestContext {
+        let mut context = RequestContext::current();
+        context.reported_accessor = RequestContext::text(self.caller.accessor().as_bytes());
+        if self.source == Source::Local {
+            context.cause.get_or_insert_with(|| "configuration of the agent".into());
+        }
+        context
     }
 
     /// Restricts its checks to [`crate::LocalSettings::restricted_reach`].

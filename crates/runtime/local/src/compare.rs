@@ -17,7 +17,7 @@ use model::{
 use server::request::Write;
 
 use super::limits::{REGISTRATION_BYTES_PER_WRITE_MAX, REGISTRATIONS_PER_WRITE_MAX};
-use super::registry::{CheckEntry, Registry, ServiceEntry};
+use super::registry::{CheckEntry, Registry, Requester, ServiceEntry};
 
 /// Registrations of this node in the catalog, or `None` if the node is unknown.
 pub type Dump = Option<(NodeServices, Vec<Arc<HealthCheck>>)>;
@@ -147,6 +147,8 @@ fn is_same_map(ours: Option<&TextMap>, theirs: Option<&TextMap>) -> bool {
 pub struct Push {
     /// Token of the request; empty for the agent's own.
     pub token: Token,
+    /// Requester of the changes.
+    pub requester: Requester,
     /// Contents of the request.
     pub write: Write,
     /// Registrations that are synchronized by this request.
@@ -202,9 +204,11 @@ impl Registry {
             [&found.checks, &found.unknown_checks].map(HashSet::<_>::from_iter);
         for (id, entry) in &mut self.services {
             entry.in_sync = !services.contains(id);
+            entry.requester.take_if(|_| entry.in_sync);
         }
         for (id, entry) in &mut self.checks {
             entry.in_sync = !checks.contains(id);
+            entry.requester.take_if(|_| entry.in_sync);
         }
         // Removals that the catalog has already applied need no further write.
         self.gone_services.retain(|id, _| unknown_services.contains(id));
@@ -236,12 +240,14 @@ impl Registry {
                 self.services.get_mut(id).filter(|entry| entry.revision == *revision)
             {
                 entry.in_sync = true;
+                entry.requester = None;
             }
         }
         for (id, revision) in &settled.checks {
             if let Some(entry) = self.checks.get_mut(id).filter(|entry| entry.revision == *revision)
             {
                 entry.in_sync = true;
+                entry.requester = None;
             }
         }
         if let Some(id) = &settled.gone_service {
@@ -252,7 +258,8 @@ impl Registry {
         }
     }
 
-    /// Returns the pending writes, removals first. Registrations with the same token are batched.
+    /// Returns the pending writes, removals first. Registrations with the same token and requester
+    /// are batched.
     #[must_use]
     pub fn pending(&self, node: &Node) -> Vec<Push> {
         let mut pushes: Vec<Push> = self.pending_removals(node);
@@ -264,7 +271,8 @@ impl Registry {
                 .filter(|check| !check.in_sync && check.check.service_id == entry.service.id)
                 .filter(|check| check.token == entry.token)
                 .collect();
-            batch_of(&mut batches, &entry.token).add_service(node, entry, &checks);
+            batch_of(&mut batches, &entry.token, &entry.requester)
+                .add_service(node, entry, &checks);
         }
         for entry in self.checks.values().filter(|entry| !entry.in_sync) {
             let with_its_service = self
@@ -272,7 +280,7 @@ impl Registry {
                 .get(&entry.check.service_id)
                 .is_some_and(|service| !service.in_sync && service.token == entry.token);
             if !with_its_service {
-                batch_of(&mut batches, &entry.token).add_check(node, entry);
+                batch_of(&mut batches, &entry.token, &entry.requester).add_check(node, entry);
             }
         }
         if !self.node_in_sync {
@@ -288,21 +296,23 @@ impl Registry {
     }
 
     fn pending_removals(&self, node: &Node) -> Vec<Push> {
-        let removal =
-            |token: &Token, service_id: ServiceId, check_id: CheckId, settles: Settled| {
-                let (node, datacenter) = (node.node.clone(), node.datacenter.clone());
-                let write =
-                    Write::Deregister(Deregistration { node, service_id, check_id, datacenter });
-                Push { token: token.clone(), write, settles }
-            };
+        let removal = |(token, requester): &(Token, Requester),
+                       service_id: ServiceId,
+                       check_id: CheckId,
+                       settles: Settled| {
+            let (node, datacenter) = (node.node.clone(), node.datacenter.clone());
+            let write =
+                Write::Deregister(Deregistration { node, service_id, check_id, datacenter });
+            Push { token: token.clone(), requester: requester.clone(), write, settles }
+        };
         let mut pushes = Vec::new();
-        for (id, token) in &self.gone_services {
+        for (id, sender) in &self.gone_services {
             let settles = Settled { gone_service: Some(id.clone()), ..Settled::default() };
-            pushes.push(removal(token, id.clone(), CheckId::default(), settles));
+            pushes.push(removal(sender, id.clone(), CheckId::default(), settles));
         }
-        for (id, token) in &self.gone_checks {
+        for (id, sender) in &self.gone_checks {
             let settles = Settled { gone_check: Some(id.clone()), ..Settled::default() };
-            pushes.push(removal(token, ServiceId::default(), id.clone(), settles));
+            pushes.push(removal(sender, ServiceId::default(), id.clone(), settles));
         }
         pushes
     }
@@ -329,16 +339,23 @@ fn registration_of(node: &Node) -> Registration {
 
 struct Batch {
     token: Token,
+    requester: Requester,
     registrations: Vec<Registration>,
     bytes: usize,
     settles: Settled,
 }
 
-/// Returns the last batch for the token if it has space, otherwise a new one.
-fn batch_of<'a>(batches: &'a mut Vec<Batch>, token: &Token) -> &'a mut Batch {
-    let open = batches.iter().rposition(|batch| batch.token == *token && batch.has_capacity());
+/// Returns the last batch for the token and the requester if it has space, otherwise a new one.
+fn batch_of<'a>(
+    batches: &'a mut Vec<Batch>,
+    token: &Token,
+    requester: &Requester,
+) -> &'a mut Batch {
+    let open = batches.iter().rposition(|batch| {
+        batch.token == *token && batch.requester == *requester && batch.has_capacity()
+    });
     let at = open.unwrap_or_else(|| {
-        batches.push(Batch::new(token.clone()));
+        batches.push(Batch { requester: requester.clone(), ..Batch::new(token.clone()) });
         batches.len() - 1
     });
     &mut batches[at]
@@ -346,7 +363,13 @@ fn batch_of<'a>(batches: &'a mut Vec<Batch>, token: &Token) -> &'a mut Batch {
 
 impl Batch {
     fn new(token: Token) -> Self {
-        Self { token, registrations: Vec::new(), bytes: 0, settles: Settled::default() }
+        Self {
+            token,
+            requester: None,
+            registrations: Vec::new(),
+            bytes: 0,
+            settles: Settled::default(),
+        }
     }
 
     fn has_capacity(&self) -> bool {
@@ -382,7 +405,7 @@ impl Batch {
             1 => registrations.remove(0).into(),
             _ => Write::RegisterAll(registrations),
         };
-        Some(Push { token: self.token, write, settles: self.settles })
+        Some(Push { token: self.token, requester: self.requester, write, settles: self.settles })
     }
 }
 
@@ -393,6 +416,7 @@ impl Push {
         let Write::Register(given) = &self.write else { return Vec::new() };
         let alone = |check: &HealthCheck| Self {
             token: self.token.clone(),
+            requester: self.requester.clone(),
             write: Registration { check: Some(check.clone()), ..registration_of(node) }.into(),
             settles: Settled::default(),
         };
@@ -404,7 +428,7 @@ impl Push {
     #[must_use]
     pub fn split(self) -> Vec<Self> {
         let Write::RegisterAll(registrations) = self.write else { return vec![self] };
-        let (token, settles) = (self.token, self.settles);
+        let Self { token, requester, settles, .. } = self;
         let single = |registration: Registration| {
             let names_service = |id: &ServiceId| {
                 registration.service.as_ref().is_some_and(|service| service.id == *id)
@@ -426,7 +450,12 @@ impl Push {
                 checks: settles.checks.iter().filter(|(id, _)| names_check(id)).cloned().collect(),
                 ..Settled::default()
             };
-            Self { token: token.clone(), write: registration.into(), settles }
+            Self {
+                token: token.clone(),
+                requester: requester.clone(),
+                write: registration.into(),
+                settles,
+            }
         };
         registrations.into_iter().map(single).collect()
     }

@@ -125,7 +125,7 @@ impl LocalAgent {
         };
         self.on_disk(move |store| store.put_check(&stored)).await?;
         tracing::info!(target: "agent::agent", check = %check.check_id, "Entered maintenance mode");
-        self.with_registry_mut(|registry| registry.put_fixed_check(check, token, Instant::now()));
+        self.change_as(author, |registry| registry.put_fixed_check(check, token, Instant::now()));
         self.notify();
         Ok(())
     }

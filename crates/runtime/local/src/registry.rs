@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use budget::RequestContext;
 use model::{CheckId, HealthCheck, NodeService, ServiceId, Status, Token};
 use server::cost::{Excess, weight};
 
@@ -16,6 +17,14 @@ use super::build::check_copies;
 use super::expose::Exposed;
 use super::limits::REGISTERED;
 use super::spec::{CheckSpec, Source};
+
+/// Context of the request that made a change, until the catalog has that change. Anti-entropy writes
+/// in this context, so that the history names the application. `None` for the agent's own changes.
+pub type Requester = Option<Arc<RequestContext>>;
+
+fn current_requester() -> Requester {
+    Some(RequestContext::current()).filter(|it| *it != RequestContext::default()).map(Arc::new)
+}
 
 /// Registered service.
 #[derive(Clone, Debug)]
@@ -30,6 +39,8 @@ pub struct ServiceEntry {
     pub source: Source,
     /// The service is the sidecar of another local service and is removed with it.
     pub is_sidecar: bool,
+    /// Requester of the pending change.
+    pub requester: Requester,
     /// The catalog is up to date.
     pub in_sync: bool,
     /// Revision, incremented by every change.
@@ -57,6 +68,8 @@ pub struct CheckEntry {
     pub output_due: Option<Instant>,
     /// Start of the current critical state.
     pub critical_since: Option<Instant>,
+    /// Requester of the pending change.
+    pub requester: Requester,
 }
 
 /// Delay for changes in check output.
@@ -75,8 +88,8 @@ pub struct Registry {
     pub(super) checks: BTreeMap<CheckId, CheckEntry>,
     /// Services that were removed locally but may still be in the catalog, with the token for
     /// removing them.
-    pub(super) gone_services: BTreeMap<ServiceId, Token>,
-    pub(super) gone_checks: BTreeMap<CheckId, Token>,
+    pub(super) gone_services: BTreeMap<ServiceId, (Token, Requester)>,
+    pub(super) gone_checks: BTreeMap<CheckId, (Token, Requester)>,
     pub(super) node_in_sync: bool,
     /// Checks that go through proxies.
     pub(super) exposed: Exposed,
@@ -156,6 +169,7 @@ impl Registry {
             token,
             source,
             is_sidecar: false,
+            requester: current_requester(),
             in_sync: false,
             revision,
         };
@@ -211,6 +225,7 @@ impl Registry {
             revision,
             output_due: None,
             critical_since,
+            requester: current_requester(),
         };
         self.checks.insert(entry.check.check_id.clone(), entry);
     }
@@ -220,7 +235,7 @@ impl Registry {
         let entry = self.services.remove(id)?;
         self.exposed.remove(id);
         self.next_revision();
-        self.gone_services.insert(id.clone(), entry.token.clone());
+        self.gone_services.insert(id.clone(), (entry.token.clone(), current_requester()));
         Some(entry)
     }
 
@@ -229,7 +244,7 @@ impl Registry {
         let entry = self.checks.remove(id)?;
         self.exposed.remove_check(id);
         self.next_revision();
-        self.gone_checks.insert(id.clone(), entry.token.clone());
+        self.gone_checks.insert(id.clone(), (entry.token.clone(), current_requester()));
         Some(entry)
     }
 
@@ -263,6 +278,8 @@ impl Registry {
         entry.in_sync = false;
         entry.output_due = None;
         entry.revision = revision;
+        // The registration of the check may still be pending.
+        entry.requester = current_requester().or(entry.requester.take());
         self.revision = revision;
         Some(if same_status { Change::Output } else { Change::Status })
     }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use budget::RequestContext;
 use futures::future::BoxFuture;
 use model::Token;
 use rand::rngs::SmallRng;
@@ -215,11 +216,9 @@ async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), 
         _ => local.default_token(),
     };
     let write = |token| {
-        call(Request {
-            datacenter: String::new(),
-            token,
-            action: Action::Write(push.write.clone()),
-        })
+        let action = Action::Write(push.write.clone());
+        let request = Request { datacenter: String::new(), token, action };
+        context_of(push).scope(async move { call(request).await })
     };
     let mut response = write(token.clone()).await;
     // The token of a registration may have been deleted since. The agent may remove any record of
@@ -258,6 +257,20 @@ fn log_success(settled: &Settled) {
     }
     if let Some(check) = &settled.gone_check {
         tracing::info!(target: "agent::anti_entropy", %check, "Deregistered check");
+    }
+}
+
+/// Returns the caller or the cause under which the history lists a write.
+fn context_of(Push { requester, settles, .. }: &Push) -> RequestContext {
+    match requester {
+        Some(requester) => RequestContext::clone(requester),
+        None if is_removal(settles) => {
+            RequestContext::caused_by("unknown to the agent of its node")
+        }
+        None if settles.node || !settles.services.is_empty() => {
+            RequestContext::caused_by("synchronized by its agent")
+        }
+        None => RequestContext::caused_by(model::history::CHECK_RESULT),
     }
 }
 

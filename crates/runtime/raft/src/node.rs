@@ -33,7 +33,7 @@ use super::lock::DataDirLock;
 use super::log_store::LogStore;
 use super::metrics;
 use super::network::Network;
-use super::proposals::Proposals;
+use super::proposals::{Proposals, with_origin};
 use super::settings::{READ_LEASE, RaftSettings};
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
@@ -381,7 +381,7 @@ impl RaftNode {
             });
         }
         let give_up = Instant::now() + limit;
-        let mut write = std::pin::pin!(self.proposals.write(&self.raft, Command(command)));
+        let mut write = std::pin::pin!(self.proposals.write(&self.raft, with_origin(command)));
         let mut without_majority = 0;
         let written = loop {
             match timeout_at(give_up.min(Instant::now() + CHECK_INTERVAL), &mut write).await {

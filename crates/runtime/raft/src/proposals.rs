@@ -7,6 +7,8 @@
 
 use std::sync::Arc;
 
+use budget::{Principal, RequestContext};
+use bytes::Bytes;
 use futures::StreamExt as _;
 use openraft::Raft;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
@@ -23,6 +25,23 @@ pub type Written =
 
 /// Command with the recipient of its result.
 type Proposal = (Command, oneshot::Sender<Written>);
+
+/// Adds the time, and the caller and the cause of the current request, to a command.
+pub fn with_origin(command: Bytes) -> Command {
+    let context = RequestContext::current();
+    let accessor =
+        if let Principal::Token(accessor) = &context.principal { &**accessor } else { "" };
+    let reported = context.reported_accessor.as_deref().filter(|reported| *reported != accessor);
+    let origin = state::Origin {
+        time: model::Timestamp(0).plus(crate::restore::since_epoch()).whole_milliseconds(),
+        accessor,
+        reported_accessor: reported.unwrap_or_default(),
+        address: context.source.address,
+        agent: context.source.agent,
+        cause: context.cause.as_deref().unwrap_or_default(),
+    };
+    Command(origin.attach(&command).map_or(command, Bytes::from))
+}
 
 /// Proposals that wait for the next batch. Clones share them.
 #[derive(Clone, Default)]

@@ -475,6 +475,8 @@ mod tests {
         let context = |agent| RequestContext {
             source: Source { agent: Some(agent), address: Some(address) },
             is_background: true,
+            reported_accessor: Some("application".into()),
+            ..RequestContext::caused_by("pod ended")
         };
         let payload = context(agent).scope(async { message::with_context(b"request") }).await;
         for (is_server, expected) in [(true, agent), (false, peer)] {

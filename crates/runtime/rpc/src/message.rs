@@ -200,6 +200,10 @@ const TRACED: [u8; 8] = *b"\0traced\0";
 
 /// Marker after a [`RequestContext`]: the addresses of the agent and the caller, and one byte of flags.
 const CONTEXT: [u8; 4] = *b"\0ctx";
+/// Flag of a request for which no caller waits.
+const IS_BACKGROUND: u8 = 1;
+/// Flag for a cause and a reported accessor ID before the addresses, each followed by its length.
+const HAS_TEXTS: u8 = 2;
 
 /// Encodes a request, followed by its contexts. Decoders of earlier versions ignore the trailing bytes.
 #[must_use]
@@ -211,7 +215,17 @@ pub fn encode_request(request: &Request) -> Bytes {
 /// The former is never omitted, because a caller could otherwise forge it with the end of a value.
 #[must_use]
 pub fn with_context(payload: &[u8]) -> Bytes {
-    let RequestContext { source, is_background } = RequestContext::current();
+    let RequestContext { source, is_background, cause, reported_accessor, .. } =
+        RequestContext::current();
+    let mut flags = if is_background { IS_BACKGROUND } else { 0 };
+    let mut texts = Vec::new();
+    if cause.is_some() || reported_accessor.is_some() {
+        flags |= HAS_TEXTS;
+        for text in [cause, reported_accessor].map(Option::unwrap_or_default) {
+            let length = text.len().min(RequestContext::TEXT_BYTES_MAX);
+            texts.extend(text.bytes().take(length).chain([length as u8]));
+        }
+    }
     let [agent, address] = [source.agent, source.address].map(|address| match address {
         Some(IpAddr::V4(address)) => address.to_ipv6_mapped().octets(),
         Some(IpAddr::V6(address)) => address.octets(),
@@ -220,7 +234,7 @@ pub fn with_context(payload: &[u8]) -> Bytes {
     let trace = traces::current().map_or_else(Vec::new, |TraceContext { trace, span }| {
         [&trace.to_le_bytes()[..], &span.to_le_bytes(), &TRACED].concat()
     });
-    [payload, &agent, &address, &[u8::from(is_background)], &CONTEXT, &trace].concat().into()
+    [payload, &texts, &agent, &address, &[flags], &CONTEXT, &trace].concat().into()
 }
 
 /// Returns the request context that the sender of a payload claims; `None` for earlier versions.
@@ -231,10 +245,23 @@ pub(crate) fn claimed_context(payload: &[u8]) -> Option<RequestContext> {
     };
     let (flags, rest) = untraced.strip_suffix(&CONTEXT)?.split_last()?;
     let (rest, address) = rest.split_last_chunk::<16>()?;
-    let [agent, address] = [rest.last_chunk()?, address].map(|octets| {
+    let (mut rest, agent) = rest.split_last_chunk::<16>()?;
+    let [agent, address] = [agent, address].map(|octets| {
         Some(Ipv6Addr::from(*octets).to_canonical()).filter(|it| !it.is_unspecified())
     });
-    Some(RequestContext { source: Source { agent, address }, is_background: flags & 1 == 1 })
+    let mut context = RequestContext {
+        source: Source { agent, address },
+        is_background: flags & IS_BACKGROUND != 0,
+        ..RequestContext::default()
+    };
+    if flags & HAS_TEXTS != 0 {
+        for text in [&mut context.reported_accessor, &mut context.cause] {
+            let length = usize::from(*rest.split_off_last()?);
+            let start = rest.len().checked_sub(length)?;
+            *text = RequestContext::text(rest.split_off(start..)?);
+        }
+    }
+    Some(context)
 }
 
 /// Decodes a request and its trace context. A request that ends with the marker by chance is at

@@ -177,19 +177,46 @@ tokio::task_local! {
 }
 
 /// Facts that accompany a request from agent to agent, like its trace context.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestContext {
     /// Network origin.
     pub source: Source,
     /// True if no caller waits for the response.
     pub is_background: bool,
+    /// Identity of the caller of a write, once the leader has verified it. It is not sent to other agents.
+    pub principal: Principal,
+    /// Accessor ID of the application for which an agent writes, according to that agent.
+    pub reported_accessor: Option<Arc<str>>,
+    /// Reason for a write, such as `node failed`.
+    pub cause: Option<Arc<str>>,
 }
 
 impl RequestContext {
+    /// Maximum size of a cause or a reported accessor ID, in bytes.
+    pub const TEXT_BYTES_MAX: usize = 128;
+
+    /// Returns the context of writes that an agent makes on its own, for this reason.
+    #[must_use]
+    pub fn caused_by(cause: &str) -> Self {
+        Self { cause: Self::text(cause.as_bytes()), ..Self::default() }
+    }
+
+    /// Returns the printable start of a text from another party; `None` if that is empty.
+    #[must_use]
+    pub fn text(bytes: &[u8]) -> Option<Arc<str>> {
+        let start = bytes[..bytes.len().min(Self::TEXT_BYTES_MAX)].utf8_chunks().next()?.valid();
+        start.split(char::is_control).next().filter(|text| !text.is_empty()).map(Arc::from)
+    }
+
+    /// Runs a function in this context.
+    pub fn enter<T>(self, work: impl FnOnce() -> T) -> T {
+        CONTEXT.sync_scope(self, work)
+    }
+
     /// Returns the context of the request that this task handles; the default outside of a request.
     #[must_use]
     pub fn current() -> Self {
-        CONTEXT.try_with(|context| *context).unwrap_or_default()
+        CONTEXT.try_with(Self::clone).unwrap_or_default()
     }
 
     /// Runs a future in this context. Tasks that it spawns do not inherit the context.

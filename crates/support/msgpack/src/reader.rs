@@ -75,7 +75,9 @@ impl<'de> Decoder<'de> {
         Self { input, depth_limit }
     }
 
-    pub(crate) fn unread_bytes(&self) -> usize {
+    /// Returns the number of bytes after the last decoded value.
+    #[must_use]
+    pub fn unread_bytes(&self) -> usize {
         self.input.len()
     }
 

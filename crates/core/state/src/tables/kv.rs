@@ -13,6 +13,7 @@ use std::time::Duration;
 use model::{Key, KvChange, KvEntry, Timestamp};
 
 use super::{Draft, FORGOTTEN, Tables};
+use crate::effect::Effect;
 use crate::key::Bytes;
 use crate::level::Level;
 use crate::size;
@@ -153,6 +154,7 @@ impl Draft {
             self.remember_deletion(index, &entry);
         }
         if self.tables.kv.remove_prefix(prefix, &mut self.changes) > 0 {
+            self.changes.note(|| Some(Effect::KeyTree(prefix.clone())));
             if !prefix.is_empty() || self.tables.level >= Level::BASELINE {
                 self.insert_tombstone(index, prefix);
             }

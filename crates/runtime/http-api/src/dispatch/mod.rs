@@ -221,7 +221,9 @@ async fn answer(
     head: &http::request::Parts,
 ) -> HttpResult {
     let watch = admission::admit(call, head).await?;
-    let context = RequestContext { source: call.source(), is_background: false };
+    let cause = head.headers.get(const { HeaderName::from_static(model::history::CAUSE_HEADER) });
+    let cause = cause.and_then(|cause| RequestContext::text(cause.as_bytes()));
+    let context = RequestContext { source: call.source(), cause, ..RequestContext::default() };
     let work = std::pin::pin!(handle_or_forward(endpoint, call, head));
     tokio::select! {
         biased;
