@@ -19,12 +19,13 @@ const FILE: &str = "layout.json";
 
 /// Names, without their extensions, of the agent's files and directories. Consul's names are
 /// included.
-const OWN_NAMES: [&str; 11] = [
+const OWN_NAMES: [&str; 12] = [
     "acl-tokens",
     "auto-config",
     "auto-encrypt",
     "checks",
     stored_file::COPIES,
+    "history",
     "layout",
     "node-id",
     "raft",

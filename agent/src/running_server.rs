@@ -10,6 +10,7 @@ use backend::rate_limit::Rates;
 use backend::tokens::Tokens;
 use budget::threads::Protocol;
 use config::Config;
+use history::{History, HistorySettings};
 use model::{ConfigEntry, KvHistoryLimits, NodeId, NodeName};
 use raft::node::RaftNode;
 use raft::settings::RaftSettings;
@@ -47,6 +48,24 @@ fn guard_of(config: &Config) -> Guard {
         datacenter: config.datacenter.clone(),
     })
     .with_cache_bytes(budget::SizeLimits::get().permissions_bytes_max)
+}
+
+/// Starts to record the changes of a store, unless the history is disabled.
+async fn start_history(config: &Config, store: &mut state::Store) -> Result<Option<History>> {
+    let config::History { enabled: true, retention, max_bytes } = config.history else {
+        return Ok(None);
+    };
+    let data_dir = config.data_dir.clone();
+    let settings = HistorySettings { data_dir, retention, max_bytes, now: backend::tokens::now };
+    let history = History::start(settings).await.context("cannot start the history")?;
+    store.observe(history.observer());
+    let status = history.status();
+    telemetry::collect(move |gauges| {
+        let status = *status.borrow();
+        gauges.push(Gauge::new("history.recording", f64::from(status.is_recording)));
+        gauges.push(Gauge::new("history.disk_bytes", status.disk_bytes as f64));
+    });
+    Ok(Some(history))
 }
 
 /// Connections of a server to other servers and to peered clusters.
@@ -89,10 +108,11 @@ impl RunningServer {
             recovery: config.recover_raft.clone(),
             ..RaftSettings::new(id, name, address, config.data_dir.clone())
         };
+        let mut store = state::Store::new();
+        let history = start_history(config, &mut store).await?;
         // The tasks of Raft, and the connections that they open, stay on the runtime that starts
         // the node.
-        let start =
-            RaftNode::start(settings, state::Store::new(), directory.clone(), connections.clone());
+        let start = RaftNode::start(settings, store, directory.clone(), connections.clone());
         let raft = Protocol::Raft.runtime().spawn(start).await??;
         let is_repairing = raft.is_rejoining();
         let reset = config.data_dir.as_ref().map(|dir| dir.join("acl-bootstrap-reset"));
@@ -120,6 +140,7 @@ impl RunningServer {
             auto_config: AutoConfigServer::new(config)?,
             source: migration::Source::of(config).context("migration")?,
             replicator: Replicator::of(config),
+            history,
         };
         let local = Server::new(settings, raft.clone(), connections.clone(), directory.clone());
         let local = Arc::new(local);
@@ -259,5 +280,8 @@ impl RunningServer {
     pub(crate) async fn stop(self) {
         drop((self.listener, self.peer_listener));
         self.raft.shutdown().await;
+        if let Some(history) = self.local.history() {
+            history.close().await;
+        }
     }
 }

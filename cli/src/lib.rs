@@ -27,6 +27,7 @@ mod entrypoint;
 mod event;
 mod exec;
 pub mod flags;
+mod history;
 mod info;
 mod input;
 mod keygen;
@@ -134,6 +135,7 @@ pub static COMMANDS: &[Command] = &[
     mesh::intention::GET,
     mesh::intention::LIST,
     mesh::intention::MATCH,
+    history::COMMAND,
     info::COMMAND,
     keygen::COMMAND,
     keyring::COMMAND,

@@ -7,6 +7,7 @@ mod autopilot;
 mod bad_input;
 mod bad_requests;
 mod budgets;
+mod change_history;
 mod compatibility;
 mod costs;
 mod damage;

@@ -25,6 +25,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dns-server",
             "fault-injection",
             "gossip",
+            "history",
             "http-api",
             "inspection",
             "local",
@@ -157,6 +158,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "diagnostics",
             "fault-injection",
             "gossip",
+            "history",
             "host-lookup",
             "inspection",
             "jwt",
@@ -177,6 +179,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "inspection",
         &["backend", "budget", "diagnostics", "gossip", "model", "rpc", "serf", "server"],
     ),
+    ("history", &["acl", "budget", "model", "platform", "server", "state", "telemetry"]),
     ("vault-ca", &["client", "connect-ca", "model"]),
     (
         "dns-server",
@@ -199,6 +202,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "raft",
         &[
             "archive",
+            "budget",
             "config",
             "fault-injection",
             "model",

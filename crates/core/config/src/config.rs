@@ -151,6 +151,8 @@ pub struct Config {
     pub mass_failure_limit_percent: u8,
     /// Keep no output of checks at all.
     pub discard_check_output: bool,
+    /// History of changes on a server.
+    pub history: History,
     /// Service definitions from files, in the shape of `PUT /v1/agent/service/register`.
     pub services: Vec<Json>,
     /// Check definitions from files, in the shape of `PUT /v1/agent/check/register`.
@@ -289,6 +291,17 @@ impl LogLevel {
             Self::Error => "error",
         }
     }
+}
+
+/// Settings of the history of changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct History {
+    /// True if this server records changes.
+    pub enabled: bool,
+    /// Age at which changes are removed.
+    pub retention: Duration,
+    /// Maximum size on disk, in bytes.
+    pub max_bytes: u64,
 }
 
 /// Timing of the servers.

@@ -32,9 +32,9 @@ pub use agentless::Agentless;
 pub use audit::AuditSink;
 pub use auto_config::{Authorizer, AutoConfigMethod, AutoConfigSettings};
 pub use config::{
-    Acl, AclTokens, Addresses, Config, Connect, Dns, DownPolicy, GossipTiming, Http, HttpLimits,
-    KvReplication, Limits, LogLevel, MEMORY_PER_STATE_BYTE, Performance, Ports, RaftRecovery,
-    RequestLimits, Soa, Ui, UiMetrics, UnixSockets,
+    Acl, AclTokens, Addresses, Config, Connect, Dns, DownPolicy, GossipTiming, History, Http,
+    HttpLimits, KvReplication, Limits, LogLevel, MEMORY_PER_STATE_BYTE, Performance, Ports,
+    RaftRecovery, RequestLimits, Soa, Ui, UiMetrics, UnixSockets,
 };
 pub use entry::{
     EntryError, ParsedEntry, parse_document, parse_entry, read_entry, read_entry_text,

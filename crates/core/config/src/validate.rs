@@ -11,9 +11,9 @@ use serde_json::Value;
 use model::AutopilotConfig;
 
 use crate::config::{
-    Acl, AclTokens, Config, Dns, DownPolicy, GossipEncryption, GossipTiming, Http, KvReplication,
-    Limits, LogLevel, Logging, Performance, RaftRecovery, RequestLimits, Soa, Telemetry, Traces,
-    Ui, UiMetrics,
+    Acl, AclTokens, Config, Dns, DownPolicy, GossipEncryption, GossipTiming, History, Http,
+    KvReplication, Limits, LogLevel, Logging, Performance, RaftRecovery, RequestLimits, Soa,
+    Telemetry, Traces, Ui, UiMetrics,
 };
 use crate::connect::connect;
 use crate::host::Host;
@@ -192,6 +192,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         check_flap_half_life: reader.duration("check_flap_half_life"),
         mass_failure_limit_percent: reader.percent("mass_failure_limit_percent"),
         discard_check_output: reader.flag("discard_check_output"),
+        history: history(reader),
         services: reader.list("services"),
         checks: reader.list("checks"),
         watches: reader.list("watches"),
@@ -458,6 +459,14 @@ fn log_level(reader: &mut Reader<'_>) -> LogLevel {
             reader.refuse("log_level", &text);
             LogLevel::Info
         }
+    }
+}
+
+fn history(reader: &mut Reader<'_>) -> History {
+    History {
+        enabled: reader.flag("history.enabled"),
+        retention: reader.positive_duration("history.retention"),
+        max_bytes: reader.count("history.max_bytes", 1 << 20),
     }
 }
 

@@ -28,6 +28,7 @@ mod event;
 pub mod extract;
 mod gzip;
 mod health;
+mod history;
 pub mod host_info;
 mod internal;
 mod keyring;

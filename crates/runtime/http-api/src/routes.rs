@@ -18,9 +18,9 @@ use super::authorize::Access;
 use super::extract::Call;
 use super::reply::HttpResult;
 use super::{
-    acl, agent, autopilot, catalog, coordinate, diagnosis, event, health, internal, keyring, kv,
-    mesh, metrics_proxy, migration, openapi, operator, peering, prepared_query, profile, session,
-    snapshot, status, txn,
+    acl, agent, autopilot, catalog, coordinate, diagnosis, event, health, history, internal,
+    keyring, kv, mesh, metrics_proxy, migration, openapi, operator, peering, prepared_query,
+    profile, session, snapshot, status, txn,
 };
 
 /// Handler of a request.
@@ -158,6 +158,8 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/health/checks/" => { GET Servers => health::checks }
     "/v1/health/runs" => { GET Servers => health::runs }
     "/v1/health/state/" => { GET Servers => health::state }
+
+    "/v1/history" => { GET Servers => history::list }
 
     "/v1/catalog/register" => { PUT Servers => catalog::register }
     "/v1/catalog/deregister" => { PUT Servers => catalog::deregister }

@@ -35,6 +35,11 @@ impl Server {
         self.pool.admission().account(Flow { principal: self.principal(token), source })
     }
 
+    /// Returns the context of the current request with its verified caller, for the history.
+    pub(crate) fn context_of(&self, token: &Token) -> RequestContext {
+        RequestContext { principal: self.principal(token), ..RequestContext::current() }
+    }
+
     /// Returns the account for a call that is not decoded yet.
     pub(crate) fn account_of_call(&self, head: &[u8], source: Source) -> Account {
         self.pool.admission().account(Flow { principal: self.principal_of_call(head), source })

@@ -211,7 +211,7 @@ impl Server {
             }
             Cluster::RestoreSnapshot => {
                 self.raft.ready_to_read(Consistency::Default).await?;
-                self.begin_restore().map_err(ProposeError::Failed)
+                self.begin_restore(self.context_of(token)).map_err(ProposeError::Failed)
             }
             Cluster::Leader
             | Cluster::Availability

@@ -15,6 +15,7 @@ mod cluster_requests;
 mod connect_ca;
 pub mod datacenters;
 mod gossip;
+mod history_reads;
 mod inspect;
 pub mod leader;
 pub mod login;

@@ -30,7 +30,7 @@ impl Server {
             || !self.owns_data()
             || options.min_index > 0
             || blocking::is_expensive(options)
-            || matches!(query, Query::ExplainQuery { .. })
+            || matches!(query, Query::ExplainQuery { .. } | Query::History(_))
             || matches!(query, Query::ExecuteQuery(_) | Query::Mesh(MeshQuery::Chain { .. }))
         {
             return None;
@@ -82,6 +82,24 @@ impl Server {
         }
     }
 
+    /// Executes a query of the history on this server, because it finds no leader. Returns `None`
+    /// for requests that must wait for one.
+    pub(super) async fn read_without_leader(
+        &self,
+        request: &Request,
+    ) -> Option<Result<Response, RequestError>> {
+        let Action::Read(options, query @ Query::History(_)) = &request.action else { return None };
+        if options.consistency != Consistency::Default || self.is_behind(options) {
+            return None;
+        }
+        let mut leadership = self.raft.leadership();
+        tokio::select! {
+            response = self.read(&request.token, options, query, Consistency::Stale) => Some(response),
+            // This server may only reach the leader through another one, and then receives no changes.
+            Ok(()) = leadership.wait_for(|state| state.next_hop().is_some()) => None,
+        }
+    }
+
     pub(super) async fn try_read(
         &self,
         token: &Token,
@@ -120,6 +138,9 @@ impl Server {
         query: &Query,
         done: Consistency,
     ) -> Result<Response, RequestError> {
+        if let Query::History(query) = query {
+            return Box::pin(self.read_history(token, options, query, done)).await;
+        }
         let compiles = endpoint::compiles_template(&self.raft.reader().load(), query);
         if compiles || blocking::is_expensive(options) {
             return Box::pin(

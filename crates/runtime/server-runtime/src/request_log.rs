@@ -80,6 +80,7 @@ fn route_of(query: &Query) -> &'static str {
         | Query::ExecuteQuery(_)
         | Query::ServeQuery(_) => "/v1/query/",
         Query::Ui(_) => "/v1/internal/ui/",
+        Query::History(_) => "/v1/history",
         Query::Peering(_) => "/v1/peering/",
         Query::NodeDump { .. } => "(anti-entropy)",
         Query::NodesByAddress { .. } | Query::ServicesByAddress { .. } => "(reverse DNS)",

@@ -159,6 +159,12 @@ impl Server {
             if let Attempt::Done(response) = tried {
                 return response;
             }
+            if !leader.is_local
+                && leader.next_hop().is_none()
+                && let Some(response) = Box::pin(self.read_without_leader(request)).await
+            {
+                return response;
+            }
             let route = leader.next_hop().map(|hop| (hop.clone(), leader.leader.clone()));
             if std::mem::replace(&mut known, route) != known && known.is_some() {
                 hold.renew();

@@ -10,6 +10,7 @@ use backend::rate_limit::Rates;
 use backend::tokens::now;
 use backend::transfer::Transfers;
 use budget::{Overloaded, SizeLimits};
+use history::History;
 use model::{NodeName, Token};
 use parking_lot::Mutex;
 use raft::node::{ProposeError, RaftNode};
@@ -77,6 +78,7 @@ pub struct Server {
     /// Held while the data of a peer is checked and stored.
     pub(super) imports: Arc<tokio::sync::Mutex<()>>,
     pub(super) migrator: Migrator,
+    pub(super) history: Option<History>,
 }
 
 /// Result of an attempt.
@@ -136,6 +138,8 @@ pub struct ServerConfig {
     pub source: Option<::migration::Source>,
     /// Replication from other datacenters.
     pub replicator: Replicator,
+    /// History that observes the store of the Raft node, if enabled.
+    pub history: Option<History>,
 }
 
 impl ServerConfig {
@@ -158,6 +162,7 @@ impl ServerConfig {
             auto_config: None,
             source: None,
             replicator: Replicator::default(),
+            history: None,
         }
     }
 }
@@ -205,6 +210,7 @@ impl Server {
             deferred_imports: DeferredImports::default(),
             imports: Arc::default(),
             migrator: Migrator::new(config.source),
+            history: config.history,
         }
     }
 
@@ -276,6 +282,11 @@ impl Server {
     /// Returns the server part of `auto_encrypt` and `auto_config`, if enabled.
     pub fn host(&self) -> Option<&AutoConfigServer> {
         self.host.as_ref()
+    }
+
+    /// Returns the history of changes, if enabled.
+    pub fn history(&self) -> Option<&History> {
+        self.history.as_ref()
     }
 
     /// Returns the login handler.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use archive::ArchiveError;
 use backend::transfer::{Piece, PieceReader, Pull, Push, RemoteTarget};
+use budget::RequestContext;
 use raft::RestoreThread;
 use raft::leadership::Route;
 use rpc::message;
@@ -74,14 +75,14 @@ impl Server {
     }
 
     /// Starts a transfer for a snapshot to restore.
-    pub(super) fn begin_restore(&self) -> Result<Response, RequestError> {
+    pub(super) fn begin_restore(&self, context: RequestContext) -> Result<Response, RequestError> {
         let raft = self.raft().clone();
         let size_max = raft.reader().load().replacement_size_max(self.quota);
         let datacenter = self.datacenter.clone();
         let shares_services = self.schedule.settings.shares_services;
         let transfer = self.transfers().receive(move |pieces| async move {
             let before = raft.reader().load().data_id(&datacenter);
-            restore(&raft, pieces, size_max).await?;
+            context.scope(restore(&raft, pieces, size_max)).await?;
             if shares_services && raft.reader().load().data_id(&datacenter) != before {
                 tracing::warn!(target: "agent::server", "the snapshot comes from other servers, so the shared instances that registered there after it are unknown: restart the applications that have started since the snapshot");
             }

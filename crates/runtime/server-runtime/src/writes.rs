@@ -1,6 +1,6 @@
 //! Writes on the leader: validates them, proposes their commands, and converts the outcomes.
 
-use budget::Queue;
+use budget::{Queue, RequestContext};
 use model::entry::Permission;
 use model::{EntryKind, KvVerb, Token, TxnOp, TxnRead};
 use raft::node::ProposeError;
@@ -65,10 +65,12 @@ impl Server {
         let place = take(Queue::DependentWrites, u64::from(is_behind)).await?;
         let work = take(Queue::SlowWrites, steps).await?;
         let memory = take(Queue::Proposals, result_bytes + command.len() as u64).await?;
+        let principal = account.flow().principal.clone();
+        let context = RequestContext { principal, ..RequestContext::current() };
         if place.is_empty() && work.is_empty() && memory.is_empty() {
-            return self.raft.propose(command.into()).await;
+            return context.scope(self.raft.propose(command.into())).await;
         }
-        self.propose_in_task(command, (place, work, memory)).await
+        context.scope(self.propose_in_task(command, (place, work, memory))).await
     }
 
     /// Proposes a command in a task that keeps `held`.
@@ -78,7 +80,8 @@ impl Server {
         held: T,
     ) -> Result<Outcome, ProposeError> {
         let raft = self.raft.clone();
-        let task = tokio::spawn(async move { (raft.propose(command.into()).await, held) });
+        let propose = async move { (raft.propose(command.into()).await, held) };
+        let task = tokio::spawn(RequestContext::current().scope(propose));
         task.await
             .map_err(|error| {
                 ProposeError::Failed(RequestError::new(ErrorKind::Unknown, error.to_string()))

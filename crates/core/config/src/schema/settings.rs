@@ -237,6 +237,9 @@ pub(super) static SETTINGS: &[Setting] = &[
     ),
     row("discard_check_output", Bool, "false", "Do not store the output of checks, which saves writes if it changes often.").reloadable(),
     // Servers.
+    row("history.enabled", Bool, "true", "Keep the history of changes on this server, for `consul history`."),
+    row("history.retention", Duration, "\"168h\"", "Age at which changes are removed from the history."),
+    row("history.max_bytes", Int, "268435456", "Maximum size of the history on disk, in bytes. It also stays within a tenth of its volume."),
     row("performance.raft_multiplier", Int, "1", "Multiplier for all Raft timeouts, from 1 to 10. Consul's default is 5."),
     row("performance.leave_drain_time", Duration, "\"5s\"", "Time for which a leaving server waits so that clients can switch to other servers."),
     row("performance.rpc_hold_timeout", Duration, "\"7s\"", "Maximum time for which a request waits for a leader."),

@@ -23,6 +23,7 @@ mod compiled;
 pub mod dry_run;
 mod fields;
 mod guard;
+pub mod history;
 mod links;
 pub mod login;
 pub(crate) mod mesh;

@@ -71,6 +71,7 @@ pub fn check_query(caller: &Caller, query: &Query) -> Result<(), RequestError> {
         | Query::ExecuteQuery(_)
         | Query::ServeQuery(_)
         | Query::Changes(_)
+        | Query::History(_)
         | Query::Imported { .. }
         | Query::Ui(_)
         | Query::NodesByAddress { .. }

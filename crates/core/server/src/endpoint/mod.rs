@@ -100,6 +100,8 @@ pub fn source(query: &Query, is_filtered: bool) -> Dependency<'_> {
         Query::Mesh(query) => mesh::source(query),
         // The result has no index, and the query does not block.
         Query::Txn { .. } => Source::Tables(&[]),
+        // The history has its own index.
+        Query::History(_) => Source::Tables(&[]),
         Query::Acl(query) => acl::query::source(query),
         Query::Changes(asked) => asked.of.source(),
         Query::Peering(query) => peering::source(query),
@@ -207,7 +209,7 @@ pub fn parse_filter(query: &Query, text: &str) -> Result<Option<Filter>, Request
             return Ok(None);
         }
         Query::Session { .. } | Query::Sessions | Query::NodeSessions { .. } => return Ok(None),
-        Query::KvHistory { .. } | Query::KvAt { .. } => return Ok(None),
+        Query::History(_) | Query::KvHistory { .. } | Query::KvAt { .. } => return Ok(None),
         Query::Txn { .. } | Query::KvSince { .. } | Query::Acl(_) => return Ok(None),
         Query::Coordinates { .. } | Query::NodeCoordinates { .. } | Query::PreparedQueries => {
             return Ok(None);
@@ -326,6 +328,7 @@ fn rows(
             let found = document(view, caller, query, filter, datacenter, DECODED_LIST_BYTES_MAX)?;
             Rows::Document(found.map_or(Ok(None), Document::into_value)?)
         }
+        Query::History(_) => return Err(RequestError::failed("the state has no history")),
         Query::Acl(query) => Rows::Acl(acl::query::evaluate(view, caller, query)?),
         Query::Coordinates { segment } => coordinate::all(view, segment.as_deref()),
         Query::NodeCoordinates { node, segment } => {

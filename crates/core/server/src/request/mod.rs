@@ -236,6 +236,8 @@ pub enum Query {
     Peering(PeeringQuery),
     /// Catalog or health query for services that were imported over a peering.
     Imported { peer: String, query: Box<Query> },
+    /// History of changes, which each server keeps beside the state. The result is always JSON.
+    History(Box<model::history::HistoryQuery>),
 }
 
 /// Queries of the web UI (`/v1/internal/ui`).

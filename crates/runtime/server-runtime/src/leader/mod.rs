@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::tokens::now;
+use budget::RequestContext;
 use futures::future::BoxFuture;
 use model::{AgentMember, AutopilotChange, Deregistration, NodeName};
 use raft::node::{ProposeError, RaftNode};
@@ -73,7 +74,7 @@ pub fn run(context: Arc<LeaderContext>) -> BoxFuture<'static, ()> {
             tracing::info!(target: "agent::leader", "cluster leadership acquired");
             user_event::announce_leader(&context.lan, &context.node).await;
             tokio::select! {
-                () = run_tasks(&context) => {}
+                _ = futures::future::join(record_election(&context), run_tasks(&context)) => {}
                 lost = leadership.wait_for(|state| !state.is_local) => {
                     tracing::info!(target: "agent::leader", "cluster leadership lost");
                     if lost.is_err() {
@@ -85,14 +86,25 @@ pub fn run(context: Arc<LeaderContext>) -> BoxFuture<'static, ()> {
     })
 }
 
+/// Adds the election of this server to the history of all servers.
+async fn record_election(context: &LeaderContext) {
+    // This only fails if the leadership ends, or if the log cannot be written.
+    let _ = context.raft.propose(Command::encode_election(&context.node).into()).await;
+}
+
+/// Runs a task whose writes have this cause in the history.
+fn caused_by<F: Future>(cause: &str, task: F) -> impl Future<Output = F::Output> {
+    RequestContext::caused_by(cause).scope(Box::pin(task))
+}
+
 async fn run_tasks(context: &Arc<LeaderContext>) {
-    Box::pin(context.local.follow_until_switch()).await;
+    caused_by("migration from Consul", context.local.follow_until_switch()).await;
     tokio::select! {
-        () = lead(context) => {}
-        () = context.local.sessions().expire(&context.local) => {}
-        () = schedule_checks(&context.local) => {}
-        () = expire_keys(&context.raft) => {}
-        () = replication::copy_all(context) => {}
+        () = caused_by("configuration of the servers", lead(context)) => {}
+        () = caused_by("session TTL expired", context.local.sessions().expire(&context.local)) => {}
+        () = caused_by(model::history::CHECK_RESULT, schedule_checks(&context.local)) => {}
+        () = caused_by("TTL expired", expire_keys(&context.raft)) => {}
+        () = caused_by("replication", replication::copy_all(context)) => {}
         () = peering::maintain_peerings(context) => {}
         () = mesh::follow_primary(context) => {}
         () = vault::maintain(context) => {}
@@ -323,7 +335,14 @@ fn log_member_health(registration: &model::Registration) {
 async fn written(context: &LeaderContext, write: Write) -> Option<()> {
     let started = std::time::Instant::now();
     log_member_change(&write);
-    let done = propose(context, write).await;
+    let cause = match &write {
+        Write::Deregister(_) => "node left or was reaped",
+        Write::Register(it) if it.check.iter().chain(&it.checks).any(|it| it.is_critical()) => {
+            "node failed"
+        }
+        _ => "node is alive",
+    };
+    let done = caused_by(cause, propose(context, write)).await;
     MEMBER.since(started);
     if let Err(error) = &done {
         tracing::warn!(target: "agent::leader", %error, "failed to reconcile a member, will retry");
@@ -350,9 +369,10 @@ async fn ensure_acl(context: &LeaderContext) {
         acl::write::initialize(&view, &context.tokens.initial_management(), &inputs)
     };
     for command in commands.into_iter().chain(acl::write::reap(&view, inputs.now)) {
-        if let Err(ProposeError::Failed(error)) =
-            context.raft.propose(Command::Acl(command).encode().into()).await
-        {
+        let is_expiry = matches!(command, state::AclCommand::DeleteTokens(_));
+        let cause = if is_expiry { "token expired" } else { "initialization of ACLs" };
+        let proposal = context.raft.propose(Command::Acl(command).encode().into());
+        if let Err(ProposeError::Failed(error)) = caused_by(cause, proposal).await {
             tracing::warn!(target: "agent::leader", %error, "failed to update the ACL system, will retry");
         }
     }

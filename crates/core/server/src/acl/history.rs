@@ -1,0 +1,68 @@
+//! Permissions for the history of changes. An entry needs read access to its object.
+
+use acl::Level::{List, Read, Write};
+use acl::Resource::{Acl, Key, Operator};
+use model::history::{ChangeKind, HistoryEntry, HistoryPage, HistoryQuery, ObjectKind};
+use state::View;
+
+use super::guard::Caller;
+use super::{mesh, rows};
+
+/// Marks the place from which a stored name differs from a very long or binary name.
+const INEXACT: char = char::REPLACEMENT_CHARACTER;
+/// Maximum size of the description of a caller's token, in bytes.
+const DESCRIPTION_BYTES_MAX: usize = 128;
+
+/// Returns whether the caller can read an entry that a query has selected.
+#[must_use]
+pub fn can_read(caller: &Caller, query: &HistoryQuery, entry: &HistoryEntry) -> bool {
+    match entry.kind {
+        ObjectKind::Key | ObjectKind::Lock => can_read_key(caller, query, entry),
+        // The rules for the full name are unknown. This permission can read snapshots.
+        _ if [&entry.name, &entry.node, &entry.service].iter().any(|it| it.contains(INEXACT)) => {
+            caller.allows(Acl, "", Write)
+        }
+        ObjectKind::Instance | ObjectKind::Check | ObjectKind::Node => {
+            rows::can_read(caller, &entry.node, &entry.service)
+        }
+        ObjectKind::Token
+        | ObjectKind::Policy
+        | ObjectKind::Role
+        | ObjectKind::AuthMethod
+        | ObjectKind::BindingRule => caller.allows(Acl, "", Read),
+        ObjectKind::Config => entry.name.split_once('/').is_some_and(|(kind, name)| {
+            kind.parse().is_ok_and(|kind| mesh::can_read_entry(caller, kind, name))
+        }),
+        ObjectKind::Leader => caller.allows(Operator, "", Read),
+        // A restore changes the objects of every caller, and its entry names none of them.
+        ObjectKind::Restore => caller.is_authenticated() || caller.allows(Operator, "", Read),
+    }
+}
+
+fn can_read_key(caller: &Caller, query: &HistoryQuery, entry: &HistoryEntry) -> bool {
+    let is_listing = query.name.is_empty() || query.recurse;
+    let level = if is_listing && caller.needs_key_list() { List } else { Read };
+    if entry.change == ChangeKind::DeletedTree && query.name.starts_with(&entry.name) {
+        // The deleted tree contains the requested key.
+        return caller.allows(Key, &query.name, level);
+    }
+    match entry.name.split_once(INEXACT) {
+        Some((prefix, _)) => caller.allows_prefix(Key, prefix.as_bytes(), level),
+        None => caller.allows(Key, &entry.name, level),
+    }
+}
+
+/// Removes the callers from a page unless its reader has `operator:read`. Adds the descriptions of
+/// their tokens if the reader also has `acl:read`.
+pub fn disclose_callers(view: &View, reader: &Caller, page: &mut HistoryPage) {
+    page.callers_hidden = !reader.allows(Operator, "", Read);
+    if page.callers_hidden {
+        page.entries.iter_mut().for_each(|entry| entry.caller = None);
+    } else if reader.allows(Acl, "", Read) {
+        for caller in page.entries.iter_mut().filter_map(|entry| entry.caller.as_mut()) {
+            let Some(token) = view.acl_token(&caller.accessor_id) else { continue };
+            let end = token.description.floor_char_boundary(DESCRIPTION_BYTES_MAX);
+            token.description[..end].clone_into(&mut caller.description);
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Entries that wait for the disk, and load shedding. This is all that runs while a command is
+//! applied. The time comes from the commands, so the replay of a log is no overload.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::BuildHasher as _;
+
+use model::Timestamp;
+use model::history::{ChangeKind, HistoryEntry, ObjectKind};
+use serde::{Deserialize, Serialize};
+use state::Step;
+
+use crate::describe;
+use crate::gaps::{Gap, Gaps, Reason};
+use crate::limits::{BUFFER_BYTES_MAX, BUFFERED_REPEATS_MAX, KIND_RATE, PARTITION_RATE, Rate};
+use crate::topic::Partition;
+
+/// End of the recorded part of the Raft log.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Position {
+    /// Index of the last step.
+    pub index: u64,
+    /// Latest time of a command.
+    pub time: Timestamp,
+    /// Reason for a gap since that time. The next command with a time ends the gap.
+    pub open_gap: Option<Reason>,
+}
+
+/// Contents of the buffer.
+#[derive(Default)]
+pub struct Batch {
+    pub entries: Vec<HistoryEntry>,
+    pub gaps: Gaps,
+    pub position: Position,
+    /// Number of changes that got no entry.
+    pub dropped: u64,
+    /// True if the stored history belongs to another Raft log.
+    pub has_diverged: bool,
+}
+
+/// Token bucket that leaks: it stores the time for which its entries have paid.
+#[derive(Default)]
+struct Bucket {
+    debt_nanos: u64,
+    updated: Timestamp,
+}
+
+impl Bucket {
+    /// Counts an entry if the rate allows it. The clock may jump in both directions.
+    fn admit(&mut self, rate: Rate, now: Timestamp) -> bool {
+        let elapsed = now.0.saturating_sub(std::mem::replace(&mut self.updated, now).0);
+        self.debt_nanos = self.debt_nanos.saturating_sub(elapsed);
+        let cost = 1_000_000_000 / rate.sustained;
+        let is_allowed = self.debt_nanos + cost <= rate.burst * cost;
+        if is_allowed {
+            self.debt_nanos += cost;
+        }
+        is_allowed
+    }
+}
+
+/// Buffered entries with the same object and the same kind of change.
+struct Repeats {
+    count: u32,
+    /// Place of the latest one in the batch.
+    last: usize,
+}
+
+/// Buffer between the state machine and the worker.
+#[derive(Default)]
+pub struct Buffer {
+    /// False until the position of the stored history is known.
+    is_started: bool,
+    batch: Batch,
+    bytes: usize,
+    repeats: HashMap<u64, Repeats>,
+    kinds: BTreeMap<ObjectKind, Bucket>,
+    /// Each kind of change has a bucket, so that a flood of updates cannot hide a deletion.
+    partitions: BTreeMap<(Partition, ChangeKind), Bucket>,
+}
+
+impl Buffer {
+    /// Starts to record the steps after a position.
+    pub fn start(&mut self, position: Position) {
+        self.is_started = true;
+        self.batch.position = position;
+    }
+
+    /// Removes and returns the contents.
+    pub fn take(&mut self) -> Batch {
+        self.bytes = 0;
+        self.repeats = HashMap::new();
+        let empty = Batch { position: self.batch.position, ..Batch::default() };
+        std::mem::replace(&mut self.batch, empty)
+    }
+
+    /// Records a step of the store. Returns true once if the buffer should be written early.
+    pub fn record(&mut self, step: &Step<'_>) -> bool {
+        if !self.is_started || !self.advance(step) {
+            return false;
+        }
+        let Some(origin) = &step.origin else { return false };
+        let before = self.bytes;
+        describe::entries(step.index, origin, step.effects).for_each(|entry| self.push(entry));
+        (before..self.bytes).contains(&(BUFFER_BYTES_MAX / 8))
+    }
+
+    /// Moves the position to a step. Returns false if the step is already recorded.
+    fn advance(&mut self, step: &Step<'_>) -> bool {
+        if step.index <= self.batch.position.index {
+            if step.origin.is_none_or(|origin| origin.time <= self.batch.position.time) {
+                return false;
+            }
+            // A new command has an old index, for example after the Raft data was deleted.
+            self.take();
+            self.batch.has_diverged = true;
+            self.batch.position =
+                Position { open_gap: Some(Reason::OtherLog), ..Position::default() };
+        }
+        let Batch { position, gaps, .. } = &mut self.batch;
+        if step.previous_index > position.index {
+            position.open_gap.get_or_insert(Reason::Missed);
+        }
+        position.index = step.index;
+        if let Some(origin) = &step.origin {
+            if let Some(reason) = position.open_gap.take() {
+                gaps.add(Gap::new(position.time, origin.time, reason));
+            }
+            position.time = position.time.max(origin.time);
+        } else if !step.effects.is_empty() {
+            position.open_gap.get_or_insert(Reason::EarlierVersion);
+        }
+        true
+    }
+
+    fn push(&mut self, mut entry: HistoryEntry) {
+        let HistoryEntry { kind, node, name, change, status, .. } = &entry;
+        let hash = self.repeats.hasher().hash_one((kind, node, name, change, status));
+        let count = self.repeats.get(&hash).map_or(0, |repeats| repeats.count);
+        if self.admit(&entry, count) {
+            self.bytes += memory_of(&entry);
+            self.repeats.insert(hash, Repeats { count: count + 1, last: self.batch.entries.len() });
+            return self.batch.entries.push(entry);
+        }
+        self.batch.dropped += 1;
+        if let Some(repeats) = self.repeats.get(&hash) {
+            let last = &mut self.batch.entries[repeats.last];
+            entry.omitted = last.omitted + 1;
+            *last = entry;
+        } else {
+            let gap = Gap::new(entry.time, entry.time, Reason::Overload);
+            self.batch.gaps.add(gap.within(Partition::of(&entry)));
+        }
+    }
+
+    /// Decides whether a change gets its own entry. Repeats can only use half of the capacity, and
+    /// the last eighth of the buffer is reserved for quiet partitions.
+    fn admit(&mut self, entry: &HistoryEntry, repeats: u32) -> bool {
+        let shared = self.kinds.entry(entry.kind).or_default();
+        if repeats > 0 {
+            return repeats < BUFFERED_REPEATS_MAX
+                && self.bytes < BUFFER_BYTES_MAX / 2
+                && shared.admit(Rate { burst: KIND_RATE.burst / 2, ..KIND_RATE }, entry.time);
+        }
+        if self.bytes < BUFFER_BYTES_MAX / 8 * 7 && shared.admit(KIND_RATE, entry.time) {
+            return true;
+        }
+        let own = self.partitions.entry((Partition::of(entry), entry.change)).or_default();
+        self.bytes < BUFFER_BYTES_MAX && own.admit(PARTITION_RATE, entry.time)
+    }
+}
+
+/// Estimates the memory of an entry, in bytes.
+pub fn memory_of(entry: &HistoryEntry) -> usize {
+    let HistoryEntry { name, node, service, service_id, status, previous_status, .. } = entry;
+    let texts =
+        [name, node, service, service_id, status, previous_status, &entry.detail, &entry.cause];
+    let accessors = entry.caller.iter().flat_map(|it| [&it.accessor_id, &it.reported_accessor_id]);
+    size_of::<HistoryEntry>() + texts.into_iter().chain(accessors).map(String::len).sum::<usize>()
+}

@@ -1,0 +1,291 @@
+//! Entries for the effects of a command. This file decides what the history stores: names, but no
+//! values of keys, no secrets of tokens, and no contents of config entries or auth methods.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::history::{CHECK_RESULT, ChangeKind, EntryId, HistoryCaller, HistoryEntry, ObjectKind};
+use model::{ConfigEntry, HealthCheck, HeldLock, KvEntry, Node};
+use state::{Effect, Instance, Origin, Versions};
+
+use crate::limits::{DETAIL_BYTES_MAX, NAME_BYTES_MAX};
+
+/// Start of the output of a TTL check that has not been updated in time.
+const TTL_EXPIRED: &str = "TTL expired";
+/// Shape of a UUID, which may be a token.
+const UUID: &[u8] = b"00000000-0000-0000-0000-000000000000";
+
+/// Lists the fields that differ between two values, such as `changed tags, port`.
+macro_rules! changed_fields {
+    ($old:expr, $new:expr; $($field:ident),+) => {
+        changed([$(($old.$field != $new.$field).then_some(stringify!($field))),+].into_iter().flatten())
+    };
+}
+
+/// Returns the entry of an ACL object with the changed fields among the listed ones.
+macro_rules! acl_entry {
+    ($kind:ident, $versions:expr, $name:ident; $($field:ident),+) => {{
+        let (row, change) = latest($versions)?;
+        let detail = match both($versions) {
+            Some((old, new)) if old.$name != new.$name => format!("renamed from {}", old.$name),
+            Some((old, new)) => changed_fields!(old, new; $($field),+),
+            None => redact(&row.description),
+        };
+        HistoryEntry { detail, ..entry(ObjectKind::$kind, &row.$name, change) }
+    }};
+}
+
+/// Returns the entries of the command with this Raft index.
+pub fn entries(
+    index: u64,
+    origin: &Origin<'_>,
+    effects: &[Effect],
+) -> impl Iterator<Item = HistoryEntry> {
+    let mut cascade = Cascade::default();
+    effects.iter().zip(0..).filter_map(move |(effect, sequence)| {
+        let mut entry = cascade.describe(effect)?;
+        entry.id = EntryId { index, sequence };
+        entry.time = origin.time;
+        entry.caller = caller(origin);
+        if entry.detail.len() > DETAIL_BYTES_MAX {
+            let end = entry.detail.floor_char_boundary(DETAIL_BYTES_MAX);
+            entry.detail = format!("{}...", &entry.detail[..end]);
+        }
+        let is_removal = entry.change == ChangeKind::Deleted && !entry.node.is_empty();
+        if is_removal && origin.cause == CHECK_RESULT {
+            "critical for too long".clone_into(&mut entry.cause);
+        } else if entry.cause.is_empty() {
+            origin.cause.clone_into(&mut entry.cause);
+        }
+        Some(entry)
+    })
+}
+
+fn caller(origin: &Origin<'_>) -> Option<HistoryCaller> {
+    let caller = HistoryCaller {
+        accessor_id: origin.accessor.to_owned(),
+        reported_accessor_id: origin.reported_accessor.to_owned(),
+        description: String::new(),
+        address: origin.address,
+        agent: origin.agent,
+    };
+    (caller != HistoryCaller::default()).then_some(caller)
+}
+
+/// Earlier effects of a command that explain later ones.
+#[derive(Default)]
+struct Cascade {
+    /// Session that has ended last. Its locks are released next.
+    ended_session: Option<model::SessionId>,
+}
+
+impl Cascade {
+    fn describe(&mut self, effect: &Effect) -> Option<HistoryEntry> {
+        Some(match effect {
+            Effect::Node(it) => node(it)?,
+            Effect::Instance(it) => instance(it)?,
+            Effect::Check(it) => check(it)?,
+            Effect::Key(it) => key(it)?,
+            Effect::KeyTree(it) => entry(ObjectKind::Key, &it.to_text(), ChangeKind::DeletedTree),
+            Effect::Session(it) => {
+                self.ended_session = it.old.as_ref().map(|session| session.id.clone());
+                return None;
+            }
+            Effect::Lock(it) => self.lock(it)?,
+            Effect::Token(it) => acl_entry!(Token, it, accessor_id; description, policies, roles,
+                service_identities, node_identities, templated_policies, rules),
+            Effect::Policy(it) => acl_entry!(Policy, it, name; description, rules, datacenters),
+            Effect::Role(it) => acl_entry!(Role, it, name; description, policies,
+                service_identities, node_identities, templated_policies),
+            Effect::AuthMethod(it) => acl_entry!(AuthMethod, it, name; description, config),
+            Effect::BindingRule(it) => {
+                acl_entry!(BindingRule, it, id; description, selector, bind_type, bind_name)
+            }
+            Effect::Config(it) => config(it)?,
+            Effect::Leader(name) => entry(ObjectKind::Leader, name, ChangeKind::Elected),
+            Effect::Restore => entry(ObjectKind::Restore, "snapshot", ChangeKind::Restored),
+        })
+    }
+
+    fn lock(&self, versions: &Versions<HeldLock>) -> Option<HistoryEntry> {
+        let (lock, change) = match latest(versions)? {
+            (lock, ChangeKind::Created) => (lock, ChangeKind::Acquired),
+            (lock, ChangeKind::Deleted) => (lock, ChangeKind::Released),
+            _ => return None,
+        };
+        let has_ended = self.ended_session.as_ref() == Some(&lock.session);
+        let detail = format!("session {}{}", lock.session, if has_ended { " ended" } else { "" });
+        Some(HistoryEntry { detail, ..entry(ObjectKind::Lock, &lock.key.to_text(), change) })
+    }
+}
+
+/// Returns the last existing version of a row, and the kind of its change.
+fn latest<T>(versions: &Versions<T>) -> Option<(&T, ChangeKind)> {
+    match (versions.old.as_deref(), versions.new.as_deref()) {
+        (None, Some(new)) => Some((new, ChangeKind::Created)),
+        (Some(_), Some(new)) => Some((new, ChangeKind::Updated)),
+        (old, None) => Some((old?, ChangeKind::Deleted)),
+    }
+}
+
+/// Returns the old and the new version of an updated row.
+fn both<T>(versions: &Versions<T>) -> Option<(&T, &T)> {
+    versions.old.as_deref().zip(versions.new.as_deref())
+}
+
+fn entry(kind: ObjectKind, name: &str, change: ChangeKind) -> HistoryEntry {
+    HistoryEntry { kind, name: stored_name(name), change, ..HistoryEntry::default() }
+}
+
+/// Returns a name as it is stored. A replacement character marks the end of a truncated name.
+pub fn stored_name(name: &str) -> String {
+    if name.len() <= NAME_BYTES_MAX {
+        return name.to_owned();
+    }
+    format!("{}{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], char::REPLACEMENT_CHARACTER)
+}
+
+fn changed<'a>(fields: impl Iterator<Item = &'a str>) -> String {
+    let list = fields.collect::<Vec<_>>().join(", ").replace('_', " ");
+    if list.is_empty() { list } else { format!("changed {list}") }
+}
+
+fn node(versions: &Versions<Node>) -> Option<HistoryEntry> {
+    let (node, change) = latest(versions)?;
+    let detail = match both(versions) {
+        Some((old, new)) if old.address != new.address => {
+            format!("{} -> {}", old.address, new.address)
+        }
+        Some((old, new)) => changed_fields!(old, new; id, tagged_addresses, meta, locality),
+        None => node.address.clone(),
+    };
+    let entry = entry(ObjectKind::Node, &node.node, change);
+    Some(HistoryEntry { node: entry.name.clone(), detail, ..entry })
+}
+
+fn instance(versions: &Versions<Instance>) -> Option<HistoryEntry> {
+    let endpoint = |Instance { node, service, .. }: &Instance| {
+        let address = if service.address.is_empty() { &node.address } else { &service.address };
+        format!("{address} port {}", service.port)
+    };
+    let (instance, change) = latest(versions)?;
+    let detail = match both(versions) {
+        // The reader may have no access to the previous service.
+        Some((old, new)) if old.service.service != new.service.service => {
+            format!("{}, replaces an instance of another service", endpoint(new))
+        }
+        Some((old, new)) if endpoint(old) != endpoint(new) => {
+            format!("{} -> {}", endpoint(old), endpoint(new))
+        }
+        Some((old, new)) => changed_fields!(old.service, new.service; kind, tags, meta, ports,
+            tagged_addresses, socket_path, weights, enable_tag_override, proxy, connect, locality),
+        None => endpoint(instance),
+    };
+    Some(HistoryEntry {
+        node: stored_name(&instance.node.node),
+        service: stored_name(&instance.service.service),
+        service_id: stored_name(&instance.service.id),
+        detail,
+        ..entry(ObjectKind::Instance, &instance.service.id, change)
+    })
+}
+
+fn check(versions: &Versions<HealthCheck>) -> Option<HistoryEntry> {
+    let (check, mut change) = latest(versions)?;
+    match both(versions) {
+        Some((old, new)) if old.status != new.status => change = ChangeKind::Status,
+        // A new check is critical without an output, so its first failure changes no status.
+        Some((old, new))
+            if !new.is_passing() && old.output.is_empty() && !new.output.is_empty() => {}
+        Some(_) => return None,
+        None => {}
+    }
+    let status = |it: Option<&HealthCheck>| stored_name(it.map_or("", |it| it.status.as_str()));
+    let text = match check.kind.as_str() {
+        _ if change == ChangeKind::Deleted => "",
+        "maintenance" => check.notes.as_str(),
+        _ => check.output.as_str(),
+    };
+    let has_expired = check.is_critical() && text.starts_with(TTL_EXPIRED);
+    Some(HistoryEntry {
+        node: stored_name(&check.node),
+        service: stored_name(&check.service_name),
+        service_id: stored_name(&check.service_id),
+        status: status(versions.new.as_deref()),
+        previous_status: status(versions.old.as_deref()),
+        detail: redact(text),
+        cause: if has_expired { TTL_EXPIRED.to_owned() } else { String::new() },
+        ..entry(ObjectKind::Check, &check.check_id, change)
+    })
+}
+
+fn key(versions: &Versions<KvEntry>) -> Option<HistoryEntry> {
+    let is_only_lock = both(versions).is_some_and(|(old, new)| {
+        old.session != new.session && old.value == new.value && old.flags == new.flags
+    });
+    let (row, change) = latest(versions).filter(|_| !is_only_lock)?;
+    Some(entry(ObjectKind::Key, &row.key.to_text(), change))
+}
+
+fn config(versions: &Versions<ConfigEntry>) -> Option<HistoryEntry> {
+    let (row, change) = latest(versions)?;
+    let detail = match both(versions) {
+        // Tools write the same entries again and again.
+        Some((old, new)) if old.body == new.body => return None,
+        Some((old, new)) if row.sources().is_empty() => {
+            let [old, new] = [old, new].map(ConfigEntry::fields);
+            let names: BTreeSet<&str> = old.keys().chain(new.keys()).map(String::as_str).collect();
+            changed(names.into_iter().filter(|name| old.get(*name) != new.get(*name)))
+        }
+        _ => changed_intentions(versions),
+    };
+    let name = format!("{}/{}", row.kind().as_str(), row.name);
+    Some(HistoryEntry { detail, ..entry(ObjectKind::Config, &name, change) })
+}
+
+/// Lists the sources whose intentions have changed, such as `web: deny, api: removed`.
+fn changed_intentions(versions: &Versions<ConfigEntry>) -> String {
+    let [old, new] = [&versions.old, &versions.new].map(|entry| {
+        let sources = entry.iter().flat_map(|entry| entry.sources());
+        sources.map(|it| ((&it.name, &it.peer), it)).collect::<BTreeMap<_, _>>()
+    });
+    let written = new.iter().filter(|(key, source)| old.get(*key) != Some(*source));
+    let written = written.map(|(_, source)| match source.action.as_str() {
+        "" => format!("{}: permissions", source.name),
+        action => format!("{}: {action}", source.name),
+    });
+    let removed = old.keys().filter(|key| !new.contains_key(*key));
+    let all = written.chain(removed.map(|(name, _)| format!("{name}: removed")));
+    all.take(DETAIL_BYTES_MAX).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the start of a text on one line, without the usual places of secrets: query strings,
+/// credentials in URLs, bearer tokens, UUIDs and PEM blocks.
+pub fn redact(text: &str) -> String {
+    let start = &text[..text.floor_char_boundary(4 * DETAIL_BYTES_MAX)];
+    let mut words = Vec::new();
+    let mut is_credential = false;
+    for word in start.split("-----BEGIN").take(1).flat_map(str::split_whitespace) {
+        words.push(if is_credential { "<hidden>".to_owned() } else { redact_word(word) });
+        is_credential = word.ends_with("Bearer") || word.ends_with("Basic");
+    }
+    words.join(" ")
+}
+
+fn redact_word(word: &str) -> String {
+    let mut word = match word.split_once('?') {
+        Some((path, query)) if !query.is_empty() => format!("{path}?<hidden>"),
+        _ => word.to_owned(),
+    };
+    if let Some((scheme, rest)) = word.split_once("://")
+        && let Some((_, host)) = rest.rsplit_once('@')
+    {
+        word = format!("{scheme}://{host}");
+    }
+    let is_uuid = |window: &[u8]| {
+        window.iter().map(|it| if it.is_ascii_hexdigit() { &b'0' } else { it }).eq(UUID)
+    };
+    while let Some(start) = word.as_bytes().windows(UUID.len()).position(is_uuid) {
+        word.replace_range(start..start + UUID.len(), "<uuid>");
+    }
+    word
+}

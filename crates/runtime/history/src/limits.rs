@@ -1,0 +1,79 @@
+//! Limits of the history.
+
+use std::time::Duration;
+
+/// Maximum size of a stored name, in bytes.
+pub const NAME_BYTES_MAX: usize = 1024;
+/// Maximum size of the detail of an entry, such as the output of a check, in bytes.
+pub const DETAIL_BYTES_MAX: usize = 256;
+/// Number of partitions of each kind of object. A gap has one bit for each.
+pub const PARTITIONS: u8 = 64;
+/// Maximum number of stored entries of one object.
+pub const OBJECT_ENTRIES_MAX: u32 = 1000;
+
+/// Interval at which entries become durable, and at which the free space is checked.
+pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of commands without entries after which the position is stored anyway.
+pub const UNSAVED_COMMANDS_MAX: u64 = 256;
+/// Maximum size of the entries that wait for the disk, in bytes.
+pub const BUFFER_BYTES_MAX: usize = 6 << 20;
+/// Number of waiting entries of one object from which a new one replaces the last one.
+pub const BUFFERED_REPEATS_MAX: u32 = 100;
+/// Size of the page cache, in bytes.
+pub const CACHE_BYTES: usize = 4 << 20;
+/// Maximum size of a history without a data directory, in bytes.
+pub const IN_MEMORY_BYTES_MAX: u64 = 8 << 20;
+/// Size of the file for each byte of entries. Pages are about half full, and a transaction copies
+/// the pages that it changes.
+pub const FILE_OVERHEAD_FACTOR: u64 = 3;
+/// Maximum number of entries that one transaction removes, beyond making space for its own.
+pub const REMOVALS_MAX: usize = 5000;
+
+/// Rate limit for entries.
+#[derive(Clone, Copy)]
+pub struct Rate {
+    /// Entries per second.
+    pub sustained: u64,
+    /// Entries at once.
+    pub burst: u64,
+}
+
+/// Rate of each kind of object. An entry costs about as much CPU time as the write of a key.
+pub const KIND_RATE: Rate = Rate { sustained: 500, burst: 20_000 };
+/// Further rate of each partition, which the other partitions cannot use up.
+pub const PARTITION_RATE: Rate = Rate { sustained: 5, burst: 100 };
+
+/// Maximum number of gaps. Further ones extend earlier ones.
+pub const GAPS_MAX: usize = 128;
+/// Distance up to which gaps with the same reason are merged.
+pub const GAP_MERGE_DISTANCE: Duration = Duration::from_secs(60);
+
+/// Maximum number of entries that a query examines for one page.
+pub const SCANNED_ENTRIES_MAX: usize = 10_000;
+/// Size of the entries at which a page ends, in bytes.
+pub const PAGE_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of nodes whose own checks appear in the history of a service.
+pub const SERVICE_NODES_MAX: usize = 1000;
+/// Difference between the clocks of two leaders up to which `since` finds all entries.
+pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
+/// Timeout of a query, including its wait for other queries.
+pub const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay after the query of an unverified caller, in multiples of its duration.
+pub const UNVERIFIED_DELAY_FACTOR: u32 = 4;
+
+/// Longest time for which the history delays the start or the end of a server.
+pub const DISK_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Minimum interval between two attempts to open the file.
+pub const REOPEN_INTERVAL: Duration = Duration::from_secs(10);
+/// Divisor of the size of a volume that gives the maximum size of its history.
+pub const VOLUME_PART: u64 = 10;
+
+/// Returns the free space of a volume below which nothing is recorded, in bytes.
+pub fn pause_below(volume_bytes: u64) -> u64 {
+    (volume_bytes / VOLUME_PART).clamp(8 << 20, 512 << 20)
+}
+
+/// Returns the free space of a volume below which the history is deleted, in bytes.
+pub fn delete_below(volume_bytes: u64) -> u64 {
+    (pause_below(volume_bytes) / 2).min(128 << 20)
+}

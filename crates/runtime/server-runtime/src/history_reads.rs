@@ -1,0 +1,81 @@
+//! Queries of the history of changes, which is outside of the replicated state.
+
+use history::History;
+use model::Token;
+use model::history::{EntryId, HistoryPage, HistoryQuery};
+use server::blocking::wait_time;
+use server::request::{Body, Consistency, ErrorKind, ReadOptions, RequestError, Response};
+use tokio::time::{Instant, timeout_at};
+
+use crate::metrics;
+use crate::server::Server;
+
+impl Server {
+    /// Returns a page of this server's history. A blocking query waits for a newer entry that it
+    /// selects and that its caller can read.
+    pub(super) async fn read_history(
+        &self,
+        token: &Token,
+        options: &ReadOptions,
+        query: &HistoryQuery,
+        done: Consistency,
+    ) -> Result<Response, RequestError> {
+        let server = self.raft.settings().name.to_string();
+        let Some(history) = &self.history else {
+            let text =
+                format!("the history is disabled on {server}: set history.enabled on all servers");
+            return Err(RequestError::new(ErrorKind::NotFound, text));
+        };
+        if options.min_index > 0 {
+            self.wait_for_entry(history, token, options, query).await?;
+        }
+        let page = HistoryPage { server, ..self.history_page(history, token, query).await? };
+        let json = model::to_json(&page).map_err(|it| RequestError::failed(it.to_string()))?;
+        let meta = self.read_meta(page.end.index.max(1), done);
+        Ok(Response::Read(meta, Body::Json { found: true, json: json.into() }))
+    }
+
+    async fn wait_for_entry(
+        &self,
+        history: &History,
+        token: &Token,
+        options: &ReadOptions,
+        query: &HistoryQuery,
+    ) -> Result<(), RequestError> {
+        let _waiting = metrics::Waiting::new();
+        let wait_ms = self.with_limited_wait(token, options).wait_ms;
+        let deadline = Instant::now() + wait_time(wait_ms, rand::random());
+        let after = query.after.max(Some(EntryId::end_of(options.min_index)));
+        let mut probe = HistoryQuery { after, limit: 1, current: false, ..query.clone() };
+        if query.current {
+            // A check that recovers changes the result too.
+            probe.kinds = vec![model::history::ObjectKind::Check];
+        }
+        let mut status = history.status();
+        loop {
+            status.mark_unchanged();
+            let HistoryPage { entries, next, end, .. } =
+                self.history_page(history, token, &probe).await?;
+            probe.after = probe.after.max(Some(end));
+            if !entries.is_empty()
+                || next.is_some()
+                || !matches!(timeout_at(deadline, status.changed()).await, Ok(Ok(())))
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn history_page(
+        &self,
+        history: &History,
+        token: &Token,
+        query: &HistoryQuery,
+    ) -> Result<HistoryPage, RequestError> {
+        let account = self.account(token);
+        let state = self.raft.reader().clone();
+        let page = history.read(state, account.flow(), self.caller(token)?, query.clone()).await?;
+        // The token may have been revoked while the query was in the queue.
+        self.caller(token).map(|_| page)
+    }
+}
