@@ -100,6 +100,16 @@ pub struct Access {
     ready: Option<String>,
     /// Address and Kubernetes node of each pod, the ready ones first.
     pub(crate) nodes: Vec<(String, String)>,
+    /// Pods that have an address.
+    pub(crate) pods: Vec<AgentPod>,
+}
+
+/// Pod of an agent.
+#[derive(Clone, Debug)]
+pub(crate) struct AgentPod {
+    pub name: String,
+    pub address: String,
+    pub is_ready: bool,
 }
 
 impl Access {
@@ -113,14 +123,41 @@ impl Access {
         token: &Token,
     ) -> kube::Result<Self> {
         let names = Names::of(cluster);
-        let pods: Api<Pod> = Api::namespaced(kube.clone(), &names.namespace);
         let (query, server_name) = if cluster.spec.has_servers() {
             (ListParams::default().labels(&names.server_query()), cluster.spec.server_name())
         } else {
             let query = ListParams::default().labels(&names.client_query());
             (query.limit(CLIENTS_MAX), names.agent_host())
         };
-        let mut pods = pods.list(&query).await?;
+        Self::of_pods(kube, &names, token, &query, server_name).await
+    }
+
+    /// Like [`Self::of`], for the client agents of all Kubernetes nodes or of one.
+    ///
+    /// # Errors
+    /// Fails when the API server refuses access.
+    pub async fn of_clients(
+        kube: &kube::Client,
+        cluster: &ConsulCluster,
+        token: &Token,
+        node: Option<&str>,
+    ) -> kube::Result<Self> {
+        let names = Names::of(cluster);
+        // A pod that has ended keeps an address in its status that another pod can have by now.
+        let on_node = node.map(|node| format!(",spec.nodeName={node}")).unwrap_or_default();
+        let fields = format!("status.phase!=Failed,status.phase!=Succeeded{on_node}");
+        let query = ListParams::default().labels(&names.client_query()).fields(&fields);
+        Self::of_pods(kube, &names, token, &query, names.agent_host()).await
+    }
+
+    async fn of_pods(
+        kube: &kube::Client,
+        names: &Names,
+        token: &Token,
+        query: &ListParams,
+        server_name: String,
+    ) -> kube::Result<Self> {
+        let mut pods = Api::<Pod>::namespaced(kube.clone(), &names.namespace).list(query).await?;
         pods.items.sort_by_key(|pod| !is_ready(pod));
         let mut access =
             Self { cluster: names.cluster.clone(), token: token.clone(), ..Self::default() };
@@ -147,6 +184,8 @@ impl Access {
             }
             let node = pod.spec.as_ref().and_then(|it| it.node_name.clone());
             access.nodes.extend(node.map(|node| (address.clone(), node)));
+            let name = pod.metadata.name.clone().unwrap_or_default();
+            access.pods.push(AgentPod { name, address: address.clone(), is_ready: is_ready(pod) });
             access.servers.insert(address, tls);
         }
         Ok(access)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::resources::{self, ResourceContext};
-use crate::{backup, mesh, multi_cluster, operation, peering, sync};
+use crate::{backup, mesh, multi_cluster, operation, owners, peering, sync};
 
 /// Runs all controllers until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
@@ -11,6 +11,7 @@ pub async fn run(resources: Arc<ResourceContext>) {
         resources::run(Arc::clone(&resources)),
         backup::run(Arc::clone(&resources)),
         operation::run(Arc::clone(&resources)),
+        owners::run(Arc::clone(&resources)),
         peering::run(Arc::clone(&resources)),
         mesh::controller::run(Arc::clone(&resources)),
         multi_cluster::run(Arc::clone(&resources)),

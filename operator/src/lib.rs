@@ -28,6 +28,7 @@ pub mod mesh;
 pub mod multi_cluster;
 pub mod objects;
 pub mod operation;
+pub mod owners;
 pub mod peering;
 pub mod process;
 pub mod resources;

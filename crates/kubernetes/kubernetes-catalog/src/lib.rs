@@ -6,6 +6,7 @@ pub mod annotations;
 pub mod envoy;
 pub mod identity;
 pub mod node_access;
+pub mod owners;
 pub mod pods;
 pub mod services;
 pub mod to_kubernetes;

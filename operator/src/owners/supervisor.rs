@@ -1,0 +1,227 @@
+//! Compares the instances of one cluster with the pods, whenever one of them changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::{InstanceChanges, InstanceName};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use k8s_openapi::jiff::Timestamp;
+use kubernetes_catalog::owners::{Owners, Registered, Verdict};
+use model::CheckServiceNode;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::agents::{Agents, Change, Target};
+use super::pods::Pods;
+
+/// Minimum time between two comparisons.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+/// Maximum time between two comparisons, and the first delay of a retry.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum delay before a removal or the stream of the catalog is tried again.
+const RETRY_MAX: Duration = Duration::from_secs(8);
+/// Maximum delay before a binding is tried again. Agents of earlier versions refuse all of them.
+const BIND_RETRY_MAX: Duration = Duration::from_secs(60);
+/// Number of the attempt whose failure is published as an event.
+const REPORTED_ATTEMPT: u32 = 7;
+/// Time after which the stream of the catalog starts again, with the current token.
+const STREAM_TIME: Duration = Duration::from_secs(300);
+/// Timeout for a batch, or for a connection. Requests to the API server have none of their own.
+const STEP_MAX: Duration = Duration::from_secs(20);
+/// Maximum number of changes in a batch, behind which a new removal can wait.
+const BATCH_MAX: usize = 64;
+/// Maximum number of agents with a batch in flight, besides the batch of the shared instances.
+const AGENTS_MAX: usize = 32;
+
+/// Instance that an agent of the cluster can change.
+struct Tracked {
+    instance: Registered,
+    target: Target,
+    binding: Backoff,
+    removal: Backoff,
+}
+
+/// Exponential backoff. It also follows a success, until the catalog shows the result.
+#[derive(Default)]
+struct Backoff {
+    attempts: u32,
+    due: Option<Instant>,
+}
+
+impl Backoff {
+    /// Counts an attempt, and returns the time of the next one.
+    fn advance(&mut self, delay_max: Duration) -> Instant {
+        let delay = INTERVAL.saturating_mul(2_u32.saturating_pow(self.attempts)).min(delay_max);
+        self.attempts = self.attempts.saturating_add(1);
+        *self.due.insert(Instant::now() + delay)
+    }
+}
+
+/// Changes for one agent.
+#[derive(Default)]
+struct Batch {
+    changes: Vec<Change>,
+    reports_failure: bool,
+}
+
+struct Supervisor {
+    agents: Agents,
+    /// Outdated entries do no harm, because each change is conditional.
+    instances: Mutex<BTreeMap<InstanceName, Tracked>>,
+    changed: Notify,
+}
+
+/// Binds and removes the instances of a cluster until dropped.
+pub(super) async fn run(agents: Agents, pods: Pods) {
+    let kubernetes = loop {
+        match agents.kubernetes_id().await {
+            Ok(id) => break id,
+            Err(error) => tracing::warn!("cannot identify this Kubernetes cluster: {error}"),
+        }
+        sleep(RETRY_MAX).await;
+    };
+    let supervisor = Supervisor { agents, instances: Mutex::default(), changed: Notify::new() };
+    tokio::join!(
+        supervisor.follow_catalog().boxed(),
+        supervisor.compare(&kubernetes, pods).boxed()
+    );
+}
+
+impl Supervisor {
+    async fn follow_catalog(&self) {
+        let mut backoff = Backoff::default();
+        loop {
+            let stream = async {
+                let client = timeout(STEP_MAX, self.agents.connect_for_catalog()).await??;
+                let store = |changes| {
+                    backoff = Backoff::default();
+                    self.store(changes);
+                };
+                anyhow::Ok(client.follow_changes("", |row| self.track(&row), store).await?)
+            };
+            let Ok(Err(error)) = timeout(STREAM_TIME, stream).await else { continue };
+            let due = backoff.advance(RETRY_MAX);
+            self.report(backoff.attempts == REPORTED_ATTEMPT, "read the catalog", &error).await;
+            tokio::time::sleep_until(due).await;
+        }
+    }
+
+    fn track(&self, row: &CheckServiceNode) -> Option<Tracked> {
+        Some(Tracked {
+            target: self.agents.target(&row.node)?,
+            instance: Registered::of(&row.service)?,
+            binding: Backoff::default(),
+            removal: Backoff::default(),
+        })
+    }
+
+    fn store(&self, mut changes: InstanceChanges<Tracked>) {
+        let mut instances = self.instances.lock();
+        let arrived = (!changes.is_reset).then(|| Timestamp::now().as_second());
+        for (name, new) in &mut changes.instances {
+            let Some(Tracked { instance, .. }) = new else { continue };
+            let same = instances.get(name).filter(|it| it.instance.ownership == instance.ownership);
+            instance.arrived = same.map_or(arrived, |it| it.instance.arrived);
+        }
+        changes.apply_to(&mut instances);
+        self.changed.notify_one();
+    }
+
+    /// Sends the due changes. Each agent has its own batch, so a silent one delays no other.
+    async fn compare(&self, kubernetes: &str, mut pods: Pods) {
+        let mut sending = FuturesUnordered::new();
+        let mut busy = BTreeSet::new();
+        loop {
+            let batches = pods.borrow_and_update().as_ref().map(|pods| {
+                let owners = Owners {
+                    pods,
+                    kubernetes,
+                    namespace: self.agents.namespace(),
+                    has_all_servers: self.agents.cluster.spec.join.is_empty(),
+                    now: Timestamp::now().as_second(),
+                };
+                self.due_batches(&owners, &busy)
+            });
+            for (target, batch) in batches.unwrap_or_default() {
+                busy.insert(target.clone());
+                sending.push(self.send(target, batch).boxed());
+            }
+            let change = async {
+                sleep(DEBOUNCE).await;
+                tokio::select! {
+                    Ok(()) = pods.changed() => {}
+                    () = self.changed.notified() => {}
+                    () = sleep(INTERVAL) => {}
+                }
+            };
+            tokio::select! {
+                Some(target) = sending.next() => {
+                    busy.remove(&target);
+                }
+                () = change => {}
+            }
+        }
+    }
+
+    /// Returns the next changes for the agents that are not busy, removals first.
+    fn due_batches(&self, owners: &Owners<'_>, busy: &BTreeSet<Target>) -> BTreeMap<Target, Batch> {
+        let mut instances = self.instances.lock();
+        let mut wanted: Vec<_> = instances
+            .iter_mut()
+            .filter(|(_, tracked)| !busy.contains(&tracked.target))
+            .filter_map(|(name, tracked)| Some((owners.judge(&tracked.instance)?, name, tracked)))
+            .collect();
+        wanted.sort_by_key(|(verdict, _, tracked)| match verdict {
+            Verdict::Bind(_) => (true, tracked.binding.attempts),
+            Verdict::Ended(_) | Verdict::Superseded => (false, tracked.removal.attempts),
+        });
+        let now = Instant::now();
+        let mut batches = BTreeMap::<Target, Batch>::new();
+        for (verdict, name, Tracked { instance, target, binding, removal }) in wanted {
+            let (backoff, delay_max) = match verdict {
+                Verdict::Bind(_) => (binding, BIND_RETRY_MAX),
+                Verdict::Ended(_) | Verdict::Superseded => (removal, RETRY_MAX),
+            };
+            let fits = match batches.get(target) {
+                Some(batch) => batch.changes.len() < BATCH_MAX,
+                None => *target == Target::Any || busy.len() + batches.len() < AGENTS_MAX,
+            };
+            if fits && backoff.due.is_none_or(|due| due <= now) {
+                backoff.advance(delay_max);
+                let batch = batches.entry(target.clone()).or_default();
+                batch.reports_failure |= backoff.attempts == REPORTED_ATTEMPT;
+                batch.changes.push(Change {
+                    name: name.clone(),
+                    instance: instance.clone(),
+                    verdict,
+                });
+            }
+        }
+        batches
+    }
+
+    async fn send(&self, target: Target, batch: Batch) -> Target {
+        let result = timeout(STEP_MAX, self.agents.send(&target, &batch.changes)).await;
+        if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            let action = match &target {
+                Target::Any => "change the shared instances".to_owned(),
+                Target::Server(node) | Target::Client(node) => {
+                    format!("change the instances of the node {node}")
+                }
+            };
+            self.report(batch.reports_failure, &action, &error).await;
+        }
+        target
+    }
+
+    async fn report(&self, has_lasted: bool, action: &str, error: &anyhow::Error) {
+        let cause = format!("cannot {action}: {error}");
+        tracing::debug!("{cause}");
+        if has_lasted {
+            // The API server can be the cause, and the log has the warning too.
+            let _ = timeout(INTERVAL, self.agents.warn(&cause)).await;
+        }
+    }
+}
