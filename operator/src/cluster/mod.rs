@@ -12,6 +12,7 @@ pub mod dns;
 pub mod external;
 pub mod fetch;
 pub mod gossip_rotation;
+mod handover;
 pub mod host_path;
 pub mod migration;
 pub mod node_data;

@@ -28,12 +28,12 @@ use crate::cluster::request::Request;
 use crate::cluster::status::{Outcome, failed, is_true, status};
 use crate::cluster::tokens;
 use crate::cluster::validate::validate;
-use crate::cluster::{external, probes, seeding, volumes};
+use crate::cluster::{external, handover, probes, seeding, volumes};
 use crate::connect::{Access, LazyClient, management_token};
 use crate::kubernetes::events::Reason;
 use crate::resources::context::REQUEUE_FAILED;
 use crate::secrets::shared::take_over;
-use crate::secrets::{SecretError, SecretValues, Store, StoredSecrets};
+use crate::secrets::{SecretError, Store, StoredSecrets};
 
 /// Requeue delay of clusters that are not ready, if no event arrives earlier.
 const REQUEUE_WORKING: Duration = Duration::from_millis(500);
@@ -85,7 +85,7 @@ pub async fn reconcile(
             context,
             cluster,
             &plan_state,
-            &stored.secret_values,
+            &stored,
             &mut observed,
             &mut outcome,
         ))
@@ -132,6 +132,7 @@ pub async fn reconcile(
     report_unused(context, cluster, &stored, &mut outcome);
     outcome.refused.extend(context.stored_messages("action", cluster));
     outcome.missing = missing_pods(context, cluster, &observed, &plan_state).await?;
+    outcome.acl_stage = handover::next_stage(cluster, &observed, &outcome);
     // The status is written before the action is executed, so that another operator knows what was
     // in progress.
     let new = status(cluster, &context.defaults, &observed, &outcome, &decided, now);
@@ -207,7 +208,7 @@ async fn ensure_objects(
     context: &Context,
     cluster: &ConsulCluster,
     plan_state: &PlanState,
-    secret_values: &SecretValues,
+    stored: &StoredSecrets,
     observed: &mut Observed,
     outcome: &mut Outcome,
 ) -> kube::Result<()> {
@@ -215,12 +216,16 @@ async fn ensure_objects(
     let agentless =
         observed.agentless.unwrap_or_else(|| operator_api::Agentless::for_new(&cluster.spec));
     let feasible = feasible(cluster, observed, outcome);
+    let mut secret_values = stored.secret_values.clone();
+    if handover::keeps_dns_token(cluster, &outcome.anonymous) {
+        secret_values.dns.clone_from(&stored.dns_token_in_use);
+    }
     let mut input = Input {
         cluster: &feasible,
         names: names.clone(),
         defaults: &context.defaults,
         plan_state,
-        secret_values,
+        secret_values: &secret_values,
         dns_address: observed.dns_address.as_deref(),
         has_monitors: context.has_monitors,
         allows_host_path: true,
@@ -465,6 +470,7 @@ async fn update_status(
         Outcome { not_permitted, missing, ..Outcome::default() },
     );
     Box::pin(measure(context, cluster, &access, &observed, &mut outcome, now)).await?;
+    outcome.acl_stage = handover::next_stage(cluster, &observed, &outcome);
     report(context, cluster, &status(cluster, &context.defaults, &observed, &outcome, &plan, now))
         .await?;
     Ok(REQUEUE_READY)
@@ -608,7 +614,11 @@ fn changes(old: &ConsulClusterStatus, new: &ConsulClusterStatus) -> Vec<(Reason,
         messages
             .push((Reason::Resized, format!("from {} to {} servers", old.replicas, new.replicas)));
     }
-    for (type_, reason) in [("Stalled", Reason::Stalled), ("QuorumLost", Reason::QuorumLost)] {
+    for (type_, reason) in [
+        ("Stalled", Reason::Stalled),
+        ("QuorumLost", Reason::QuorumLost),
+        ("RestartNeeded", Reason::RestartNeeded),
+    ] {
         if let Some(message) =
             message(new, type_).filter(|text| message(old, type_).as_ref() != Some(text))
         {

@@ -1,20 +1,23 @@
 //! Status of a cluster, derived from the observed state. Pure: the time is an argument.
 
 use agent_certificates::{Certificates, Invalid};
+use operator_api::bootstrap::SeedingStage;
 use operator_api::names::Names;
-use operator_api::status::Endpoints;
+use operator_api::status::{AclStage, Endpoints};
 use operator_api::{Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, ServerStatus};
 
 use super::build::{Defaults, image, version};
 use super::consul::OwnView;
 use super::external;
 use super::fetch::Observed;
-use super::plan::{Plan, PlanState, has_survivors, is_lost, time_text};
+use super::plan::{Plan, PlanState, has_survivors, is_lost, time_seconds, time_text};
 use crate::access::{exposure, mesh};
 use crate::secrets::acl::READ_POLICY;
 
 /// Message of a condition that needs the report of a leader.
 const NO_REPORT: &str = "no leader responds to the operator";
+/// Time in seconds for which a cluster that has started from a backup says what to restart.
+const RESTART_ADVICE_SECONDS: i64 = 24 * 3600;
 /// Conditions that are only true or false right after an observation.
 const MEASURED: [&str; 10] = [
     "Secure",
@@ -44,6 +47,10 @@ pub struct Outcome {
     pub core_dns: Option<Result<(), String>>,
     /// Status of policies and tokens; `None` without ACLs. An error has a reason and a message.
     pub acl: Option<Result<(), (&'static str, String)>>,
+    /// Stage of enabling ACLs for the next reconciliation.
+    pub acl_stage: Option<AclStage>,
+    /// True if anonymous callers keep reading the catalog until the agents have the token for DNS.
+    pub awaits_dns_token: bool,
     /// Message for servers that reject the management token.
     pub rejected_token: Option<String>,
     /// Policies, roles and identities of the anonymous token.
@@ -120,6 +127,7 @@ pub fn status(
         removing: plan_state.removing.clone(),
         recovery: plan_state.recovery.clone(),
         seeding: plan_state.seeding.clone(),
+        acl_stage: outcome.acl_stage,
         absent_clients: outcome.absent_clients,
         absent_proxies: outcome.absent_proxies,
         certificates_expire: outcome.valid_certificates().map(|it| time_text(it.expires())),
@@ -242,6 +250,7 @@ impl StatusInputs<'_> {
         ];
         verdicts.extend(spec.has_servers().then(|| ("QuorumLost", self.quorum_lost())));
         verdicts.push(("Secure", secure));
+        verdicts.extend(self.restart_needed(now).map(|verdict| ("RestartNeeded", verdict)));
         let acl = self.outcome.acl.clone().map(|result| match result {
             Ok(()) => (true, "TokensValid", "the agents have tokens".to_owned()),
             Err((reason, message)) => (false, reason, message),
@@ -289,6 +298,44 @@ impl StatusInputs<'_> {
             .collect()
     }
 
+    /// Returns the advice for a cluster that has started from a backup. The operator cannot know which
+    /// pods had registered, so the advice expires.
+    fn restart_needed(&self, now: &str) -> Option<ConditionUpdate> {
+        if self.plan_state.seeding.is_some() {
+            return None;
+        }
+        let since = if self.cluster.seeding().is_some_and(|it| it.stage == SeedingStage::Load) {
+            now
+        } else {
+            let mut old = self.cluster.status.as_ref()?.conditions.iter();
+            old.find(|it| it.type_ == "RestartNeeded")?.last_transition_time.as_str()
+        };
+        let names = Names::of(self.cluster);
+        let message = format!(
+            "the backup lacks later registrations: restart the pods that started before {since} and register through the Service {} or {}, unless they register again by themselves",
+            names.http_service(),
+            names.agent_service()
+        );
+        let is_recent = time_seconds(now) - time_seconds(since) < RESTART_ADVICE_SECONDS;
+        is_recent.then_some((true, "StartedFromBackup", message))
+    }
+
+    /// Returns the access that is still open during a planned change, and what it waits for.
+    fn handover(&self) -> Option<&'static str> {
+        match self.cluster.acl_stage() {
+            Some(AclStage::Servers) => {
+                Some("all requests are allowed until the servers have ACLs and the tokens exist")
+            }
+            Some(AclStage::Agents) => {
+                Some("all requests are allowed until the agents have restarted with their tokens")
+            }
+            None => self
+                .outcome
+                .awaits_dns_token
+                .then_some("any pod can read the catalog until the agents have the token for DNS"),
+        }
+    }
+
     fn unobserved(&self) -> Option<(&'static str, String)> {
         if !self.cluster.spec.has_servers() {
             let message = "the operator cannot read the settings of external servers";
@@ -300,7 +347,9 @@ impl StatusInputs<'_> {
 
     /// Returns what is open. A spec only counts once all agents have used it.
     fn secure(&self, is_ready: bool) -> ConditionUpdate {
-        let mut gaps = exposure::gaps(&self.cluster.spec, &self.outcome.anonymous);
+        let mut gaps = Vec::from_iter(self.handover().map(|open| ("NotApplied", open.to_owned())));
+        let anonymous = if gaps.is_empty() { self.outcome.anonymous.as_slice() } else { &[] };
+        gaps.extend(exposure::gaps(&self.cluster.spec, anonymous));
         if self.outcome.valid_certificates().is_some_and(Certificates::clients_have_server_name) {
             let message = "each node can act as a server: give the client agents a certificate without the name of the servers";
             gaps.push(("SharedCertificate", message.to_owned()));
@@ -585,6 +634,9 @@ impl StatusInputs<'_> {
         }
         if let Some(Err((_, message))) = &outcome.acl {
             return (false, "ACLNotReady", message.clone());
+        }
+        if let Some(message) = self.handover() {
+            return (false, "ChangingAccess", message.to_owned());
         }
         if let Some(Err(message)) = outcome.external_report().map(|it| &it.registration) {
             return (false, "NotRegistered", message.clone());

@@ -11,6 +11,7 @@ use operator_api::{Anonymous, ConsulCluster, ConsulClusterSpec};
 
 use super::context::{Context, FAILURE_GRACE};
 use super::fetch::Observed;
+use super::handover;
 use super::plan::time_text;
 use super::request::{Act, Request};
 use super::status::{Outcome, is_true};
@@ -25,6 +26,10 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const ANONYMOUS: &str = "anonymous token";
 /// Key under which it is remembered that they could not be read.
 const UNREAD: &str = "unread anonymous token";
+/// Key under which it is remembered that anonymous access waits for the token of DNS.
+const HANDOVER: &str = "handover";
+/// Interval for checking whether that token has arrived.
+const HANDOVER_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 enum TokenError {
@@ -88,6 +93,7 @@ pub async fn ensure(
         is_idle = matches!(result, Ok(Step::Idle));
         outcome.acl = Some(result.map(drop).map_err(|error| (error.reason(), error.to_string())));
         outcome.anonymous = context.stored_messages(ANONYMOUS, cluster);
+        outcome.awaits_dns_token = !context.stored_messages(HANDOVER, cluster).is_empty();
     }
     let (id, _) = request.filter(|_| is_idle || refusal.is_some())?;
     Some(RequestResult {
@@ -232,8 +238,24 @@ impl Upkeep<'_> {
         // A restore can remove the token at any time.
         !is_checked
             || self.stored.lacks_dns_token
+            || !self.context.stored_messages(HANDOVER, self.cluster).is_empty()
+                && self.context.is_due(HANDOVER, self.cluster, HANDOVER_INTERVAL)
             || self.context.is_due("acl", self.cluster, INTERVAL)
             || matches!(acl::find(self.client, &self.stored.secret_values.agent).await, Ok(None))
+    }
+
+    async fn anonymous_access(&self) -> Result<Anonymous, AclError> {
+        let Self { context, cluster, client, stored } = *self;
+        // The anonymous token of a Consul that is in use gets no further permissions.
+        let access = match cluster.spec.migration {
+            Some(_) => Anonymous::None,
+            None => {
+                handover::anonymous_access(context, cluster, client, &stored.secret_values).await?
+            }
+        };
+        let waits = access != Anonymous::None && access != cluster.spec.acl.anonymous;
+        context.remember(HANDOVER, cluster, Vec::from_iter(waits.then(String::new)));
+        Ok(access)
     }
 
     async fn check(&self, current: &TokenPair, rotation: &Rotation) -> Result<(), TokenError> {
@@ -242,9 +264,7 @@ impl Upkeep<'_> {
             if spec.federation.follows() {
                 return acl::arrived(client, &current.agent).await;
             }
-            // The anonymous token of a Consul that is in use gets no further permissions.
-            let anonymous =
-                if spec.migration.is_some() { Anonymous::None } else { spec.acl.anonymous };
+            let anonymous = self.anonymous_access().await?;
             // A fault of one token must not keep the earlier ones valid.
             let ensured = acl::ensure(client, &current.agent, anonymous).await;
             ensured.and(acl::revoke_others(client, current, rotation).await)

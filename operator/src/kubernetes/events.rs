@@ -39,6 +39,8 @@ pub enum Reason {
     Resized,
     /// The remaining servers were restarted to continue without the lost majority.
     QuorumRecovery,
+    /// The cluster has started from a backup, which lacks the registrations of newer pods.
+    RestartNeeded,
     /// A rotation of the gossip key is in progress.
     GossipKeyRotation,
     /// Machines need the next CA of the agents.
@@ -70,6 +72,7 @@ pub const REASONS: &[(Reason, EventType)] = &[
     (Reason::VolumeDeleted, EventType::Normal),
     (Reason::Resized, EventType::Normal),
     (Reason::QuorumRecovery, EventType::Warning),
+    (Reason::RestartNeeded, EventType::Warning),
     (Reason::GossipKeyRotation, EventType::Normal),
     (Reason::AuthorityRotation, EventType::Warning),
     (Reason::AuthorityNotCopied, EventType::Warning),

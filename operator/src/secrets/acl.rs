@@ -213,6 +213,11 @@ pub async fn anonymous_grants(client: &Client) -> Result<Vec<String>, AclError> 
     Ok(token.policies.into_iter().map(|link| link.name).chain(kinds).collect())
 }
 
+/// Returns whether [`anonymous_grants`] include a policy of the operator that reads the catalog.
+pub fn reads_catalog(grants: &[String]) -> bool {
+    grants.iter().any(|name| name == READ_POLICY.0 || name == APPLICATIONS_POLICY)
+}
+
 /// Ensures a token with a policy. The description of the policy records the secret that was issued,
 /// which distinguishes a deleted token from one that a restored snapshot has never had.
 async fn token(client: &Client, purpose: Purpose, secret: &Token) -> Result<(), AclError> {

@@ -42,7 +42,7 @@ use crate::kubernetes::lookup::Lookup as _;
 
 /// Maximum time in seconds until mounted Secrets reach all agents: the kubelet syncs once a minute
 /// and caches Secrets for another minute.
-const SPREAD_SECONDS: i64 = 180;
+pub(crate) const SPREAD_SECONDS: i64 = 180;
 /// Reason of the conditions while the servers reject the management token.
 pub const TOKEN_REJECTED: &str = "TokenRejected";
 /// Key of the progress in the Secret of token rotations.
@@ -158,6 +158,8 @@ pub struct StoredSecrets {
     pub own_tokens: TokenPair<Option<Token>>,
     /// The user's token for DNS is missing or unknown, so the agents keep the previous one.
     pub lacks_dns_token: bool,
+    /// Token for DNS in the current settings of the agents.
+    pub dns_token_in_use: Option<Token>,
     /// Reasons why keys or certificates of the user are not used. The agents keep their old ones.
     pub rejected: Vec<String>,
     /// Reason why the certificates of cert-manager are not used.
@@ -383,6 +385,7 @@ impl<'a> Store<'a> {
                 if stored.lacks_dns_token { old } else { new }
             }
         };
+        stored.dns_token_in_use = in_use.dns.as_deref().map(Token::new);
         stored.own_tokens = own;
         Ok(())
     }

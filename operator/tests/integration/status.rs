@@ -167,3 +167,18 @@ fn a_secure_mesh_is_observed() {
     let stuck = Workload { exists: true, current: true, desired: 10, ready: 10, updated: 1 };
     assert!(!stuck.is_complete(0));
 }
+
+#[test]
+fn a_cluster_from_a_backup_says_for_a_day_what_to_restart() {
+    use operator_api::bootstrap::{Seeding, SeedingStage};
+    let mut cluster = cluster();
+    let seeding = Some(Seeding { stage: SeedingStage::Load, ..Seeding::default() });
+    cluster.status = Some(ConsulClusterStatus { replicas: 3, seeding, ..Default::default() });
+    for (now, is_shown) in [(60, true), (3600, true), (90_000, false)] {
+        let (defaults, observed, outcome, plan) = Default::default();
+        let new = status(&cluster, &defaults, &observed, &outcome, &plan, now);
+        let advice = "restart the pods that started before 1970-01-01T00:01:00Z";
+        assert_eq!(new.conditions.iter().any(|it| it.message.contains(advice)), is_shown, "{now}");
+        cluster.status = Some(new);
+    }
+}

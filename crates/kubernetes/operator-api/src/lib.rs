@@ -219,6 +219,11 @@ impl ConsulClusterSpec {
 }
 
 impl ConsulCluster {
+    /// Returns the current stage while ACLs are being enabled in a running cluster.
+    pub fn acl_stage(&self) -> Option<status::AclStage> {
+        self.status.as_ref()?.acl_stage.filter(|_| self.spec.acl.enabled)
+    }
+
     /// Returns the progress of a cluster that waits for a backup. Nothing may use its state.
     pub fn seeding(&self) -> Option<Seeding> {
         let has_source = self.spec.backup_source().is_some();

@@ -39,6 +39,9 @@ pub struct ConsulClusterStatus {
     /// Progress of the restore into a cluster without data, which serves no requests until then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seeding: Option<crate::Seeding>,
+    /// Next or current stage of enabling ACLs, in a cluster that has run without them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub acl_stage: Option<AclStage>,
     /// Time at which the first certificate expires, in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates_expire: Option<String>,
@@ -82,8 +85,17 @@ pub struct ConsulClusterStatus {
     pub last_request: Option<RequestResult>,
     /// Ready, Available, Reconciling, Stalled, Degraded, QuorumLost and Secure, and with some specs
     /// DNSReady, TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept,
-    /// PrimaryReachable, Paused and Hibernated.
+    /// PrimaryReachable, RestartNeeded, Paused and Hibernated.
     pub conditions: Vec<Condition>,
+}
+
+/// Stage of enabling ACLs in a running cluster. Requests that no rule matches are still allowed.
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, PartialEq, Eq, Serialize)]
+pub enum AclStage {
+    /// The servers enable ACLs, and the operator creates the tokens.
+    Servers,
+    /// The client agents and node proxies enable ACLs, and all agents get their tokens.
+    Agents,
 }
 
 /// Operation with several steps. One runs at a time.

@@ -17,11 +17,18 @@ pub mod workloads;
 
 use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::{Resource, ResourceExt};
+use model::Token;
+use operator_api::machines::AgentNetwork;
 use operator_api::names::Names;
 use operator_api::objects::{metadata, to_json};
-use operator_api::{ConsulCluster, CoreDnsMode, InheritedMetadata, Monitor, Plaintext, TlsMode};
+use operator_api::status::AclStage;
+use operator_api::{
+    AclPolicy, ConsulCluster, CoreDnsMode, InheritedMetadata, Monitor, Plaintext, TlsMode,
+};
 use serde::Serialize;
 use serde_json::Value;
+
+use crate::secrets::SecretValues;
 
 pub use input::{Defaults, Input};
 
@@ -37,6 +44,29 @@ pub struct Objects {
 
 /// Builds every object of a cluster.
 pub fn build(input: &Input<'_>) -> Objects {
+    let Some(stage) = input.cluster.acl_stage() else { return build_from(input, input) };
+    let mut permissive = input.cluster.clone();
+    permissive.spec.acl.default_policy = AclPolicy::Allow;
+    // Only servers that deny may open ports of their nodes.
+    permissive.spec.server.network = AgentNetwork::PodNetwork;
+    let permissive = Input { cluster: &permissive, ..input.clone() };
+    if stage == AclStage::Agents {
+        return build_from(&permissive, &permissive);
+    }
+    // Running agents would load tokens that do not exist yet, and their requests would fail.
+    let secret_values =
+        &SecretValues { agent: Token::default(), dns: None, ..input.secret_values.clone() };
+    let mut unchanged = permissive.cluster.clone();
+    unchanged.spec.acl.enabled = false;
+    build_from(
+        &Input { secret_values, ..permissive },
+        &Input { cluster: &unchanged, ..input.clone() },
+    )
+}
+
+/// Builds the client agents, the node proxies and the token of Prometheus from `consumers`, and the
+/// other objects from `input`.
+fn build_from(input: &Input<'_>, consumers: &Input<'_>) -> Objects {
     let (names, spec) = (&input.names, input.spec());
     let mut objects = Objects::default();
     let is_seeding = input.plan_state.seeding.is_some();
@@ -45,7 +75,7 @@ pub fn build(input: &Input<'_>) -> Objects {
     objects.want(service_account(names, "server"));
     objects.want(config::server(input));
     objects.want(config::secret(input, "server"));
-    objects.want_if(spec.acl.enabled, monitors::token(input));
+    objects.want_if(spec.acl.enabled, monitors::token(consumers));
     objects.want_if(spec.network_policy.enabled, network_policy::agents(input));
     objects.want(services::headless(names, spec));
     objects.want(public(services::http(names, spec)));
@@ -57,8 +87,8 @@ pub fn build(input: &Input<'_>) -> Objects {
     objects.want_if(spec.dns.service.enabled, public(services::dns(names, spec)));
     objects.want_if(spec.client.enabled, services::agent(names, spec));
     objects.want_if(spec.client.enabled, service_account(names, "client"));
-    objects.want_if(spec.client.enabled, config::client(input));
-    objects.want_if(spec.client.enabled, config::secret(input, "client"));
+    objects.want_if(spec.client.enabled, config::client(consumers));
+    objects.want_if(spec.client.enabled, config::secret(consumers, "client"));
     for component in ["server", "client"] {
         let is_requested = spec.tls.mode == TlsMode::CertManager;
         objects.want_if(is_requested, certificates::request(input, component));
@@ -69,7 +99,7 @@ pub fn build(input: &Input<'_>) -> Objects {
     let is_limited = spec.disruption.enabled && spec.server.replicas >= 3;
     objects.want_if(is_limited, workloads::disruption_budget(input));
     objects.want(workloads::servers(input));
-    objects.want_if(has_clients, workloads::clients(input));
+    objects.want_if(has_clients, workloads::clients(consumers));
     let has_mesh = spec.mesh.enabled && !spec.hibernate;
     // Without their Service and ServiceAccount, the node proxies open the pods and remove the
     // network plugin when they stop.
@@ -78,7 +108,7 @@ pub fn build(input: &Input<'_>) -> Objects {
     objects.want_if(protects_pods, service_account(names, "mesh"));
     objects.want_if(
         has_mesh,
-        workloads::with_changes(&mesh::node_proxies(input), &spec.mesh.pod_template),
+        workloads::with_changes(&mesh::node_proxies(consumers), &spec.mesh.pod_template),
     );
     if input.has_monitors {
         let desired = spec.metrics.monitor == Monitor::Auto;
