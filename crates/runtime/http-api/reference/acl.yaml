@@ -1,0 +1,265 @@
+title: ACL tokens, policies and roles
+introduction: |
+  A *policy* is a set of rules, a *role* groups policies, and a *token* grants both to its holder. The [guide](../../guides/acl.md) explains the rules. If ACLs are disabled, these endpoints return status 401.
+
+  An update replaces the whole object, so send the fields that you want to keep. In Concord, you can add `?dry-run` to a change of a policy, role or token to [preview its effect](../../guides/acl.md#previewing-a-change).
+
+  The examples build on each other, and start from this setup:
+
+  ```sh
+  consul agent -dev -node=n1 -hcl='acl { enabled = true default_policy = "deny" }' > agent.log &
+  ```
+  <!-- run: curl localhost:8500/v1/agent/ready -->
+parameters:
+  '{id}': UUID of the object; for a token, its `AccessorID`.
+  '{name}': Name of the object.
+  policy: Returns only those that link the policy with this ID.
+  role: Returns only tokens that link the role with this ID.
+  authmethod: Returns only tokens that this auth method has created.
+  servicename: Returns only tokens with the identity of this service.
+
+endpoints:
+- name: PUT /v1/acl/bootstrap
+  permission: none
+  about: It works once; later requests get status 403 with the index for a [reset](../../guides/acl.md#bootstrapping).
+  request: optionally, an object with a UUID of your choice as `BootstrapSecret`.
+  example: |
+    $ secret=$(curl -X PUT localhost:8500/v1/acl/bootstrap | jq -r .SecretID)
+    $ auth="X-Consul-Token: $secret"
+
+- name: PUT /v1/acl/policy
+  permission: '`acl:write`'
+  about: It has no effect until a token or role links it.
+  example: |
+    $ policy=$(curl -H "$auth" -X PUT localhost:8500/v1/acl/policy \
+      -d '{"Name": "web", "Rules": "key_prefix \"web/\" { policy = \"read\" }"}' | jq -r .ID)
+
+- name: PUT /v1/acl/policy/{id}
+  permission: '`acl:write`'
+  about: The new rules apply to all tokens that link it.
+  example: |
+    $ curl -H "$auth" -X PUT localhost:8500/v1/acl/policy/$policy \
+      -d '{"Name": "web", "Rules": "key_prefix \"web/\" { policy = \"write\" }"}'
+    {
+        "ID": "aed36e86-...",
+        "Name": "web",
+        "Description": "",
+        "Rules": "key_prefix \"web/\" { policy = \"write\" }",
+        "Hash": "Qaz142...",
+        "CreateIndex": 12,
+        "ModifyIndex": 13
+    }
+
+- name: GET /v1/acl/policy/{id}
+  permission: '`acl:read`'
+  example: |
+    $ curl -H "$auth" localhost:8500/v1/acl/policy/$policy | jq -r .Rules
+    key_prefix "web/" { policy = "write" }
+
+- name: GET /v1/acl/policy/name/{name}
+  permission: '`acl:read`'
+  about: An unknown name gets status 404.
+  example: |
+    $ curl -H "$auth" localhost:8500/v1/acl/policy/name/web | jq -r .Rules
+    key_prefix "web/" { policy = "write" }
+
+- name: GET /v1/acl/policies
+  permission: '`acl:read`'
+  about: The list omits their rules.
+  example: |
+    $ curl -H "$auth" localhost:8500/v1/acl/policies | jq 'map(.Name) | sort'
+    [
+      "builtin/global-read-only",
+      "global-management",
+      "web"
+    ]
+
+- name: PUT /v1/acl/role
+  permission: '`acl:write`'
+  about: With a role, you can later change the policies of many tokens in one place.
+  example: |
+    $ role=$(curl -H "$auth" -X PUT localhost:8500/v1/acl/role \
+      -d '{"Name": "frontend", "Policies": [{"Name": "web"}]}' | jq -r .ID)
+
+- name: PUT /v1/acl/role/{id}
+  permission: '`acl:write`'
+  example: |
+    $ curl -H "$auth" -X PUT localhost:8500/v1/acl/role/$role -d '{
+      "Name": "frontend", "Policies": [{"Name": "web"}], "ServiceIdentities": [{"ServiceName": "web"}]
+    }' | jq .Name
+    "frontend"
+
+- name: GET /v1/acl/role/{id}
+  permission: '`acl:read`'
+  example: |
+    $ curl -H "$auth" localhost:8500/v1/acl/role/$role | jq -c .ServiceIdentities
+    [{"ServiceName":"web"}]
+
+- name: GET /v1/acl/role/name/{name}
+  permission: '`acl:read`'
+  about: An unknown name gets status 404.
+  example: |
+    $ curl -H "$auth" localhost:8500/v1/acl/role/name/frontend | jq '.Policies[].Name'
+    "web"
+
+- name: GET /v1/acl/roles
+  permission: '`acl:read`'
+  example: |
+    $ curl -H "$auth" localhost:8500/v1/acl/roles | jq '.[].Name'
+    "frontend"
+
+- name: PUT /v1/acl/token
+  permission: '`acl:write`'
+  about: 'Give the `SecretID` to the application. The `AccessorID` is no secret: it identifies the token in logs and in later requests.'
+  example: |
+    $ curl -H "$auth" -X PUT localhost:8500/v1/acl/token \
+      -d '{"Description": "web", "Roles": [{"Name": "frontend"}]}' | tee token.json
+    {
+        "AccessorID": "e6ab446a-...",
+        "SecretID": "54541875-...",
+        "Description": "web",
+        "Roles": [
+            {
+                "ID": "74780951-...",
+                "Name": "frontend"
+            }
+        ],
+        "Local": false,
+        "CreateTime": "2026-12-31T...",
+        "Hash": "Wr4f9a...",
+        "CreateIndex": 16,
+        "ModifyIndex": 16
+    }
+    $ id=$(jq -r .AccessorID token.json) web=$(jq -r .SecretID token.json)
+
+- name: GET /v1/acl/token/self
+  permission: any valid token
+  about: Use it to test a token. An unknown one gets status 403.
+  example: |
+    $ curl localhost:8500/v1/acl/token/self -H "X-Consul-Token: $web" | jq .Description
+    "web"
+
+- name: GET /v1/acl/explain
+  added: true
+  permission: none
+  about: Use it after a denial, or if a list is unexpectedly empty.
+  example: |
+    $ curl 'localhost:8500/v1/acl/explain?resource=key&name=db/password&access=read' -H "X-Consul-Token: $web"
+    {
+        "Allowed": false,
+        "Rule": null,
+        "Policy": null,
+        "MinimalRule": "key \"db/password\" { policy = \"read\" }",
+        "AccessorID": "e6ab446a-..."
+    }
+
+- name: PUT /v1/acl/token/{id}
+  permission: '`acl:write`'
+  about: Its secret stays the same, so its holders need no change.
+  example: |
+    $ curl -H "$auth" -X PUT localhost:8500/v1/acl/token/$id \
+      -d '{"Description": "shop", "Policies": [{"Name": "web"}]}' | jq .Description
+    "shop"
+
+- name: GET /v1/acl/token/{id}
+  permission: '`acl:read`; the secret is hidden without `acl:write`'
+  about: As in Consul, an unknown ID gets status 403.
+  example: |
+    $ curl -H "$auth" "localhost:8500/v1/acl/token/$id?expanded" | jq -r '.ExpandedPolicies[].Rules'
+    key_prefix "web/" { policy = "write" }
+
+- name: PUT /v1/acl/token/{id}/clone
+  permission: '`acl:write`'
+  about: The copy has the same permissions and a new secret. To rotate a token, distribute its copy and then delete it.
+  request: optionally, an object with the `Description` of the copy.
+  example: |
+    $ curl -H "$auth" -X PUT localhost:8500/v1/acl/token/$id/clone \
+      -d '{"Description": "shop, rotated"}' | jq .Description
+    "shop, rotated"
+
+- name: GET /v1/acl/tokens
+  permission: '`acl:read`; secrets are hidden without `acl:write`'
+  about: You can use one of the filters at a time.
+  example: |
+    $ curl -H "$auth" "localhost:8500/v1/acl/tokens?policy=$policy" | jq 'map(.Description) | sort'
+    [
+      "shop",
+      "shop, rotated"
+    ]
+
+- name: PUT /v1/agent/token/{kind}
+  permission: '`agent:write`'
+  about: It takes effect at once, but only survives a restart with `acl.enable_token_persistence`.
+  parameters:
+    '{kind}': '`agent`, `default`, `dns`, `replication`, `config_file_service_registration` or `agent_recovery`, as in [`acl.tokens`](../configuration.md#access-control).'
+  request: an object with the secret as `Token`.
+  example: |
+    $ dns=$(curl -H "$auth" -X PUT localhost:8500/v1/acl/token \
+      -d '{"TemplatedPolicies": [{"TemplateName": "builtin/dns"}]}' | jq .SecretID)
+    $ curl -H "$auth" -X PUT localhost:8500/v1/agent/token/dns -d '{"Token": '$dns'}'
+
+- name: DELETE /v1/acl/token/{id}
+  permission: '`acl:write`'
+  about: Servers refuse it at once; client agents and other datacenters [can take longer](../acl.md#revocation).
+  example: |
+    $ curl -H "$auth" -X DELETE localhost:8500/v1/acl/token/$id
+    true
+
+- name: DELETE /v1/acl/role/{id}
+  permission: '`acl:write`'
+  about: Tokens that link it stay valid, without its rules.
+  example: |
+    $ curl -H "$auth" -X DELETE localhost:8500/v1/acl/role/$role
+    true
+
+- name: DELETE /v1/acl/policy/{id}
+  permission: '`acl:write`'
+  about: Tokens and roles that link it lose its rules, including those that deny.
+  example: |
+    $ curl -H "$auth" -X DELETE localhost:8500/v1/acl/policy/$policy
+    true
+
+- name: GET /v1/acl/templated-policies
+  permission: '`acl:read`'
+  about: Templates provide the rules for common tasks, so that you need not write them.
+  example: |
+    $ curl -H "$auth" localhost:8500/v1/acl/templated-policies | jq keys
+    [
+      "builtin/api-gateway",
+      "builtin/dns",
+      "builtin/node",
+      "builtin/nomad-client",
+      "builtin/nomad-server",
+      "builtin/service",
+      "builtin/workload-identity"
+    ]
+
+- name: GET /v1/acl/templated-policy/name/{name}
+  permission: '`acl:read`'
+  example: |
+    $ curl -H "$auth" localhost:8500/v1/acl/templated-policy/name/builtin/node | jq -r .Template
+    node "{{.Name}}" { policy = "write" }
+    service_prefix "" { policy = "read" }
+
+- name: POST /v1/acl/templated-policy/preview/{name}
+  permission: '`acl:read`'
+  about: It stores nothing.
+  example: |
+    $ curl -H "$auth" -X POST localhost:8500/v1/acl/templated-policy/preview/builtin/node \
+      -d '{"Name": "n1"}' | jq -r .Rules
+    node "n1" { policy = "write" }
+    service_prefix "" { policy = "read" }
+
+- name: GET /v1/acl/replication
+  permission: none
+  about: Ask a secondary datacenter if a new or deleted token has no effect there.
+  response: |-
+    an object with these fields:
+
+    - `Enabled`, `Running`: whether this datacenter replicates ACLs, from `SourceDatacenter`.
+    - `ReplicationType`: `policies` for policies and roles, or `tokens` if global tokens are included.
+    - `ReplicatedIndex`, `ReplicatedRoleIndex`, `ReplicatedTokenIndex`: the index of the source that policies, roles and tokens have reached.
+    - `LastSuccess`, `LastError`, `LastErrorMessage`: the times of the last results, and the cause of the error.
+  example: |
+    $ curl localhost:8500/v1/acl/replication | jq .Enabled
+    false

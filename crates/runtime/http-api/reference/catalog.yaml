@@ -1,0 +1,110 @@
+title: Catalog
+introduction: |
+  The catalog lists all nodes and service instances of a datacenter, whether they are healthy or not. To find instances that you can call, use the [health endpoints](health.md).
+
+  The examples build on each other, and start from this setup:
+
+  ```sh
+  consul agent -dev -node=n1 > agent.log &
+  ```
+  <!-- run: curl localhost:8500/v1/health/node/n1 | grep serfHealth -->
+parameters:
+  '{service}': Name of the service.
+  '{node}': Name of the node.
+
+endpoints:
+- name: PUT /v1/catalog/register
+  permission: '`node:write` to create or change the node, and `service:write` for the service'
+  about: |-
+    Use it for machines without an agent, such as a managed database. Nobody runs the checks that you register here, unless you enable [external checks](../../guides/agentless.md#external-nodes).
+
+    > [!WARNING]
+    > An agent owns the entries of its node. It removes services that you add to that node here, and restores those that you remove. [Register them with the agent](agent-services.md) instead.
+  example: |
+    $ curl -X PUT localhost:8500/v1/catalog/register -d '{
+      "Node": "db-host", "Address": "10.0.0.9",
+      "Service": {"Service": "db", "Port": 5432, "Tags": ["primary"], "Connect": {"Native": true}}
+    }'
+    true
+
+- name: GET /v1/catalog/datacenters
+  permission: none
+  about: It works without a leader.
+  example: |
+    $ curl localhost:8500/v1/catalog/datacenters
+    [
+        "dc1"
+    ]
+
+- name: GET /v1/catalog/nodes
+  permission: '`node:read`; other nodes are omitted'
+  example: |
+    $ curl localhost:8500/v1/catalog/nodes | jq -c '.[] | {Node, Address}'
+    {"Node":"db-host","Address":"10.0.0.9"}
+    {"Node":"n1","Address":"127.0.0.1"}
+
+- name: GET /v1/catalog/services
+  permission: '`service:read`; other services are omitted'
+  about: Each name has the tags of all its instances. `consul` stands for the servers.
+  example: |
+    $ curl localhost:8500/v1/catalog/services
+    {
+        "consul": [],
+        "db": [
+            "primary"
+        ]
+    }
+
+- name: GET /v1/catalog/service/{service}
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  about: Connect to `ServiceAddress`, or to `Address` if that is empty. An unknown service gives an empty list.
+  example: |
+    $ curl 'localhost:8500/v1/catalog/service/db?tag=primary' | jq '.[] | {Node, Address, ServiceAddress, ServicePort}'
+    {
+      "Node": "db-host",
+      "Address": "10.0.0.9",
+      "ServiceAddress": "",
+      "ServicePort": 5432
+    }
+
+- name: GET /v1/catalog/connect/{service}
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  about: These are its sidecar proxies, its native instances and its terminating gateways.
+  parameters:
+    tag: Accepted, but has no effect here.
+  example: |
+    $ curl localhost:8500/v1/catalog/connect/db | jq -c '.[] | {Address, ServicePort}'
+    {"Address":"10.0.0.9","ServicePort":5432}
+
+- name: GET /v1/catalog/node/{node}
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  about: For an unknown node, the response is `null` with status 200.
+  example: |
+    $ curl localhost:8500/v1/catalog/node/db-host | jq .Services.db.Port
+    5432
+
+- name: GET /v1/catalog/node-services/{node}
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  response: an object with the `Node` and the list `Services`, in the formats of [NodeServices](#nodeservices).
+  example: |
+    $ curl localhost:8500/v1/catalog/node-services/db-host | jq '.Services[].Service'
+    "db"
+
+- name: GET /v1/catalog/gateway-services/{gateway}
+  permission: '`service:read` for the gateway and the services'
+  about: They come from its `ingress-gateway` or `terminating-gateway` entry, with wildcards expanded.
+  parameters:
+    '{gateway}': Service name of the gateway.
+  example: |
+    $ curl -X PUT localhost:8500/v1/config \
+      -d '{"Kind": "terminating-gateway", "Name": "exit", "Services": [{"Name": "db"}]}'
+    true
+    $ curl localhost:8500/v1/catalog/gateway-services/exit | jq '.[].Service.Name'
+    "db"
+
+- name: PUT /v1/catalog/deregister
+  permission: '`node:write`, or `service:write` for an instance or its check'
+  about: With only `Node`, it removes the node with all its services, checks and sessions.
+  example: |
+    $ curl -X PUT localhost:8500/v1/catalog/deregister -d '{"Node": "db-host", "ServiceID": "db"}'
+    true

@@ -1,0 +1,40 @@
+title: Network coordinates
+introduction: |
+  Each agent derives a coordinate from the round-trip times of its gossip. The distance between two coordinates estimates the latency between their nodes, which `?near` and `consul rtt` use. With `disable_coordinates`, these endpoints return status 401.
+
+  The examples build on each other, and start from this setup:
+
+  ```sh
+  consul agent -dev -node=n1 > agent.log &
+  ```
+  <!-- run: curl localhost:8500/v1/health/node/n1 | grep serfHealth -->
+
+endpoints:
+- name: PUT /v1/coordinate/update
+  permission: '`node:write`'
+  about: Agents do this themselves, so you only need it for nodes without one. The servers store updates in batches, a few seconds later.
+  example: |
+    $ curl -X PUT localhost:8500/v1/coordinate/update \
+      -d '{"Node": "n1", "Coord": {"Vec": [0, 0, 0, 0, 0, 0, 0, 0], "Error": 1.5, "Height": 0.001}}'
+
+- name: GET /v1/coordinate/nodes
+  permission: '`node:read`; other nodes are omitted'
+  example: |
+    $ curl localhost:8500/v1/coordinate/nodes | jq '.[].Node'
+    "n1"
+
+- name: GET /v1/coordinate/node/{node}
+  permission: '`node:read`'
+  about: The status is 404 until the node has reported one.
+  parameters:
+    '{node}': Name of the node.
+  example: |
+    $ curl localhost:8500/v1/coordinate/node/n1 | jq -c '.[0].Coord.Vec'
+    [0,0,0,0,0,0,0,0]
+
+- name: GET /v1/coordinate/datacenters
+  permission: none
+  about: They come from the WAN pool, and cannot be compared with the coordinates of nodes.
+  example: |
+    $ curl localhost:8500/v1/coordinate/datacenters | jq '.[].Datacenter'
+    "dc1"

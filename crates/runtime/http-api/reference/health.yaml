@@ -1,0 +1,105 @@
+title: Health
+introduction: |
+  These endpoints combine the catalog with the results of [health checks](../../guides/health.md). Most programs only need the first one, with `?passing` and as a blocking query.
+
+  The examples build on each other, and start from this setup:
+
+  ```sh
+  consul agent -dev -node=n1 -hcl='shared_services { enabled = true }' > agent.log &
+  curl -X PUT localhost:8500/v1/catalog/register -d '{
+    "Node": "host-7", "Address": "10.0.0.7",
+    "Service": {"Service": "web", "Port": 8080, "Connect": {"Native": true}},
+    "Check": {"CheckID": "http", "ServiceID": "web", "Status": "passing"}
+  }'
+  ```
+  <!-- run: curl localhost:8500/v1/health/node/n1 | grep serfHealth -->
+parameters:
+  '{service}': Name of the service.
+
+endpoints:
+- name: GET /v1/health/service/{service}
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  about: Connect to `Service.Address`, or to `Node.Address` if that is empty. Without `passing`, the list also has the failed instances.
+    Concord can also return it [in pages or as a stream](../../guides/lists.md).
+  example: |
+    $ curl 'localhost:8500/v1/health/service/web?passing' |
+      jq '.[] | {node: .Node.Address, address: .Service.Address, port: .Service.Port}'
+    {
+      "node": "10.0.0.7",
+      "address": "",
+      "port": 8080
+    }
+
+- name: GET /v1/health/services
+  added: true
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  about: A load balancer can follow all services with this one blocking query or [stream](../../guides/lists.md#streams), instead of
+    one for each service.
+  example: |
+    $ curl 'localhost:8500/v1/health/services?passing' | jq '.[].Service.Service'
+    "consul"
+    "web"
+
+- name: GET /v1/health/connect/{service}
+  permission: '`service:read` for the service and its proxies, and `node:read`'
+  about: 'These are the addresses that accept mutual TLS for the service: sidecars, native instances and terminating gateways.'
+  parameters:
+    tag: Accepted, but has no effect here.
+  example: |
+    $ curl localhost:8500/v1/health/connect/web | jq '.[].Service.Port'
+    8080
+
+- name: GET /v1/health/ingress/{service}
+  permission: '`service:read` for the service and its gateways, and `node:read`'
+  about: Callers outside of the mesh use it to find a way in. The list is empty if no gateway exposes the service.
+  parameters:
+    tag: Accepted, but has no effect here.
+  example: |
+    $ curl localhost:8500/v1/health/ingress/web
+    []
+
+- name: GET /v1/health/checks/{service}
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  about: It omits the checks of the nodes, so an instance on a failed node can look healthy here.
+  example: |
+    $ curl localhost:8500/v1/health/checks/web | jq -c '.[] | {Node, CheckID, Status}'
+    {"Node":"host-7","CheckID":"http","Status":"passing"}
+
+- name: GET /v1/health/node/{node}
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  about: This includes the checks of its services. `serfHealth` shows whether its agent responds to gossip.
+  parameters:
+    '{node}': Name of the node.
+  example: |
+    $ curl localhost:8500/v1/health/node/n1 | jq '.[] | {CheckID, Status, Output}'
+    {
+      "CheckID": "serfHealth",
+      "Status": "passing",
+      "Output": "Agent alive and reachable"
+    }
+
+- name: GET /v1/health/state/{state}
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  about: Ask for `critical` to see everything that fails in a datacenter.
+  parameters:
+    '{state}': '`passing`, `warning`, `critical` or `any`.'
+  example: |
+    $ curl localhost:8500/v1/health/state/passing | jq -c 'map(.CheckID) | sort'
+    ["http","serfHealth"]
+
+- name: GET /v1/health/runs
+  added: true
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  about: Use it to find out why the status of a [service without an agent](../../guides/agentless.md) does not change.
+  parameters:
+    service: Returns only the checks of this service.
+    node: Returns only the checks of this node.
+  example: |
+    $ curl -X PUT localhost:8500/v1/agent/service/register \
+      -d '{"Name": "jobs", "Address": "10.0.0.8", "Check": {"TTL": "1m"}}'
+    $ curl 'localhost:8500/v1/health/runs?service=jobs' | jq '.[] | {CheckID, Type, Status}'
+    {
+      "CheckID": "service:jobs",
+      "Type": "ttl",
+      "Status": "critical"
+    }

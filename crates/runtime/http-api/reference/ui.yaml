@@ -1,0 +1,127 @@
+title: Internal endpoints
+introduction: |
+  The [web UI](../../guides/ui.md) and the operator use these endpoints. They can change in any version, so prefer the [catalog](catalog.md) and [health](health.md) endpoints in your own programs.
+
+  The examples build on each other, and start from this setup:
+
+  ```sh
+  consul agent -dev -node=n1 > agent.log &
+  curl -X PUT localhost:8500/v1/agent/service/register \
+    -d '{"Name": "web", "Port": 8080, "Connect": {"SidecarService": {
+    "Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 5432}]}}}}'
+  ```
+  <!-- run: curl localhost:8500/v1/health/node/n1 | grep serfHealth -->
+parameters:
+  name: Returns only the row with this name.
+
+endpoints:
+- name: GET /v1/internal/ui/services
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  response: a list with the `Name`, `Tags`, `Nodes` and `InstanceCount` of each service, and its numbers of `ChecksPassing`, `ChecksWarning`
+    and `ChecksCritical`.
+  example: |
+    $ curl localhost:8500/v1/internal/ui/services | jq '.[] | select(.Name == "web") | {Nodes, InstanceCount, ChecksPassing}'
+    {
+      "Nodes": [
+        "n1"
+      ],
+      "InstanceCount": 1,
+      "ChecksPassing": 1
+    }
+
+- name: GET /v1/internal/ui/nodes
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  response: a list of nodes, each with its `Services` and `Checks`.
+  example: |
+    $ curl localhost:8500/v1/internal/ui/nodes | jq '.[].Node'
+    "n1"
+
+- name: GET /v1/internal/ui/node/{node}
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  parameters:
+    '{node}': Name of the node.
+  response: the node with its `Services` and `Checks`, or status 404.
+  example: |
+    $ curl localhost:8500/v1/internal/ui/node/n1 | jq -c '[.Services[].ID] | sort'
+    ["consul","web","web-sidecar-proxy"]
+
+- name: GET /v1/internal/ui/gateway-services-nodes/{gateway}
+  permission: '`service:read` for the gateway and the services'
+  parameters:
+    '{gateway}': Service name of the gateway.
+  response: summaries as for `/v1/internal/ui/services`, with the addresses of the listeners in `GatewayConfig`.
+  example: |
+    $ curl -X PUT localhost:8500/v1/config \
+      -d '{"Kind": "terminating-gateway", "Name": "exit", "Services": [{"Name": "db"}]}'
+    true
+    $ curl localhost:8500/v1/internal/ui/gateway-services-nodes/exit | jq '.[].Name'
+    "db"
+
+- name: GET /v1/internal/ui/service-health
+  added: true
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  example: |
+    $ curl 'localhost:8500/v1/internal/ui/service-health?name=web' | jq '.[0] | {Name, Instances, Healthy}'
+    {
+      "Name": "web",
+      "Instances": 1,
+      "Healthy": 0
+    }
+
+- name: GET /v1/internal/ui/node-health
+  added: true
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  example: |
+    $ curl localhost:8500/v1/internal/ui/node-health | jq '.[].Health'
+    "passing"
+
+- name: GET /v1/internal/ui/topology/{service}
+  added: true
+  permission: '`service:read`'
+  parameters:
+    '{service}': Name of the service.
+  example: |
+    $ curl localhost:8500/v1/internal/ui/topology/web | jq '.Upstreams[].Name'
+    "db"
+
+- name: GET /v1/internal/ui/access
+  added: true
+  permission: '`service:read` for the destination'
+  parameters:
+    source: Name of the calling service.
+  example: |
+    $ curl 'localhost:8500/v1/internal/ui/access?source=web&destination=db' | jq '{Access, IsDefault}'
+    {
+      "Access": "allowed",
+      "IsDefault": true
+    }
+
+- name: GET /v1/internal/ui/primary-datacenter
+  added: true
+  permission: none
+  about: A compare-and-set of a config entry needs the index from that datacenter.
+  example: |
+    $ curl localhost:8500/v1/internal/ui/primary-datacenter
+    "dc1"
+
+- name: GET /v1/internal/ui/metrics-proxy/{path}
+  permission: '`service:read` and `node:read` for all names'
+  about: It needs the setting `ui_config.metrics_proxy`.
+  parameters:
+    '{path}': Path at Prometheus, which must be in `path_allowlist`.
+  response: the response of Prometheus.
+  not_run: needs Prometheus
+  example: |
+    $ curl 'localhost:8500/v1/internal/ui/metrics-proxy/api/v1/query?query=up'
+
+- name: PUT /v1/internal/service-virtual-ip
+  permission: '`mesh:write`'
+  about: An address that another service has is taken from it.
+  request: an object with the `Service`, and up to eight IPv4 addresses in `ManualVIPs`.
+  response: '`Found` is false if the service is not in the mesh. `UnassignedFrom` lists the services that lost an address.'
+  example: |
+    $ curl -X PUT localhost:8500/v1/internal/service-virtual-ip -d '{"Service": "web", "ManualVIPs": ["10.96.0.7"]}'
+    {
+        "Found": true,
+        "UnassignedFrom": null
+    }
