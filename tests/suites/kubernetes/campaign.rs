@@ -1,14 +1,13 @@
 //! Campaign in the manner of Acto (SOSP 2023): applies and reverts the changes in
 //! `tests/data/campaign.yaml` while clients write, read and resolve, and sometimes kills the operator.
+//! The checker in `truth` verifies the answers of discovery during each change.
 //! At the end, it compares the result of the valid changes with a cluster that has them from its start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use operator_api::names::PORT_HTTPS;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -22,6 +21,7 @@ use crate::http::send;
 use crate::kubectl::{text, wait_for};
 use crate::load::Load;
 use crate::site::{CHANGE_MAX, Site};
+use crate::truth::{Application, Checker};
 
 /// Probability that the operator is killed after a change.
 const KILLS: f64 = 0.1;
@@ -29,8 +29,6 @@ const KILLS: f64 = 0.1;
 const EXPOSURE: Duration = Duration::from_secs(10);
 /// Time without writes from which the majority counts as lost, in milliseconds.
 const GAP_MAX: u64 = 30_000;
-/// Address of the registered instance.
-const INSTANCE: &str = "192.0.2.7";
 /// Parts of the valid changes that are not combined with others: they delay or hide them, only affect
 /// new clusters, or depend on the storage class.
 const ALONE: [&str; 6] =
@@ -59,6 +57,10 @@ pub fn run(environment: &Environment) -> Result<()> {
     cases.retain(|(kind, change)| {
         only.split(',').any(|it| format!("{kind:?} {change}").contains(it))
     });
+    let has_acls = flag("--without-acls").is_none();
+    let needs_acls =
+        |change: &Value| !change["acl"].is_null() || !change["server"]["network"].is_null();
+    cases.retain(|(_, change)| has_acls || !needs_acls(change));
     let mut random = StdRng::seed_from_u64(seed);
     cases.shuffle(&mut random);
     cases.truncate(flag("--cases=").map_or(Ok(usize::MAX), |it| it.parse())?);
@@ -66,29 +68,32 @@ pub fn run(environment: &Environment) -> Result<()> {
         // It also runs during `http: Both`: an open port for HTTP is no reason to send a token there.
         let capture = Capture::start(environment)?;
         site.run(&["create", "secret", "generic", "junk", "--from-literal=key=junk"])?;
-        site.run(&["apply", "-f", &environment.file("examples/production.yaml")])?;
-        site.prepare()?;
+        create_cluster(site, has_acls)?;
         send_control(site)?;
-        let mut tokens = tokens_of(site)?;
-        register(site)?;
+        let current_tokens = || if has_acls { tokens_of(site) } else { Ok(Default::default()) };
+        let mut tokens = current_tokens()?;
+        let mut checker = start_checker(environment)?;
         site.reason("cc/consul", "DNSReady", "Resolves")?;
         let fresh =
             Fresh { site, spec: consul(environment)?["spec"].take(), objects: objects(site)? };
         let mut faults = 0;
         for (kind, change) in &cases {
             let (start, kills) = (Instant::now(), random.random_bool(KILLS));
-            let result = fresh.try_change(*kind, change, kills);
+            let result = fresh.try_change(*kind, change, kills, &mut checker);
             println!("{kind:?} {change}, operator killed: {kills}, {}", seconds(start.elapsed()));
             if let Err(error) = result {
                 println!("FAULT: {error:#}");
                 faults += 1;
                 site.check_settled().context("the campaign cannot continue")?;
             }
-            tokens.extend(tokens_of(site)?);
+            tokens.extend(current_tokens()?);
         }
+        let secured = if has_acls { Ok(()) } else { enable_acls(site, &mut checker) };
+        drop(checker);
+        tokens.extend(tokens_of(site)?);
         let captured = capture.check(environment, "campaign", tokens);
         let compared = equals_a_new_cluster(site, &changes[&Kind::Valid]);
-        for error in [captured, compared].into_iter().filter_map(Result::err) {
+        for error in [secured, captured, compared].into_iter().filter_map(Result::err) {
             println!("FAULT: {error:#}");
             faults += 1;
         }
@@ -97,6 +102,42 @@ pub fn run(environment: &Environment) -> Result<()> {
         environment.measurements.ours(&format!("campaign with the seed {seed}"), summary);
         Ok(())
     })
+}
+
+/// Applies the production example, or only its cluster without ACLs.
+fn create_cluster(site: &Site<'_>, has_acls: bool) -> Result<()> {
+    let file = site.environment.file("examples/production.yaml");
+    if has_acls {
+        site.run(&["apply", "-f", &file])?;
+        return site.prepare();
+    }
+    let text = std::fs::read_to_string(file)?;
+    let first = serde_yaml::Deserializer::from_str(&text).next().context("the example is empty")?;
+    let mut cluster = Value::deserialize(first)?;
+    cluster["spec"]["acl"] = json!({});
+    site.environment.kubectl.apply(&cluster.to_string())?;
+    site.settled()
+}
+
+/// Starts an application that registers with the servers, and one that registers with its agent.
+fn start_checker(environment: &Environment) -> Result<Checker<'_>> {
+    let mut checker = Checker::new(environment, "campaign", &["shared", "local"])?;
+    let all = [("shared", "consul.default:8501"), ("local", "consul-agent.default:8501")];
+    checker.start(all.map(|(service, api)| Application {
+        service,
+        api,
+        has_check: true,
+        node: 2,
+    }))?;
+    Ok(checker)
+}
+
+/// Gives a cluster without ACLs all ACL settings of the production example at once.
+fn enable_acls(site: &Site<'_>, checker: &mut Checker<'_>) -> Result<()> {
+    create_cluster(site, true)?;
+    site.reason("cc/consul", "Secure", "Enforced")?;
+    println!("ACLs enabled, {} right answers", checker.verify()?);
+    Ok(())
 }
 
 /// Applies changes without waiting for any of them, and then replaces the cluster with a new one that
@@ -151,23 +192,27 @@ struct Fresh<'a> {
 }
 
 impl Fresh<'_> {
-    fn try_change(&self, kind: Kind, change: &Value, kills: bool) -> Result<()> {
+    fn try_change(
+        &self,
+        kind: Kind,
+        change: &Value,
+        kills: bool,
+        checker: &mut Checker<'_>,
+    ) -> Result<()> {
         let site = self.site;
         if kind == Kind::Refused {
             let error = site.patch(change).err().context("the change was accepted")?;
             ensure!(error.to_string().contains("is invalid"), "{error}");
             return Ok(());
         }
-        let probes = register(site)?;
-        let load = Load::start(&site.environment.node_namespace, &probes.api)?;
-        let (running, ended) = channel();
-        let watcher = std::thread::spawn(move || probes.watch(&ended));
+        let load = Load::start(&site.environment.node_namespace, &site.address()?)?;
         let applied = self.apply(kind, change, kills);
         self.revert()?;
-        drop(running);
-        let (report, watched) = (load.stop()?, watcher.join().ok().context("the probes panicked")?);
-        if kind != Kind::Disruptive {
-            watched?;
+        let report = load.stop()?;
+        if kind == Kind::Disruptive {
+            checker.recover()?;
+        } else {
+            checker.verify()?;
             ensure!(report.gap_ms < GAP_MAX, "no write succeeded for {} ms", report.gap_ms);
         }
         applied
@@ -188,7 +233,8 @@ impl Fresh<'_> {
         }
         wait_for("the reaction of the operator", CHANGE_MAX, || {
             let cluster = consul(site.environment)?;
-            let is_reported = condition(&cluster, "Stalled") || !condition(&cluster, "ACLReady");
+            let is_reported = condition(&cluster, "Stalled")
+                || self.spec["acl"]["enabled"] == true && !condition(&cluster, "ACLReady");
             ensure!(kind != Kind::Wrong || is_reported, "not reported: {}", cluster["status"]);
             Ok((cluster["status"]["observedGeneration"] == cluster["metadata"]["generation"])
                 .then_some(()))
@@ -257,23 +303,6 @@ fn check_status(site: &Site<'_>) -> Result<()> {
     })
 }
 
-/// Registers an instance with the client agent of the first node, and waits until it resolves.
-fn register(site: &Site<'_>) -> Result<Probes> {
-    let (probes, body) =
-        (Probes::of(site)?, json!({"Name": "web", "Address": INSTANCE}).to_string());
-    wait_for("the instance", READY_MAX, || {
-        if probes.resolve("web")?.contains(INSTANCE) {
-            return Ok(Some(()));
-        }
-        let agent = model::host_and_port(
-            &text(&site.get("svc/consul-agent")?, "/spec/clusterIP"),
-            PORT_HTTPS,
-        );
-        send(&probes.network, "PUT", &agent, "/v1/agent/service/register", &body).map(|_| None)
-    })?;
-    Ok(probes)
-}
-
 /// Clients of the Services.
 struct Probes {
     network: String,
@@ -303,23 +332,5 @@ impl Probes {
             ])
             .output()?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    }
-
-    /// Fails if a response lacks the instance before the channel closes. Single requests may fail.
-    fn watch(&self, ended: &Receiver<()>) -> Result<()> {
-        while ended.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
-            if let Ok((200, body)) = self.get("/v1/health/service/web?passing") {
-                ensure!(
-                    body.contains(INSTANCE),
-                    "the instance has left the catalog or is unhealthy"
-                );
-            }
-            ensure!(
-                !self.resolve("web")?.contains("NXDOMAIN"),
-                "DNS denies the instance: {:?}",
-                self.get("/v1/health/service/web")
-            );
-        }
-        Ok(())
     }
 }

@@ -47,6 +47,7 @@ pub fn from_the_docs(environment: &Environment) -> Result<()> {
         kubectl.apply(&format!("{manifests}{}", bootstrap.replace("YOUR_SNAPSHOT", &file)))?;
         // The token of these requests only exists in the snapshot.
         site.first_serves("saved")?;
+        site.reason("cc/consul", "RestartNeeded", "StartedFromBackup")?;
         environment
             .measurements
             .ours("a deleted namespace: ready again from S3", seconds(start.elapsed()));

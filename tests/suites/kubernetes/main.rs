@@ -3,7 +3,7 @@
 //!
 //! `cargo test` alone cannot run them: `cargo xtask test kubernetes` starts the cluster and sets
 //! the environment variables. With the argument `load`, `application`, `calls`, `http`, `exchange`, `capture`,
-//! `control` or `faults`, the same program runs inside the cluster's network.
+//! `control`, `faults`, `named` or `caller`, the same program runs inside the cluster's network.
 
 mod application;
 mod campaign;
@@ -22,6 +22,7 @@ mod install;
 mod interrupted;
 mod kubectl;
 mod lifecycle;
+mod lifetimes;
 mod load;
 mod measurements;
 mod mesh;
@@ -35,6 +36,7 @@ mod resources;
 mod sidecar;
 mod site;
 mod switching;
+mod truth;
 mod tutorial;
 
 use std::process::ExitCode;
@@ -59,6 +61,8 @@ const SECRETS: &str = "secrets";
 const SIDECARS: &str = "sidecars";
 /// Group with converted values of consul-k8s, a machine and an ingress controller. It needs IPv4.
 const SWITCHING: &str = "switching";
+/// Group that checks the answers of discovery. Its kubelets use the default intervals too.
+const DISCOVERY: &str = "discovery";
 /// Groups that run on `examples/production.yaml`.
 const PRODUCTION: &[&str] = &[MAIN, SERVERS, SECRETS];
 
@@ -66,7 +70,7 @@ const PRODUCTION: &[&str] = &[MAIN, SERVERS, SECRETS];
 const CASES: &[Grouped<Test>] = &[
     ("kubectl_apply_works_the_first_time_and_delete_cleans_up", install::by_kubectl, &[INSTALLATION]),
     ("helm_install_with_its_cluster_works_the_first_time", install::by_helm, &[INSTALLATION]),
-    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, SERVERS, SECRETS, SWITCHING, SIDECARS]),
+    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, DISCOVERY, SERVERS, SECRETS, SWITCHING, SIDECARS]),
     ("the_example_cluster_gets_ready", cluster::becomes_ready, PRODUCTION),
     ("status_columns_and_pods_are_as_promised", cluster::is_as_promised, &[MAIN]),
     ("a_write_on_one_node_is_read_through_the_agent_of_another", discovery::write_and_read_across_nodes, PRODUCTION),
@@ -98,6 +102,13 @@ const CASES: &[Grouped<Test>] = &[
     ("pods_run_envoy_on_request", sidecar::on_request, &[SIDECARS]),
     ("pods_run_envoy_with_acls", sidecar::with_acls, &[SIDECARS]),
     ("deleting_the_cluster_cleans_up", install::cluster_deleted, &[MAIN]),
+    ("discovery_is_true_while_acls_are_enabled", lifetimes::acls_enabled, &[DISCOVERY]),
+    ("discovery_is_true_when_addresses_are_reused", lifetimes::addresses_reused, &[DISCOVERY]),
+    ("discovery_is_true_after_an_outage_of_the_operator", lifetimes::operator_stopped, &[DISCOVERY]),
+    ("discovery_is_true_after_a_restore", lifetimes::restored, &[DISCOVERY]),
+    ("discovery_is_true_for_host_names", lifetimes::host_names, &[DISCOVERY]),
+    ("discovery_is_true_while_anonymous_access_ends", lifetimes::anonymous_access_ended, &[DISCOVERY]),
+    ("deleting_the_checked_cluster_cleans_up", install::cluster_deleted, &[DISCOVERY]),
     ("converted_values_serve_the_pods_of_a_team", switching::converted_values, &[SWITCHING]),
     ("a_machine_finds_and_calls_a_node_port", switching::node_port, &[SWITCHING]),
     ("traefik_enters_the_mesh_with_an_intention", switching::ingress_guide, &[SWITCHING]),
@@ -133,6 +144,8 @@ fn main() -> ExitCode {
         ["load", address] => Some(load::run(address)),
         ["application", address, dns] => Some(application::run(address, dns)),
         ["calls", address] => Some(mesh_cost::call(address)),
+        ["named", name, api, check] => Some(truth::programs::application(name, api, check)),
+        ["caller", file, targets] => Some(truth::programs::caller(file, targets)),
         ["capture"] => Some(capture::run()),
         ["control", address] => Some(capture::control(address)),
         ["faults", plan] => Some(fault_injection::run(plan)),

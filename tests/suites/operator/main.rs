@@ -17,6 +17,7 @@ mod machines;
 mod mesh_access;
 mod mistakes;
 mod operations;
+mod owners;
 mod peering;
 mod problems;
 mod recreated;
@@ -44,6 +45,8 @@ const BACKUPS: &str = "backups";
 const CLUSTERS: &str = "clusters";
 /// Group with the permissions of tenants, nodes and peers.
 const ACCESS: &str = "access";
+/// Group with the instances that end with their pods.
+const OWNERS: &str = "owners";
 
 #[rustfmt::skip]
 const CASES: &[Grouped<Test>] = &[
@@ -112,6 +115,8 @@ const CASES: &[Grouped<Test>] = &[
     ("a_peering_leaves_foreign_objects_alone", peering::foreign, &[ACCESS]),
     ("the_schedule_has_made_a_backup", backups::end_schedule, &[BACKUPS]),
     ("a_lost_consul_holds_nobody_up", declared::end_lost, &[MAIN]),
+    ("an_instance_only_ends_with_its_own_pod", owners::only_with_proof, &[OWNERS]),
+    ("the_operator_has_memory_for_10000_pods", owners::many_pods, &[OWNERS]),
 ];
 
 /// Environment variable that marks the process inside the namespaces.

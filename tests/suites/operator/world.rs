@@ -149,6 +149,20 @@ impl World {
         *operator = Some(Running::start(&mut command, &self.dir.path().join("operator.log")));
     }
 
+    /// Kills the operator.
+    pub fn stop_operator(&self) {
+        drop(self.operator.lock().expect("nobody panicked with it").take());
+    }
+
+    /// Returns the peak of the operator's resident memory, including its code.
+    pub fn operator_peak_bytes(&self) -> u64 {
+        let id = self.operator.lock().expect("nobody panicked with it").as_ref().map(Running::id);
+        let status = std::fs::read_to_string(format!("/proc/{}/status", id.expect("an operator")));
+        let status = status.expect("a running process");
+        let kilobytes = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
+        kilobytes.and_then(|it| it.parse::<u64>().ok()).expect("a number") * 1024
+    }
+
     /// Restarts the operator with other trusted namespaces.
     pub fn trust(&self, namespaces: &str) {
         namespaces.clone_into(&mut self.trusted.lock().expect("nobody panicked with it"));
@@ -386,7 +400,7 @@ impl World {
 
 /// Starts the server agent.
 fn start_consul(dir: &Path) -> Running {
-    let settings = json!({"bootstrap_expect": 1, "client_addr": format!("{SERVER} 127.0.0.1"), "external_checks": {"enabled": true}});
+    let settings = json!({"bootstrap_expect": 1, "client_addr": format!("{SERVER} 127.0.0.1"), "external_checks": {"enabled": true}, "track_service_owners": true});
     Running::start(
         &mut server(&dir.join("consul"), "consul-server-0", SERVER, settings),
         &dir.join("consul.log"),

@@ -19,8 +19,8 @@ const ENVOY_IMAGE: &str = "concord-test/envoy:1";
 /// Image of the real Consul, for comparisons.
 const ORACLE_IMAGE: &str = "concord-test/oracle:1";
 
-/// Group of tests that changes Secrets. A fast delivery of these changes would hide outages.
-const SECRETS_GROUP: &str = "secrets";
+/// Groups of tests that change Secrets. A fast delivery of these changes would hide outages.
+const SECRETS_GROUPS: [&str; 2] = ["secrets", "discovery"];
 
 /// Group of tests that needs Traefik, whose image is too large to load for all groups.
 const TRAEFIK_GROUP: &str = "switching";
@@ -69,7 +69,7 @@ pub fn run(log: &Log, group: Option<&str>) -> Result<()> {
     let cases: Vec<&str> = selected.iter().map(String::as_str).collect();
     let image = image::build_for_tests(log)?;
     let mut layout = Layout::new(Purpose::Test)?;
-    layout.has_default_timing |= group == Some(SECRETS_GROUP);
+    layout.has_default_timing |= group.is_some_and(|name| SECRETS_GROUPS.contains(&name));
     let needs_traefik =
         group == Some(TRAEFIK_GROUP) || cases.iter().any(|it| it.contains("traefik"));
     let traefik = needs_traefik.then(traefik_image).transpose()?;
@@ -130,14 +130,18 @@ pub struct Campaign {
     /// Apply only the changes that contain one of these texts.
     #[arg(long, value_name = "TEXT,TEXT")]
     only: Option<String>,
+    /// Start from a cluster without ACLs, and enable them after the changes.
+    #[arg(long)]
+    without_acls: bool,
 }
 
 /// Runs `cargo xtask campaign`: changes of all fields of the production example.
-pub fn campaign(Campaign { seed, cases, only }: &Campaign) -> Result<()> {
+pub fn campaign(Campaign { seed, cases, only, without_acls }: &Campaign) -> Result<()> {
     let flags = [
         seed.map(|seed| format!("--seed={seed}")),
         cases.map(|cases| format!("--cases={cases}")),
         only.as_ref().map(|only| format!("--only={only}")),
+        without_acls.then(|| "--without-acls".to_owned()),
     ];
     let words: Vec<&str> =
         flags.iter().flatten().map(String::as_str).chain(["campaign_of_changes"]).collect();
