@@ -44,6 +44,14 @@ fn wait_for_log(agent: &Agent, text: &str, times: usize) {
 }
 
 #[test]
+fn the_log_has_the_lines_that_test_containers_wait_for() {
+    let agent = Agent::start(&Program::ours(), &["-server", "-bootstrap-expect=1"]);
+    wait_for_log(&agent, "agent: Consul agent running!", 1);
+    wait_for_log(&agent, "agent: Synced node info", 1);
+    assert_eq!(agent.request("PUT", "/v1/kv/a", b"b").expect("a response").status, 200);
+}
+
+#[test]
 fn bootstrap_expect_on_one_server_is_enough_and_the_log_explains_a_missing_leader() {
     let datacenter = Datacenter::new();
     let first = datacenter.start("-server -node=n1 -bootstrap-expect=3");

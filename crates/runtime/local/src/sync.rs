@@ -242,21 +242,22 @@ async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), 
     }
 }
 
+/// Logs with the wording and the logger of Consul: test containers wait for `agent: Synced node info`.
 fn log_success(settled: &Settled) {
     if settled.node {
-        tracing::info!(target: "agent::anti_entropy", "Synced node info");
+        tracing::info!(target: "agent::agent", "Synced node info");
     }
     for (service, _) in &settled.services {
-        tracing::info!(target: "agent::anti_entropy", %service, "Synced service");
+        tracing::info!(target: "agent::agent", %service, "Synced service");
     }
     for (check, _) in &settled.checks {
-        tracing::info!(target: "agent::anti_entropy", %check, "Synced check");
+        tracing::info!(target: "agent::agent", %check, "Synced check");
     }
     if let Some(service) = &settled.gone_service {
-        tracing::info!(target: "agent::anti_entropy", %service, "Deregistered service");
+        tracing::info!(target: "agent::agent", %service, "Deregistered service");
     }
     if let Some(check) = &settled.gone_check {
-        tracing::info!(target: "agent::anti_entropy", %check, "Deregistered check");
+        tracing::info!(target: "agent::agent", %check, "Deregistered check");
     }
 }
 
