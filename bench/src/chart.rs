@@ -22,14 +22,39 @@ const GRID: &str = "#d1d9e0";
 const BETTER: &str = "#0969da";
 const WORSE: &str = "#bc4c00";
 
+/// Names of the measurements that matter to most users.
+const SUMMARY: &[&str] = &[
+    "write 256 bytes, 64 clients: rate",
+    "read a key, 64 clients: rate",
+    "health of 1 instance, 64 clients: rate",
+    "resolve 1 instance, 16 clients: rate",
+    "leader killed: time until the next write",
+    "50,000 keys and 2,000 instances: memory",
+];
+
 /// Returns the ratio of a row that has a bar. Each loss has one.
 fn shown_ratio(row: &Row) -> Option<f64> {
     let is_detail = matches!(row.unit, Unit::LatencyMs | Unit::CpuMicros);
     row.ratio(Side::Consul).filter(|ratio| !is_detail || *ratio < 1.0)
 }
 
-/// Returns the chart in SVG.
+/// Returns the whole chart in SVG.
 pub fn render(results: &Results) -> Result<String, fmt::Error> {
+    draw(results, &shown_ratio)
+}
+
+/// Returns a short chart for the README: the [`SUMMARY`] rows and the largest loss.
+pub fn render_summary(results: &Results) -> Result<String, fmt::Error> {
+    let worst = results.rows.iter().filter_map(shown_ratio).fold(1.0, f64::min);
+    draw(results, &|row| {
+        shown_ratio(row).filter(|ratio| *ratio <= worst || SUMMARY.contains(&&*row.name))
+    })
+}
+
+fn draw(
+    results: &Results,
+    shown_ratio: &dyn Fn(&Row) -> Option<f64>,
+) -> Result<String, fmt::Error> {
     let exponents = || results.rows.iter().filter_map(shown_ratio).map(f64::log10);
     let low = exponents().fold(-1.0, f64::min).floor();
     let high = exponents().fold(1.0, f64::max).ceil();

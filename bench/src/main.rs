@@ -44,11 +44,12 @@ async fn main() -> Result<()> {
 }
 
 /// Returns the paths and contents of the files that the stored results of a repository generate.
-fn render(root: &Path) -> Result<[(&'static str, String); 2]> {
+fn render(root: &Path) -> Result<[(&'static str, String); 3]> {
     let results = Results::load(root)?;
     Ok([
         ("docs/reference/performance.md", page::render(&results)?),
         ("docs/reference/performance.svg", chart::render(&results)?),
+        ("docs/reference/performance-summary.svg", chart::render_summary(&results)?),
     ])
 }
 
@@ -66,6 +67,9 @@ mod tests {
     #[test]
     fn the_page_and_the_chart_show_the_stored_results() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        if std::env::var_os("UPDATE").is_some() {
+            publish(&root).unwrap();
+        }
         for (path, text) in render(&root).unwrap() {
             let stored = std::fs::read_to_string(root.join(path)).unwrap();
             assert!(stored == text, "{path} is out of date; run `cargo xtask bench render`");
