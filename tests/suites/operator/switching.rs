@@ -105,7 +105,7 @@ pub fn addresses(world: &World) {
     let sync =
         world.ours(&namespace, "ConsulCatalogSync", "sync", json!({"toConsul": {"enabled": true}}));
     let is_at = |address: &str, port: Value| {
-        registered(world, "front", &json!({"Address": address, "Port": port}))
+        registered(world, "front", &json!({"Address": address, "Port": port}));
     };
     is_at("10.244.0.7", json!(8080));
     let addresses = json!({"nodePort": "ExternalFirst", "loadBalancer": "LoadBalancer", "externalIPs": true, "ingress": "Host"});
