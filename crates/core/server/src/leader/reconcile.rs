@@ -128,14 +128,12 @@ fn move_node(view: &View, member: &AgentMember) -> Option<Write> {
     is_alive.then(|| Write::Txn(vec![TxnOp::Node { verb: ObjectVerb::Cas, node: moved() }]))
 }
 
-/// Removes the service `consul` from a server that has returned as a client agent. Agents leave this
-/// service to the leader.
+/// Removes the service `consul` from a member that is no longer a server, as after a migration.
+/// Agents leave this service to the leader.
 fn end_server_role(view: &View, member: &AgentMember, datacenter: &str) -> Option<Write> {
     let instance = view.instance(&member.name, CONSUL_SERVICE)?;
     let was_server = instance.service.meta.as_ref()?.contains_key("raft_version");
-    let is_client =
-        member.status == MemberStatus::Alive.number() && consul_service(member).is_none();
-    (was_server && is_client).then(|| {
+    (was_server && consul_service(member).is_none()).then(|| {
         Write::Deregister(Deregistration {
             node: instance.node.node.clone(),
             datacenter: datacenter.to_owned(),

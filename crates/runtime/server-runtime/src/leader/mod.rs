@@ -16,14 +16,14 @@ use std::time::Duration;
 use backend::tokens::now;
 use budget::RequestContext;
 use futures::future::BoxFuture;
-use model::{AgentMember, AutopilotChange, Deregistration, NodeName};
+use model::{AgentMember, AutopilotChange};
 use raft::node::{ProposeError, RaftNode};
 use serf::member_tags::{self, AgentKind};
 use serf::{Pool, user_event};
 use server::acl::{self, Context};
 use server::leader::expiry::{self, Step};
 use server::leader::failure_limiter::{FailureLimiter, Plan};
-use server::leader::reconcile::{CONSUL_SERVICE, reconcile};
+use server::leader::reconcile::reconcile;
 use server::leader::restarts::Restarts;
 use server::leader::tombstones::{TombstoneReaper, reap_early};
 use server::request::{Consistency, Write};
@@ -234,7 +234,7 @@ impl Members {
         BARRIERS.count();
         context.raft.ready_to_read(Consistency::Consistent).await.ok()?;
         BARRIER.since(started);
-        let (mut members, former_servers) = members(&context.lan);
+        let mut members = members(&context.lan);
         let restart_ends = self.restarts.excuse(&mut members, self.started.elapsed());
         let view = context.raft.reader().view();
         let mut writes = reconcile(&view, &members, &context.node, &context.datacenter);
@@ -244,18 +244,9 @@ impl Members {
         let plan =
             self.limiter.plan(writes, &view, &members, &context.datacenter, self.started.elapsed());
         self.report(&plan);
-        let former =
-            former_servers.into_iter().filter(|node| view.instance(node, CONSUL_SERVICE).is_some());
-        let former = former.map(|node| {
-            Write::Deregister(Deregistration {
-                node,
-                service_id: CONSUL_SERVICE.into(),
-                ..Deregistration::default()
-            })
-        });
         // A member that the catalog refuses must not hold up the others.
         let mut is_complete = true;
-        for write in plan.free.into_iter().chain(former).collect::<Vec<_>>() {
+        for write in plan.free {
             is_complete &= written(context, write).await.is_some();
         }
         for write in plan.turns {
@@ -293,19 +284,17 @@ impl Members {
     }
 }
 
-/// Returns the members, and the names of the servers of Consul among them. After a migration, these
-/// are ordinary nodes.
-fn members(lan: &Pool) -> (Vec<AgentMember>, Vec<NodeName>) {
-    let (mut members, mut former_servers) = (Vec::new(), Vec::new());
+/// Returns the members. After a migration, the servers of Consul are ordinary nodes.
+fn members(lan: &Pool) -> Vec<AgentMember> {
+    let mut members = Vec::new();
     for member in lan.members().iter() {
         let mut converted = member_tags::agent_member(member);
         if member_tags::kind(member) == Some(AgentKind::ConsulServer) {
             converted.tags.insert("role".to_owned(), "node".to_owned());
-            former_servers.push(NodeName::new(&converted.name));
         }
         members.push(converted);
     }
-    (members, former_servers)
+    members
 }
 
 /// Logs a change of the catalog that follows from gossip.
