@@ -337,12 +337,14 @@ impl InputQuery {
         let is_local = self.query().map(|(it, ..)| it.is_empty() || it == self.shared.datacenter);
         let is_temporary = match error.kind {
             ErrorKind::Busy => is_local != Some(false),
-            ErrorKind::NoLeader | ErrorKind::Unknown => {
-                is_local == Some(true) || self.source.key == InputKey::Datacenters
-            }
+            ErrorKind::NoLeader | ErrorKind::Unknown => is_local == Some(true),
             _ => false,
         };
-        is_temporary || self.source.key.is_essential() && !retry::is_refusal(error)
+        // Without these lists, a proxy would lose all its destinations in other clusters.
+        let lists_clusters =
+            matches!(self.source.key, InputKey::Datacenters | InputKey::Peers { .. });
+        is_temporary
+            || (lists_clusters || self.source.key.is_essential()) && !retry::is_refusal(error)
     }
 
     /// Returns whether the input has instances of another datacenter. Other inputs never become old,
