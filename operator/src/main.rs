@@ -21,7 +21,7 @@ use operator::install::uninstall::release_all;
 use operator::kubernetes::lease::Election;
 use operator::mesh::webhook;
 use operator::process::health;
-use operator::process::locks::ClusterLocks;
+use operator::process::locks::NamedLocks;
 use operator::process::metrics::Metrics;
 use operator::process::scope::Scope;
 use operator::process::shutdown;
@@ -205,7 +205,7 @@ async fn run(options: RunOptions) -> Result<()> {
     let client = operator::kubernetes::readable::client(connect().await?);
     shutdown::listen().context("cannot listen for signals")?;
     let metrics = Arc::new(Metrics::default());
-    let locks = ClusterLocks::default();
+    let locks = NamedLocks::default();
     let scope = Scope { namespace: installation.namespace, defaults, trust, locks };
     // Its configuration applies to all namespaces.
     let webhook = lease.clone().filter(|_| scope.namespace.is_none());

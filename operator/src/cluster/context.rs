@@ -19,7 +19,7 @@ use crate::cluster::fetch::{KnownIds, Observed};
 use crate::kubernetes::api_error::{error_message, is_final};
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::events::{Reason, publish};
-use crate::process::locks::ClusterLocks;
+use crate::process::locks::NamedLocks;
 use crate::process::metrics::Metrics;
 use crate::process::scope::Scope;
 use crate::secrets::SecretError;
@@ -51,7 +51,7 @@ pub struct Context {
     /// Objects that were applied.
     pub applied: Applied,
     /// Locks for stopping servers.
-    pub locks: ClusterLocks,
+    pub locks: NamedLocks,
     pub(crate) trust: Trust,
     /// The only namespace that the operator watches; all if absent.
     namespace: Option<String>,

@@ -21,6 +21,13 @@ pub enum Decision {
     Refuse,
 }
 
+/// Returns the name of a field that is neither as declared, nor as Consul has normalized it.
+pub fn drift(desired: &DesiredState, live: &LiveObject, status: &DeclaredStatus) -> Option<String> {
+    let is_normalized =
+        status.stored_form.is_some() && status.stored_form == desired.stored_form(live);
+    desired.difference(live).filter(|_| !is_normalized)
+}
+
 /// Returns the next action, from the wanted object, the one in Consul and the last write.
 pub fn decide(
     desired: &DesiredState,
@@ -31,24 +38,15 @@ pub fn decide(
 ) -> Decision {
     let is_ours = status.modify_index > 0;
     let Some(live) = live else { return if is_ours { Decision::Repair } else { Decision::Create } };
-    let is_same = desired.fits(live);
+    let is_same = drift(desired, live, status).is_none();
     match (is_ours, is_same) {
         (false, true) => Decision::Adopt,
         (false, false) if sync_options.take_over => Decision::Update,
         (false, false) => Decision::Refuse,
-        // An unchanged index proves that the object was not written, even if Consul normalized its
-        // fields.
-        (true, _)
-            if live.index == status.modify_index && status.observed_generation == generation =>
-        {
-            if desired.has_other_input(live) {
-                Decision::Update
-            } else {
-                Decision::Nothing
-            }
-        }
-        (true, _) if status.observed_generation != generation => Decision::Update,
-        (true, true) => Decision::Adopt,
+        (true, true) => Decision::Nothing,
+        (true, false) if status.observed_generation != generation => Decision::Update,
+        // Nobody has written the object: a Secret has changed, or a linked policy was replaced.
+        (true, false) if live.index == status.modify_index => Decision::Update,
         (true, false) => Decision::Repair,
     }
 }
@@ -94,7 +92,7 @@ mod tests {
         );
         assert_eq!(decided(Some(live("y", 5)), status(5, 1)), Decision::Update);
         assert_eq!(decided(Some(live("y", 6)), status(5, 2)), Decision::Repair);
-        assert_eq!(decided(Some(live("x", 6)), status(5, 2)), Decision::Adopt);
+        assert_eq!(decided(Some(live("x", 6)), status(5, 2)), Decision::Nothing);
         let take_over = SyncOptions { take_over: true, ..SyncOptions::default() };
         assert_eq!(
             decide(&key("x"), Some(&live("y", 5)), &status(0, 0), 2, &take_over),

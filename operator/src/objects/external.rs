@@ -30,7 +30,6 @@ pub fn desired(namespace: &str, name: &str, spec: &ConsulExternalServiceSpec) ->
         "Address": spec.address,
         "NodeMeta": {"external-node": "true", "external-probe": "false"},
         "Service": service,
-        // As text, it only fits if no field was added in Consul.
         "Definition": definition.map(|it| json!(it).to_string()),
     });
     DesiredState::document(

@@ -1,19 +1,20 @@
 //! Consul objects that can be declared: their API paths, and functions to read, write and delete
 //! them.
 //!
-//! `decision` chooses the next action, and `teams` limits what a namespace can declare in the
-//! cluster of another one.
+//! `content` compares objects, `decision` chooses the next action, and `teams` limits what a
+//! namespace can declare in the cluster of another one.
 
+mod content;
 mod decision;
 pub mod external;
+pub mod intentions;
 pub mod teams;
 
 use client::{Client, Error, Method, PutOptions, QueryOptions};
-use model::{Json, Key};
-use operator_api::login::AuthMethodType;
+use model::{EntryKind, Json, Key};
 use serde_json::json;
 
-pub use decision::{Decision, decide};
+pub use decision::{Decision, decide, drift};
 
 /// Status code for an object that does not exist.
 const NOT_FOUND: u16 = 404;
@@ -48,6 +49,19 @@ pub enum ObjectLocation {
         /// Destination service.
         destination: String,
     },
+}
+
+impl ObjectLocation {
+    /// Returns the destination of an intention or of a `service-intentions` entry.
+    pub fn destination(&self) -> Option<&str> {
+        match self {
+            Self::Intention { destination, .. } => Some(destination),
+            Self::Entry { kind, name } if kind == EntryKind::ServiceIntentions.as_str() => {
+                Some(name)
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Kind of ACL object.
@@ -114,51 +128,6 @@ impl DesiredState {
     pub fn document(location: ObjectLocation, body: Json) -> Self {
         Self { location, body: Body::Document(body) }
     }
-
-    /// Reports whether content differs that can come from a Secret, and so change without the spec.
-    /// Consul returns it unchanged.
-    fn has_other_input(&self, live: &LiveObject) -> bool {
-        match (&self.location, &self.body, &live.body) {
-            (
-                ObjectLocation::Access(Access::AuthMethod, _),
-                Body::Document(desired),
-                Body::Document(live),
-            ) => {
-                let differs = |field| {
-                    desired["Config"]
-                        .get(field)
-                        .is_some_and(|value| *value != live["Config"][field])
-                };
-                AuthMethodType::CREDENTIALS.into_iter().any(differs)
-            }
-            (_, Body::Value(..), _) => !self.fits(live),
-            (_, Body::Document(_), _) => false,
-        }
-    }
-
-    /// Reports whether the object in Consul has the requested content. Consul may add fields.
-    pub fn fits(&self, live: &LiveObject) -> bool {
-        match (&self.body, &live.body) {
-            (Body::Document(desired), Body::Document(live)) => contains(live, desired),
-            (desired, live) => desired == live,
-        }
-    }
-}
-
-fn contains(live: &Json, desired: &Json) -> bool {
-    match (live, desired) {
-        (Json::Object(live), Json::Object(desired)) => desired.iter().all(|(key, value)| {
-            let is_empty =
-                [json!(null), json!(""), json!([]), json!({}), json!(false)].contains(value);
-            live.get(key)
-                .map_or(is_empty, |live| contains(live, value) || is_empty && live.is_null())
-        }),
-        (Json::Array(live), Json::Array(desired)) => {
-            live.len() == desired.len()
-                && live.iter().zip(desired).all(|(live, desired)| contains(live, desired))
-        }
-        (live, desired) => live == desired,
-    }
 }
 
 /// Reads the object from Consul.
@@ -194,22 +163,37 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
             consul.document(&["config", kind, name], &[], &options).await
         }
         ObjectLocation::Intention { source, destination } => {
-            let all: Json = consul.document(&["connect", "intentions"], &[], &options).await?;
-            let has = |it: &Json, field: &str, name: &str| {
-                it[field].as_str().is_some_and(|it| model::same_name(it, name))
-            };
-            let fits = |it: &&Json| {
-                has(it, "SourceName", source) && has(it, "DestinationName", destination)
-            };
-            let mut found = all.as_array().and_then(|all| all.iter().find(fits)).cloned();
-            // Names ignore case, and Consul keeps the spelling that it got first.
-            if let Some(found) = &mut found {
-                (found["SourceName"], found["DestinationName"]) =
-                    (source.as_str().into(), destination.as_str().into());
-            }
-            Ok(found.unwrap_or_default())
+            Ok(intentions::read(consul, source, destination).await?)
         }
     };
+    live_object(consul, location, found).await
+}
+
+/// Reads a policy, role or binding rule by the ID that it had at a location. Other objects cannot
+/// change their location.
+///
+/// # Errors
+/// Fails when Consul does not respond or refuses the request.
+pub async fn read_renamed(
+    consul: &Client,
+    location: &ObjectLocation,
+    id: &str,
+) -> Result<Option<LiveObject>, Error> {
+    let kind = match location {
+        ObjectLocation::Access(kind @ (Access::Policy | Access::Role), _) => kind.word(),
+        ObjectLocation::BindingRule { .. } => "binding-rule",
+        _ => return Ok(None),
+    };
+    let found = consul.acl_read(&[kind, id], &[], &QueryOptions::default()).await;
+    live_object(consul, location, found).await
+}
+
+/// Returns the object in a response; `None` if the response says that it does not exist.
+async fn live_object(
+    consul: &Client,
+    location: &ObjectLocation,
+    found: Result<Json, Error>,
+) -> Result<Option<LiveObject>, Error> {
     let document = match found {
         Err(error) if error.is_not_found() => {
             return if is_known(consul, &error).await { Ok(None) } else { Err(error) };
@@ -261,12 +245,8 @@ pub async fn write(
         (ObjectLocation::Entry { .. }, Body::Document(body)) => {
             consul.write_document(Method::Put, &["config"], &[], body).await.map(drop)
         }
-        (ObjectLocation::Intention { .. }, Body::Document(body)) => {
-            let (method, path) = match id {
-                Some(id) => (Method::Put, vec!["connect", "intentions", id]),
-                None => (Method::Post, vec!["connect", "intentions"]),
-            };
-            consul.write_document(method, &path, &[], body).await.map(drop)
+        (ObjectLocation::Intention { source, destination }, Body::Document(body)) => {
+            intentions::write(consul, [source, destination], body, live).await
         }
         (ObjectLocation::BindingRule { .. }, Body::Document(body)) => {
             let path: Vec<&str> = std::iter::once("binding-rule").chain(id).collect();
@@ -304,35 +284,13 @@ pub async fn remove(
             .write_document(Method::Delete, &["config", kind, name], &[], &Json::Null)
             .await
             .map(drop),
-        ObjectLocation::Intention { .. } => {
-            let path = ["connect", "intentions", &live.id];
-            consul.write_document(Method::Delete, &path, &[], &Json::Null).await.map(drop)
+        ObjectLocation::Intention { source, destination } => {
+            intentions::change(consul, Method::Delete, [source, destination], live, &Json::Null)
+                .await
         }
     };
     match removed {
         Err(error) if error.is_not_found() => Ok(()),
         other => other,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fields_that_consul_adds_are_no_difference() {
-        let location = ObjectLocation::Access(Access::Role, "r".to_owned());
-        let desired = DesiredState::document(
-            location,
-            json!({"Name": "r", "Description": "", "Policies": [{"Name": "p"}]}),
-        );
-        let live = |body| LiveObject { id: "1".to_owned(), index: 1, body: Body::Document(body) };
-        assert!(
-            desired.fits(&live(
-                json!({"ID": "1", "Name": "r", "Policies": [{"ID": "2", "Name": "p"}]})
-            ))
-        );
-        assert!(!desired.fits(&live(json!({"Name": "r", "Policies": [{"Name": "q"}]}))));
-        assert!(!desired.fits(&live(json!({"Name": "r", "Policies": []}))));
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::access::Trust;
 use crate::cluster::build::Defaults;
-use crate::process::locks::ClusterLocks;
+use crate::process::locks::NamedLocks;
 
 /// Namespaces and settings of the operator.
 #[derive(Clone, Debug)]
@@ -14,5 +14,5 @@ pub struct Scope {
     /// Namespaces that may affect others.
     pub trust: Trust,
     /// Locks for stopping servers.
-    pub locks: ClusterLocks,
+    pub locks: NamedLocks,
 }

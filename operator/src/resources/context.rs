@@ -27,7 +27,7 @@ use crate::cluster::build::Defaults;
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::finalizers;
 use crate::kubernetes::lookup::Lookup as _;
-use crate::process::locks::ClusterLocks;
+use crate::process::locks::NamedLocks;
 use crate::process::scope::Scope;
 use crate::process::shutdown;
 
@@ -117,7 +117,9 @@ pub struct ResourceContext {
     /// Objects that were applied.
     pub applied: Applied,
     /// Locks for stopping servers.
-    pub locks: ClusterLocks,
+    pub locks: NamedLocks,
+    /// Locks for declared objects, by their cluster and their name.
+    pub object_locks: NamedLocks,
     recorder: Recorder,
 }
 
@@ -131,6 +133,7 @@ impl ResourceContext {
             namespace: scope.namespace,
             trust: scope.trust,
             locks: scope.locks,
+            object_locks: NamedLocks::default(),
             applied: Applied::default(),
         }
     }

@@ -4,64 +4,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::Client;
+use futures::future::BoxFuture;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::EventType;
-use kube::runtime::reflector::Store;
+use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::{Controller, watcher};
 use operator_api::{ClusterRef, DeclaredStatus, Deletion};
-use thiserror::Error;
 
-use super::access::{AccessError, connect};
 use super::conditions::{ConditionUpdate, condition};
 use super::context::{REQUEUE_FAILED, ResourceContext, deleted_since, run_controller};
-use super::desired::{DesiredObject, SpecError};
+use super::desired::DesiredObject;
+use super::error::SyncError;
+use super::ownership::{
+    self, FINALIZER, authorize, cluster_key, conflict, connect_for, is_owner, location, object_key,
+    rank, rivals, team,
+};
 use super::revocation::Issuance;
-use super::secrets::{Input, Prerequisite, PrerequisiteError, resolve};
+use super::secrets::{self, Input, Prerequisite, PrerequisiteError, resolve};
+use super::{overlap, removal};
 use crate::kubernetes::lookup::Lookup as _;
-use crate::objects::{self, Decision, LiveObject, ObjectLocation, decide, teams};
+use crate::objects::{self, Decision, DesiredState, LiveObject, ObjectLocation, decide, teams};
 
-/// Finalizer that keeps an object until it is deleted in Consul.
-const FINALIZER: &str = "concord.dev/in-consul";
 /// Maximum time for which a deleted object waits for Consul.
 const CLEAN_UP_MAX: SignedDuration = SignedDuration::from_secs(60);
-
-/// Error of a reconciliation.
-#[derive(Debug, Error)]
-enum SyncError {
-    /// The spec is invalid; a retry does not help.
-    #[error("{0}")]
-    Spec(SpecError),
-    /// Another resource manages the same object.
-    #[error("{0} already manages this object in Consul; delete one of the two resources")]
-    Conflict(String),
-    #[error(transparent)]
-    Prerequisite(#[from] PrerequisiteError),
-    #[error(transparent)]
-    Access(#[from] AccessError),
-    #[error(transparent)]
-    Consul(#[from] client::Error),
-    #[error("Kubernetes API: {0}")]
-    Kube(#[from] kube::Error),
-}
-
-impl SyncError {
-    fn verdict(&self) -> ConditionUpdate {
-        let reason = match self {
-            Self::Spec(_) => "InvalidSpec",
-            Self::Conflict(_) => "Conflict",
-            Self::Access(AccessError::NotPermitted(_) | AccessError::NotDelegated(_)) => {
-                "NotPermitted"
-            }
-            Self::Prerequisite(_) => "MissingInput",
-            Self::Consul(error) if error.status().is_some() => "Refused",
-            Self::Access(_) | Self::Consul(_) => "Unreachable",
-            Self::Kube(_) => "KubernetesAPI",
-        };
-        ConditionUpdate::no(reason, self.to_string())
-    }
-}
 
 /// Shared state of the controller for one kind.
 struct Context<K: DesiredObject> {
@@ -69,123 +37,125 @@ struct Context<K: DesiredObject> {
     all: Store<K>,
 }
 
-/// Runs the controller for one kind until the program is stopped.
-pub(super) async fn run<K: DesiredObject>(resources: Arc<ResourceContext>) {
-    let controller = Controller::new(resources.watched::<K>(), watcher::Config::default());
-    let context = Context { resources, all: controller.store() };
-    run_controller(controller, reconcile::<K>, Arc::new(context)).await;
+/// Controller for one kind, before it runs.
+pub(super) struct KindController<K: DesiredObject> {
+    resources: Arc<ResourceContext>,
+    controller: Controller<K>,
+}
+
+impl<K: DesiredObject> KindController<K> {
+    pub(super) fn new(resources: &Arc<ResourceContext>) -> Self {
+        let controller = Controller::new(resources.watched::<K>(), watcher::Config::default());
+        Self { resources: Arc::clone(resources), controller }
+    }
+
+    /// Also reconciles a resource after each change of an ACL resource that it `names`, so that a
+    /// token gets a recreated policy without waiting for `repairSeconds`.
+    pub(super) fn linked_to<L: DesiredObject>(self, names: fn(&K) -> &[String]) -> Self {
+        let all = self.controller.store();
+        let dependents = move |linked: L| {
+            let Ok(ObjectLocation::Access(_, name)) = location(&linked) else { return Vec::new() };
+            let mut found = all.state();
+            found.retain(|it| {
+                names(it).iter().any(|link| model::same_name(link, &name))
+                    && cluster_key(&**it) == cluster_key(&linked)
+            });
+            found.iter().map(|it| ObjectRef::from_obj(&**it)).collect()
+        };
+        let linked = self.resources.watched::<L>();
+        let controller = self.controller.watches(linked, watcher::Config::default(), dependents);
+        Self { controller, ..self }
+    }
+
+    /// Runs until the program is stopped.
+    pub(super) fn run(self) -> BoxFuture<'static, ()> {
+        let context = Context { resources: self.resources, all: self.controller.store() };
+        Box::pin(run_controller(self.controller, reconcile::<K>, Arc::new(context)))
+    }
 }
 
 async fn reconcile<K: DesiredObject>(
-    object: Arc<K>,
+    cached: Arc<K>,
     context: Arc<Context<K>>,
 ) -> kube::Result<Requeue> {
     let resources = &*context.resources;
-    let Some(object) = resources.fresh(&*object).await? else { return Ok(Requeue::await_change()) };
-    if let Some(since) = deleted_since(&object) {
-        return finalize(resources, &object, since).await;
+    // Resources for the same object read and write each other's status, so they run one at a time.
+    let destination =
+        location(&*cached).ok().and_then(|it| it.destination().map(str::to_lowercase));
+    let key = destination.or_else(|| object_key(&*cached)).unwrap_or_default();
+    let _lock = resources.object_locks.lock(&cluster_key(&*cached), &key).await;
+    let object = resources.fresh(&*cached).await?.filter(|it| it.uid() == cached.uid());
+    let Some(object) = object else { return Ok(Requeue::await_change()) };
+    if deleted_since(&object).is_some() {
+        // A cache that shows the deletion also has each successor that was created before it.
+        let Some(since) = deleted_since(&*cached) else { return Ok(Requeue::await_change()) };
+        return Box::pin(finalize(&context, &object, since)).await;
     }
     // The finalizer is set before the first write to Consul, so that a deletion cannot leave the
     // object behind.
     resources
         .set_finalizer(&object, FINALIZER, object.sync_options().deletion == Deletion::Delete)
         .await?;
-    let old = object.status().cloned().unwrap_or_default();
-    let mut new = old.clone();
-    let outcome = synchronize(&context, &object, &mut new).await;
+    let mut status = object.status().cloned().unwrap_or_default();
+    let outcome = Box::pin(synchronize(&context, &object, &mut status)).await;
+    if matches!(outcome, Err(SyncError::Conflict(_))) {
+        // The deletion of this resource must not delete the object of the other one.
+        status.modify_index = 0;
+    }
     let verdict = outcome.as_ref().map_or_else(SyncError::verdict, Clone::clone);
-    let generation = object.meta().generation.unwrap_or_default();
-    let now = Timestamp::now().to_string();
-    new.conditions = vec![condition("Ready", &verdict, &old.conditions, generation, &now)];
-    if new != old {
-        resources.write_status(&object, &new).await?;
-    }
-    let repeats = old
-        .conditions
-        .iter()
-        .any(|it| it.reason == verdict.reason && it.message == verdict.message);
-    if !verdict.state && !repeats {
-        resources.event(&object, EventType::Warning, verdict.reason, &verdict.message).await;
-    }
+    report(resources, &object, status, &verdict).await?;
     let settled = Duration::from_secs(object.sync_options().repair_seconds.into());
-    Ok(Requeue::requeue(if outcome.is_ok() { settled } else { REQUEUE_FAILED }))
+    Ok(Requeue::requeue(if outcome.is_ok() { settled } else { REQUEUE_FAILED.min(settled) }))
 }
 
-/// Returns the namespace in which the operator looks for the cluster and its token.
-fn home<K: DesiredObject>(object: &K) -> String {
-    object.cluster_namespace().map(str::to_owned).or_else(|| object.namespace()).unwrap_or_default()
-}
-
-/// Returns the namespace of a resource whose cluster is in another one.
-fn team<K: DesiredObject>(object: &K) -> Option<String> {
-    object.namespace().filter(|own| *own != home(object))
-}
-
-/// Connects to the cluster of a resource.
-async fn connect_for<K: DesiredObject>(
+/// Writes the status with the condition `Ready`, and publishes an event for a new problem.
+async fn report<K: DesiredObject>(
     resources: &ResourceContext,
     object: &K,
-) -> Result<client::Client, AccessError> {
-    let cluster = object.cluster();
-    // The API server checks this too. An address or a token would be used with the permissions of
-    // the other namespace.
-    if team(object).is_some() && (cluster.address.is_some() || cluster.token.is_some()) {
-        return Err(AccessError::NotDelegated(
-            "spec.cluster.namespace cannot be set with address or token".to_owned(),
-        ));
+    mut status: DeclaredStatus,
+    verdict: &ConditionUpdate,
+) -> kube::Result<()> {
+    let old = std::mem::take(&mut status.conditions);
+    let generation = object.meta().generation.unwrap_or_default();
+    let now = Timestamp::now().to_string();
+    status.conditions = vec![condition("Ready", verdict, &old, generation, &now)];
+    if object.status() != Some(&status) {
+        resources.write_status(object, &status).await?;
     }
-    connect(&cluster, resources, &home(object)).await
+    let repeats = old.iter().any(|it| it.reason == verdict.reason && it.message == verdict.message);
+    if !verdict.state && !repeats {
+        resources.event(object, EventType::Warning, verdict.reason, &verdict.message).await;
+    }
+    Ok(())
 }
 
-/// Returns the name of another resource that manages the same object in Consul. If both have
-/// written it, the older one keeps it. Resources of teams never displace one in the namespace of
-/// the cluster.
-fn manager<K: DesiredObject>(all: &Store<K>, object: &K) -> Option<String> {
-    let has_written = |it: &K| it.status().is_some_and(|status| status.modify_index > 0);
-    let cluster =
-        |it: &K| (it.cluster().name.map(|_| home(it)), it.cluster().display_name().to_owned());
-    let rank = |it: &K| (team(it).is_some(), !has_written(it), it.creation_timestamp(), it.uid());
-    // Each token has a random ID.
-    let own = location(object).ok().filter(|_| !matches!(object.need(), Prerequisite::Pair(_)))?;
-    let other = all.state().into_iter().find(|other| {
-        other.uid() != object.uid()
-            && has_written(other)
-            && rank(other) < rank(object)
-            && cluster(other) == cluster(object)
-            && location(&**other).is_ok_and(|theirs| theirs == own)
-    })?;
-    if team(object).is_some() && other.namespace() != object.namespace() {
-        return Some("a resource in another namespace".to_owned());
+/// Checks that a resource is valid and authorized, and that no other one of its kind owns its object.
+async fn admit<K: DesiredObject>(context: &Context<K>, object: &K) -> Result<(), SyncError> {
+    let resources = &*context.resources;
+    authorize(resources, object).await?;
+    object.validate()?;
+    let rivals = rivals(resources, &context.all, object).await?;
+    let owner = rivals.iter().find(|other| is_owner(*other) && rank(*other) < rank(object));
+    let Some(owner) = owner else { return Ok(()) };
+    if let Prerequisite::Pair(name) = object.need() {
+        secrets::share(resources, owner, object, &name).await?;
     }
-    Some(format!("{}/{}", other.namespace().unwrap_or_default(), other.name_any()))
+    Err(conflict(object, owner))
 }
 
-/// Compares the object with Consul and writes it at most once.
+/// Compares the object with Consul, and writes it if it differs.
 async fn synchronize<K: DesiredObject>(
     context: &Context<K>,
     object: &K,
     status: &mut DeclaredStatus,
 ) -> Result<ConditionUpdate, SyncError> {
-    let (resources, cluster, team) = (&*context.resources, object.cluster(), team(object));
-    resources
-        .trust
-        .check_reference(&object.namespace().unwrap_or_default(), &cluster)
-        .map_err(AccessError::from)?;
-    if let Some(team) = &team {
-        let desired = object.desired(&Input::Nothing).map_err(SyncError::Spec)?;
-        super::teams::check(resources, team, (&home(object), cluster.display_name()), &desired)
-            .await?;
-    }
-    if let Some(other) = manager(&context.all, object) {
-        // The deletion of this resource must not delete the object of the other one.
-        status.modify_index = 0;
-        return Err(SyncError::Conflict(other));
-    }
+    let resources = &*context.resources;
+    admit(context, object).await?;
     let input = resolve(resources, object, object.need()).await?;
-    let mut desired = object.desired(&input).map_err(SyncError::Spec)?;
+    let mut desired = object.desired(&input)?;
     let consul = connect_for(resources, object).await?;
-    let mut live = objects::read(&consul, &desired.location).await?;
-    if let Some(team) = &team {
+    let mut live = ownership::read(&consul, &context.all, object, &desired.location).await?;
+    if let Some(team) = &team(object) {
         if live.as_ref().is_some_and(|live| !teams::belongs_to(live, team)) {
             status.modify_index = 0;
             let text = "Consul has an object with this name that another namespace has written; have an administrator delete it";
@@ -199,8 +169,17 @@ async fn synchronize<K: DesiredObject>(
     {
         return Ok(ConditionUpdate::no("Revoked", issuance.advice()));
     }
+    let mut options = object.sync_options().clone();
+    if let Some(live) = live.as_ref().filter(|live| desired.difference(live).is_some()) {
+        let entry = overlap::declaring_entry(resources, object, &desired.location).await?;
+        if let Some(entry) = entry.filter(is_owner) {
+            return Err(conflict(object, &entry));
+        }
+        options.take_over |=
+            overlap::keep_intentions(resources, object, &mut desired, live).await?;
+    }
     let generation = object.meta().generation.unwrap_or_default();
-    let decision = decide(&desired, live.as_ref(), status, generation, object.sync_options());
+    let decision = decide(&desired, live.as_ref(), status, generation, &options);
     match decision {
         Decision::Refuse => {
             let text = "Consul has another object with this name; set spec.management.takeOver to replace it";
@@ -208,29 +187,81 @@ async fn synchronize<K: DesiredObject>(
         }
         Decision::Nothing | Decision::Adopt => {}
         Decision::Create | Decision::Update | Decision::Repair => {
-            objects::write(&consul, &desired, live.as_ref()).await?;
-            live = objects::read(&consul, &desired.location).await?;
+            live = write(&consul, &desired, live.as_ref(), status).await?;
         }
     }
-    if let Some(issuance) = issuance.filter(|_| live.is_some()) {
+    // Also a token that was deleted right after the write has been issued, and must not return.
+    if let Some(issuance) = issuance {
         issuance.confirm().await?;
+        revoke_replaced(&consul, object, &desired).await?;
     }
     if decision == Decision::Repair {
         let note = "restored the object after it was changed or deleted in Consul";
         resources.event(object, EventType::Normal, "Repaired", note).await;
     }
-    note(status, live.as_ref(), generation);
+    let Some(live) = live else {
+        return Ok(ConditionUpdate::no("Differs", "the object was deleted right after the write"));
+    };
+    status.observed_generation = generation;
+    status.id.clone_from(&live.id);
+    status.modify_index = live.index;
+    if let Some(field) = objects::drift(&desired, &live, status) {
+        let text = format!(
+            "{field} differs in Consul right after the write: stop the other program that writes it, or check that this version of Consul supports it"
+        );
+        return Ok(ConditionUpdate::no("Differs", text));
+    }
     if let Some(problem) = objects::external::unchecked(&consul, &desired).await? {
         return Ok(ConditionUpdate::no("NotChecked", problem));
     }
     Ok(ConditionUpdate::yes("Synced", "Consul has it as declared"))
 }
 
+/// Writes an object, and returns it as stored. A config entry that then differs is written again.
+/// The same result shows that Consul has normalized it, and that no other writer came in between.
+async fn write(
+    consul: &Client,
+    desired: &DesiredState,
+    live: Option<&LiveObject>,
+    status: &mut DeclaredStatus,
+) -> Result<Option<LiveObject>, client::Error> {
+    let other_form = |stored: Option<&LiveObject>| {
+        desired.stored_form(stored.filter(|it| desired.difference(it).is_some())?)
+    };
+    objects::write(consul, desired, live).await?;
+    let mut stored = objects::read(consul, &desired.location).await?;
+    let form = other_form(stored.as_ref());
+    if form.is_some() {
+        objects::write(consul, desired, stored.as_ref()).await?;
+        stored = objects::read(consul, &desired.location).await?;
+    }
+    status.stored_form = other_form(stored.as_ref()).filter(|it| Some(it) == form.as_ref());
+    Ok(stored)
+}
+
+/// Deletes the previous token of a resource whose Secret was replaced. Nothing else refers to that
+/// token, so it would stay valid forever.
+async fn revoke_replaced<K: DesiredObject>(
+    consul: &Client,
+    object: &K,
+    desired: &DesiredState,
+) -> Result<(), SyncError> {
+    let previous = location(object)?;
+    if is_owner(object)
+        && previous != desired.location
+        && object.sync_options().deletion == Deletion::Delete
+        && let Some(token) = objects::read(consul, &previous).await?
+    {
+        objects::remove(consul, &previous, &token).await?;
+    }
+    Ok(())
+}
+
 /// Returns the history of a token; `None` for other objects.
 async fn issuance<K: DesiredObject>(
     resources: &ResourceContext,
     object: &K,
-    consul: &client::Client,
+    consul: &Client,
 ) -> Result<Option<Issuance>, SyncError> {
     let Prerequisite::Pair(name) = object.need() else { return Ok(None) };
     let api = resources.api_in_namespace_of(object);
@@ -240,30 +271,31 @@ async fn issuance<K: DesiredObject>(
     Ok(Some(Issuance::read(consul, api, secret).await?))
 }
 
-fn note(status: &mut DeclaredStatus, live: Option<&LiveObject>, generation: i64) {
-    status.observed_generation = generation;
-    status.id = live.map(|live| live.id.clone()).unwrap_or_default();
-    status.modify_index = live.map_or(0, |live| live.index);
-}
-
-/// Deletes the object in Consul. Gives up after [`CLEAN_UP_MAX`], so that an unreachable Consul
-/// does not block the deletion.
+/// Releases the object in Consul, and then the resource. An unreachable Consul delays that by at most
+/// [`CLEAN_UP_MAX`]. An object that is in use waits as long as its namespace and cluster exist,
+/// because tools prune resources in any order.
 async fn finalize<K: DesiredObject>(
-    resources: &ResourceContext,
+    context: &Context<K>,
     object: &K,
     since: SignedDuration,
 ) -> kube::Result<Requeue> {
+    let resources = &*context.resources;
     let is_held = object.finalizers().iter().any(|it| it == FINALIZER);
     // A cluster in another namespace does not end with this one.
     let own_cluster = if team(object).is_some() { ClusterRef::default() } else { object.cluster() };
-    let is_ours = object.status().is_some_and(|status| status.modify_index > 0);
     if is_held
-        && is_ours
+        && is_owner(object)
         && object.sync_options().deletion == Deletion::Delete
-        && let Err(error) = remove(resources, object).await
+        && let Err(error) = removal::release(resources, &context.all, object).await
     {
-        if since < CLEAN_UP_MAX && !resources.is_ending(object, &own_cluster).await {
-            tracing::info!(kind = %K::kind(&()), name = object.name_any(), "not deleted in Consul yet: {error}");
+        let is_ending = resources.is_ending(object, &own_cluster).await;
+        let waits = match error {
+            SyncError::InUse(_) | SyncError::Kube(_) => since < CLEAN_UP_MAX || !is_ending,
+            _ => since < CLEAN_UP_MAX && !is_ending,
+        };
+        if waits {
+            let status = object.status().cloned().unwrap_or_default();
+            report(resources, object, status, &error.verdict()).await?;
             return Ok(Requeue::requeue(REQUEUE_FAILED));
         }
         let note = format!("could not delete the object in Consul: {error}");
@@ -271,28 +303,4 @@ async fn finalize<K: DesiredObject>(
     }
     resources.set_finalizer(object, FINALIZER, false).await?;
     Ok(Requeue::await_change())
-}
-
-/// Returns the location of the object in Consul, without reading or creating its input.
-fn location<K: DesiredObject>(object: &K) -> Result<ObjectLocation, SyncError> {
-    let id = object.status().map(|status| status.id.clone()).unwrap_or_default();
-    let input = match object.need() {
-        Prerequisite::Nothing => Input::Nothing,
-        Prerequisite::Value(_) => Input::Value(Vec::new()),
-        Prerequisite::Pair(_) => Input::Pair { accessor: id, secret: String::new() },
-    };
-    object.desired(&input).map(|desired| desired.location).map_err(SyncError::Spec)
-}
-
-async fn remove<K: DesiredObject>(
-    resources: &ResourceContext,
-    object: &K,
-) -> Result<(), SyncError> {
-    let location = location(object)?;
-    let consul = connect_for(resources, object).await?;
-    let is_own = |live: &LiveObject| team(object).is_none_or(|team| teams::belongs_to(live, &team));
-    match objects::read(&consul, &location).await?.filter(is_own) {
-        Some(live) => Ok(objects::remove(&consul, &location, &live).await?),
-        None => Ok(()),
-    }
 }

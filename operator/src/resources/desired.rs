@@ -22,6 +22,9 @@ pub enum SpecError {
     /// The spec names the auth method of the node proxies.
     #[error("the auth method {METHOD} belongs to the service mesh; choose another name")]
     ReservedMethod,
+    /// A service name or metadata key has an effect on others.
+    #[error("{0:?} is reserved for Concord and Consul's own programs; choose another name")]
+    ReservedName(String),
     /// The type of the auth method has no credential.
     #[error("spec.valueFrom must not be set: this type has no credential")]
     UnexpectedCredential,
@@ -48,6 +51,10 @@ pub trait DesiredObject: NamespacedResource {
     /// Returns the Kubernetes object to read first.
     fn need(&self) -> Prerequisite {
         Prerequisite::Nothing
+    }
+    /// Checks the rules that only prevent writes. An object from before such a rule can be deleted.
+    fn validate(&self) -> Result<(), SpecError> {
+        Ok(())
     }
     /// Returns the requested object in Consul, or an error if the spec is invalid.
     fn desired(&self, input: &Input) -> Result<DesiredState, SpecError>;

@@ -12,10 +12,14 @@ pub mod config_entry;
 pub mod context;
 mod controller;
 pub mod desired;
+mod error;
 pub mod external_service;
 pub mod intention;
 pub mod kv;
 pub mod once;
+mod overlap;
+mod ownership;
+mod removal;
 mod revocation;
 pub mod secrets;
 mod teams;
@@ -23,19 +27,32 @@ pub mod warnings;
 
 use std::sync::Arc;
 
+use operator_api::{
+    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
+    ConsulConfigEntry, ConsulExternalService, ConsulIntention, ConsulKV,
+};
+
 pub use context::ResourceContext;
+use controller::KindController;
 
 /// Runs the controllers of declared objects until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
     tokio::join!(
-        controller::run::<operator_api::ConsulKV>(Arc::clone(&resources)),
-        controller::run::<operator_api::ConsulACLPolicy>(Arc::clone(&resources)),
-        controller::run::<operator_api::ConsulACLRole>(Arc::clone(&resources)),
-        controller::run::<operator_api::ConsulACLToken>(Arc::clone(&resources)),
-        controller::run::<operator_api::ConsulACLAuthMethod>(Arc::clone(&resources)),
-        controller::run::<operator_api::ConsulACLBindingRule>(Arc::clone(&resources)),
-        controller::run::<operator_api::ConsulConfigEntry>(Arc::clone(&resources)),
-        controller::run::<operator_api::ConsulExternalService>(Arc::clone(&resources)),
-        controller::run::<operator_api::ConsulIntention>(resources),
+        KindController::<ConsulKV>::new(&resources).run(),
+        KindController::<ConsulACLPolicy>::new(&resources).run(),
+        KindController::<ConsulACLRole>::new(&resources)
+            .linked_to::<ConsulACLPolicy>(|role| &role.spec.policies)
+            .run(),
+        KindController::<ConsulACLToken>::new(&resources)
+            .linked_to::<ConsulACLPolicy>(|token| &token.spec.policies)
+            .linked_to::<ConsulACLRole>(|token| &token.spec.roles)
+            .run(),
+        KindController::<ConsulACLAuthMethod>::new(&resources).run(),
+        KindController::<ConsulACLBindingRule>::new(&resources)
+            .linked_to::<ConsulACLAuthMethod>(|rule| std::slice::from_ref(&rule.spec.auth_method))
+            .run(),
+        KindController::<ConsulConfigEntry>::new(&resources).run(),
+        KindController::<ConsulExternalService>::new(&resources).run(),
+        KindController::<ConsulIntention>::new(&resources).run(),
     );
 }

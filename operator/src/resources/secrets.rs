@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::ResourceExt;
-use kube::api::{Api, PostParams};
+use kube::api::{Api, Patch, PatchParams, PostParams};
 use operator_api::objects::labels;
 use operator_api::{MANAGER, SecretKey, ValueFrom};
+use serde_json::json;
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -136,4 +137,39 @@ async fn pair<K: NamespacedResource>(
     new.metadata.annotations = Some(labels(&[(CREATED_FOR, &object.name_any())]));
     api.create(&PostParams::default(), &new).await?;
     Ok(Input::Pair { accessor, secret })
+}
+
+/// Adds a possible successor to the owners of a token's Secret. A foreground deletion of the present
+/// owner, as by Argo CD, would otherwise remove the Secret before [`transfer`].
+pub(super) async fn share<K: NamespacedResource>(
+    resources: &ResourceContext,
+    owner: &K,
+    successor: &K,
+    name: &str,
+) -> kube::Result<()> {
+    let api: Api<Secret> = resources.api_in_namespace_of(owner);
+    let [present, added] = [owner, successor].map(|it| it.owner_ref(&()).unwrap_or_default());
+    let secret = api.find(name).await?.filter(|it| is_owned(it, &present) && !is_owned(it, &added));
+    let Some(secret) = secret else { return Ok(()) };
+    let owners = [secret.owner_references(), &[added]].concat();
+    let metadata = json!({"ownerReferences": owners, "resourceVersion": secret.resource_version()});
+    let patch = Patch::Merge(json!({"metadata": metadata}));
+    api.patch(name, &PatchParams::default(), &patch).await.map(drop)
+}
+
+/// Gives the Secret of a token to another resource. Returns false if it no longer has that token.
+pub(super) async fn transfer<K: NamespacedResource>(
+    resources: &ResourceContext,
+    successor: &K,
+    name: &str,
+    accessor: &str,
+) -> kube::Result<bool> {
+    let api: Api<Secret> = resources.api_in_namespace_of(successor);
+    let has_token = |secret: &Secret| {
+        let stored = secret.data.as_ref().and_then(|data| data.get(ACCESSOR));
+        stored.is_some_and(|it| it.0 == accessor.as_bytes())
+    };
+    let Some(secret) = api.find(name).await?.filter(has_token) else { return Ok(false) };
+    adopt(&api, &secret, &successor.controller_owner_ref(&()).unwrap_or_default()).await?;
+    Ok(true)
 }

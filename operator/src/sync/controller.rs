@@ -181,6 +181,46 @@ async fn synchronize(
     denial.map_or(Ok(()), |error| Err(error.into()))
 }
 
+/// Returns the instances that a sync declares, with its owner mark.
+async fn declared(
+    context: &Context,
+    sync: &ConsulCatalogSync,
+    owner: &str,
+) -> Result<Desired, SyncError> {
+    let options = &sync.spec.to_consul;
+    if !options.enabled {
+        return Ok(Desired::default());
+    }
+    let entry_points = context.watches.entry_points(options.addresses).await?;
+    let list = context.watches.full_list().await.ok_or(SyncError::NoFullList)?;
+    Ok(desired(&list, &entry_points, options, &sync.namespace().unwrap_or_default(), owner))
+}
+
+/// Returns the instances of a deleted sync that another one in its namespace declares too, as after
+/// a rename. They have the owner mark of that sync, so registering them passes them on without a gap.
+async fn inherited(
+    context: &Context,
+    sync: &ConsulCatalogSync,
+    owned: &Instances,
+) -> Result<Instances, SyncError> {
+    let resources = &context.resources;
+    let api: Api<ConsulCatalogSync> = resources.api_in_namespace_of(sync);
+    let mut inherited = Instances::new();
+    for other in api.list(&ListParams::default()).await?.items {
+        if deleted_since(&other).is_some()
+            || other.spec.cluster.display_name() != sync.spec.cluster.display_name()
+            || resources.trust.check_sync(&other).is_err()
+        {
+            continue;
+        }
+        resources.set_finalizer(&other, FINALIZER, true).await?;
+        let (_, owner) = identity(resources, &other).await?;
+        let instances = declared(context, &other, &owner).await?.instances;
+        inherited.extend(instances.into_iter().filter(|(id, _)| owned.contains_key(id)));
+    }
+    Ok(inherited)
+}
+
 /// Registers the Services, and reports their problems in events and in the status. Returns the first
 /// error for a registration that the token does not permit, if any.
 async fn to_consul(
@@ -191,14 +231,7 @@ async fn to_consul(
     status: &mut SyncStatus,
 ) -> Result<Option<client::Error>, SyncError> {
     let Scope { node, owner, .. } = &cache.scope;
-    let options = &sync.spec.to_consul;
-    let Desired { instances, sources, mut warnings } = if options.enabled {
-        let entry_points = context.watches.entry_points(options.addresses).await?;
-        let list = context.watches.full_list().await.ok_or(SyncError::NoFullList)?;
-        desired(&list, &entry_points, options, &sync.namespace().unwrap_or_default(), owner)
-    } else {
-        Desired::default()
-    };
+    let Desired { instances, sources, mut warnings } = declared(context, sync, owner).await?;
     let instances = Arc::new(instances);
     let registered = match cache.registered(&instances) {
         Some(registered) => registered,
@@ -437,9 +470,8 @@ async fn finalize(
             )
             .await?;
             let registered = read_instances(&consul, &node, &owner).await?;
-            change_instances(&consul, &node, &Instances::new(), &registered)
-                .await
-                .map_err(SyncError::from)
+            let kept = Box::pin(inherited(context, sync, &registered.0)).await?;
+            change_instances(&consul, &node, &kept, &registered).await.map_err(SyncError::from)
         };
         if let Err(error) = removed.await {
             if since < CLEAN_UP_MAX && !resources.is_ending(sync, &sync.spec.cluster).await {

@@ -45,8 +45,12 @@ pub struct DeclaredStatus {
     /// Consul's id of the object, where it has one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub id: String,
-    /// Consul's index of our last write; another one there means that somebody else wrote.
+    /// Consul's index of the object at the last comparison; 0 if this resource does not own it.
     pub modify_index: u64,
+    /// Digest that recognizes a config entry which Consul stores in another form than declared, for
+    /// example with default values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stored_form: Option<String>,
     /// Condition Ready.
     pub conditions: Vec<Condition>,
 }

@@ -48,8 +48,8 @@ pub struct ConsulIntentionSpec {
     #[serde(default)]
     #[schemars(length(max = 100))]
     pub permissions: Vec<Permission>,
-    /// Denies nothing: proxies only count and log what the intention would change. Cannot be set
-    /// for an intention that is enforced.
+    /// Denies nothing: proxies only count and log what the intention would change.
+    /// Setting it ends the enforcement of an existing intention.
     #[serde(default)]
     pub dry_run: bool,
     /// Description.

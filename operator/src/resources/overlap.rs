@@ -1,0 +1,146 @@
+//! Intentions of one destination that both a `ConsulConfigEntry` and `ConsulIntention`s declare.
+//!
+//! Consul stores them in one `service-intentions` entry, so neither kind may remove the sources of
+//! the other. If both declare the same source, the entry decides.
+
+use kube::ResourceExt as _;
+use kube::api::ListParams;
+use model::{Json, same_name};
+use operator_api::{ConsulConfigEntry, ConsulIntention};
+use serde_json::json;
+
+use super::context::{ResourceContext, deleted_since};
+use super::desired::DesiredObject;
+use super::ownership::{cluster_key, is_authorized, is_owner, team, transfer};
+use super::secrets::Input;
+use crate::objects::intentions::local_source;
+use crate::objects::{Body, DesiredState, LiveObject, ObjectLocation};
+
+/// Returns the authorized resources of a kind with the same cluster as `object` that match.
+async fn list<O: DesiredObject>(
+    resources: &ResourceContext,
+    object: &impl DesiredObject,
+    matches: impl Fn(&O) -> bool,
+) -> kube::Result<Vec<O>> {
+    // One list at a time bounds the memory when many resources are pruned together.
+    let _permit = resources.object_locks.lock("", "list").await;
+    let mut found = Vec::new();
+    for other in resources.watched::<O>().list(&ListParams::default()).await?.items {
+        if cluster_key(&other) == cluster_key(object)
+            && matches(&other)
+            && is_authorized(resources, &other).await?
+        {
+            found.push(other);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns an entry with the field names of Consul's responses; `None` if that would lose a field.
+fn document(body: &Body) -> Option<Json> {
+    let Body::Document(document) = body else { return None };
+    let parsed = config::read_entry(document).ok().filter(|it| it.unknown_keys.is_empty())?;
+    Some(model::to_value(&parsed.entry))
+}
+
+fn sources(entry: &Json) -> Vec<Json> {
+    entry["Sources"].as_array().cloned().unwrap_or_default()
+}
+
+fn is_source(source: &Json, name: &str) -> bool {
+    local_source(source).is_some_and(|it| same_name(it, name))
+}
+
+/// Returns the `ConsulConfigEntry` that also declares the intention at a location. It owns its
+/// entry, or awaits its first reconciliation.
+pub(super) async fn declaring_entry(
+    resources: &ResourceContext,
+    object: &impl DesiredObject,
+    location: &ObjectLocation,
+) -> kube::Result<Option<ConsulConfigEntry>> {
+    let ObjectLocation::Intention { source, destination } = location else { return Ok(None) };
+    let has_source = |desired: DesiredState| {
+        desired.location.destination().is_some_and(|it| same_name(it, destination))
+            && document(&desired.body).iter().flat_map(sources).any(|it| is_source(&it, source))
+    };
+    let declares = |entry: &ConsulConfigEntry| {
+        deleted_since(entry).is_none()
+            && (is_owner(entry) || entry.status.is_none())
+            && (team(entry).is_none() || entry.namespace() == object.namespace())
+            && entry.desired(&Input::Nothing).is_ok_and(has_source)
+    };
+    Ok(list(resources, object, declares).await?.pop())
+}
+
+/// Returns the sources of a stored entry that a `ConsulIntention` declares, each with that resource.
+async fn declared_sources(
+    resources: &ResourceContext,
+    object: &impl DesiredObject,
+    location: &ObjectLocation,
+    live: &LiveObject,
+) -> kube::Result<Vec<(Json, ConsulIntention)>> {
+    let (ObjectLocation::Entry { .. }, Some(destination), Body::Document(stored)) =
+        (location, location.destination(), &live.body)
+    else {
+        return Ok(Vec::new());
+    };
+    let declares = |it: &ConsulIntention| {
+        same_name(&it.spec.destination, destination)
+            && (is_owner(it) || team(it).is_none() && deleted_since(it).is_none())
+    };
+    let mut intentions = list(resources, object, declares).await?;
+    intentions.sort_by_key(|it| !is_owner(it));
+    let with_resource = |source: Json| {
+        let intention = intentions.iter().find(|it| is_source(&source, &it.spec.source))?;
+        Some((source, intention.clone()))
+    };
+    Ok(sources(stored).into_iter().filter_map(with_resource).collect())
+}
+
+/// Adds the sources that `ConsulIntention`s declare to a declared entry. Returns whether the stored
+/// entry has nothing else, so that replacing it needs no `takeOver`.
+pub(super) async fn keep_intentions(
+    resources: &ResourceContext,
+    object: &impl DesiredObject,
+    desired: &mut DesiredState,
+    live: &LiveObject,
+) -> kube::Result<bool> {
+    let mut kept = declared_sources(resources, object, &desired.location, live).await?;
+    // Only the owner of the entry can pass a source on.
+    kept.retain(|(_, intention)| is_owner(intention) || is_owner(object));
+    if kept.is_empty() {
+        return Ok(false);
+    }
+    let (Some(mut entry), Some(stored)) = (document(&desired.body), document(&live.body)) else {
+        return Ok(false);
+    };
+    let has_nothing_else =
+        kept.len() == sources(&stored).len() && stored["JWT"].is_null() && stored["Meta"].is_null();
+    let mut all = sources(&entry);
+    kept.retain(|(_, intention)| !all.iter().any(|it| is_source(it, &intention.spec.source)));
+    for (source, intention) in kept {
+        transfer(resources, &intention, "", live.index).await?;
+        all.push(source);
+    }
+    entry["Sources"] = all.into();
+    desired.body = Body::Document(entry);
+    Ok(has_nothing_else)
+}
+
+/// Passes the sources of a deleted entry to the `ConsulIntention`s that declare them. Returns the
+/// entry with only these sources; `None` if nothing remains.
+pub(super) async fn remainder(
+    resources: &ResourceContext,
+    object: &impl DesiredObject,
+    location: &ObjectLocation,
+    live: &LiveObject,
+) -> kube::Result<Option<DesiredState>> {
+    let ObjectLocation::Entry { kind, name } = location else { return Ok(None) };
+    let mut kept = Vec::new();
+    for (source, intention) in declared_sources(resources, object, location, live).await? {
+        transfer(resources, &intention, "", live.index).await?;
+        kept.push(source);
+    }
+    let entry = json!({"Kind": kind, "Name": name, "Sources": kept});
+    Ok((!kept.is_empty()).then(|| DesiredState::document(location.clone(), entry)))
+}
