@@ -61,8 +61,7 @@ fn data_with_another_meaning_is_reported() {
     for (path, body, _) in writes() {
         eventually(path, TIMEOUT, || {
             let path = format!("/v1/{path}?token={ROOT}");
-            let response = http::request(address, "PUT", &path, &[], body.to_string().as_bytes())
-                .map_err(|error| error.to_string())?;
+            let response = http::request(address, "PUT", &path, &[], body.to_string().as_bytes())?;
             if response.status == 200 { Ok(()) } else { Err(response.text()) }
         });
     }

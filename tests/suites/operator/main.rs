@@ -10,6 +10,7 @@ mod backups;
 mod catalog;
 mod cluster_set;
 mod declared;
+mod gitops;
 mod kubectl_plugin;
 mod kubelet;
 mod leader_election;
@@ -47,6 +48,8 @@ const CLUSTERS: &str = "clusters";
 const ACCESS: &str = "access";
 /// Group with the instances that end with their pods.
 const OWNERS: &str = "owners";
+/// Group with random histories of all resources that declare objects in Consul.
+const GITOPS: &str = "gitops";
 
 #[rustfmt::skip]
 const CASES: &[Grouped<Test>] = &[
@@ -104,6 +107,10 @@ const CASES: &[Grouped<Test>] = &[
     ("an_unreadable_resource_affects_only_itself", tenants::unreadable, &[ACCESS]),
     ("an_intention_is_deleted_in_any_spelling", tenants::spelling, &[ACCESS]),
     ("two_resources_do_not_rewrite_one_object", declared::conflict, &[MAIN]),
+    ("a_token_gets_a_reverted_policy_back", gitops::reverted_policy, &[MAIN]),
+    ("a_renamed_resource_keeps_its_object", gitops::renamed_resources, &[MAIN]),
+    ("entries_are_pruned_in_any_order", gitops::pruned_too_early, &[GITOPS]),
+    ("each_history_ends_like_a_fresh_apply", gitops::generated::histories, &[GITOPS]),
     ("operations_are_done_once_and_recorded", operations::one_shots, &[CLUSTERS]),
     ("a_lost_server_is_removed_and_leaves", operations::lost_server, &[CLUSTERS]),
     ("of_two_operators_one_works", leader_election::one_works, &[CLUSTERS]),
