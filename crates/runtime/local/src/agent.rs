@@ -472,7 +472,7 @@ impl LocalAgent {
                 if node.registry.services().contains_key(id) { id } else { &sidecar },
             );
         })?;
-        self.remove_with_sidecar(id).await
+        author.context().scope(self.remove_with_sidecar(id)).await
     }
 
     /// Binds a service of the HTTP API to its owner, or removes it. The change must be authorized.
@@ -509,11 +509,11 @@ impl LocalAgent {
     /// Removes a service whose locks the caller holds, and its sidecar. Returns whether it existed.
     async fn remove_with_sidecar(&self, id: &ServiceId) -> Result<bool, LocalError> {
         let sidecar = sidecar::sidecar_id(id);
-        let was_there = author.context().scope(self.remove_service(id)).await?;
+        let was_there = self.remove_service(id).await?;
         if self.with_registry(|registry| {
             registry.services().get(&sidecar).is_some_and(|entry| entry.is_sidecar)
         }) {
-            author.context().scope(self.remove_service(&sidecar)).await?;
+            self.remove_service(&sidecar).await?;
         }
         Ok(was_there)
     }
