@@ -39,6 +39,7 @@ pages! {
     queries "docs/guides/queries.md"
     sessions "docs/guides/sessions.md"
     transactions "docs/guides/transactions.md"
+    history "docs/operations/history.md"
     audit "docs/operations/audit.md"
     gossip_encryption "docs/operations/gossip-encryption.md"
     migrating "docs/operations/migrating.md"
