@@ -276,7 +276,7 @@ impl Worker {
                 tracing::warn!(target: "agent::history", free, needed, "the disk is nearly full, so no history is recorded; free space in the data directory");
             }
             (true, false) => {
-                tracing::info!(target: "agent::history", "recording the history again")
+                tracing::info!(target: "agent::history", "recording the history again");
             }
             _ => {}
         }

@@ -40,7 +40,7 @@ use super::state_machine::StateMachine;
 use super::status_poll_state::PeerStatusPoll;
 use super::storage::rejoin::Rejoin;
 use super::storage::{RaftFiles, Storage, StorageError};
-use super::types::{Command, Peer, PeerId, TypeConfig};
+use super::types::{Peer, PeerId, TypeConfig};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 
 /// Timeout for membership changes.
