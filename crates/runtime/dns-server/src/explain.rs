@@ -108,8 +108,8 @@ impl DnsServer {
 
     fn no_lookup(&self) -> RequestError {
         invalid(format!(
-            "The name selects no service, node or prepared query on this agent: use [TAG.]NAME.service.{0}, \
-             NAME.node.{0} or NAME.query.{0}",
+            "The name selects no instances and no node on this agent: use [TAG.]NAME.service.{0}, \
+             NAME.connect.{0}, NAME.node.{0} or NAME.query.{0}",
             self.settings.domain.to_string().trim_end_matches('.')
         ))
     }
@@ -163,7 +163,7 @@ fn query(target: &Target, tag: Option<&String>, passing: bool) -> Option<Query> 
                 meta,
             }
         }
-        Target::Mesh { service } | Target::Virtual { service } => {
+        Target::Mesh { service } => {
             Query::MeshHealth { service: service.as_str().into(), passing, near, meta }
         }
         Target::Ingress { service } => {
@@ -172,6 +172,7 @@ fn query(target: &Target, tag: Option<&String>, passing: bool) -> Option<Query> 
         Target::Node { node, .. } => Query::NodeServices { node: node.as_str().into() },
         Target::Query { .. }
         | Target::Servers
+        | Target::Virtual { .. }
         | Target::Datacenter { .. }
         | Target::Reverse { .. } => return None,
     };
@@ -279,13 +280,6 @@ impl Explainer<'_> {
         let exclusions = |row: &CheckServiceNode| {
             let alone = slice::from_ref(row);
             let mut found = Vec::from_iter(hidden(readable.as_ref().map(|it| it.contains(row))));
-            if matches!(target, Target::Virtual { .. }) {
-                // A virtual address does not depend on health.
-                found.extend(
-                    answer::virtual_address(self.context, alone).groups.is_empty().then(no_address),
-                );
-                return found;
-            }
             found.extend(failing_checks(row, only_passing));
             if let Some(tag) = tag.filter(|_| !tagged.contains(row)) {
                 found.push(Exclusion::new(Kind::Tag, format!("it lacks the tag {tag:?}")));

@@ -82,7 +82,7 @@ impl Collector<'_> {
                         top.callers.extend(rows);
                     }
                     Err(error) => {
-                        top.unreachable.push(format!("{}: {}", server.name, error.reason()))
+                        top.unreachable.push(format!("{}: {}", server.name, error.reason()));
                     }
                 }
             }

@@ -62,7 +62,7 @@ fn one_fault_gives_one_finding_with_a_remedy() {
         ("RPC fails to b from a, c", |it| block(it, Port::Rpc, &[(0, "b"), (2, "b")])),
         ("RPC fails from a to b, c", |it| block(it, Port::Rpc, &[(0, "b"), (0, "c")])),
         ("UDP fails between a and b, c", |it| {
-            block(it, Port::GossipUdp, &[(0, "b"), (1, "a"), (2, "a")])
+            block(it, Port::GossipUdp, &[(0, "b"), (1, "a"), (2, "a")]);
         }),
         ("separate clusters", |it| {
             server(it, 0).voters.pop();
