@@ -169,6 +169,34 @@ fn a_server_continues_its_history_after_a_kill_and_after_damage() {
 }
 
 #[test]
+fn a_new_server_that_leads_shows_what_happened_before_it_joined() {
+    let program = Program::ours();
+    let snapshots = r#"-hcl=raft_snapshot_threshold = 1 raft_trailing_logs = 1 raft_snapshot_interval = "50ms"
+        autopilot { server_stabilization_time = "100ms" }"#;
+    let mut cluster = Cluster::start(&program, 1, &[snapshots]);
+    cluster.servers[0].put_with_retry("/v1/kv/early", "1");
+    let early = entry(&cluster.servers[0], "kind=key", "early");
+    eventually("a purged log", TIMEOUT, || {
+        cluster.servers[0].put_with_retry("/v1/kv/other", "1");
+        let own = cluster.servers[0].get_json("/v1/agent/self");
+        let text = own["Stats"]["raft"]["last_snapshot_index"].as_str().unwrap();
+        if text.parse::<u64>().unwrap() > early.id.index + 10 {
+            Ok(())
+        } else {
+            Err(text.to_owned())
+        }
+    });
+    cluster.add(&program, &[]);
+    cluster.wait_for_voters(2);
+    let new = &cluster.servers[1];
+    send(new, "", "POST", "/v1/operator/raft/transfer-leader", b"");
+    entry(new, "kind=leader", "n2 elected");
+    let own = history(new, "", "kind=key&name=early&stale");
+    assert!(own.entries.is_empty() && own.gaps.len() == 1, "{own:?}");
+    assert_eq!(entry(new, "kind=key&name=early", "created"), early);
+}
+
+#[test]
 #[ignore = "needs root"]
 fn the_history_gives_its_space_to_the_raft_log() {
     let disk = Disk::with_megabytes(32);

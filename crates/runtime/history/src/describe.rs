@@ -41,8 +41,19 @@ pub fn entries(
     effects: &[Effect],
 ) -> impl Iterator<Item = HistoryEntry> {
     let mut cascade = Cascade::default();
-    effects.iter().zip(0..).filter_map(move |(effect, sequence)| {
-        let mut entry = cascade.describe(effect)?;
+    let described = effects.iter().flat_map(move |effect| match effect {
+        // An instance that moves to another service leaves the history of its previous one.
+        Effect::Instance(it)
+            if both(it).is_some_and(|(old, new)| old.service.service != new.service.service) =>
+        {
+            [
+                instance(&Versions { old: it.old.clone(), new: None }),
+                instance(&Versions { old: None, new: it.new.clone() }),
+            ]
+        }
+        _ => [cascade.describe(effect), None],
+    });
+    described.flatten().zip(0..).map(move |(mut entry, sequence)| {
         entry.id = EntryId { index, sequence };
         entry.time = origin.time;
         entry.caller = caller(origin);
@@ -56,7 +67,7 @@ pub fn entries(
         } else if entry.cause.is_empty() {
             origin.cause.clone_into(&mut entry.cause);
         }
-        Some(entry)
+        entry
     })
 }
 
@@ -169,10 +180,6 @@ fn instance(versions: &Versions<Instance>) -> Option<HistoryEntry> {
     };
     let (instance, change) = latest(versions)?;
     let detail = match both(versions) {
-        // The reader may have no access to the previous service.
-        Some((old, new)) if old.service.service != new.service.service => {
-            format!("{}, replaces an instance of another service", endpoint(new))
-        }
         Some((old, new)) if endpoint(old) != endpoint(new) => {
             format!("{} -> {}", endpoint(old), endpoint(new))
         }

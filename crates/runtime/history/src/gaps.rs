@@ -25,18 +25,16 @@ impl Reason {
     /// Returns the explanation for people.
     pub fn text(self) -> &'static str {
         match self {
-            Self::Missed => {
-                "this server was absent or not recording; other servers may have these changes"
-            }
+            Self::Missed => "the server was absent or not recording",
             Self::EarlierVersion => "the leader ran a version without a history",
             Self::Overload => "too many changes at once, so only some were recorded",
             Self::Evicted => {
                 "the history reached history.max_bytes, so the busiest parts were shortened"
             }
             Self::Expired => "older than history.retention",
-            Self::DiskFull => "the disk of this server was nearly full",
+            Self::DiskFull => "the disk of the server was nearly full",
             Self::Damaged => "the history file was damaged, and was set aside",
-            Self::Unavailable => "the history file could not be used; see the log of this server",
+            Self::Unavailable => "the history file could not be used; see the log of the server",
             Self::OtherLog => "the Raft log was replaced, so the earlier history was set aside",
         }
     }

@@ -9,7 +9,8 @@
 //! - Applying a command only adds its entries to a bounded buffer. One thread owns the file: it
 //!   writes the buffer each second, and executes the queries. A slow disk cannot delay a write.
 //! - The file stores the last index that it covers. After a crash, the replay of the Raft log adds
-//!   the missing entries. If the state jumps beyond that index, the history has a gap.
+//!   the missing entries. If the state jumps beyond that index, the history has a gap. A query
+//!   fills it from the other servers.
 //! - Entries are divided into partitions by kind, and by service or top-level folder. Rate limits
 //!   and eviction affect the busiest partitions, and each object has a limit too. Everything that
 //!   they remove is reported as a gap or as a count of omitted changes.
@@ -19,6 +20,7 @@
 mod archive;
 mod buffer;
 mod describe;
+mod fill;
 mod gaps;
 mod limits;
 mod search;
@@ -42,6 +44,7 @@ use self::buffer::Buffer;
 use self::limits::{DISK_WAIT_MAX, QUERY_TIMEOUT, UNVERIFIED_DELAY_FACTOR};
 use self::worker::{Message, Worker};
 
+pub use fill::{fill_gaps, is_local_gap};
 pub use worker::{HistorySettings, HistoryStatus};
 
 /// History of one server.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use model::history::{HistoryQuery, PAGE_ENTRIES_DEFAULT, PAGE_ENTRIES_MAX};
+
 /// Maximum size of a stored name, in bytes.
 pub const NAME_BYTES_MAX: usize = 1024;
 /// Maximum size of the detail of an entry, such as the output of a check, in bytes.
@@ -67,6 +69,11 @@ pub const DISK_WAIT_MAX: Duration = Duration::from_secs(5);
 pub const REOPEN_INTERVAL: Duration = Duration::from_secs(10);
 /// Divisor of the size of a volume that gives the maximum size of its history.
 pub const VOLUME_PART: u64 = 10;
+
+/// Returns the maximum number of entries in a page.
+pub fn page_entries(query: &HistoryQuery) -> usize {
+    if query.limit == 0 { PAGE_ENTRIES_DEFAULT } else { query.limit.min(PAGE_ENTRIES_MAX) }
+}
 
 /// Returns the free space of a volume below which nothing is recorded, in bytes.
 pub fn pause_below(volume_bytes: u64) -> u64 {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use model::history::{
     ChangeKind, EntryId, HistoryEntry, HistoryGap, HistoryPage, HistoryQuery, ObjectKind,
-    PAGE_ENTRIES_DEFAULT, PAGE_ENTRIES_MAX,
 };
 use model::{HealthCheck, Timestamp};
 use server::acl::{Caller, history as permissions, rows};
@@ -18,6 +17,7 @@ use crate::describe::stored_name;
 use crate::gaps::Gap;
 use crate::limits::{
     CLOCK_SKEW_MAX, PAGE_BYTES_MAX, PARTITIONS, SCANNED_ENTRIES_MAX, SERVICE_NODES_MAX,
+    page_entries,
 };
 use crate::topic::{Partition, Topic};
 
@@ -63,7 +63,6 @@ impl Search<'_> {
         if range.is_empty() {
             return Ok(page);
         }
-        let limit = if query.limit == 0 { PAGE_ENTRIES_DEFAULT } else { query.limit };
         let mut ids = Merge::new(self.sources(&range)?, query.after.is_some())?;
         let mut bytes = 0;
         for _ in 0..SCANNED_ENTRIES_MAX {
@@ -73,7 +72,7 @@ impl Search<'_> {
                 return Ok(HistoryPage { next: None, ..page });
             }
             if permissions::can_read(self.caller, query, &entry) && self.matches(&entry) {
-                if page.entries.len() == limit.min(PAGE_ENTRIES_MAX) || bytes > PAGE_BYTES_MAX {
+                if page.entries.len() == page_entries(query) || bytes > PAGE_BYTES_MAX {
                     page.next = page.entries.last().map(|last| last.id);
                     break;
                 }

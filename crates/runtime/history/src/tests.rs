@@ -353,6 +353,30 @@ fn the_log_completes_the_history_after_a_crash_and_a_snapshot_leaves_a_gap() {
 }
 
 #[test]
+fn another_server_fills_a_gap_page_by_page() {
+    let mut complete = Server::new();
+    let mut paused = Server::new();
+    for number in 0..7 {
+        complete.kv(KvVerb::Set, &number.to_string());
+        paused.kv(KvVerb::Set, &number.to_string());
+        paused.worker.sync(volume(if (2..5).contains(&number) { 300 } else { 1000 }));
+    }
+    let mut query = HistoryQuery { limit: 3, ..HistoryQuery::default() };
+    let mut entries = Vec::new();
+    for _ in 0..3 {
+        let mut page = paused.read_as(&Caller::everything(), &query);
+        crate::fill_gaps(&query, &mut page, paused.read_as(&Caller::everything(), &query));
+        assert_eq!(reasons(&page), [Reason::DiskFull.text()]);
+        crate::fill_gaps(&query, &mut page, complete.read_as(&Caller::everything(), &query));
+        assert_eq!(page.gaps, []);
+        entries.extend(page.entries);
+        query.before = page.next;
+    }
+    assert_eq!(entries, complete.read("", "").entries);
+    assert_eq!(query.before, None);
+}
+
+#[test]
 fn the_commands_of_an_earlier_version_are_a_gap() {
     let mut server = Server::new();
     server

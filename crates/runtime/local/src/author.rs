@@ -39,7 +39,8 @@ impl Author {
     }
 
     /// Returns the context in which its changes are made, so that the history names it.
-    pub(crate) fn context(&self) -> RequestContext {
+    #[must_use]
+    pub fn context(&self) -> RequestContext {
         let mut context = RequestContext::current();
         context.reported_accessor = RequestContext::text(self.caller.accessor().as_bytes());
         if self.source == Source::Local {

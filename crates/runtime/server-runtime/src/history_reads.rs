@@ -1,14 +1,24 @@
 //! Queries of the history of changes, which is outside of the replicated state.
 
-use history::History;
-use model::Token;
+use std::time::Duration;
+
+use history::{History, fill_gaps, is_local_gap};
 use model::history::{EntryId, HistoryPage, HistoryQuery};
+use model::{ServerId, Token};
+use rpc::frame::ConnectionKind;
+use rpc::message::{self, Method};
+use rpc::pool::Target;
 use server::blocking::wait_time;
-use server::request::{Body, Consistency, ErrorKind, ReadOptions, RequestError, Response};
-use tokio::time::{Instant, timeout_at};
+use server::request::{
+    Action, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response,
+};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::metrics;
 use crate::server::Server;
+
+/// Timeout for the page of another server, and the maximum age of its state.
+const OTHER_SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Server {
     /// Returns a page of this server's history. A blocking query waits for a newer entry that it
@@ -29,10 +39,52 @@ impl Server {
         if options.min_index > 0 {
             self.wait_for_entry(history, token, options, query).await?;
         }
-        let page = HistoryPage { server, ..self.history_page(history, token, query).await? };
+        let mut page = HistoryPage { server, ..self.history_page(history, token, query).await? };
+        if options.consistency == Consistency::Default && page.gaps.iter().any(is_local_gap) {
+            let servers = self.raft.configuration().servers;
+            for other in servers.iter().filter(|other| other.id != self.raft.id()) {
+                if self.raft.is_leader()
+                    && page.gaps.iter().any(is_local_gap)
+                    && let Some(found) = self.history_of(&other.id, token, query).await
+                {
+                    fill_gaps(query, &mut page, found);
+                }
+            }
+        }
         let json = model::to_json(&page).map_err(|it| RequestError::failed(it.to_string()))?;
         let meta = self.read_meta(page.end.index.max(1), done);
         Ok(Response::Read(meta, Body::Json { found: true, json: json.into() }))
+    }
+
+    /// Returns the page of another server; `None` if that server fails or lags.
+    async fn history_of(
+        &self,
+        id: &ServerId,
+        token: &Token,
+        query: &HistoryQuery,
+    ) -> Option<HistoryPage> {
+        let target = Target {
+            address: self.directory.address(id)?,
+            server: id.parse().ok(),
+            connection_kind: ConnectionKind::Requests,
+        };
+        let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
+        let action = Action::Read(options, Query::History(Box::new(query.clone())));
+        let payload = message::encode_request(&Request {
+            datacenter: String::new(),
+            token: token.clone(),
+            action,
+        });
+        let call = self.pool.call(target, Method::Request as u8, payload, OTHER_SERVER_TIMEOUT);
+        let reply = timeout(OTHER_SERVER_TIMEOUT, call).await.ok()?.ok()?;
+        match message::decode_response(&reply).ok()? {
+            Response::Read(meta, Body::Json { json, .. })
+                if Duration::from_millis(meta.last_contact_ms) < OTHER_SERVER_TIMEOUT =>
+            {
+                serde_json::from_slice(&json).ok()
+            }
+            _ => None,
+        }
     }
 
     async fn wait_for_entry(

@@ -29,11 +29,12 @@ pub async fn change_owner(call: &mut Call<'_>) -> HttpResult {
     if !local.settings().tracks_owners {
         return Err(Failure::bad_request("this agent tracks no owners: set track_service_owners"));
     }
-    call.caller().await?.require(Resource::Node, &*change.node, Level::Write)?;
+    let caller = call.caller().await?;
+    caller.require(Resource::Node, &*change.node, Level::Write)?;
     let is_changed = if is_shared_node(&change.node) {
         Box::pin(shared::send(call, SharedChange::Owner(Box::new(change)))).await?
     } else if model::same_name(&change.node, &call.state.node_name) {
-        Box::pin(local.change_owner(&change)).await?
+        local::Author::remote(caller).context().scope(Box::pin(local.change_owner(&change))).await?
     } else {
         return Err(Failure::bad_request("Node: use the node of this agent, or a shared node"));
     };
