@@ -10,7 +10,7 @@ use model::Timestamp;
 
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, STALE, SharedFlags, usage_error};
 use crate::connect::with_agent;
-use crate::flags::{Flag, Parsed, ValueKind};
+use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
 use crate::input::too_many;
 
 const FORMAT: Flag = Flag::new("format", ValueKind::Text("pretty|json"), "Output format.");
@@ -84,11 +84,13 @@ fn cluster(parsed: &Parsed) -> Outcome {
 }
 
 fn dns(parsed: &Parsed) -> Outcome {
+    let parsed = &with_trailing_flags(&DNS.all_flags(), parsed)?;
     let name = parsed.args.first().ok_or_else(|| usage_error("Missing NAME argument"))?;
     run(parsed, 1, Diagnostic::Dns { name, record_type: parsed.text(TYPE).unwrap_or_default() })
 }
 
 fn health(parsed: &Parsed) -> Outcome {
+    let parsed = &with_trailing_flags(&HEALTH.all_flags(), parsed)?;
     let command = Diagnostic::Health {
         service: parsed.args.first().map_or("", String::as_str),
         datacenter: parsed.text(DATACENTER).unwrap_or_default(),

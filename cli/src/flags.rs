@@ -167,6 +167,19 @@ fn parse_uint(text: &str) -> Option<u64> {
     }
 }
 
+/// Also reads the flags between and after the arguments.
+pub(crate) fn with_trailing_flags(table: &[Flag], parsed: &Parsed) -> Result<Parsed> {
+    let mut all = Parsed { flags: parsed.flags.clone(), args: Vec::new() };
+    let mut rest = parsed.args.clone();
+    while let Some((argument, words)) = rest.split_first() {
+        all.args.push(argument.clone());
+        let more = parse(table, words)?;
+        all.flags.extend(more.flags);
+        rest = more.args;
+    }
+    Ok(all)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,16 +5,14 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 use client::{Client, QueryOptions};
+use diagnostics::history::{append_older, lines, new_gaps, notes};
 use model::Timestamp;
-use model::history::{
-    HistoryEntry, HistoryGap, HistoryPage, HistoryQuery, PAGE_ENTRIES_DEFAULT, parse_since,
-};
+use model::history::{HistoryPage, HistoryQuery, PAGE_ENTRIES_DEFAULT, parse_since};
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, ValueKind, parse};
+use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
 use crate::input::too_many;
-use crate::output::table;
 
 /// Exit code if no change matches.
 const EXIT_NO_CHANGES: u8 = 2;
@@ -65,7 +63,7 @@ A change needs read access to its object, and its caller also needs operator:rea
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(parsed)?;
+    let parsed = &with_trailing_flags(&COMMAND.all_flags(), parsed)?;
     let query = query_of(parsed)?;
     let is_json = match parsed.text(FORMAT) {
         None | Some("pretty") => false,
@@ -84,19 +82,6 @@ fn run(parsed: &Parsed) -> Outcome {
         }
         Ok(Report { code, err: notes(&page), ..Report::lines(lines(&page, true)) })
     })
-}
-
-/// Also reads the flags between and after the arguments.
-fn with_trailing_flags(parsed: &Parsed) -> Result<Parsed> {
-    let mut all = Parsed { flags: parsed.flags.clone(), args: Vec::new() };
-    let mut rest = parsed.args.clone();
-    while let Some((argument, words)) = rest.split_first() {
-        all.args.push(argument.clone());
-        let more = parse(&COMMAND.all_flags(), words)?;
-        all.flags.extend(more.flags);
-        rest = more.args;
-    }
-    Ok(all)
 }
 
 fn query_of(parsed: &Parsed) -> Result<HistoryQuery> {
@@ -133,24 +118,10 @@ async fn latest(
         let limit = query.limit - all.entries.len();
         let rest = HistoryQuery { before: all.next, limit, ..query.clone() };
         let page = client.history(&rest, options).await?.rows;
-        all.entries.extend(page.entries);
-        all.next = page.next;
-        // Another server may have answered.
-        let gaps = new_gaps(page.gaps, &all.gaps);
-        all.gaps.extend(gaps);
+        append_older(&mut all, page);
     }
     all.entries.reverse();
     Ok(all)
-}
-
-/// Returns the gaps that are not just longer versions of known ones.
-fn new_gaps(mut gaps: Vec<HistoryGap>, known: &[HistoryGap]) -> Vec<HistoryGap> {
-    gaps.retain(|gap| {
-        !known
-            .iter()
-            .any(|it| it.from == gap.from && it.kind == gap.kind && it.reason == gap.reason)
-    });
-    gaps
 }
 
 /// Prints a page and all later changes, until the output is closed or the request is refused.
@@ -190,32 +161,4 @@ async fn follow(
         };
         query.after = query.after.max(page.next.or(Some(page.end)));
     }
-}
-
-/// Returns the entries as a table, with each gap at the place where it ends.
-fn lines(page: &HistoryPage, has_header: bool) -> Vec<String> {
-    let rows: Vec<_> = page.entries.iter().map(HistoryEntry::cells).collect();
-    let text = table(&HistoryEntry::COLUMNS, &rows);
-    let mut rows = text.lines().map(|line| line.trim_end().to_owned());
-    let mut lines = Vec::from_iter(rows.next().filter(|_| has_header && !page.entries.is_empty()));
-    let mut gaps = page.gaps.iter().peekable();
-    for (entry, row) in page.entries.iter().zip(rows) {
-        while let Some(gap) = gaps.next_if(|gap| gap.until <= entry.time) {
-            lines.push(format!("-- {gap}"));
-        }
-        lines.push(row);
-    }
-    lines.extend(gaps.map(|gap| format!("-- {gap}")));
-    lines
-}
-
-/// Returns the explanations of what the output lacks.
-fn notes(page: &HistoryPage) -> String {
-    let is_empty = page.entries.is_empty();
-    let notes = [
-        (is_empty, "No changes found among the objects that this token can read.\n"),
-        (page.next.is_some(), "Earlier changes are not shown; use -since or -limit.\n"),
-        (page.callers_hidden && !is_empty, "Callers are hidden; they need operator:read.\n"),
-    ];
-    notes.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text).collect()
 }

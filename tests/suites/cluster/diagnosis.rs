@@ -67,7 +67,12 @@ fn the_explanation_of_dns_matches_the_answer_and_hides_what_the_caller_cannot_re
         ("open-check", "10.0.0.2", "v1", check("http", "web")),
         ("open-node", "10.0.0.3", "v1", check("disk", "")),
         ("open-tag", "10.0.0.4", "v2", json!([])),
-        ("open-maintenance", "10.0.0.5", "v1", check("_node_maintenance", "")),
+        (
+            "open-maintenance",
+            "10.0.0.5",
+            "v1",
+            json!([{"Name": "_node_maintenance", "Type": "maintenance"}]),
+        ),
         ("open-alias", "web.example", "v1", json!([])),
         ("closed", "10.0.0.6", "v1", json!([])),
     ] {

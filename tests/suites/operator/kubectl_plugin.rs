@@ -8,9 +8,8 @@ use tests::eventually;
 use super::operations::{cluster, follow_restart};
 use super::world::{SERVER, TIMEOUT, World};
 
-pub fn plugin(world: &World) {
-    let namespace = world.namespace("people");
-    cluster(world, &namespace);
+/// Makes the server reachable through the Service of the cluster.
+fn publish_server(world: &World, namespace: &str) {
     // The endpoint controllers would create this object for the pod.
     world.create(&json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
@@ -30,7 +29,12 @@ pub fn plugin(world: &World) {
     eventually("the cluster's Service", TIMEOUT, || {
         world.call("GET", &format!("/api/v1/namespaces/{namespace}/services/consul"), None)
     });
+}
 
+pub fn plugin(world: &World) {
+    let namespace = world.namespace("people");
+    cluster(world, &namespace);
+    publish_server(world, &namespace);
     let dir = tempfile::tempdir().expect("a folder");
     let program = std::env::var_os("CONCORD_PLUGIN").expect("a program");
     let file = dir.path().join("state.snap");
@@ -66,6 +70,16 @@ pub fn plugin(world: &World) {
     assert!(peers.contains("leader") && peers.contains("consul-server-0"), "{peers}");
 
     world.consul("PUT", "/v1/kv/people", "before");
+    eventually("the change in the history", TIMEOUT, || {
+        let (is_ok, text) = say(&["history", "key", "people", "-since", "1h"]);
+        if is_ok && text.contains("people") { Ok(()) } else { Err(text) }
+    });
+    assert!(say(&["troubleshoot", "cluster"]).1.contains("consul-server-0 is the leader"));
+    assert!(fine(&["operator", "top", "-format=json"]).contains("RequestsPerSecond"));
+    assert!(fine(&["services", "health", "consul"]).contains("1 of 1"));
+    let absent = start(&["troubleshoot", "dns", "absent"]).output().expect("it runs");
+    assert_eq!(absent.status.code(), Some(3), "{absent:?}");
+
     assert!(fine(&["snapshot", file]).starts_with("Saved "));
     world.consul("PUT", "/v1/kv/people", "after");
     let (is_ok, text) = say(&["restore", file]);

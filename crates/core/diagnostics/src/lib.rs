@@ -5,6 +5,7 @@
 //! | [`cluster`] | What is wrong with the cluster, and how do I fix it? |
 //! | [`health`] | Which instances of a service fail, why, and since when? |
 //! | [`dns`] | Why is an instance in a DNS response, or not? |
+//! | [`history`] | What has changed? |
 //! | [`top`] | Which callers cause the load? |
 //!
 //! Each module has the result type and its text. [`command`] has the requests of the commands, which
@@ -15,6 +16,7 @@ pub mod command;
 pub mod dns;
 pub mod evidence;
 pub mod health;
+pub mod history;
 mod severity;
 pub mod text;
 pub mod top;

@@ -13,6 +13,7 @@ use model::Timestamp;
 use operator_api::names::Names;
 
 use crate::cluster::Cluster;
+use crate::history;
 
 /// Time in which a route to a server must respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,6 +25,13 @@ pub(crate) enum Command {
     Troubleshoot {
         #[command(subcommand)]
         subject: Subject,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// List what changed, when, by whom and why. Exits with 2 if nothing matches.
+    History {
+        #[command(flatten)]
+        selection: history::Selection,
         #[command(flatten)]
         options: Options,
     },
@@ -141,6 +149,9 @@ pub(crate) async fn run(cluster: &Cluster, command: &Command) -> Result<Output> 
     let server = Server::find(cluster).await?;
     let now = Timestamp::default().plus(SystemTime::now().duration_since(UNIX_EPOCH)?);
     let (diagnostic, options) = match command {
+        Command::History { selection, options } => {
+            return history::run(&server, selection, options.format, now).await;
+        }
         Command::Troubleshoot { subject: Subject::Cluster, options } => {
             (Diagnostic::Cluster, options)
         }

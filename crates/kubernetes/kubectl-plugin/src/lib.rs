@@ -8,6 +8,7 @@ mod calls;
 mod cluster;
 mod convert;
 mod diagnose;
+mod history;
 mod join;
 mod peer;
 mod report;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use budget::RequestContext;
 use diagnostics::evidence::{RefusalKind, ServerReport};
 use inspection::Inspector;
-use model::Token;
+use model::{Node, Registration, Token};
 use server::request::{Cluster, ErrorKind, RequestError, Response, Write};
 
 use crate::server::{Attempt, Server};
@@ -74,14 +74,26 @@ impl Server {
     pub(crate) fn note_denied_agent(&self, write: &Write, attempt: &Attempt) {
         if let Attempt::Done(Err(error)) = attempt
             && error.kind == ErrorKind::Denied
-            && matches!(write, Write::Register(_) | Write::RegisterAll(_) | Write::Coordinate(_))
-            && let source = RequestContext::current().source
-            && source.address.is_none()
+            && is_of_agent(write)
         {
+            let source = RequestContext::current().source;
             // The reader of the report may not be allowed to know the object.
             let reason = error.message.split(" on \"").next().unwrap_or_default();
             self.denied_agents
                 .note(source.agent.unwrap_or(self.raft.settings().address.ip()), reason);
         }
+    }
+}
+
+/// Returns whether a write comes from anti-entropy or the coordinate updates of an agent.
+fn is_of_agent(write: &Write) -> bool {
+    let has_agent = |it: &Registration| {
+        it.node_meta.as_ref().is_some_and(|meta| meta.contains_key(Node::AGENT_META_KEY))
+    };
+    match write {
+        Write::Register(registration) => has_agent(registration),
+        Write::RegisterAll(all) => all.iter().any(has_agent),
+        Write::Coordinate(_) => RequestContext::current().source.address.is_none(),
+        _ => false,
     }
 }
