@@ -102,6 +102,7 @@ spec:
               dns:
                 service:
                   enabled: true
+                  type: ClusterIP
                 coreDNS:
                   mode: Manual
                   namespace: kube-system
@@ -695,6 +696,7 @@ spec:
                 default:
                   service:
                     enabled: true
+                    type: ClusterIP
                   coreDNS:
                     mode: Manual
                     namespace: kube-system
@@ -740,12 +742,13 @@ spec:
                   service:
                     default:
                       enabled: true
+                      type: ClusterIP
                     description: DNS Service.
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations of the Service.
+                        description: Annotations of the Service, for example for an internal load balancer.
                         type: object
                       clusterIP:
                         description: Cluster IP of the Service. Immutable.
@@ -755,10 +758,27 @@ spec:
                         default: true
                         description: Creates the Service.
                         type: boolean
+                      nodePort:
+                        description: Port on the nodes, for both UDP and TCP. If unset, Kubernetes chooses the ports.
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      type:
+                        default: ClusterIP
+                        description: Type of the Service. With `NodePort` or `LoadBalancer`, machines can query it.
+                        enum:
+                        - ClusterIP
+                        - NodePort
+                        - LoadBalancer
+                        type: string
                     type: object
                     x-kubernetes-validations:
                     - message: spec.dns.service.clusterIP must be an address
                       rule: '!has(self.clusterIP) || isIP(self.clusterIP)'
+                    - message: spec.dns.service.nodePort needs the type NodePort or LoadBalancer
+                      rule: '!has(self.nodePort) || self.type != ''ClusterIP'''
                     - message: spec.dns.service.clusterIP cannot be changed
                       rule: has(self.clusterIP) == has(oldSelf.clusterIP) && (!has(self.clusterIP) || self.clusterIP == oldSelf.clusterIP)
                 type: object
@@ -1639,6 +1659,14 @@ spec:
                     maxLength: 32
                     pattern: ^([0-9]{1,7}(ms|s|m|h))+$
                     type: string
+                  caNamespaces:
+                    description: |-
+                      Other namespaces that get a copy of the ConfigMap `<name>-ca.crt` with the public CA
+                      certificates. `*` selects all. Needs a trusted namespace.
+                    items:
+                      pattern: ^(\*|[a-z0-9-]{1,63})$
+                      type: string
+                    type: array
                   certificateDuration:
                     default: 2160h
                     description: Lifetime of certificates. They are renewed after two thirds of this time, without a restart.
@@ -1743,6 +1771,8 @@ spec:
                   rule: (self.mode == 'None') == (oldSelf.mode == 'None')
                 - message: spec.tls.issuerRef is needed with mode CertManager, and only there
                   rule: (self.mode == 'CertManager') == has(self.issuerRef)
+                - message: 'spec.tls.caNamespaces needs certificates: set spec.tls.mode'
+                  rule: self.mode != 'None' || !has(self.caNamespaces) || size(self.caNamespaces) == 0
                 - message: spec.tls.secrets is needed with mode Secret, and only there
                   rule: (self.mode == 'Secret') == has(self.secrets)
                 - message: spec.tls.certificateDuration must be shorter than spec.tls.authorityDuration
@@ -1847,6 +1877,13 @@ spec:
                 description: The same for the node proxies of the mesh.
                 format: int32
                 type: integer
+              aclStage:
+                description: Stage of enabling ACLs in a running cluster. Requests that no rule matches are still allowed.
+                enum:
+                - Servers
+                - Agents
+                nullable: true
+                type: string
               bootstrapped:
                 default: false
                 description: |-
@@ -1866,7 +1903,7 @@ spec:
                 description: |-
                   Ready, Available, Reconciling, Stalled, Degraded, QuorumLost and Secure, and with some specs
                   DNSReady, TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept,
-                  PrimaryReachable, Paused and Hibernated.
+                  PrimaryReachable, RestartNeeded, Paused and Hibernated.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -2024,6 +2061,13 @@ spec:
                   consulServers:
                     default: 0
                     description: Number of running servers of Consul.
+                    format: int32
+                    type: integer
+                  differences:
+                    default: 0
+                    description: |-
+                      Number of findings about copied data that Concord would have refused or reads differently.
+                      The log of the leader lists them.
                     format: int32
                     type: integer
                   message:
@@ -2407,7 +2451,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -2416,6 +2460,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec
@@ -2598,7 +2648,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -2607,6 +2657,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec
@@ -2778,7 +2834,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -2787,6 +2843,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec
@@ -2995,7 +3057,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -3004,6 +3066,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec
@@ -3227,7 +3295,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -3236,6 +3304,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec
@@ -3836,8 +3910,64 @@ spec:
                   enabled: false
                   services: All
                   namespaceSuffix: false
+                  addresses:
+                    clusterIP: Pods
+                    nodePort: Pods
+                    loadBalancer: Pods
+                    externalIPs: false
+                    ingress: None
+                  kubernetesMeta: false
                 description: Synchronization from Kubernetes to Consul.
                 properties:
+                  addresses:
+                    default:
+                      clusterIP: Pods
+                      nodePort: Pods
+                      loadBalancer: Pods
+                      externalIPs: false
+                      ingress: None
+                    description: Addresses to register. Defaults to the pods, which machines usually cannot reach.
+                    properties:
+                      clusterIP:
+                        default: Pods
+                        description: Addresses for Services of the type `ClusterIP`. `None` skips these Services.
+                        enum:
+                        - Pods
+                        - None
+                        type: string
+                      externalIPs:
+                        default: false
+                        description: Registers the `externalIPs` of a Service that has some, instead of any other address.
+                        type: boolean
+                      ingress:
+                        default: None
+                        description: |-
+                          Address that replaces the pods if an Ingress sends the path `/` to the Service: the host of
+                          the rule, or the load balancer of the Ingress.
+                        enum:
+                        - None
+                        - Host
+                        - LoadBalancer
+                        type: string
+                      loadBalancer:
+                        default: Pods
+                        description: Addresses for Services of the type `LoadBalancer`.
+                        enum:
+                        - Pods
+                        - LoadBalancer
+                        type: string
+                      nodePort:
+                        default: Pods
+                        description: |-
+                          Addresses for Services of the type `NodePort`: the pods, or the external or internal IP
+                          address of each node that runs one of them.
+                        enum:
+                        - Pods
+                        - ExternalFirst
+                        - ExternalOnly
+                        - InternalOnly
+                        type: string
+                    type: object
                   enabled:
                     default: false
                     description: Enables this direction.
@@ -3847,6 +3977,12 @@ spec:
                     items:
                       type: string
                     type: array
+                  kubernetesMeta:
+                    default: false
+                    description: |-
+                      Adds the ports of the Service and the pod, node and zone to the metadata of each instance,
+                      with the keys of consul-k8s.
+                    type: boolean
                   namespaceSuffix:
                     default: false
                     description: Adds the namespace to the names in Consul, such as `web-prod` instead of `web`.
@@ -3856,6 +3992,10 @@ spec:
                     items:
                       type: string
                     type: array
+                  prefix:
+                    description: Prefix of the names in Consul. It does not apply to a name in an annotation.
+                    maxLength: 62
+                    type: string
                   services:
                     default: All
                     description: Selection of the Services.
@@ -3946,7 +4086,7 @@ spec:
                 minimum: 0.0
                 type: integer
               skipped:
-                description: First skipped services, with the reason.
+                description: First skipped services and annotations, with the reason.
                 items:
                   type: string
                 type: array
@@ -4144,7 +4284,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -4153,6 +4293,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec
@@ -4388,7 +4534,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -4397,6 +4543,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec
@@ -4511,8 +4663,8 @@ spec:
               dryRun:
                 default: false
                 description: |-
-                  Denies nothing: proxies only count and log what the intention would change. Cannot be set
-                  for an intention that is enforced.
+                  Denies nothing: proxies only count and log what the intention would change.
+                  Setting it ends the enforcement of an existing intention.
                 type: boolean
               management:
                 default:
@@ -4671,7 +4823,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -4680,6 +4832,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec
@@ -4895,7 +5053,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -4904,6 +5062,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec
@@ -5946,6 +6110,13 @@ rules:
   - patch
   - delete
 - apiGroups:
+  - networking.k8s.io
+  resources:
+  - ingresses
+  verbs:
+  - list
+  - watch
+- apiGroups:
   - ''
   resources:
   - namespaces
@@ -5960,6 +6131,7 @@ rules:
   verbs:
   - get
   - list
+  - watch
 - apiGroups:
   - ''
   resources:
@@ -6465,6 +6637,8 @@ spec:
             drop:
             - ALL
           readOnlyRootFilesystem: true
+      nodeSelector:
+        kubernetes.io/os: linux
       securityContext:
         runAsGroup: 65532
         runAsNonRoot: true

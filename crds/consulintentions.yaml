@@ -104,8 +104,8 @@ spec:
               dryRun:
                 default: false
                 description: |-
-                  Denies nothing: proxies only count and log what the intention would change. Cannot be set
-                  for an intention that is enforced.
+                  Denies nothing: proxies only count and log what the intention would change.
+                  Setting it ends the enforcement of an existing intention.
                 type: boolean
               management:
                 default:
@@ -264,7 +264,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -273,6 +273,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec

@@ -75,8 +75,64 @@ spec:
                   enabled: false
                   services: All
                   namespaceSuffix: false
+                  addresses:
+                    clusterIP: Pods
+                    nodePort: Pods
+                    loadBalancer: Pods
+                    externalIPs: false
+                    ingress: None
+                  kubernetesMeta: false
                 description: Synchronization from Kubernetes to Consul.
                 properties:
+                  addresses:
+                    default:
+                      clusterIP: Pods
+                      nodePort: Pods
+                      loadBalancer: Pods
+                      externalIPs: false
+                      ingress: None
+                    description: Addresses to register. Defaults to the pods, which machines usually cannot reach.
+                    properties:
+                      clusterIP:
+                        default: Pods
+                        description: Addresses for Services of the type `ClusterIP`. `None` skips these Services.
+                        enum:
+                        - Pods
+                        - None
+                        type: string
+                      externalIPs:
+                        default: false
+                        description: Registers the `externalIPs` of a Service that has some, instead of any other address.
+                        type: boolean
+                      ingress:
+                        default: None
+                        description: |-
+                          Address that replaces the pods if an Ingress sends the path `/` to the Service: the host of
+                          the rule, or the load balancer of the Ingress.
+                        enum:
+                        - None
+                        - Host
+                        - LoadBalancer
+                        type: string
+                      loadBalancer:
+                        default: Pods
+                        description: Addresses for Services of the type `LoadBalancer`.
+                        enum:
+                        - Pods
+                        - LoadBalancer
+                        type: string
+                      nodePort:
+                        default: Pods
+                        description: |-
+                          Addresses for Services of the type `NodePort`: the pods, or the external or internal IP
+                          address of each node that runs one of them.
+                        enum:
+                        - Pods
+                        - ExternalFirst
+                        - ExternalOnly
+                        - InternalOnly
+                        type: string
+                    type: object
                   enabled:
                     default: false
                     description: Enables this direction.
@@ -86,6 +142,12 @@ spec:
                     items:
                       type: string
                     type: array
+                  kubernetesMeta:
+                    default: false
+                    description: |-
+                      Adds the ports of the Service and the pod, node and zone to the metadata of each instance,
+                      with the keys of consul-k8s.
+                    type: boolean
                   namespaceSuffix:
                     default: false
                     description: Adds the namespace to the names in Consul, such as `web-prod` instead of `web`.
@@ -95,6 +157,10 @@ spec:
                     items:
                       type: string
                     type: array
+                  prefix:
+                    description: Prefix of the names in Consul. It does not apply to a name in an annotation.
+                    maxLength: 62
+                    type: string
                   services:
                     default: All
                     description: Selection of the Services.
@@ -185,7 +251,7 @@ spec:
                 minimum: 0.0
                 type: integer
               skipped:
-                description: First skipped services, with the reason.
+                description: First skipped services and annotations, with the reason.
                 items:
                   type: string
                 type: array

@@ -102,6 +102,7 @@ spec:
               dns:
                 service:
                   enabled: true
+                  type: ClusterIP
                 coreDNS:
                   mode: Manual
                   namespace: kube-system
@@ -695,6 +696,7 @@ spec:
                 default:
                   service:
                     enabled: true
+                    type: ClusterIP
                   coreDNS:
                     mode: Manual
                     namespace: kube-system
@@ -740,12 +742,13 @@ spec:
                   service:
                     default:
                       enabled: true
+                      type: ClusterIP
                     description: DNS Service.
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations of the Service.
+                        description: Annotations of the Service, for example for an internal load balancer.
                         type: object
                       clusterIP:
                         description: Cluster IP of the Service. Immutable.
@@ -755,10 +758,27 @@ spec:
                         default: true
                         description: Creates the Service.
                         type: boolean
+                      nodePort:
+                        description: Port on the nodes, for both UDP and TCP. If unset, Kubernetes chooses the ports.
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      type:
+                        default: ClusterIP
+                        description: Type of the Service. With `NodePort` or `LoadBalancer`, machines can query it.
+                        enum:
+                        - ClusterIP
+                        - NodePort
+                        - LoadBalancer
+                        type: string
                     type: object
                     x-kubernetes-validations:
                     - message: spec.dns.service.clusterIP must be an address
                       rule: '!has(self.clusterIP) || isIP(self.clusterIP)'
+                    - message: spec.dns.service.nodePort needs the type NodePort or LoadBalancer
+                      rule: '!has(self.nodePort) || self.type != ''ClusterIP'''
                     - message: spec.dns.service.clusterIP cannot be changed
                       rule: has(self.clusterIP) == has(oldSelf.clusterIP) && (!has(self.clusterIP) || self.clusterIP == oldSelf.clusterIP)
                 type: object
@@ -1639,6 +1659,14 @@ spec:
                     maxLength: 32
                     pattern: ^([0-9]{1,7}(ms|s|m|h))+$
                     type: string
+                  caNamespaces:
+                    description: |-
+                      Other namespaces that get a copy of the ConfigMap `<name>-ca.crt` with the public CA
+                      certificates. `*` selects all. Needs a trusted namespace.
+                    items:
+                      pattern: ^(\*|[a-z0-9-]{1,63})$
+                      type: string
+                    type: array
                   certificateDuration:
                     default: 2160h
                     description: Lifetime of certificates. They are renewed after two thirds of this time, without a restart.
@@ -1743,6 +1771,8 @@ spec:
                   rule: (self.mode == 'None') == (oldSelf.mode == 'None')
                 - message: spec.tls.issuerRef is needed with mode CertManager, and only there
                   rule: (self.mode == 'CertManager') == has(self.issuerRef)
+                - message: 'spec.tls.caNamespaces needs certificates: set spec.tls.mode'
+                  rule: self.mode != 'None' || !has(self.caNamespaces) || size(self.caNamespaces) == 0
                 - message: spec.tls.secrets is needed with mode Secret, and only there
                   rule: (self.mode == 'Secret') == has(self.secrets)
                 - message: spec.tls.certificateDuration must be shorter than spec.tls.authorityDuration
@@ -1847,6 +1877,13 @@ spec:
                 description: The same for the node proxies of the mesh.
                 format: int32
                 type: integer
+              aclStage:
+                description: Stage of enabling ACLs in a running cluster. Requests that no rule matches are still allowed.
+                enum:
+                - Servers
+                - Agents
+                nullable: true
+                type: string
               bootstrapped:
                 default: false
                 description: |-
@@ -1866,7 +1903,7 @@ spec:
                 description: |-
                   Ready, Available, Reconciling, Stalled, Degraded, QuorumLost and Secure, and with some specs
                   DNSReady, TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept,
-                  PrimaryReachable, Paused and Hibernated.
+                  PrimaryReachable, RestartNeeded, Paused and Hibernated.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -2024,6 +2061,13 @@ spec:
                   consulServers:
                     default: 0
                     description: Number of running servers of Consul.
+                    format: int32
+                    type: integer
+                  differences:
+                    default: 0
+                    description: |-
+                      Number of findings about copied data that Concord would have refused or reads differently.
+                      The log of the leader lists them.
                     format: int32
                     type: integer
                   message:

@@ -181,7 +181,7 @@ spec:
                 type: string
               modifyIndex:
                 default: 0
-                description: Consul's index of our last write; another one there means that somebody else wrote.
+                description: Consul's index of the object at the last comparison; 0 if this resource does not own it.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -190,6 +190,12 @@ spec:
                 description: The generation of the spec that Consul has.
                 format: int64
                 type: integer
+              storedForm:
+                description: |-
+                  Digest that recognizes a config entry which Consul stores in another form than declared, for
+                  example with default values.
+                nullable: true
+                type: string
             type: object
         required:
         - spec

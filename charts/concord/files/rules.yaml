@@ -252,6 +252,13 @@ rules:
   - patch
   - delete
 - apiGroups:
+  - networking.k8s.io
+  resources:
+  - ingresses
+  verbs:
+  - list
+  - watch
+- apiGroups:
   - ''
   resources:
   - namespaces
@@ -267,6 +274,7 @@ cluster:
   verbs:
   - get
   - list
+  - watch
 - apiGroups:
   - ''
   resources:
