@@ -2,7 +2,7 @@ title: Legacy ACL tokens
 introduction: |
   Before Consul 1.4, a token contained its own rules, and each rule applied to a prefix. Concord keeps these endpoints for old scripts. Use the [current ones](acl.md) for anything new: these put secrets into URLs, where proxies log them.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 -hcl='acl { enabled = true tokens { initial_management = "root" } }' > agent.log &
@@ -25,7 +25,7 @@ endpoints:
     $ curl -H "$auth" -X PUT localhost:8500/v1/acl/update \
       -d '{"ID": "'$id'", "Name": "web", "Rules": "key \"web/\" { policy = \"read\" }"}'
     {
-        "ID": "a0b1272c-..."
+        "ID": "88db88df-..."
     }
 
 - name: GET /v1/acl/info/{id}
@@ -49,7 +49,7 @@ endpoints:
   example: |
     $ curl -H "$auth" -X PUT localhost:8500/v1/acl/clone/$id
     {
-        "ID": "1b9d871b-..."
+        "ID": "0ba8d9ea-..."
     }
 
 - name: POST /v1/acl/rules/translate

@@ -11,7 +11,7 @@ introduction: |
   echo "$text.$(printf %s "$text" | openssl dgst -sha256 -sign key.pem | encode)" > jwt
   -->
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 -hcl='acl { enabled = true tokens { initial_management = "root" } }' > agent.log &
@@ -70,14 +70,14 @@ endpoints:
     $ curl -H "$auth" -X PUT localhost:8500/v1/acl/binding-rule/$rule \
       -d '{"AuthMethod": "ci", "BindType": "service", "BindName": "${value.project}"}'
     {
-        "ID": "682292c5-...",
+        "ID": "17b7668f-...",
         "Description": "",
         "AuthMethod": "ci",
         "Selector": "",
         "BindType": "service",
         "BindName": "${value.project}",
-        "CreateIndex": 15,
-        "ModifyIndex": 16
+        "CreateIndex": 16,
+        "ModifyIndex": 17
     }
 
 - name: GET /v1/acl/binding-rule/{id}

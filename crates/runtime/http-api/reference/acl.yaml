@@ -4,7 +4,7 @@ introduction: |
 
   An update replaces the whole object, so send the fields that you want to keep. In Concord, you can add `?dry-run` to a change of a policy, role or token to [preview its effect](../../guides/acl.md#previewing-a-change).
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 -hcl='acl { enabled = true default_policy = "deny" }' > agent.log &
@@ -41,13 +41,13 @@ endpoints:
     $ curl -H "$auth" -X PUT localhost:8500/v1/acl/policy/$policy \
       -d '{"Name": "web", "Rules": "key_prefix \"web/\" { policy = \"write\" }"}'
     {
-        "ID": "aed36e86-...",
+        "ID": "913bf374-...",
         "Name": "web",
         "Description": "",
         "Rules": "key_prefix \"web/\" { policy = \"write\" }",
         "Hash": "Qaz142...",
-        "CreateIndex": 12,
-        "ModifyIndex": 13
+        "CreateIndex": 13,
+        "ModifyIndex": 14
     }
 
 - name: GET /v1/acl/policy/{id}
@@ -115,20 +115,20 @@ endpoints:
     $ curl -H "$auth" -X PUT localhost:8500/v1/acl/token \
       -d '{"Description": "web", "Roles": [{"Name": "frontend"}]}' | tee token.json
     {
-        "AccessorID": "e6ab446a-...",
-        "SecretID": "54541875-...",
+        "AccessorID": "623534e0-...",
+        "SecretID": "276e1414-...",
         "Description": "web",
         "Roles": [
             {
-                "ID": "74780951-...",
+                "ID": "3ea2a4f3-...",
                 "Name": "frontend"
             }
         ],
         "Local": false,
         "CreateTime": "2026-12-31T...",
-        "Hash": "Wr4f9a...",
-        "CreateIndex": 16,
-        "ModifyIndex": 16
+        "Hash": "V/IKxw...",
+        "CreateIndex": 17,
+        "ModifyIndex": 17
     }
     $ id=$(jq -r .AccessorID token.json) web=$(jq -r .SecretID token.json)
 
@@ -150,7 +150,7 @@ endpoints:
         "Rule": null,
         "Policy": null,
         "MinimalRule": "key \"db/password\" { policy = \"read\" }",
-        "AccessorID": "e6ab446a-..."
+        "AccessorID": "623534e0-..."
     }
 
 - name: PUT /v1/acl/token/{id}

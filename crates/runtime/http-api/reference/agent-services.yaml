@@ -3,7 +3,7 @@ introduction: |
   Applications register with the agent on their machine. The agent runs their [health checks](../../guides/health.md), and keeps the catalog up to date.
   These endpoints only know the instances of that agent, so send later requests to the same one, unless the servers have [shared registrations](../../guides/agentless.md). To find instances in the whole cluster, use the [health endpoints](health.md).
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 > agent.log &

@@ -2,7 +2,7 @@ title: Agent
 introduction: |
   These endpoints inspect and control the one agent that receives the request. Rules for `agent` refer to its node name. [Services and checks](agent-services.md) have their own page.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 -hcl='enable_debug = true' > agent.log &

@@ -2,7 +2,7 @@ title: Catalog
 introduction: |
   The catalog lists all nodes and service instances of a datacenter, whether they are healthy or not. To find instances that you can call, use the [health endpoints](health.md).
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 > agent.log &

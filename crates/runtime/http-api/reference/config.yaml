@@ -2,7 +2,7 @@ title: Config entries
 introduction: |
   Config entries are the central settings of the [service mesh](../../guides/mesh.md): protocols, routes, intentions and gateways. Each has a `Kind` and a `Name`. [Entry](#entry) lists the kinds with their fields, and the [support table](../mesh-support.md) shows which fields are refused or ignored.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 > agent.log &

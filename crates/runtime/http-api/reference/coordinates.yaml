@@ -2,7 +2,7 @@ title: Network coordinates
 introduction: |
   Each agent derives a coordinate from the round-trip times of its gossip. The distance between two coordinates estimates the latency between their nodes, which `?near` and `consul rtt` use. With `disable_coordinates`, these endpoints return status 401.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 > agent.log &

@@ -2,7 +2,7 @@ title: Events
 introduction: |
   An [event](../../guides/events.md) is a short message that gossip carries to all agents. Delivery and order are not guaranteed, and an agent that is down misses it. Use a key for anything that must arrive.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 > agent.log &
@@ -15,6 +15,8 @@ endpoints:
   about: Name, payload and filters together can have about 415 bytes.
   parameters:
     '{name}': Name of the event, by which watches select it.
+    node: Regular expression for the names of the receiving nodes.
+    service: Regular expression for a service that they must have.
     tag: Regular expression for a tag of that service.
   request: any payload, or none.
   response: |-
@@ -27,7 +29,7 @@ endpoints:
   example: |
     $ curl -X PUT localhost:8500/v1/event/fire/deploy -d v7
     {
-        "ID": "3780d17f-...",
+        "ID": "f4357e5a-...",
         "Name": "deploy",
         "Payload": "djc=",
         "NodeFilter": "",

@@ -2,7 +2,7 @@ title: Health
 introduction: |
   These endpoints combine the catalog with the results of [health checks](../../guides/health.md). Most programs only need the first one, with `?passing` and as a blocking query.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 -hcl='shared_services { enabled = true }' > agent.log &

@@ -3,7 +3,7 @@ introduction: |
   An intention allows or denies calls from one service of the [mesh](../../guides/mesh.md) to another. The most specific one decides; without any, the default policy does.
   These endpoints edit single sources of the `service-intentions` [config entries](config.md). Prefer those with `exact`: the ones with IDs exist for older clients.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 > agent.log &
@@ -86,7 +86,7 @@ endpoints:
     $ curl -X PUT localhost:8500/v1/connect/intentions/$id \
       -d '{"SourceName": "web", "DestinationName": "api", "Action": "deny"}'
     {
-        "ID": "bf99b61b-..."
+        "ID": "c51c571f-..."
     }
 
 - name: GET /v1/connect/intentions/{id}

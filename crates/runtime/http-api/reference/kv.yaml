@@ -2,7 +2,7 @@ title: Keys and transactions
 introduction: |
   The [key-value store](../../guides/kv.md) holds small values, such as settings and locks. Slashes in a key have no special meaning, except that you can read and delete by prefix.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 -hcl='limits { kv_history_versions = 10 }' > agent.log &
@@ -10,6 +10,7 @@ introduction: |
   <!-- run: curl localhost:8500/v1/health/node/n1 | grep serfHealth -->
 parameters:
   '{key}': Name of the key, or a prefix. It may contain slashes.
+  after: Starts the list after this key.
 added_parameters:
 - ttl
 - copy-from
@@ -49,8 +50,8 @@ endpoints:
             "Key": "app/color",
             "Flags": 0,
             "Value": "Ymx1ZQ==",
-            "CreateIndex": 8,
-            "ModifyIndex": 8
+            "CreateIndex": 9,
+            "ModifyIndex": 9
         }
     ]
     $ curl 'localhost:8500/v1/kv/app/color?raw'
@@ -80,8 +81,8 @@ endpoints:
                     "Key": "app/size",
                     "Flags": 0,
                     "Value": null,
-                    "CreateIndex": 10,
-                    "ModifyIndex": 10
+                    "CreateIndex": 11,
+                    "ModifyIndex": 11
                 }
             }
         ],

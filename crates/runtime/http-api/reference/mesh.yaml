@@ -2,7 +2,7 @@ title: Certificates, discovery chains and proxies
 introduction: |
   Proxies and native services of the [mesh](../../guides/mesh.md) get their certificates and routes here. Operators use these endpoints to change the certificate authority (CA), and to see what a proxy was told to do.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 > agent.log &

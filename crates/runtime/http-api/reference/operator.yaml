@@ -2,7 +2,7 @@ title: Servers, snapshots and gossip keys
 introduction: |
   These endpoints administer a cluster as a whole. [Server recovery](../../operations/recovery.md) explains when to use them.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   old=$(consul keygen) new=$(consul keygen)
@@ -78,7 +78,7 @@ endpoints:
 
 - name: PUT /v1/operator/autopilot/configuration
   permission: '`operator:write`'
-  about: Omitted fields are reset, so read the settings, change them and send all of them back.
+  about: Omitted fields become zero or false, so read the settings, change them and send all of them back.
   example: |
     $ curl -X PUT localhost:8500/v1/operator/autopilot/configuration \
       -d "$(jq '.ServerStabilizationTime = "0s"' autopilot.json)"
@@ -159,10 +159,10 @@ endpoints:
             "Datacenter": "dc1",
             "Segment": "",
             "Keys": {
-                "6q6l6+...": 1
+                "Zo7crW...": 1
             },
             "PrimaryKeys": {
-                "6q6l6+...": 1
+                "Zo7crW...": 1
             },
             "NumNodes": 1
         }

@@ -2,7 +2,7 @@ title: Cluster peering
 introduction: |
   [Peering](../../guides/peering.md) connects two independent clusters, which then see the services that the other one exports. One cluster generates a token, and the other uses it to dial. Here, `east` runs on `localhost` and `west` on `127.0.0.2`.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 > agent.log &
@@ -57,7 +57,7 @@ endpoints:
   about: The operator and the web UI use it to explain a failing link.
   example: |
     $ curl localhost:8500/v1/internal/peering-link/west | jq .SilenceMillis
-    1009
+    2308
 
 - name: GET /v1/exported-services
   permission: '`mesh:read`'

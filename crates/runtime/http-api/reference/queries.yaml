@@ -2,7 +2,7 @@ title: Prepared queries
 introduction: |
   A [prepared query](../../guides/queries.md) stores a service lookup under a name. Callers use that name over HTTP or as `NAME.query.consul`, so you can add filters or failover without changing them.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 > agent.log &

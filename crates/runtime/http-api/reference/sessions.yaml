@@ -2,7 +2,7 @@ title: Sessions
 introduction: |
   A [session](../../guides/sessions.md) represents a running program, and holds its locks. It ends when the program stops renewing it or its node fails, so that a crashed program cannot keep a lock.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
   consul agent -dev -node=n1 > agent.log &
@@ -38,7 +38,7 @@ endpoints:
     $ curl localhost:8500/v1/session/info/$id
     [
         {
-            "ID": "432d1dc1-...",
+            "ID": "309c1c47-...",
             "Name": "worker",
             "Node": "n1",
             "LockDelay": 15000000000,
@@ -48,8 +48,8 @@ endpoints:
                 "serfHealth"
             ],
             "ServiceChecks": null,
-            "CreateIndex": 8,
-            "ModifyIndex": 8
+            "CreateIndex": 9,
+            "ModifyIndex": 9
         }
     ]
 

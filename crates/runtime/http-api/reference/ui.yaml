@@ -2,10 +2,10 @@ title: Internal endpoints
 introduction: |
   The [web UI](../../guides/ui.md) and the operator use these endpoints. They can change in any version, so prefer the [catalog](catalog.md) and [health](health.md) endpoints in your own programs.
 
-  The examples build on each other, and start from this setup:
+  The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
-  consul agent -dev -node=n1 > agent.log &
+  consul agent -dev -node=n1 -hcl='track_service_owners = true' > agent.log &
   curl -X PUT localhost:8500/v1/agent/service/register \
     -d '{"Name": "web", "Port": 8080, "Connect": {"SidecarService": {
     "Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 5432}]}}}}'
@@ -125,3 +125,27 @@ endpoints:
         "Found": true,
         "UnassignedFrom": null
     }
+
+- name: GET /v1/internal/ui/overview
+  added: true
+  permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
+  example: |
+    $ curl localhost:8500/v1/internal/ui/overview | jq '.FailingServices[0].Service.Name'
+    "web"
+
+- name: GET /v1/internal/ui/search
+  added: true
+  permission: '`service:read`, `node:read` and `key:read`; other names are omitted'
+  example: |
+    $ curl 'localhost:8500/v1/internal/ui/search?text=n1' | jq '.Nodes.Best[].Name'
+    "n1"
+
+- name: PUT /v1/agent/service-owner
+  added: true
+  permission: '`node:write`'
+  about: The operator uses it to end an instance with its pod; the agent needs `track_service_owners`. The response is `false` if the
+    instance no longer has the expected values, as here, so that a new pod does not lose its registration.
+  example: |
+    $ curl -X PUT localhost:8500/v1/agent/service-owner \
+      -d '{"Node": "n1", "ServiceID": "web", "Expected": {"Address": "10.0.0.7"}, "Ended": true}'
+    false
