@@ -1,13 +1,12 @@
 //! The history file, a `redb` database: entries by ID, their IDs by topic, and a summary.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use model::Timestamp;
 use model::history::{ChangeKind, EntryId, HistoryCaller, HistoryEntry, ObjectKind};
-use redb::backends::{FileBackend, InMemoryBackend};
+use redb::backends::InMemoryBackend;
 use redb::{
     CompactionMode, Database, Durability, ReadOnlyTable, ReadableDatabase as _, ReadableTable,
     Table, TableDefinition,
@@ -16,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::buffer::Position;
+use crate::checked_file::CheckedFile;
 use crate::gaps::{Gap, Gaps, Reason};
 use crate::limits::{CACHE_BYTES, OBJECT_ENTRIES_MAX, REMOVALS_MAX};
 use crate::topic::{Partition, Topic};
@@ -82,11 +82,11 @@ pub struct Archive {
 
 impl Archive {
     /// Opens a file and verifies all of its pages. Without a file, the history stays in memory.
-    pub fn open(file: Option<File>) -> Result<Self> {
+    pub fn open(file: Option<CheckedFile>) -> Result<Self> {
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
         let database = match file {
-            Some(file) => builder.create_with_backend(FileBackend::new(file))?,
+            Some(file) => builder.create_with_backend(file)?,
             None => builder.create_with_backend(InMemoryBackend::new())?,
         };
         let mut transaction = database.begin_write()?;
@@ -305,20 +305,12 @@ fn missing() -> redb::Error {
     redb::Error::Corrupted("an entry is missing".to_owned())
 }
 
-/// Encodes a value with a checksum. The database only verifies its own checksums when it is opened.
 fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
-    let mut bytes = rmp_serde::to_vec(value).map_err(std::io::Error::other)?;
-    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
-    Ok(bytes)
+    Ok(rmp_serde::to_vec(value).map_err(std::io::Error::other)?)
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    match bytes.split_last_chunk() {
-        Some((value, checksum)) if crc32fast::hash(value) == u32::from_le_bytes(*checksum) => {
-            rmp_serde::from_slice(value).map_err(|it| redb::Error::Corrupted(it.to_string()))
-        }
-        _ => Err(redb::Error::Corrupted("an entry has a wrong checksum".to_owned())),
-    }
+    rmp_serde::from_slice(bytes).map_err(|error| redb::Error::Corrupted(error.to_string()))
 }
 
 /// Entry in the file. It is encoded as a list, which has half the size of a map, so new fields must

@@ -19,6 +19,7 @@
 
 mod archive;
 mod buffer;
+mod checked_file;
 mod describe;
 mod fill;
 mod gaps;

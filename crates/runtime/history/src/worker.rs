@@ -1,10 +1,10 @@
 //! The thread that owns the history file, and its reaction to a full disk and to damage.
 
 use std::fs;
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use crate::archive::{Archive, Result, Retention};
 use crate::buffer::{Buffer, Position};
+use crate::checked_file::CheckedFile;
 use crate::gaps::{Gap, Reason};
 use crate::limits::{
     FILE_OVERHEAD_FACTOR, IN_MEMORY_BYTES_MAX, REOPEN_INTERVAL, SYNC_INTERVAL,
@@ -305,7 +306,7 @@ impl Worker {
             return;
         }
         let path = self.path(FILE);
-        match contain_panic(|| Archive::open(path.as_deref().map(open_private).transpose()?)) {
+        match contain_panic(|| Archive::open(path.as_deref().map(CheckedFile::open).transpose()?)) {
             Ok(mut archive) => {
                 let stored = archive.summary.position;
                 if stored.index < self.position.index {
@@ -360,16 +361,8 @@ impl Worker {
     }
 }
 
-/// Converts a panic into an error. The database can panic on a page that was damaged while it is open.
+/// Converts a panic into an error. The database can panic on a damaged file.
 fn contain_panic<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work))
         .unwrap_or_else(|_| Err(redb::Error::Corrupted("a page cannot be decoded".to_owned())))
-}
-
-/// Opens or creates a file and its directory, which only the owner can read.
-fn open_private(path: &Path) -> io::Result<fs::File> {
-    if let Some(dir) = path.parent() {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    }
-    fs::File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)
 }
