@@ -88,8 +88,11 @@ pub fn run(context: Arc<LeaderContext>) -> BoxFuture<'static, ()> {
 
 /// Adds the election of this server to the history of all servers.
 async fn record_election(context: &LeaderContext) {
-    // This only fails if the leadership ends, or if the log cannot be written.
-    let _ = context.raft.propose(Command::encode_election(&context.node).into()).await;
+    let entry = bytes::Bytes::from(Command::encode_election(&context.node));
+    // A new leader accepts no write until a majority has confirmed it.
+    while let Err(ProposeError::NotLeader) = context.raft.propose(entry.clone()).await {
+        sleep(READY_INTERVAL).await;
+    }
 }
 
 /// Runs a task whose writes have this cause in the history.
