@@ -121,6 +121,7 @@ fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
     }
     let workers = workers(loaded.config.server);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    runtime.max_blocking_threads(crate::memory::blocking_threads_max(STACK_BYTES));
     let runtime =
         runtime.worker_threads(workers).thread_stack_size(STACK_BYTES).enable_all().build();
     Ok((loaded, runtime.context("cannot start threads")?))

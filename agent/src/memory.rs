@@ -19,6 +19,16 @@ pub(crate) fn configure_allocator() {
     platform::limit_allocator_arenas((of_process() / MEMORY_PER_ARENA).clamp(2, 16) as u8);
 }
 
+/// Tokio's default for the number of threads for blocking work.
+const BLOCKING_THREADS_MAX: u64 = 512;
+
+/// Returns the maximum number of threads for blocking work. On a busy machine, Tokio starts dozens
+/// before the first one runs. A resource limit counts their whole stacks, so they get a sixth of it.
+pub(crate) fn blocking_threads_max(stack_bytes: usize) -> usize {
+    let fitting = resource_limit(read_file).unwrap_or(u64::MAX) / 6 / stack_bytes as u64;
+    fitting.clamp(8, BLOCKING_THREADS_MAX) as usize
+}
+
 /// Returns the configured quota, or the default if that is 0.
 pub(crate) fn quota(configured: u64) -> Quota {
     if configured > 0 {
