@@ -161,7 +161,12 @@ impl Job {
 
     async fn run(&self, client: &Client) -> Outcome {
         let mut signals = Signals::listen().context("Error listening for signals")?;
-        client.agent_self().await.context("Error querying Consul agent")?;
+        // A denial also shows that the agent is reachable, so a lock needs no `agent:read`.
+        if let Err(error) = client.agent_self().await
+            && error.status() != Some(403)
+        {
+            return Err(error).context("Error querying Consul agent");
+        }
         let (path, limit) = (&self.options.path, self.options.limit);
         match limit {
             1 => self.print_verbose(&format!("Setting up lock at path: {path}")),
