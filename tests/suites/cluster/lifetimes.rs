@@ -180,7 +180,8 @@ fn a_config_entry_keeps_a_virtual_address() {
 fn a_status_does_not_survive_a_crash_of_the_machine() {
     let mut agent = Agent::server(&Program::ours(), &["-node=n1"]);
     let check = json!({"TCP": "127.0.0.1:1", "Interval": "1s", "Status": "passing", "FailuresBeforeCritical": 1000});
-    agent.put(REGISTER, &json!({"Name": "web", "Check": check}).to_string());
+    agent
+        .put(REGISTER, &json!({"Name": "web", "Address": "192.0.2.1", "Check": check}).to_string());
     until(&1, || resolve(&agent, "web.service").len());
     agent.kill();
     std::fs::write(agent.data_dir().join("checks.deadline"), "an earlier boot").unwrap();

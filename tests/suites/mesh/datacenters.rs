@@ -52,6 +52,7 @@ fn new_requests_through_a_gateway_leave_a_critical_instance_and_running_ones_fin
     let dir = tempfile::tempdir().unwrap();
     let [near, far] = [1, 2].map(|number| both.server(number));
     let local = far.address().to_string();
+    far.put("/v1/agent/service/register", r#"{"Name": "api"}"#);
     let _sidecars = [("first", 0, "passing"), ("second", 1, "critical")].map(|(id, number, status)| {
         let proxy = json!({
             "DestinationServiceName": "api", "LocalServiceAddress": local, "LocalServicePort": 5000 + number,
