@@ -134,7 +134,9 @@ async fn admit<K: DesiredObject>(context: &Context<K>, object: &K) -> Result<(),
     let resources = &*context.resources;
     authorize(resources, object).await?;
     object.validate()?;
-    let rivals = rivals(resources, &context.all, object).await?;
+    let mut rivals = rivals(resources, &context.all, object).await?;
+    // A successor waits for a deleted owner only until it has inherited the object.
+    rivals.retain(|other| deleted_since(other).is_none() || !is_owner(object));
     let owner = rivals.iter().find(|other| is_owner(*other) && rank(*other) < rank(object));
     let Some(owner) = owner else { return Ok(()) };
     if let Prerequisite::Pair(name) = object.need() {
@@ -280,10 +282,9 @@ async fn finalize<K: DesiredObject>(
     since: SignedDuration,
 ) -> kube::Result<Requeue> {
     let resources = &*context.resources;
-    let is_held = object.finalizers().iter().any(|it| it == FINALIZER);
     // A cluster in another namespace does not end with this one.
     let own_cluster = if team(object).is_some() { ClusterRef::default() } else { object.cluster() };
-    if is_held
+    if ownership::has_finalizer(object)
         && is_owner(object)
         && object.sync_options().deletion == Deletion::Delete
         && let Err(error) = removal::release(resources, &context.all, object).await

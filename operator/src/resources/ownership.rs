@@ -123,8 +123,14 @@ pub(super) fn rank<K: DesiredObject>(object: &K) -> impl Ord + use<K> {
     (team(object).is_some(), !is_owner(object), object.creation_timestamp(), object.uid())
 }
 
-/// Returns the other resources that declare the same object, may do so and are not being deleted,
-/// by their [`rank`]. They are read again, because the cache can lack their latest status.
+/// Returns whether a resource still has to release its object when it is deleted.
+pub(super) fn has_finalizer<K: DesiredObject>(object: &K) -> bool {
+    object.finalizers().iter().any(|it| it == FINALIZER)
+}
+
+/// Returns the other resources that declare the same object and may do so, by their [`rank`]. A
+/// deleted one counts until it has released the object. They are read again, because the cache can
+/// lack their latest status.
 pub(super) async fn rivals<K: DesiredObject>(
     resources: &ResourceContext,
     all: &Store<K>,
@@ -134,7 +140,7 @@ pub(super) async fn rivals<K: DesiredObject>(
     let cluster = cluster_key(object);
     let is_rival = |other: &K| {
         other.meta().uid != object.meta().uid
-            && deleted_since(other).is_none()
+            && (deleted_since(other).is_none() || has_finalizer(other))
             && cluster_key(other) == cluster
             && object_key(other).as_ref() == Some(&key)
     };

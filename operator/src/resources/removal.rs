@@ -5,7 +5,7 @@ use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 use kube::runtime::reflector::Store;
 
-use super::context::ResourceContext;
+use super::context::{ResourceContext, deleted_since};
 use super::desired::DesiredObject;
 use super::error::SyncError;
 use super::overlap;
@@ -23,7 +23,9 @@ pub(super) async fn release<K: DesiredObject>(
     object: &K,
 ) -> Result<(), SyncError> {
     for successor in rivals(resources, all, object).await? {
-        if prepare_transfer(resources, object, &successor).await? {
+        if deleted_since(&successor).is_none()
+            && prepare_transfer(resources, object, &successor).await?
+        {
             let index = object.status().map_or(0, |status| status.modify_index);
             transfer(resources, &successor, id(object), index).await?;
             let note = "took over the object in Consul from a deleted resource";
