@@ -130,6 +130,24 @@ fn each_listed_entry_is_reached_by_its_key() {
 }
 
 #[test]
+fn a_removed_replica_sees_the_last_replica_with_a_key_that_reaches_it() {
+    let (servers, root) = start();
+    let other = Caller::new(&servers, ROOT);
+    for replica in [&root, &other] {
+        replica.put(REGISTER, &json!({"Name": "db", "Check": {"TTL": "1h"}}));
+    }
+    root.put("/v1/agent/service/deregister/db", &Value::Null);
+    root.refused("/v1/agent/service/deregister/db", &Value::Null, (404, "Unknown service"));
+    assert!(other.get("/v1/agent/services")["db"].is_object());
+    for kind in ["check", "service"] {
+        let list = root.get(&format!("/v1/agent/{kind}s"));
+        let key = list.as_object().unwrap().keys().next().unwrap();
+        root.put(&format!("/v1/agent/{kind}/deregister/{key}"), &Value::Null);
+    }
+    assert_eq!(root.get("/v1/agent/services"), json!({}));
+}
+
+#[test]
 fn a_policy_separates_the_sessions_of_an_application() {
     let (servers, root) = start();
     let [shop, billing] = ["shop", "billing"].map(|name| {

@@ -35,6 +35,6 @@ mod settings;
 mod tests;
 pub mod thresholds;
 
-pub use resolve::{Action, Departures, resolve};
+pub use resolve::{Action, Departures, is_usable_id, listed_ids, resolve};
 pub use scheduler::{CheckScheduler, Notices};
 pub use settings::Settings;

@@ -77,3 +77,6 @@ pub const CHANGES_PER_WRITE_MAX: usize = 256;
 pub const CHANGED_BYTES_PER_WRITE_MAX: u64 = 1 << 20;
 /// Removed instances whose callers the leader remembers.
 pub const DEPARTURES_MAX: usize = 65_536;
+
+/// Number of IDs in a list up to which they are resolved on the threads that serve other requests.
+pub const QUICK_IDS_MAX: usize = 256;

@@ -4,11 +4,11 @@
 //! default. A request that names an ID concerns the only instance with it, or else the caller's
 //! instance.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use model::agentless::{
-    CALLER_ADDRESS_TAG, Origin, ProbedCheck, SESSION_NODE, SharedChange, SharedRegistration,
+    CALLER_ADDRESS_TAG, List, Origin, ProbedCheck, SESSION_NODE, SharedChange, SharedRegistration,
     caller_of, is_other_host, node_for,
 };
 use model::owner::{self, OwnerChange};
@@ -19,6 +19,7 @@ use model::{
 };
 use server::acl::Caller;
 use server::acl::registration::{self, Registered};
+use server::acl::rows::can_read;
 use server::request::{ErrorKind, RequestError};
 use state::{
     CONSUL_SERVICE, Instance, Level, Object, SERVICE_MAINTENANCE_PREFIX, Share, View, WriteSet,
@@ -245,6 +246,45 @@ pub fn resolve(
     Ok(action.unwrap_or(Action::NotShared))
 }
 
+/// Returns the IDs of the shared entries that a caller sees in a list, in lower case.
+#[must_use]
+pub fn listed_ids(view: &View, caller: &Caller, list: List) -> BTreeSet<String> {
+    match list {
+        List::Services => view
+            .shared_instances()
+            .filter(|it| can_read(caller, &it.node.node, &it.service.service))
+            .map(|it| it.service.id.to_lowercase())
+            .collect(),
+        List::Checks => view
+            .shared_checks()
+            .filter(|it| can_read(caller, &it.node, &it.service_name))
+            .map(|it| it.check_id.to_lowercase())
+            .collect(),
+    }
+}
+
+/// Returns whether an ID alone selects one of the entries that a caller sees in a list.
+#[must_use]
+pub fn is_usable_id(
+    view: &View,
+    (caller, origin): (&Caller, &Origin),
+    list: List,
+    id: &str,
+    departures: &Departures,
+    settings: &Settings,
+) -> bool {
+    let resolver = Resolver { view, caller, origin, departures, settings };
+    let mut all: Vec<_> = match list {
+        List::Services => resolver.instances_with(id).collect(),
+        List::Checks => resolver.checks_with(id).collect(),
+    };
+    all.retain(|it| {
+        can_read(caller, &it.node.node, it.instance.map_or("", |it| it.service.service.as_str()))
+    });
+    let found = resolver.choose(id, all.into_iter(), |_| Ok(())).ok().flatten();
+    found.is_some_and(|it| it.check.is_none() || !resolver.is_check_of_replica(&it))
+}
+
 impl<'a> Resolver<'a> {
     fn authorize(
         &self,
@@ -265,9 +305,12 @@ impl<'a> Resolver<'a> {
     }
 
     fn instance(&self, id: &str) -> Result<Option<Candidate<'a>>, RequestError> {
+        self.choose(id, self.instances_with(id), |found| self.may_write(found))
+    }
+
+    fn instances_with(&self, id: &str) -> impl Iterator<Item = Candidate<'a>> {
         let all = self.view.shared_instances_with(id);
-        let all = all.map(|it| Candidate { node: &it.node, instance: Some(it), check: None });
-        self.choose(id, all, |found| self.may_write(found))
+        all.map(|it| Candidate { node: &it.node, instance: Some(it), check: None })
     }
 
     fn checks_with(&self, id: &'a str) -> impl Iterator<Item = Candidate<'a>> + use<'a> {

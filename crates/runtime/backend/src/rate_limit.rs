@@ -118,7 +118,7 @@ impl Rates {
                     return Ok(());
                 }
                 Agentless::Change(..) => ("write", &buckets.writes),
-                Agentless::Runs { .. } => ("read", &buckets.reads),
+                Agentless::Runs { .. } | Agentless::UnusableIds(..) => ("read", &buckets.reads),
             },
             // Information about the leader and the servers must stay available under high load.
             Action::Cluster(_) => return Ok(()),

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use agentless::limits::RUNS;
-use agentless::{Action, resolve};
+use agentless::limits::{QUICK_IDS_MAX, RUNS};
+use agentless::{Action, is_usable_id, listed_ids, resolve};
 use model::agentless::{Origin, Reply, Report, Request, SharedChange, Work};
 use model::{Deregistration, HealthCheck, ObjectVerb, Status, Token, TxnOp};
 use raft::node::ProposeError;
@@ -43,7 +43,7 @@ impl Server {
         match self.call_trusted(request).await {
             Ok(Response::Agentless(reply)) => match *reply {
                 Reply::Work(work) => Some(work),
-                Reply::Done | Reply::NotShared | Reply::Runs(_) => None,
+                Reply::Done | Reply::NotShared | Reply::Runs(_) | Reply::Ids(_) => None,
             },
             Ok(_) => None,
             Err(error) => {
@@ -70,6 +70,34 @@ impl Server {
                 }
                 Reply::Work(scheduler.exchange(report, now()))
             }),
+            Request::UnusableIds(origin, list) => {
+                let caller = failed(self.caller(token))?;
+                let count = listed_ids(&self.raft.reader().load(), &caller, *list).len();
+                let find = async {
+                    let view = self.raft.reader().view();
+                    let mut ids = listed_ids(&view, &caller, *list);
+                    // The lock is taken for each ID, so that heartbeats do not wait for the list.
+                    ids.retain(|id| {
+                        !self.schedule.with_scheduler(term, |scheduler| {
+                            let settings = &self.schedule.settings;
+                            is_usable_id(
+                                &view,
+                                (&caller, origin),
+                                *list,
+                                id,
+                                scheduler.departures(),
+                                settings,
+                            )
+                        })
+                    });
+                    Reply::Ids(ids)
+                };
+                if count <= QUICK_IDS_MAX {
+                    find.await
+                } else {
+                    self.account(token).run_expensive(find).await
+                }
+            }
             Request::Runs { service, node } => {
                 let caller = failed(self.caller(token))?;
                 let is_wanted = |check: &HealthCheck| {

@@ -1,5 +1,7 @@
 //! Requests to the leader about shared registrations and the checks that the cluster runs.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,6 +16,8 @@ pub enum Request {
     Change(Origin, SharedChange),
     /// Results of a runner, which asks for further jobs.
     Exchange(Report),
+    /// IDs in a list that reach no entry, or several, if a request from this origin names them.
+    UnusableIds(Origin, List),
     /// Last runs of the checks.
     Runs {
         /// Only the checks of this service; empty for all.
@@ -21,6 +25,15 @@ pub enum Request {
         /// Only the checks of this node; empty for all.
         node: NodeName,
     },
+}
+
+/// List of the agent API.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum List {
+    /// `/v1/agent/services`.
+    Services,
+    /// `/v1/agent/checks`.
+    Checks,
 }
 
 /// Response of the leader.
@@ -35,6 +48,8 @@ pub enum Reply {
     Work(Work),
     /// Response to [`Request::Runs`]: a JSON list of [`CheckRun`].
     Runs(Bytes),
+    /// Response to [`Request::UnusableIds`], in lower case.
+    Ids(BTreeSet<String>),
 }
 
 /// Addresses that select among instances with the same ID.

@@ -10,8 +10,8 @@ mod targets;
 use std::net::{IpAddr, Ipv4Addr};
 
 pub use messages::{
-    CheckRun, Job, JobResult, Origin, Reply, Report, Request, SharedChange, SharedRegistration,
-    Work,
+    CheckRun, Job, JobResult, List, Origin, Reply, Report, Request, SharedChange,
+    SharedRegistration, Work,
 };
 pub use probe::{Counts, HttpRequest, NetworkProbe, ProbeKind};
 pub use targets::{Forbidden, TargetRules};

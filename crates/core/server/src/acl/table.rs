@@ -205,7 +205,9 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
         },
         Cluster::Agentless(request) => match **request {
             // The affected objects are authorized, and the results are filtered.
-            Agentless::Change(..) | Agentless::Runs { .. } => return Ok(()),
+            Agentless::Change(..) | Agentless::Runs { .. } | Agentless::UnusableIds(..) => {
+                return Ok(());
+            }
             // Probes contain secrets.
             Agentless::Exchange(_) => return caller.require(Acl, "", Change),
         },

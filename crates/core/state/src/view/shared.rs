@@ -28,6 +28,11 @@ impl View {
         self.tables.attached_checks.prefix(&key([node, service_id]))
     }
 
+    /// Returns all shared instances.
+    pub fn shared_instances(&self) -> impl Iterator<Item = &Arc<Instance>> {
+        self.tables.shared_instances.iter()
+    }
+
     /// Returns all shared checks.
     pub fn shared_checks(&self) -> impl Iterator<Item = &Arc<HealthCheck>> {
         self.tables.shared_checks.iter()

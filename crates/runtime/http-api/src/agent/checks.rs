@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use filter::{Filter, JsonRow, Schema};
 use local::StandaloneCheckSpec;
-use model::agentless::SharedChange;
+use model::agentless::{List, SharedChange};
 use model::{CheckId, Json};
 use server::acl::rows::can_read;
 
@@ -58,6 +58,7 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let caller = call.caller().await?;
     let filter = filter_of(call, &filter::CHECK, "")?;
+    let unusable = shared::unusable_ids(call, List::Checks).await?;
     let shared = shared::checks(call).await?;
     let mut all = shared::with_local(call, shared, |registry| {
         let local = registry.checks().values();
@@ -69,7 +70,7 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
     let entries =
         all.iter().map(|(relation, it)| (*relation, it.check_id.as_str(), it.node.as_str()));
     let mut rendered = BTreeMap::new();
-    for (key, (_, check)) in keys::assign(call, entries).into_iter().zip(&all) {
+    for (key, (_, check)) in keys::assign(call, &unusable, entries).into_iter().zip(&all) {
         if RowFilter::passes(filter.as_ref(), check)? {
             rendered.insert(key, check);
         }

@@ -3,7 +3,7 @@
 //! An entry has its ID as its key if a request with that ID reaches it. Otherwise, it has the key
 //! `ID@NODE`, which all requests accept in place of the ID.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use model::agentless::is_shared_node;
 
@@ -62,9 +62,11 @@ pub enum Relation {
     Other,
 }
 
-/// Returns the key of each entry, given its relation, its ID and its node.
+/// Returns the key of each entry, given its relation, its ID and its node. `unusable` has the
+/// IDs that the leader would not resolve, in lower case.
 pub fn assign<'a>(
     call: &Call<'_>,
+    unusable: &BTreeSet<String>,
     entries: impl Iterator<Item = (Relation, &'a str, &'a str)> + Clone,
 ) -> Vec<String> {
     if call.state.agent.sharing.is_none() {
@@ -82,9 +84,11 @@ pub fn assign<'a>(
         count.related += usize::from(relation != Relation::Other);
     }
     let key = |(relation, id, node): (Relation, &str, &str)| {
-        let count = &counts[&id.to_lowercase()];
+        let lower = id.to_lowercase();
+        let count = &counts[&lower];
         let is_reached = match relation {
             Relation::Local => true,
+            _ if unusable.contains(&lower) => false,
             Relation::Own => count.related == 1,
             Relation::Forwarded | Relation::Other => count.all == 1,
         };

@@ -8,7 +8,7 @@ use acl::{Level, Resource};
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, StatusCode};
 use local::ServiceSpec;
-use model::agentless::{ProbedCheck, SharedChange, is_shared_node};
+use model::agentless::{List, ProbedCheck, SharedChange, is_shared_node};
 use model::{AgentService, CheckServiceNode, HealthCheck, NodeService, ServiceId, Token};
 use server::acl::Caller;
 use tokio::time::Instant;
@@ -38,6 +38,7 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
         &filter::NODE_SERVICE,
         "Failed to create boolean expression evaluator: ",
     )?;
+    let unusable = shared::unusable_ids(call, List::Services).await?;
     let shared = shared::instances(call, Wanted::All).await?;
     let address = shared::origin(call).caller;
     let shared = shared.into_iter().map(|row| {
@@ -54,7 +55,7 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
     let entries =
         all.iter().map(|(relation, (node, it))| (*relation, it.id.as_str(), node.as_str()));
     let mut rendered = BTreeMap::new();
-    for (key, (_, (_, service))) in keys::assign(call, entries).into_iter().zip(&all) {
+    for (key, (_, (_, service))) in keys::assign(call, &unusable, entries).into_iter().zip(&all) {
         let view = AgentService::new(service, &call.state.datacenter);
         if RowFilter::passes(filter.as_ref(), &view)? {
             rendered.insert(key, view);

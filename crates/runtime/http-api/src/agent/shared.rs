@@ -1,6 +1,7 @@
 //! Shared registrations: on a server with `shared_services`, requests to the agent API go to the
 //! leader first, unless they concern the server's own machine.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -8,8 +9,8 @@ use acl::{Level, Resource};
 use http::{HeaderMap, StatusCode};
 use local::{Author, Registry, Sender, ServiceSpec, Source, StandaloneCheckSpec};
 use model::agentless::{
-    NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_other_host, is_shared_node,
-    node_for,
+    List, NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_other_host,
+    is_shared_node, node_for,
 };
 use model::{
     CheckId, CheckServiceNode, HealthCheck, NodeName, NodeService, ServiceId, ServiceName, Session,
@@ -25,9 +26,9 @@ use crate::reply::Failure;
 /// Time for which a server waits until its state has the writes that the leader has, in milliseconds.
 const CATCH_UP_MS: u64 = 5000;
 
-/// Start of the error of a leader that is older than shared registrations. It is upgraded last, and
+/// Start of the error of a leader that is older than a request. It is upgraded last, and
 /// until then, the agents work as before.
-const UNKNOWN_TO_LEADER: &str = "invalid request: unknown variant `Agentless`";
+const UNKNOWN_TO_LEADER: &str = "invalid request: unknown variant `";
 
 /// Object that a request names.
 #[derive(Clone, Copy)]
@@ -165,7 +166,7 @@ pub fn origin(call: &Call<'_>) -> Origin {
     Origin { caller, selected, has_local: false }
 }
 
-/// Returns whether the leader is older than shared registrations. Other errors can quote the request.
+/// Returns whether the leader is older than a request. Other errors can quote the request.
 fn is_unknown_to_leader(failure: &Failure) -> bool {
     failure.message().trim_start_matches("rpc error making call: ").starts_with(UNKNOWN_TO_LEADER)
 }
@@ -364,6 +365,24 @@ async fn read(call: &Call<'_>, query: impl Fn(TextMap) -> Query) -> Result<Optio
     match ask(options, "true").await? {
         (own, rows) if own >= index => Ok(Some(rows)),
         _ => Err(Failure::internal("this server is behind the leader: try again, or use ?stale")),
+    }
+}
+
+/// Returns the IDs in a list with which the caller would reach no entry, in lower case. An example is
+/// the ID of the last replica after the caller's own replica was removed. Only the leader knows them.
+pub async fn unusable_ids(call: &Call<'_>, list: List) -> Result<BTreeSet<String>, Failure> {
+    if call.state.agent.sharing.is_none() || call.consistency()?.0 == Consistency::Stale {
+        return Ok(BTreeSet::new());
+    }
+    let request = Box::new(Request::UnusableIds(origin(call), list));
+    match Box::pin(call.send_to("", Action::Cluster(Cluster::Agentless(request)))).await {
+        Ok(Response::Agentless(reply)) => match *reply {
+            Reply::Ids(ids) => Ok(ids),
+            other => Err(unexpected(&Response::Agentless(Box::new(other)))),
+        },
+        Ok(other) => Err(unexpected(&other)),
+        Err(failure) if is_unknown_to_leader(&failure) => Ok(BTreeSet::new()),
+        Err(failure) => Err(failure),
     }
 }
 
