@@ -119,7 +119,7 @@ endpoints:
 
 - name: GET /v1/agent/checks
   permission: '`node:read`, and `service:read` for checks of services; other checks are omitted'
-  about: It has their latest output. The catalog gets a new output up to `check_update_interval` later, unless the status changes too.
+  about: It has their latest output. The catalog gets a new output up to `check_update_interval` later, unless the status changes too, or it is the first failure of a probe.
   example: |
     $ curl localhost:8500/v1/agent/checks | jq '.queue | {Status, Output}'
     {

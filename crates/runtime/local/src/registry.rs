@@ -265,9 +265,14 @@ impl Registry {
             return Some(Change::Nothing);
         }
         let check = Arc::make_mut(&mut entry.check);
+        // A new check is critical from the start, so only its first output says why it fails.
+        let is_first_failure =
+            check.is_critical() && check.output.is_empty() && check.kind != "ttl";
         output.clone_into(&mut check.output);
         if same_status {
-            if let OutputDelay::After(time) = delay {
+            if let OutputDelay::After(time) = delay
+                && !is_first_failure
+            {
                 entry.output_due.get_or_insert(now + time);
                 return Some(Change::Output);
             }
@@ -396,6 +401,20 @@ mod tests {
             Some(Change::Nothing)
         );
         assert_eq!(registry.set_result(&"other".into(), Status::Critical, "", delay, now), None);
+    }
+
+    #[test]
+    fn the_first_failure_of_a_probe_is_not_delayed() {
+        let id = CheckId::from("c");
+        let now = Instant::now();
+        let mut probe = ttl_check("c", "critical", "");
+        probe.check.kind = "tcp".to_owned();
+        let mut registry = registry_with(probe, now);
+        let delay = OutputDelay::After(Duration::from_secs(100));
+        for (output, is_delayed) in [("refused", false), ("timeout", true)] {
+            registry.set_result(&id, Status::Critical, output, delay, now);
+            assert_eq!(registry.checks[&id].output_due.is_some(), is_delayed);
+        }
     }
 
     #[test]
