@@ -6,7 +6,6 @@ use std::time::Instant;
 use http::StatusCode;
 use http::request::Parts;
 use telemetry::audit::precedes_secret;
-use tracing::field::display;
 
 use crate::extract::Call;
 use crate::reply::Failure;
