@@ -268,7 +268,7 @@ impl AclResolver {
         error: &RequestError,
     ) -> Result<Caller, RequestError> {
         tracing::warn!(
-            target: "agent::acl", %error, policy = ?self.0.settings.down_policy,
+            target: "agent::acl", %error, peer = "servers", policy = ?self.0.settings.down_policy,
             "failed to resolve a token because no server is reachable; applying the down policy"
         );
         match (self.0.settings.down_policy, cached) {

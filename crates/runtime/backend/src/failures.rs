@@ -56,6 +56,11 @@ impl RecentRefusals {
         all.truncate(REFUSALS_MAX);
     }
 
+    /// Forgets the refusal of an address that has now been accepted.
+    pub fn clear(&self, address: IpAddr) {
+        self.0.lock().retain(|(other, ..)| *other != address);
+    }
+
     /// Returns the address, reason and age of each refusal that is younger than `age_max`.
     pub fn within(&self, age_max: Duration) -> Vec<(IpAddr, String, Duration)> {
         let all = self.0.lock();

@@ -94,6 +94,8 @@ impl Inspector {
             let refused = |kind| refusal(kind, (problem.address.ip(), problem.reason.clone(), age));
             match problem.kind {
                 ProblemKind::Udp => report.broken_links.push(link(Port::GossipUdp)),
+                // The probe of a server is more recent.
+                ProblemKind::Tcp if report.reached.contains(&problem.member) => {}
                 ProblemKind::Tcp => report.broken_links.push(link(Port::GossipTcp)),
                 ProblemKind::Key => report.refusals.push(refused(RefusalKind::GossipKey)),
                 ProblemKind::Membership => report.refusals.push(refused(RefusalKind::Membership)),

@@ -296,7 +296,9 @@ async fn handshake<H: Handler>(
     let (mut wire, caller) = match shared.admission.tls.accept_rpc(stream, peer).await {
         Ok(accepted) => accepted,
         Err(cause) => {
-            shared.admission.tls.refusals().note(peer.ip(), &cause.to_string());
+            if cause.is_misconfiguration() {
+                shared.admission.tls.refusals().note(peer.ip(), &cause.to_string());
+            }
             tracing::error!(%peer, %cause, "refused a server RPC connection");
             return Ok(None);
         }

@@ -35,7 +35,9 @@ impl Server {
             let server = self.server_report();
             let mut report = inspector.report().await;
             report.server = Some(server);
-            let denied = self.denied_agents.within(DENIAL_AGE_MAX).into_iter();
+            let denied = [&self.denied_nodes, &self.denied_services]
+                .into_iter()
+                .flat_map(|it| it.within(DENIAL_AGE_MAX));
             report.refusals.extend(denied.map(|it| inspection::refusal(RefusalKind::Token, it)));
             serde_json::to_vec(&report)
         };
@@ -72,15 +74,27 @@ impl Server {
 
     /// Remembers an agent that may not write its own node or services. No application sees that error.
     pub(crate) fn note_denied_agent(&self, write: &Write, attempt: &Attempt) {
-        if let Attempt::Done(Err(error)) = attempt
-            && error.kind == ErrorKind::Denied
-            && is_of_agent(write)
-        {
-            let source = RequestContext::current().source;
-            // The reader of the report may not be allowed to know the object.
-            let reason = error.message.split(" on \"").next().unwrap_or_default();
-            self.denied_agents
-                .note(source.agent.unwrap_or(self.raft.settings().address.ip()), reason);
+        if !is_of_agent(write) {
+            return;
+        }
+        let agent =
+            RequestContext::current().source.agent.unwrap_or(self.raft.settings().address.ip());
+        let is_node_only = match write {
+            Write::Register(it) => {
+                it.service.is_none() && it.check.is_none() && it.checks.is_empty()
+            }
+            write => matches!(write, Write::Coordinate(_)),
+        };
+        match attempt {
+            Attempt::Done(Err(error)) if error.kind == ErrorKind::Denied => {
+                // The reader of the report may not be allowed to know the object.
+                let reason = error.message.split(" on \"").next().unwrap_or_default();
+                let denied = if is_node_only { &self.denied_nodes } else { &self.denied_services };
+                denied.note(agent, reason);
+            }
+            // Each service has its own token, so its success says nothing about the others.
+            Attempt::Done(Ok(_)) if is_node_only => self.denied_nodes.clear(agent),
+            _ => {}
         }
     }
 }

@@ -40,6 +40,8 @@ pub(crate) fn endpoint(action: &Action) -> Endpoint {
             Cluster::SignCertificate { .. } => {
                 return Endpoint("GET", "/v1/agent/connect/ca/leaf/");
             }
+            Cluster::Report => return Endpoint("GET", "/v1/operator/diagnosis"),
+            Cluster::Callers => return Endpoint("GET", "/v1/operator/top"),
             Cluster::Agentless(_) => return Endpoint("RPC", "shared registrations"),
             Cluster::Migration(_) => return Endpoint("RPC", "migration"),
             _ => return Endpoint("RPC", "cluster operations"),
@@ -85,7 +87,8 @@ fn route_of(query: &Query) -> &'static str {
         Query::NodeDump { .. } => "(anti-entropy)",
         Query::NodesByAddress { .. } | Query::ServicesByAddress { .. } => "(reverse DNS)",
         Query::Imported { query, .. } => route_of(query),
-        _ => "(replication)",
+        Query::History(_) => "/v1/history",
+        Query::Changes(_) => "(replication)",
     }
 }
 

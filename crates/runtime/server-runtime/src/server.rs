@@ -56,8 +56,10 @@ pub struct Server {
     pub(super) misdirected_raft: Mutex<Option<tokio::time::Instant>>,
     /// Latest reason why this server has not bootstrapped a cluster.
     pub(super) bootstrap_obstacle: Mutex<String>,
-    /// Agents that may not write their own registrations.
-    pub(super) denied_agents: RecentRefusals,
+    /// Agents that may not write their own node.
+    pub(super) denied_nodes: RecentRefusals,
+    /// Agents that may not write one of their services or checks.
+    pub(super) denied_services: RecentRefusals,
     pub(super) sessions: SessionClocks,
     pub(super) schedule: Schedule,
     pub(super) transfers: Transfers,
@@ -190,7 +192,8 @@ impl Server {
             has_joined_all: AtomicBool::new(false),
             misdirected_raft: Mutex::default(),
             bootstrap_obstacle: Mutex::default(),
-            denied_agents: RecentRefusals::default(),
+            denied_nodes: RecentRefusals::default(),
+            denied_services: RecentRefusals::default(),
             sessions: config.sessions,
             schedule: config.schedule,
             transfers: Transfers::default(),

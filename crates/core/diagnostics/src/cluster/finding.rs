@@ -55,7 +55,12 @@ impl Finding {
 
 impl fmt::Display for Diagnosis {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Finding { topic, status, cause, remedy, .. } in &self.findings {
+        for same in self.findings.chunk_by(|a, b| a.cause == b.cause) {
+            let Finding { status, cause, remedy, .. } = &same[0];
+            let mut topic = Vec::from_iter(same.iter().map(|it| it.topic.as_str())).join(", ");
+            if same.len() > 1 {
+                topic.push(':');
+            }
             writeln!(out, "{:9} {topic:13} {cause}", status.as_str())?;
             if !remedy.is_empty() {
                 writeln!(out, "{:23} Remedy: {remedy}", "")?;

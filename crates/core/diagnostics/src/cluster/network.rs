@@ -17,7 +17,7 @@ const PORTS: [(Port, &str, &str); 3] = [
         Port::Rpc,
         "RPC",
         "If the error names a certificate, replace that certificate or ca_file. Otherwise, check that the \
-         server runs, and allow TCP to ports.server (8300) from all agents.",
+         server runs and does not hang, and allow TCP to ports.server (8300) from all agents.",
     ),
     (
         Port::GossipTcp,

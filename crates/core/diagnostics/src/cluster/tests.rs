@@ -1,3 +1,5 @@
+//! Tests of the rules, each with the evidence of one fault.
+
 use model::Timestamp;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! SWIM membership: handling of `alive`, `suspect` and `dead` messages, ordered by incarnation.
 
 use super::peer::{Peer, Swim, same_id};
-use super::{GossipCore, Lifecycle, Timer};
+use super::{GossipCore, Lifecycle, ProblemKind, Timer};
 use crate::limits::{INCARNATION_JUMP_MAX, LAG_STEPS_SUSPICION, MEMBERS_MAX, REJOIN_NOTICES_MAX};
 use crate::member::PoolEvent;
 use crate::suspicion::Suspicion;
@@ -66,6 +66,8 @@ impl GossipCore {
     }
 
     fn accept(&mut self, alive: &Alive, tags: &Tags) {
+        // A member that has restarted was not behind a firewall.
+        self.clear_problem(ProblemKind::Tcp, alive.addr);
         let now = self.now;
         let name: Arc<str> = alive.node.as_str().into();
         let known = self.peers.contains_key(&name);
@@ -186,7 +188,7 @@ impl GossipCore {
         peer.conflict_logged = Some(now);
         let known = peer.member();
         let reason = format!("the member at {} has the same node name", known.addr);
-        self.record_problem(super::ProblemKind::Membership, claimed, "", &reason);
+        self.record_problem(ProblemKind::Membership, claimed, "", &reason);
         tracing::error!(node = name, known = %known.addr, %claimed, "two nodes have the same name: set another node_name on one of them");
         self.emit(PoolEvent::Conflict { known, claimed });
     }

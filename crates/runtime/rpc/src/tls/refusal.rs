@@ -10,6 +10,9 @@ pub enum Refusal {
     /// The handshake has failed.
     #[error("TLS: {0}")]
     Handshake(String),
+    /// The connection has ended during the handshake, without an error of TLS.
+    #[error("TLS: {0}")]
+    Interrupted(String),
     /// The handshake has timed out.
     #[error("it took too long")]
     Timeout,
@@ -52,8 +55,34 @@ pub enum Refusal {
     WrongName(String),
 }
 
+impl Refusal {
+    /// Returns whether certificates or settings are the cause, and not a slow or closed connection.
+    #[must_use]
+    pub fn is_misconfiguration(&self) -> bool {
+        !matches!(self, Self::Interrupted(_) | Self::Timeout)
+    }
+}
+
 impl From<io::Error> for Refusal {
     fn from(error: io::Error) -> Self {
-        Self::Handshake(reason(&error))
+        if error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()) {
+            Self::Handshake(reason(&error))
+        } else {
+            Self::Interrupted(reason(&error))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_abandoned_handshake_is_not_blamed_on_certificates() {
+        let errors = [
+            io::ErrorKind::UnexpectedEof.into(),
+            io::Error::other(rustls::Error::NoCertificatesPresented),
+        ];
+        assert_eq!(errors.map(|error| Refusal::from(error).is_misconfiguration()), [false, true]);
     }
 }

@@ -6,7 +6,7 @@ mod overload;
 mod scale;
 mod world;
 
-use gossip::{PoolEvent, Status, Timing};
+use gossip::{PoolEvent, ProblemKind, Status, Timing};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use world::World;
@@ -228,4 +228,15 @@ fn the_same_seed_gives_the_same_trace() {
     };
     assert_eq!(hash(11), hash(11));
     assert_ne!(hash(11), hash(12));
+}
+
+#[test]
+fn blocked_udp_is_reported_until_it_works_again() {
+    let mut world = cluster(1, 3, 0.0);
+    for (loss, expected) in [(1.0, &[ProblemKind::Udp; 2][..]), (0.0, &[][..])] {
+        world.loss = loss;
+        world.run(seconds(60));
+        let problems = world.with(0, |core, now| core.problems(now));
+        assert_eq!(Vec::from_iter(problems.iter().map(|(it, _)| it.kind)), expected);
+    }
 }
