@@ -1,6 +1,6 @@
 title: History and diagnosis
 introduction: |
-  These endpoints answer the first questions of an incident: what is wrong, what has changed, and who causes the load. The [runbook](../../operations/runbook.md) has the matching commands.
+  These endpoints answer the first questions of an incident: what is wrong, what has changed, and who causes the load. The pages on [diagnosis](../../operations/diagnosis.md) and the [history](../../operations/history.md) have the matching commands.
 
   The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
