@@ -20,6 +20,7 @@ use kubernetes_catalog::{Instances, annotations};
 use model::mesh_pod;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
+use operator_api::status::AclStage;
 use parking_lot::Mutex;
 use sidecar_injector::tokens::{self, AclServers};
 use thiserror::Error;
@@ -249,7 +250,9 @@ async fn synchronize(
     // The node belongs to the operator, so it replaces instances of others that have a wanted ID.
     let foreign = std::mem::take(&mut registered.1);
     let access = NodeAccess { kube, consul: &consul, cluster };
-    let has_logins = is_enabled && cluster.spec.acl.enabled;
+    // New pods must not wait for the leader to enable ACLs.
+    let has_acls = cluster.spec.acl.enabled && cluster.acl_stage() != Some(AclStage::Servers);
+    let has_logins = is_enabled && has_acls;
     // Nodes without services have a policy too, so that their proxies can log in.
     let all = context.pods();
     let nodes = proxies(&names, &all).filter_map(|proxy| proxy.spec.as_ref()?.node_name.clone());
@@ -268,7 +271,7 @@ async fn synchronize(
         .into_iter()
         .map(|(id, error)| (id, format!("cannot register the pod: {error}")))
         .collect();
-    if cluster.spec.acl.enabled {
+    if has_acls {
         failures.extend(synchronize_tokens(kube, &consul, cluster, &desired).await?);
     }
     if is_enabled {
@@ -288,7 +291,7 @@ async fn synchronize(
     extended?;
     if has_logins && before != after {
         access.ensure(&after, &context.issuers).await?;
-    } else if cluster.spec.acl.enabled && !is_enabled {
+    } else if has_acls && !is_enabled {
         access.remove().await?;
     }
     failures.into_iter().next().map_or(Ok(()), |(_, message)| Err(MeshError::Pod(message)))

@@ -290,3 +290,24 @@ fn external_servers_get_no_objects() {
         assert!(problems.contains(&format!("spec.{field}")), "{field}: {problems}");
     }
 }
+
+#[test]
+fn a_running_cluster_denies_and_opens_host_ports_only_after_all_agents_have_tokens() {
+    use operator_api::status::{AclStage, ConsulClusterStatus};
+    for (acl_stage, policies) in [
+        (Some(AclStage::Servers), ["allow", ""]),
+        (Some(AclStage::Agents), ["allow", "allow"]),
+        (None, ["deny", "deny"]),
+    ] {
+        let mut cluster = cluster("{acl: {enabled: true}, server: {network: HostPort}}");
+        cluster.status = Some(ConsulClusterStatus { acl_stage, ..ConsulClusterStatus::default() });
+        let objects = build_of(&cluster, None).desired;
+        let policy = |file: &str| {
+            let settings: Value = serde_json::from_str(file).expect("JSON");
+            settings["acl"]["default_policy"].as_str().unwrap_or_default().to_owned()
+        };
+        let files = objects.iter().filter_map(|it| it["data"]["agent.json"].as_str());
+        assert_eq!(Vec::from_iter(files.map(policy)), policies);
+        assert_eq!(Value::from(objects).to_string().contains("hostPort"), acl_stage.is_none());
+    }
+}

@@ -62,7 +62,7 @@ pub fn acls_enabled(environment: &Environment) -> Result<()> {
     ];
     drop(meshed);
     disable_mesh(&environment.kubectl)?;
-    ensure!(anonymous(&site, "GET", "/v1/operator/keyring")?.0 == 403, "the cluster still allows");
+    ensure!(anonymous(&site, "GET", "/v1/agent/self")?.0 == 403, "the cluster still allows");
     let errors: Vec<_> =
         results.iter().filter_map(|it| Some(format!("{:#}", it.as_ref().err()?))).collect();
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
