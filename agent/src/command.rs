@@ -121,7 +121,9 @@ fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
     }
     let workers = workers(loaded.config.server);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.max_blocking_threads(crate::memory::blocking_threads_max(STACK_BYTES));
+    // The threads of DNS never return to the pool.
+    let dns_threads = loaded.config.addresses.dns.len() * dns_server::UDP_THREADS_MAX;
+    runtime.max_blocking_threads(dns_threads + crate::memory::blocking_threads_max(STACK_BYTES));
     let runtime =
         runtime.worker_threads(workers).thread_stack_size(STACK_BYTES).enable_all().build();
     Ok((loaded, runtime.context("cannot start threads")?))

@@ -21,6 +21,7 @@ mod udp;
 mod tests;
 
 pub use bind::{BindError, Listener, bind};
+pub use limits::UDP_THREADS_MAX;
 pub use recursor::Recursors;
 pub use server::{Current, DnsServer, Freshness};
 pub use settings::{server_of, settings};
