@@ -502,6 +502,7 @@ async fn start_registrations(
     )
     .await?;
     tasks.spawn(local.clone().run());
+    tasks.spawn(local::sync::follow_restores(local.clone(), pool.clone()));
     tasks.spawn(local::sync::run(local.clone(), call, Box::new(move || pool.member_count())));
     Ok(local)
 }

@@ -94,6 +94,24 @@ fn a_restore_keeps_the_shared_instances_that_run_now() {
 }
 
 #[test]
+fn an_agent_writes_its_services_again_right_after_a_restore() {
+    let agent = Agent::server(&Program::ours(), &[]);
+    let register = |address: &str| {
+        agent.put(REGISTER, &json!({"Name": "web", "Address": address}).to_string());
+        until(&[address], || resolve(&agent, "web.service"));
+    };
+    register("192.0.2.1");
+    let snapshot = agent.request_with_retry("GET", "/v1/snapshot", &[]).body;
+    register("192.0.2.2");
+    restore(&agent, &snapshot);
+    // The next regular comparison is at least a minute after the start.
+    eventually("the current address", TIMEOUT / 2, || match resolve(&agent, "web.service") {
+        found if found == ["192.0.2.2"] => Ok(()),
+        found => Err(format!("{found:?}")),
+    });
+}
+
+#[test]
 fn each_listed_entry_is_reached_by_its_key() {
     let (servers, root) = start();
     let replicas = [(); 2].map(|()| Caller::new(&servers, ROOT));

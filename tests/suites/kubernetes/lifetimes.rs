@@ -131,7 +131,9 @@ pub fn restored(environment: &Environment) -> Result<()> {
     checker.start([at_servers("users"), Application { node: 1, ..at_agent("ledger") }])?;
     checker.kill(&old)?;
     checker.start([2, 3].map(|node| Application { api: "", node, ..at_agent("stranger") }))?;
+    checker.verify()?;
     command(environment, &["snapshot", "restore"], &[FILE])?;
+    checker.expect_registration("ledger");
     checker.extend_deadlines();
     // Until then, the rules accept the dead instances, whose checks can pass again.
     std::thread::sleep(crate::truth::REMOVAL_MAX);

@@ -72,6 +72,10 @@ pub const STORED_FILE_BYTES_MAX: u64 = 4 << 20;
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// Cluster size up to which [`SYNC_INTERVAL`] is not increased.
 pub const SYNC_SCALE_FROM: usize = 128;
+/// Time for each member over which the comparisons after a restore are spread.
+pub const RESTORE_SPREAD: Duration = Duration::from_millis(5);
+/// Minimum time between two such comparisons, because any member can announce a restore.
+pub const RESTORE_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// Initial retry delay after a failed synchronization; doubled after each further failure.
 pub const SYNC_RETRY_FIRST: Duration = Duration::from_millis(250);
 /// Maximum retry delay after failed synchronizations.

@@ -10,13 +10,16 @@ use futures::future::BoxFuture;
 use model::Token;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
+use serf::{Pool, PoolEvent, user_event};
 use server::request::{
     Action, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response, Rows,
 };
+use tokio::sync::broadcast::error::RecvError;
 
 use super::compare::{Dump, Push, Settled};
 use super::limits::{
-    REMOVALS_AT_ONCE, SYNC_INTERVAL, SYNC_RETRY_FIRST, SYNC_RETRY_MAX, SYNC_SCALE_FROM,
+    REMOVALS_AT_ONCE, RESTORE_INTERVAL_MIN, RESTORE_SPREAD, SYNC_INTERVAL, SYNC_RETRY_FIRST,
+    SYNC_RETRY_MAX, SYNC_SCALE_FROM,
 };
 use super::{LocalAgent, ServerCall};
 
@@ -78,6 +81,27 @@ pub fn run(
                 () = local.full_sync_wanted() => next_full = Instant::now(),
             }
             local.with_registry_mut(|registry| registry.release_outputs(Instant::now()));
+        }
+    })
+}
+
+/// Starts a full comparison after each restore, until the returned future is dropped. Otherwise, the
+/// catalog would have the old services of this node until the next regular comparison.
+pub fn follow_restores(local: Arc<LocalAgent>, lan: Pool) -> BoxFuture<'static, ()> {
+    let mut events = lan.events();
+    Box::pin(async move {
+        loop {
+            match events.recv().await {
+                Ok(PoolEvent::UserEvent(event)) if event.name == user_event::RESTORED => {}
+                Ok(_) | Err(RecvError::Lagged(_)) => continue,
+                Err(RecvError::Closed) => return,
+            }
+            let position = lan.member_count() as f64 * rand::random::<f64>();
+            tokio::time::sleep(RESTORE_SPREAD.mul_f64(position)).await;
+            // This comparison covers the announcements so far.
+            events = events.resubscribe();
+            local.sync_now();
+            tokio::time::sleep(RESTORE_INTERVAL_MIN).await;
         }
     })
 }

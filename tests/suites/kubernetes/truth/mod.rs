@@ -260,6 +260,13 @@ impl<'a> Checker<'a> {
         }
     }
 
+    /// Treats the instances of a service as new, because their agents must write them again.
+    pub fn expect_registration(&mut self, service: &str) {
+        for instance in self.instances.iter_mut().filter(|it| it.service == service) {
+            instance.found = Some(SystemTime::now());
+        }
+    }
+
     /// Waits until the caller finds all live instances, and forgets the observations so far.
     pub fn recover(&mut self) -> Result<()> {
         self.await_instances(0)?;

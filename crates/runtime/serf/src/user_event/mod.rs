@@ -13,6 +13,8 @@ pub use format::{NAME_PREFIX, decode as decode_payload, encode};
 
 /// Name of the event sent by a new leader. Consul's agents use it to find the leader immediately.
 pub(crate) const NEW_LEADER: &str = "consul:new-leader";
+/// Name of the event that the leader sends after a restore. Consul's agents ignore it.
+pub const RESTORED: &str = "concord:restored";
 
 /// Steps with which an agent evaluates the filters of an event; about half a second at most.
 const FILTER_STEPS_MAX: u64 = 50_000_000;
@@ -180,6 +182,13 @@ pub fn decode(event: &[u8]) -> Option<UserEvent> {
 pub async fn announce_leader(lan: &Pool, node: &NodeName) {
     if let Err(error) = lan.user_event(NEW_LEADER, node.as_bytes(), false).await {
         tracing::debug!(target: "agent::events", %error, "cannot announce the new leader");
+    }
+}
+
+/// Notifies all agents that a snapshot has replaced their records in the catalog.
+pub async fn announce_restore(lan: &Pool) {
+    if let Err(error) = lan.user_event(RESTORED, &[], false).await {
+        tracing::debug!(target: "agent::events", %error, "cannot announce the restore");
     }
 }
 
