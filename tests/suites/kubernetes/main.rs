@@ -75,6 +75,7 @@ const CASES: &[Grouped<Test>] = &[
     ("status_columns_and_pods_are_as_promised", cluster::is_as_promised, &[MAIN]),
     ("a_write_on_one_node_is_read_through_the_agent_of_another", discovery::write_and_read_across_nodes, PRODUCTION),
     ("a_registered_service_resolves_in_every_pod", discovery::register_and_resolve, &[MAIN]),
+    ("an_instance_ends_with_its_pod", lifetimes::addresses_reused, &[MAIN]),
     ("the_tutorial_finds_its_application_and_key", tutorial::application_and_key, &[MAIN]),
     ("anonymous_callers_cannot_administer", production::anonymous_is_limited, &[MAIN]),
     ("a_changed_child_is_put_right", cluster::repairs_drift, &[SERVERS]),

@@ -65,7 +65,9 @@ pub struct Checker<'a> {
 impl<'a> Checker<'a> {
     /// Starts a caller of services in a new namespace. It uses DNS and the HTTP API.
     pub fn new(environment: &'a Environment, namespace: &str, services: &[&str]) -> Result<Self> {
-        environment.kubectl.run(&["create", "namespace", namespace])?;
+        let object =
+            json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
+        environment.kubectl.apply(&object.to_string())?;
         Self::with_routes(environment, namespace, services, &[Route::Dns, Route::Http])
     }
 
