@@ -87,7 +87,6 @@ fn route_of(query: &Query) -> &'static str {
         Query::NodeDump { .. } => "(anti-entropy)",
         Query::NodesByAddress { .. } | Query::ServicesByAddress { .. } => "(reverse DNS)",
         Query::Imported { query, .. } => route_of(query),
-        Query::History(_) => "/v1/history",
         Query::Changes(_) => "(replication)",
     }
 }
