@@ -71,7 +71,7 @@ pub(super) fn node_access(
     }
     let is_on_host = input.flag("client.hostNetwork")?.unwrap_or(false);
     set(spec, "client.network", json!(if is_on_host { "HostNetwork" } else { "HostPort" }));
-    conversion.add_task("the client agents take over the ports at HOST_IP, so each one only starts after the old agent has left its node");
+    conversion.add_task("spec.client.network opens the API and DNS at HOST_IP: remove each old agent so that the new one can start, or remove the field if nothing calls HOST_IP");
     if spec["tls"]["http"] == "Both" && !is_on_host {
         let advice =
             format!("the nodes only forward port 8500; for HTTPS, use the Service {cluster}-agent");
@@ -154,7 +154,11 @@ fn credentials(
         set(spec, "gossip.secretRef", json!({"name": secret, "key": "gossip-key"}));
         needs("gossip-key, the gossip key of the servers");
     }
-    if spec["acl"]["enabled"] == true {
+    // A token shows that the servers have ACLs, also if the chart does not manage them.
+    let has_token = input.has("global.acls.bootstrapToken.secretName")
+        || input.has("syncCatalog.aclSyncToken.secretName");
+    if spec["acl"]["enabled"] == true || has_token {
+        set(spec, "acl.enabled", json!(true));
         input.take("global.acls.bootstrapToken");
         set(spec, "acl.agentToken", json!({"name": secret, "key": "token"}));
         needs("token, for the client agents; see docs/guides/machines.md");

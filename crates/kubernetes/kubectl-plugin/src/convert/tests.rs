@@ -135,6 +135,11 @@ fn the_loss_of_a_protection_needs_a_confirmation() {
             "server: {extraEnvironmentVars: {CONSUL_LOCAL_CONFIG: x}}".to_owned(),
             "CONSUL_LOCAL_CONFIG",
         ),
+        (
+            "{server: {enabled: false}, client: {join: [a], extraConfig: {verify_outgoing: true}}}"
+                .to_owned(),
+            "verify_outgoing",
+        ),
         (resource("TrafficPermissions", "{}"), "no such resource"),
         (
             resource("ServiceIntentions", "{destination: {name: db, namespace: other}}"),
@@ -221,6 +226,12 @@ fn external_servers_keep_their_protections() {
     });
     assert_eq!(secure[0], expected);
     assert_eq!(secure[1]["cluster"]["token"]["name"], "consul-resources-token");
+    let unmanaged = specs(
+        "externalServers: {enabled: true, hosts: [a]}\n\
+         syncCatalog: {enabled: true, aclSyncToken: {secretName: own, secretKey: token}}",
+    );
+    assert_eq!(unmanaged[0]["acl"], expected["acl"]);
+    assert_eq!(unmanaged[1]["cluster"]["token"]["name"], "own");
     let expected = json!({
         "externalServers": {"join": ["10.0.0.1"], "network": "PodNetwork"},
         "client": {"network": "HostPort"},

@@ -294,6 +294,7 @@ fn dns_type(input: &mut Input, spec: &mut Value, conversion: &mut Conversion) {
 
 /// Removes and reports the settings in `extraConfig` that the operator sets itself.
 fn remove_managed_settings(spec: &mut Value, conversion: &mut Conversion) {
+    let lacks_tls = spec["tls"]["mode"] == "None";
     for agents in ["server", "client"] {
         let Some(Value::Object(config)) = spec.pointer_mut(&format!("/{agents}/extraConfig"))
         else {
@@ -302,7 +303,8 @@ fn remove_managed_settings(spec: &mut Value, conversion: &mut Conversion) {
         let managed: Vec<_> = config.keys().filter_map(|key| reserved(key)).collect();
         config.retain(|key, _| reserved(key).is_none());
         for key in managed {
-            let is_protective = ["acl", "tls", "encrypt", "ports", "client_addr"].contains(&key);
+            let is_protective = ["acl", "tls", "encrypt", "ports", "client_addr"].contains(&key)
+                || lacks_tls && key.starts_with("verify_");
             conversion.report_unsupported(
                 format!("{agents}.extraConfig.{key}"),
                 "the operator manages this setting",
