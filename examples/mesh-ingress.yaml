@@ -7,6 +7,10 @@ metadata:
   labels:
     concord.dev/mesh: enabled # the controller calls the applications through the mesh
 ---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: traefik, namespace: ingress}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: traefik, namespace: ingress}
@@ -50,10 +54,6 @@ apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata: {name: traefik}
 spec: {controller: traefik.io/ingress-controller}
----
-apiVersion: v1
-kind: ServiceAccount
-metadata: {name: traefik, namespace: ingress}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -231,7 +231,9 @@ fn traefik_image() -> Result<PathBuf> {
                 .context("Traefik comes from conda-forge, which needs micromamba")?;
         }
         let settings = r#"ENTRYPOINT ["/bin/traefik"]"#;
-        images::image_from_programs(&[dir.join("traefik")], settings, &image, &archive)?;
+        // Traefik needs the dynamic loader, which `ldd` only lists for programs with libraries.
+        let programs = [dir.join("traefik"), "/bin/true".into()];
+        images::image_from_programs(&programs, settings, &image, &archive)?;
     }
     Ok(archive)
 }
