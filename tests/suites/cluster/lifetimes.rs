@@ -227,7 +227,6 @@ fn a_status_does_not_survive_a_crash_of_the_machine() {
 }
 
 #[test]
-#[ignore = "waits for the failure detection and the reaping of gossip"]
 fn a_failed_client_agent_is_removed_after_the_timeout_that_it_advertises() {
     let server = Agent::server(&Program::ours(), &["-node=n1"]);
     let join = format!("-retry-join={}", server.address());
