@@ -1,7 +1,11 @@
 // Builds the page into dist/. Builds are reproducible: the output contains no dates or path hashes, and the bundler version is pinned.
 import { build } from "esbuild";
-import { copyFile, mkdir, rm } from "node:fs/promises";
+import { copyFile, mkdir, readFile, rm } from "node:fs/promises";
 
+// The licenses of the bundled libraries require their notices in each copy.
+const { packages } = JSON.parse(await readFile("package-lock.json", "utf8"));
+const bundled = Object.keys(packages).filter((path) => path && !packages[path].dev);
+const licenses = await Promise.all(bundled.map(async (path) => `/*! ${path.replace("node_modules/", "")}\n${await readFile(`${path}/LICENSE`, "utf8")}*/`));
 const out = process.argv[2] ?? "dist";
 await rm(out, { recursive: true, force: true });
 await mkdir(out, { recursive: true });
@@ -14,6 +18,7 @@ await build({
   target: "es2022",
   charset: "utf8",
   legalComments: "none",
+  banner: { js: licenses.join("\n") },
   jsx: "automatic",
   jsxImportSource: "preact",
   logLevel: "warning",

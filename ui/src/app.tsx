@@ -10,6 +10,7 @@ import { LeaderWatch } from "./components/leader";
 import { Notes } from "./components/notifications";
 import { Empty, Select } from "./components/common";
 import { Access } from "./pages/access";
+import { ChangesPage } from "./pages/changes";
 import { Cluster } from "./pages/cluster";
 import { Entries, EntryPage } from "./pages/entries";
 import { InstancePage } from "./pages/instance";
@@ -17,10 +18,12 @@ import { IntentionPage, Intentions } from "./pages/intentions";
 import { Kv } from "./pages/kv";
 import { NodePage } from "./pages/node";
 import { Nodes } from "./pages/nodes";
+import { Overview } from "./pages/overview";
 import { ImportedService, PeerPage, Peers } from "./pages/peers";
 import { PolicyPage } from "./pages/policy";
 import { ProxyPage } from "./pages/proxies";
 import { RolePage } from "./pages/role";
+import { GlobalSearch } from "./pages/search";
 import { Service } from "./pages/service";
 import { Services } from "./pages/services";
 import { Sessions } from "./pages/sessions";
@@ -28,6 +31,10 @@ import { SignIn } from "./pages/sign-in";
 import { TokenPage } from "./pages/token";
 
 const PAGES: [name: Sign, title: string][][] = [
+  [
+    ["overview", "Overview"],
+    ["changes", "Changes"],
+  ],
   [
     ["services", "Services"],
     ["nodes", "Nodes"],
@@ -51,8 +58,12 @@ function Shown({ route }: { route: Route }) {
   const [page, a, b, c] = route.path;
   switch (page) {
     case undefined:
+    case "overview":
+      return <Overview dc={route.datacenter} />;
+    case "changes":
+      return <ChangesPage route={route} />;
     case "services":
-      if (a !== undefined && b !== undefined && c !== undefined) return <InstancePage route={route} name={a} node={b} id={c} />;
+      if (a !== undefined && b !== undefined && c !== undefined) return <InstancePage key={route.path.join("/")} route={route} name={a} node={b} id={c} />;
       return a === undefined ? <Services route={route} /> : <Service key={a} route={route} name={a} />;
     case "nodes":
       return a === undefined ? <Nodes route={route} /> : <NodePage key={a} route={route} name={a} />;
@@ -87,13 +98,15 @@ function Shown({ route }: { route: Route }) {
   }
 }
 
-/** Makes “/” focus the search field of the page. */
+/** Makes Ctrl+K focus the global search, and “/” the search field of the page if it has one. */
 function useSearchKey(): void {
   useEffect(() => {
     const press = (event: KeyboardEvent) => {
       const target = event.target as HTMLElement;
-      if (event.key !== "/" || event.ctrlKey || event.metaKey || event.altKey || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName)) return;
-      const search = document.querySelector<HTMLInputElement>("main input[type=search]");
+      const hasModifier = event.ctrlKey || event.metaKey;
+      const isSlash = event.key === "/" && !hasModifier && !event.altKey && !/^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName);
+      if (!isSlash && !(hasModifier && event.key === "k")) return;
+      const search = (isSlash && document.querySelector<HTMLElement>("main input[type=search]")) || document.querySelector<HTMLElement>(".finder input");
       if (!search) return;
       event.preventDefault();
       search.focus();
@@ -107,14 +120,16 @@ export function App() {
   const route = useRoute();
   const main = useRef<HTMLElement>(null);
   const [open, setOpen] = useState(false);
-  const where = route.path.join("/") || "services";
+  // Lists read their filters from the URL only once, so each search result opens a new page.
+  const [searches, setSearches] = useState(0);
+  const where = route.path.join("/") || "overview";
   useSearchKey();
   useEffect(() => {
-    document.title = `${[...route.path].reverse().join(" · ") || "services"} – Concord`;
+    document.title = `${[...route.path].reverse().join(" · ") || "overview"} – Concord`;
     setOpen(false);
     // After a navigation, screen readers start at the content. The initial page keeps the browser's behavior.
     if (document.activeElement !== document.body) main.current?.focus({ preventScroll: true });
-  }, [where, route.datacenter]);
+  }, [where, route.datacenter, searches]);
   return (
     <>
       <a class="skip" href="#main" onClick={(event) => (event.preventDefault(), main.current?.focus())}>
@@ -122,7 +137,7 @@ export function App() {
       </a>
       <header class={open ? "frame open" : "frame"}>
         <div class="brand">
-          <Link href={link(route.datacenter, ["services"])}>
+          <Link href={link(route.datacenter, ["overview"])}>
             <img src="icon.svg" alt="" width="26" height="26" />
             Concord
           </Link>
@@ -131,13 +146,14 @@ export function App() {
           </button>
         </div>
         <div class="more">
+          <GlobalSearch dc={route.datacenter} onOpen={() => setSearches(searches + 1)} />
           <Datacenters route={route} />
           <nav aria-label="Pages">
             {PAGES.map((group, i) => (
               <ul key={i}>
                 {group.map(([name, title]) => (
                   <li key={name}>
-                    <Link href={link(route.datacenter, [name])} aria-current={(route.path[0] ?? "services") === name ? "page" : undefined}>
+                    <Link href={link(route.datacenter, [name])} aria-current={(route.path[0] ?? "overview") === name ? "page" : undefined}>
                       <Icon sign={name} />
                       {title}
                     </Link>
@@ -155,7 +171,7 @@ export function App() {
       </header>
       <main id="main" ref={main} tabIndex={-1}>
         <LeaderWatch key={route.datacenter} dc={route.datacenter}>
-          <Shown route={route} />
+          <Shown key={searches} route={route} />
         </LeaderWatch>
       </main>
       <Notes />

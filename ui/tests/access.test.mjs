@@ -34,9 +34,9 @@ it("shows nothing without a token, says what to do, and refuses one that nobody 
   const { page } = view;
   await agent.put("/v1/kv/hidden", "x");
   await view.goto("dc1/kv?key=hidden");
-  await page.getByText("Your token does not allow this.").waitFor();
+  await page.getByText("Sign in to see this page").waitFor();
   await checkPage(view, "denied");
-  await page.getByRole("button", { name: "Enter a token" }).click();
+  await page.getByRole("button", { name: "Sign in" }).click();
   await page.getByLabel("Secret ID").fill("11111111-2222-3333-4444-555555555555");
   await page.getByRole("button", { name: "Use this token" }).click();
   await page.getByRole("alert").getByText(/ACL not found/).waitFor();
@@ -150,7 +150,7 @@ it("signs in through an OIDC provider, and out again", async () => {
   assert.equal(await made(), 1);
   await page.getByRole("button", { name: /^Token/ }).click();
   await page.getByRole("button", { name: "Sign out" }).click();
-  await page.getByText("Your token does not allow this.").waitFor();
+  await page.getByText("Sign in to see this page").waitFor();
   assert.equal(await made(), 0);
   assert.equal(await page.evaluate(() => localStorage.getItem("concord:token")), null);
 });

@@ -74,7 +74,8 @@ it("merges concurrent changes field by field", async () => {
 });
 
 it("translates the paths of Consul's UI, and keeps its own", async () => {
-  const { fromConsul } = await load("consul-links");
+  const { fromConsul, withoutScope } = await load("consul-links");
+  assert.equal(withoutScope("_default/:east/dc1/services/web/instances".split("/")).join("/"), "dc1/peers/east/web");
   for (const [given, path = given, query = {}] of [
     ["kv/a/edit/edit", "kv", { key: "a/edit" }],
     ["kv/a/edit/", "kv", { prefix: "a/edit/" }],
@@ -85,6 +86,12 @@ it("translates the paths of Consul's UI, and keeps its own", async () => {
     ["acls/tokens/create", "acls/tokens/new"],
     ["services/web/instances/web-1"],
     ["intentions/create/db"],
+    ["intentions/default:default:web:default:default:db", "intentions/web/db"],
+    ["intentions/peer:east:default:web:default:default:db", "intentions/web/db", { peer: "east" }],
+    ["routing-config/web", "services/web", { tab: "routing" }],
+    ["peers/east/exported-services", "peers/east", { tab: "exported" }],
+    ["overview/server-status", "cluster", { tab: "servers" }],
+    ["overview"],
   ]) {
     const [found, implied = {}] = fromConsul(given.split("/").filter(Boolean), given.endsWith("/"));
     assert.deepEqual([found.join("/"), implied], [path, query], given);
@@ -99,4 +106,59 @@ it("sends no request for a name that leads to another endpoint", async (t) => {
   }
   await write("PUT", `/v1/session/destroy/${segment("a..b/.c")}`, { dc: "../" });
   assert.deepEqual(sent.mock.calls.map((call) => call.arguments[1].redirect), ["error"]);
+});
+
+/** Returns a change of a check. `time` is in milliseconds. */
+const statusChange = (time, PreviousStatus, Status, more) => ({ ID: `${time}-0`, Time: new Date(time).toISOString(), Kind: "check", Name: "c", Change: "status", PreviousStatus, Status, ...more });
+
+it("claims no health for periods that the history does not cover", async () => {
+  const { blindPeriods, combine, segmentsOf } = await load("timeline");
+  const bar = (current, ...pages) => {
+    const history = combine(pages);
+    const track = { current, changes: history.changes.filter((change) => change.Kind === "check") };
+    return segmentsOf([track], blindPeriods(history), { from: 0, until: 200 }).map(({ from, state }) => `${from} ${state}`).join(", ");
+  };
+  const failure = statusChange(20, "passing", "critical");
+  const recovery = statusChange(100, "critical", "passing");
+  const Gaps = [{ From: new Date(40).toISOString(), Until: new Date(60).toISOString() }];
+  assert.equal(bar("warning", {}), "0 warning");
+  assert.equal(bar("passing", { Entries: [failure] }, { Entries: [recovery, failure] }), "0 passing, 20 critical, 100 passing");
+  assert.equal(bar("passing", { Entries: [failure], Gaps }), "0 passing, 20 critical, 40 unknown, 60 passing");
+  assert.equal(bar("passing", { Entries: [{ ...recovery, Kind: "restore" }, failure] }), "0 passing, 20 critical, 100 passing");
+  assert.equal(bar("passing", { Entries: [recovery], Next: recovery.ID }, { Entries: [failure] }), "0 unknown, 100 passing");
+  assert.equal(bar("passing", { Entries: [{ ...recovery, Omitted: 8 }, failure] }), "0 passing, 20 flapping, 100 passing");
+  assert.equal(bar("absent", { Entries: [{ ...recovery, Change: "deleted" }, { ...failure, Change: "created" }] }), "0 absent, 20 critical, 100 absent");
+});
+
+it("dates an outage by its last instance, and a degradation by its first", async () => {
+  const { failingSince } = await load("timeline");
+  const current = [["a", "c", 10], ["b", "c", 20], ["b", "d", 30]].map(([Node, Name, time]) => statusChange(time, "passing", "critical", { Node, Name }));
+  const checks = current.map(({ Node, Name }) => ({ Node, CheckID: Name, Instance: "web" }));
+  assert.deepEqual([failingSince(checks, current, "all"), failingSince(checks, current, "any"), failingSince(checks, current.slice(1), "any")], [20, 10, undefined]);
+});
+
+it("lays routes out in their order, and without overlaps", async () => {
+  const { layOut, routingOf } = await load("routing");
+  const resolver = (Target, ...Targets) => ({ Resolver: { Target, Failover: { Targets } } });
+  const Routes = Array.from({ length: 12 }, (_, at) => ({ NextNode: ["b", "split", "a"][at % 3] }));
+  const Splits = ["a", "b", "a"].map((NextNode) => ({ NextNode, Weight: 33 }));
+  const { boxes } = layOut(routingOf({ StartNode: "router", Nodes: { router: { Routes }, split: { Splits }, a: resolver("a", "b"), b: resolver("b", "a") } }));
+  const rows = boxes.filter((box) => box.kind === "route").map((box) => box.y);
+  assert.deepEqual(rows, rows.toSorted((a, b) => a - b));
+  const overlap = (a, b) => a !== b && 2 * Math.abs(a.x - b.x) < a.width + b.width && 2 * Math.abs(a.y - b.y) < a.height + b.height;
+  assert.deepEqual([boxes.length, boxes.filter((a) => boxes.some((b) => overlap(a, b)))], [17, []]);
+});
+
+it("polls an endpoint that has an index but does not block", async (t) => {
+  const { follow } = await load("live");
+  globalThis.document = new EventTarget();
+  t.after(() => delete globalThis.document);
+  const stop = new AbortController();
+  const sent = t.mock.method(globalThis, "fetch", async () => {
+    if (sent.mock.callCount() > 5) stop.abort();
+    return new Response("{}", { headers: { "X-Consul-Index": "7" } });
+  });
+  t.mock.method(globalThis, "setTimeout", () => queueMicrotask(() => stop.abort()));
+  await follow("/v1/operator/usage", {}, stop.signal, () => {}, 3_000);
+  assert.equal(sent.mock.callCount(), 2);
 });

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { after, before, describe, it } from "node:test";
 import { promisify } from "node:util";
-import { ACL, Agent, openPage, program, SECRET, startBrowser } from "./agent.mjs";
+import { ACL, Agent, checkPage, openPage, program, SECRET, startBrowser } from "./agent.mjs";
 import { Provider } from "./provider.mjs";
 
 /** Flags of `consul lock`, which a JavaScript number cannot hold. */
@@ -48,7 +48,10 @@ async function fillAcls(suffix) {
 
 async function fillMesh() {
   await createEntry("defaults", { Kind: "proxy-defaults", Name: "global", Config: { protocol: "http", large: FLAGS }, Meta: { team: "old" } });
-  const Permissions = [{ Action: "allow", HTTP: { PathPrefix: "/v1", Methods: ["GET"], Header: [{ Name: "x", Present: true }] } }];
+  await createEntry("issuer", { Kind: "jwt-provider", Name: "issuer", JSONWebKeySet: { Remote: { URI: "https://127.0.0.1/keys" } } });
+  const Header = [{ Name: "x-user", Present: true }, { Name: "user-agent", Contains: "bot", Invert: true, IgnoreCase: true }];
+  const JWT = { Providers: [{ Name: "issuer", VerifyClaims: [{ Path: ["role"], Value: "admin" }] }] };
+  const Permissions = [{ Action: "allow", HTTP: { PathPrefix: "/v1", Methods: ["GET"], Header }, JWT }];
   const Sources = [
     { Name: "web", Peer: "east", Action: "allow", Description: "peer" },
     { Name: "web", Peer: "west", Action: "deny" },
@@ -231,6 +234,35 @@ describe("mesh forms", () => {
       await save();
     });
   }
+
+  const rule = (number) => view.page.getByRole("group", { name: `Rule ${number}` });
+  const editRules = ({ db }) => {
+    const { Permissions } = db.Sources[2];
+    Permissions[0].HTTP.Methods.push("POST");
+    Permissions.unshift({ Action: "deny", HTTP: { PathExact: "/v1/admin", Header: [{ Name: "host", Suffix: ".com" }] } });
+  };
+  changes("edits, adds and reorders HTTP rules", editRules, async () => {
+    await view.goto("dc1/intentions/web/db");
+    await rule(1).getByLabel("POST").check();
+    for (const action of ["deny", ""]) await view.page.getByLabel("Action").selectOption(action);
+    await press("Add rule");
+    await rule(2).getByLabel("Rule 2").selectOption("deny");
+    await rule(2).getByRole("textbox", { name: "Path" }).fill("/v1/admin");
+    await rule(2).getByRole("combobox", { name: "Path" }).selectOption("is");
+    await rule(2).getByRole("button", { name: "Add header" }).click();
+    await rule(2).getByLabel("Name").fill("host");
+    await rule(2).getByLabel("Value").fill(".com");
+    await rule(2).getByLabel("Comparison").selectOption("ends with");
+    await rule(2).getByLabel("Move up").click();
+    await checkPage(view, "http-rules");
+    await save();
+  });
+
+  changes("does not save an empty path, which would match all requests", nothing, async () => {
+    await view.goto("dc1/intentions/web/db");
+    await rule(2).getByRole("textbox", { name: "Path" }).fill("");
+    await save(/Enter the path of rule 2/);
+  });
 
   changes("does not create an intention over another", nothing, async () => {
     await type("dc1/intentions/new?to=db", "Source", "WEB");

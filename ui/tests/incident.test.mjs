@@ -141,13 +141,17 @@ it("shows stale data with its age while there is no leader", async () => {
   await row("n2").getByText(/^(leader|voter)$/).first().waitFor();
   second.child.kill("SIGSTOP");
   await page.getByText("dc1 has no leader.").waitFor();
-  for (const [path, text] of [["kv?key=app/mode", "last known value"], ["nodes", "node-b"], ["acls/policies", "global-management"], ["services", "warehouse"]]) {
+  for (const [path, text] of [["kv?key=app/mode", "last known value"], ["nodes", "node-b"], ["acls/policies", "global-management"], ["services/warehouse?tab=timeline", "Health over time"], ["overview", "down: 0 of 3 healthy, 3 with"]]) {
     await view.goto(`dc1/${path}`);
     await page.getByText(text).waitFor();
     await page.getByText(/The data is .* old/).waitFor();
   }
+  await page.getByRole("list", { name: "Changes" }).getByText("app/mode").waitFor();
+  await page.locator(".findings .critical", { hasText: "quorum" }).first().waitFor();
   await checkPage(view, "no-leader");
+  await page.getByLabel("Global search").fill("wareh");
+  await page.getByRole("option", { name: "warehouse" }).click();
   second.child.kill("SIGCONT");
   await page.getByText("dc1 has no leader.").waitFor({ state: "detached" });
-  await row("warehouse").waitFor();
+  await row("node-b").waitFor();
 });

@@ -27,6 +27,19 @@ after(async () => {
   await agent?.stop();
 });
 
+it("loads the overview without the list of services", async () => {
+  const view = await openPage(browser, agent);
+  const requests = [];
+  view.page.on("request", (request) => requests.push(new URL(request.url()).pathname));
+  const started = Date.now();
+  await view.goto("");
+  await view.page.getByRole("link", { name: `Down 0 of ${COUNT + 1} services` }).waitFor();
+  console.log(`measured: overview after ${Date.now() - started} ms and ${requests.length} requests`);
+  assert.deepEqual(requests.filter((path) => path.includes("service")), []);
+  assert.ok((await agent.request("GET", "/v1/internal/ui/overview")).content.length < 1000);
+  await view.close();
+});
+
 it("keeps ten thousand services in hand", async () => {
   const view = await openPage(browser, agent);
   const { page } = view;

@@ -46,20 +46,20 @@ async function fill() {
 describe("services", () => {
   it("lists services with their health, and follows changes", async () => {
     const { page, row } = view;
-    await view.goto("");
+    await view.goto("dc1/services");
     await row("2 instances").getByText("degraded: 1 of 2 healthy").waitFor();
     await checkPage(view, "services", { all: true });
     await agent.put("/v1/agent/check/pass/web2-ttl");
     await row("2 instances").getByText("passing").waitFor();
     await page.getByLabel("Search by name or tag").fill("rust");
-    await page.getByText("1 of 8 services").waitFor();
+    await page.getByText("1 of 6 services").waitFor();
   });
 
   it("filters and sorts, and finds the same again on the way back", async () => {
     const { page, row } = view;
     await view.goto("dc1/services");
     await page.getByLabel("Health").selectOption("warning");
-    await page.getByText("1 of 8 services").waitFor();
+    await page.getByText("1 of 6 services").waitFor();
     await page.getByLabel("Health").selectOption("");
     await page.getByLabel("Kind").selectOption("service");
     await page.getByLabel("Sort by").selectOption("name");
@@ -72,7 +72,7 @@ describe("services", () => {
     await page.keyboard.press("/");
     await page.keyboard.type("nothing like this");
     await page.getByRole("button", { name: "Show all" }).click();
-    await page.getByText("8 services", { exact: true }).waitFor();
+    await page.getByText("6 services", { exact: true }).waitFor();
   });
 
   it("shows instances, their checks and tags, and links to the dashboard", async () => {
@@ -276,7 +276,7 @@ describe("the page itself", () => {
     await agent.put("/v1/catalog/register", { Node: "hostile", Address: "10.0.0.1", NodeMeta: { x: HOSTILE }, Service, Check });
     await agent.put(`/v1/kv/${encodeURIComponent(HOSTILE)}`, HOSTILE);
     const name = encodeURIComponent(HOSTILE);
-    const places = ["dc1/services", `dc1/services/${name}`, `dc1/services/${name}?tab=topology`, `dc1/services/${name}/hostile/${name}`, "dc1/nodes/hostile", "dc1/nodes/hostile?tab=meta", "dc1/kv", `dc1/kv?key=${name}`, `dc1/kv?prefix=${name}`, `${name}/services`, `dc1/${name}`, `dc1/services?q=${name}`];
+    const places = ["", "dc1/changes", `dc1/services/${name}?tab=timeline`, "dc1/services", `dc1/services/${name}`, `dc1/services/${name}?tab=topology`, `dc1/services/${name}/hostile/${name}`, "dc1/nodes/hostile", "dc1/nodes/hostile?tab=meta", "dc1/kv", `dc1/kv?key=${name}`, `dc1/kv?prefix=${name}`, `${name}/services`, `dc1/${name}`, `dc1/services?q=${name}`];
     for (const path of places) {
       await view.goto(path);
       await page.locator("main").getByText(/onerror|page does not exist|No path/).first().waitFor();

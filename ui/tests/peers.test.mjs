@@ -42,6 +42,10 @@ it("follows a peer and its services", async () => {
   await row("10.1.0.7:80").getByText("passing").waitFor();
   await east.put("/v1/agent/check/fail/service:web");
   await row("10.1.0.7:80").getByText("critical").waitFor();
+  await view.goto("dc1/services");
+  await row("from peer east").getByText("down: 0 of 1 healthy").waitFor();
+  await row("from peer east").getByRole("link").click();
+  await row("10.1.0.7:80").waitFor();
 });
 
 it("says why a link is down, and that its services may be out of date", async () => {

@@ -62,6 +62,7 @@ it("lives below the path of the configuration, under a strict policy", async () 
   const policy = first.headers()["content-security-policy"];
   assert.match(policy, /default-src 'none'; script-src 'self'; style-src 'self';/);
   assert.doesNotMatch(policy, /unsafe/);
+  await page.getByRole("link", { name: "All services" }).click();
   await row("web").getByRole("link").click();
   assert.equal(page.url(), `${agent.url}${base}dc1/services/web`);
   await page.reload();

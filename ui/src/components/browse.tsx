@@ -5,7 +5,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import type { Live } from "../core/live";
 import { remember } from "../core/router";
 import { List } from "./list";
-import { Await, type Choice, Empty, matches, Search, Select } from "./common";
+import { Absent, Await, type Choice, Empty, matches, Search, Select } from "./common";
 
 export interface Order<T> {
   name: string;
@@ -16,8 +16,10 @@ export interface Order<T> {
 export interface Filter<T> {
   name: string;
   label: string;
-  /** The first choice matches all items and has an empty value. */
+  /** The first choice has an empty value, and matches all items unless `isListed` excludes some. */
   choices: Choice[];
+  /** Selects the items that the list contains while nothing is chosen. */
+  isListed?: (item: T) => boolean;
   fits: (item: T, value: string) => boolean;
 }
 
@@ -36,6 +38,8 @@ interface Props<T> {
   filters?: Filter<T>[];
   /** Shown if there are no items. */
   empty: ComponentChildren;
+  /** ACLs hide no items of this list, so signing in does not help if it is empty. */
+  isUnfiltered?: boolean;
   /** Additional buttons. */
   actions?: ComponentChildren;
   height?: number;
@@ -51,7 +55,7 @@ function amount(count: number, nouns: string): string {
   return `${count} ${count === 1 ? nouns.replace(/ies$/, "y").replace(/s$/, "") : nouns}`;
 }
 
-export function Browse<T>({ nouns, live, keyOf, row, texts, search, orders, filters = [], empty, actions, height }: Props<T>) {
+export function Browse<T>({ nouns, live, keyOf, row, texts, search, orders, filters = [], empty, isUnfiltered, actions, height }: Props<T>) {
   const [chosen, setChosen] = useState<Record<string, string>>(() => Object.fromEntries(new URL(location.href).searchParams));
   const timer = useRef(0);
   useEffect(() => () => clearTimeout(timer.current), []);
@@ -69,9 +73,11 @@ export function Browse<T>({ nouns, live, keyOf, row, texts, search, orders, filt
     setChosen({ ...chosen, ...none });
     remember(none);
   };
+  const nothing = isUnfiltered ? <Empty>{empty}</Empty> : <Absent subject={nouns}>{empty}</Absent>;
   return (
-    <Await live={live} gone={<Empty>{empty}</Empty>}>
-      {(all) => {
+    <Await live={live} gone={nothing}>
+      {(items) => {
+        const all = items.filter((item) => filters.every((filter) => chosen[filter.name] || (filter.isListed?.(item) ?? true)));
         const fits = (item: T) => filters.every((filter) => !chosen[filter.name] || filter.fits(item, chosen[filter.name] ?? ""));
         const shown = all.filter((item) => matches(words, ...texts(item)) && fits(item));
         if (order) shown.sort(order.by);
@@ -97,7 +103,7 @@ export function Browse<T>({ nouns, live, keyOf, row, texts, search, orders, filt
                 {shown.length === all.length ? amount(all.length, nouns) : `${shown.length} of ${all.length} ${nouns}`}
               </p>
             )}
-            {all.length === 0 && <Empty>{empty}</Empty>}
+            {all.length === 0 && nothing}
             {all.length > 0 && shown.length === 0 && (
               <Empty>
                 <p>None of the {all.length} {nouns} fits.</p>

@@ -1,6 +1,7 @@
 // Health checks with their output.
 
 import { useLive } from "../core/live";
+import type { CheckRun } from "../core/schema";
 import { span } from "../core/time";
 import type { Check } from "../core/types";
 import type { Status } from "./status";
@@ -8,13 +9,7 @@ import { Health } from "./status";
 import { Empty } from "./common";
 
 /** Last run of a check that the cluster runs. */
-interface Run {
-  CheckID: string;
-  Type: string;
-  Runner: string;
-  LastRunAgoMs: number | null;
-  Problem: string;
-}
+type Run = Required<CheckRun>;
 
 function describe(run: Run): string {
   if (run.Problem) return `Not run: ${run.Problem}`;

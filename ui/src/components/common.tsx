@@ -5,7 +5,8 @@ import { useId, useState } from "preact/hooks";
 import { ApiError, messageOf } from "../core/api";
 import { Link } from "../core/router";
 import { settings } from "../core/settings";
-import { requestSignIn } from "../core/token";
+import { requestSignIn, token } from "../core/token";
+import { Icon } from "./icons";
 import { notify } from "./notifications";
 
 interface PageProps {
@@ -66,6 +67,27 @@ export function Empty({ children }: { children: ComponentChildren }) {
   return <div class="empty">{children}</div>;
 }
 
+/** Reports whether ACLs are enabled and the user has entered no token. */
+export const isAnonymous = () => settings.acls && token() === "";
+
+function SignInPrompt({ subject, children }: { subject: string; children: ComponentChildren }) {
+  return (
+    <div class="empty prompt">
+      <Icon sign="acls" />
+      <h2>Sign in to see {subject}</h2>
+      <p>{children}</p>
+      <button type="button" class="primary" onClick={requestSignIn}>
+        Sign in
+      </button>
+    </div>
+  );
+}
+
+/** Message for an empty result. The API omits what a token cannot read, so a user without a token is asked to sign in instead. */
+export function Absent({ subject, children }: { subject: string; children?: ComponentChildren }) {
+  return isAnonymous() ? <SignInPrompt subject={subject}>This cluster uses ACLs, and shows nothing here without a token.</SignInPrompt> : <Empty>{children}</Empty>;
+}
+
 /** Returns a suggestion for resolving an API error. */
 function advice(error: unknown): string {
   if (!(error instanceof ApiError)) return "This is a bug in the web UI. Reload the page, and report the error if it occurs again.";
@@ -78,6 +100,8 @@ function advice(error: unknown): string {
 
 export function Problem({ error }: { error: unknown }) {
   const denied = error instanceof ApiError && error.denied;
+  if (denied && isAnonymous()) return <SignInPrompt subject="this page">{error.message}</SignInPrompt>;
+  if (denied && error.message === "ACL not found") return <SignInPrompt subject="this page">The token was not found. It may have expired or been deleted.</SignInPrompt>;
   return (
     <div class="problem" role="alert">
       <strong>{denied ? "Your token does not allow this." : "The data cannot be loaded."}</strong>
@@ -141,10 +165,19 @@ export interface Choice {
   text: string;
 }
 
-export function Select({ label, value, choices, onChange }: { label: string; value: string; choices: Choice[]; onChange: (value: string) => void }) {
+interface SelectProps {
+  label: string;
+  /** Only screen readers announce the label. */
+  hidesLabel?: boolean;
+  value: string;
+  choices: Choice[];
+  onChange: (value: string) => void;
+}
+
+export function Select({ label, hidesLabel, value, choices, onChange }: SelectProps) {
   return (
     <label class="select">
-      <span>{label}</span>
+      <span class={hidesLabel ? "spoken" : ""}>{label}</span>
       <select value={value} onChange={(event) => onChange(event.currentTarget.value)}>
         {choices.map((choice) => (
           <option key={choice.value} value={choice.value}>
@@ -152,6 +185,15 @@ export function Select({ label, value, choices, onChange }: { label: string; val
           </option>
         ))}
       </select>
+    </label>
+  );
+}
+
+export function Checkbox({ label, value, onChange }: { label: string; value: boolean; onChange: (value: boolean) => void }) {
+  return (
+    <label class="inline">
+      <input type="checkbox" checked={value} onChange={() => onChange(!value)} />
+      {label}
     </label>
   );
 }
@@ -193,10 +235,12 @@ interface ActionButtonProps {
   children: ComponentChildren;
   kind?: "" | "primary" | "danger";
   disabled?: boolean;
+  /** Enter in an input of the form presses this button. */
+  submits?: boolean;
 }
 
 /** A button for a write. It is disabled while the request runs and shows errors next to it. */
-export function ActionButton({ run, done, children, kind = "", disabled = false }: ActionButtonProps) {
+export function ActionButton({ run, done, children, kind = "", disabled = false, submits = false }: ActionButtonProps) {
   const [busy, setBusy] = useState(false);
   const [wrong, setWrong] = useState("");
   const press = async () => {
@@ -213,7 +257,7 @@ export function ActionButton({ run, done, children, kind = "", disabled = false 
   };
   return (
     <>
-      <button type="button" class={kind} disabled={busy || disabled} aria-busy={busy} onClick={() => void press()}>
+      <button type={submits ? "submit" : "button"} class={kind} disabled={busy || disabled} aria-busy={busy} onClick={() => void press()}>
         {children}
       </button>
       {wrong && (

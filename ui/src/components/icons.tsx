@@ -1,6 +1,8 @@
 // Icons of the pages, drawn as lines in a 24 by 24 grid.
 
 const SHAPES = {
+  overview: "M3 12h4l3-8 4 16 3-8h4",
+  changes: "M12 21a9 9 0 1 0 0-18 9 9 0 0 0 0 18zM12 7v5l3 2",
   services: "M12 3l8 4.5v9L12 21l-8-4.5v-9zM12 12l8-4.5M12 12v9M12 12L4 7.5",
   nodes: "M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01",
   peers: "M3 8h6v8H3zM15 8h6v8h-6zM9 12h6",

@@ -51,6 +51,14 @@ interface RequestOptions {
   secret?: string | undefined;
 }
 
+/** Milliseconds by which the clock of the agent is ahead of the browser's clock, according to the last response. */
+let clockSkew = 0;
+/** Smaller differences come from the precision of the header `Date` and from the delay of the response. */
+const SKEW_MIN = 5_000;
+
+/** Returns the time of the agent without a request, accurate to a few seconds. */
+export const agentNow = () => Date.now() + clockSkew;
+
 async function send(method: string, url: string, { body, signal, secret = token() }: RequestOptions = {}): Promise<Response> {
   // Names come from other users. The browser or a proxy would resolve their dots to another endpoint.
   if (/(\/|%2f)\.\.?(\/|%2f|$)/i.test(url.split("?")[0] ?? "")) {
@@ -67,6 +75,8 @@ async function send(method: string, url: string, { body, signal, secret = token(
     if (signal?.aborted) throw error;
     throw new ApiError(0, "The agent does not respond. Check that it is running and reachable from this computer.");
   }
+  const skew = Date.parse(response.headers.get("Date") ?? "") - Date.now();
+  clockSkew = Math.abs(skew) > SKEW_MIN ? skew : 0;
   if (!response.ok) {
     const text = (await response.text()).trim();
     throw new ApiError(response.status, text || `The agent returned status ${response.status}.`, indexOf(response));

@@ -2,8 +2,9 @@
 
 type Target = [path: string[], query?: Record<string, string>];
 
-const SERVICE_TABS = new Map([["topology", "topology"], ["intentions", "topology"], ["routing", "topology"], ["upstreams", "topology"], ["services", "topology"], ["tags", "tags"]]);
+const SERVICE_TABS = new Map([["topology", "topology"], ["intentions", "topology"], ["routing", "routing"], ["upstreams", "topology"], ["services", "topology"], ["tags", "tags"]]);
 const NODE_TABS = new Map([["service-instances", "services"], ["services", "services"], ["round-trip-time", "rtt"], ["lock-sessions", "sessions"], ["metadata", "meta"], ["meta-data", "meta"]]);
+const PEER_TABS = new Map([["imported-services", ""], ["exported-services", "exported"], ["addresses", ""]]);
 
 const withTab = (path: string[], tab: string | undefined): Target => [path, tab ? { tab } : {}];
 
@@ -15,12 +16,32 @@ function kv(segments: string[], isFolder: boolean): Target {
   return [["kv"], { prefix: folder(segments) }];
 }
 
+/** Consul names an intention `partition:namespace:source:partition:namespace:destination`; `peer:NAME` can replace the first partition. */
+function intention(id: string): Target {
+  const [, peer, source, destination] = /^(?:peer:([^:]+)|[^:]*):[^:]*:([^:]+):[^:]*:[^:]*:([^:]+)$/.exec(id) ?? [];
+  return source && destination ? [["intentions", source, destination], peer ? { peer } : {}] : [["intentions"]];
+}
+
+/** Removes the segments that Consul puts before the datacenter: `_default` for the partition, `~default` for the namespace, and `:PEER`. */
+export function withoutScope(segments: string[]): string[] {
+  const [first = "", ...rest] = segments;
+  if (first === "_default" || first === "~default") return withoutScope(rest);
+  if (!first.startsWith(":")) return segments;
+  const [datacenter, page, name] = withoutScope(rest);
+  return datacenter ? [datacenter, "peers", first.slice(1), ...(page === "services" && name ? [name] : [])] : [];
+}
+
 /** Translates the segments after the datacenter. Paths of this UI are returned unchanged. */
 export function fromConsul(path: string[], endsWithSlash: boolean): Target {
   const [page, name, section, ...rest] = path;
-  if (page === "overview") return withTab(["cluster"], "servers");
   if (name === undefined) return [path];
   switch (page) {
+    case "overview":
+      return name === "server-status" ? withTab(["cluster"], "servers") : [[page]];
+    case "routing-config":
+      return withTab(["services", name], "routing");
+    case "peers":
+      return PEER_TABS.has(section ?? "") ? withTab([page, name], PEER_TABS.get(section ?? "")) : [path];
     case "kv":
       return kv(path.slice(1), endsWithSlash);
     case "services":
@@ -30,7 +51,7 @@ export function fromConsul(path: string[], endsWithSlash: boolean): Target {
       return withTab([page, name], NODE_TABS.get(section ?? ""));
     case "intentions":
       if (section !== undefined || name === "new") return [path];
-      return [name === "create" ? [page, "new"] : [page]];
+      return name === "create" ? [[page, "new"]] : intention(name);
     case "acls":
       if (name === "auth-methods") return [[page, "methods"]];
       return [section === "create" ? [page, name, "new"] : path];

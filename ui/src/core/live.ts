@@ -26,6 +26,9 @@ const LONGEST_PAUSE = 15_000;
  */
 const WAITING_MAX = 2;
 let waiting = 0;
+/** Endpoints whose results any check in the catalog can change, and the minimum interval of their queries in milliseconds. */
+const SUMMARIES = /^\/v1\/(internal\/ui\/|history)/;
+const SUMMARY_INTERVAL = 1_000;
 
 function pause(time: number, signal: AbortSignal): Promise<void> {
   return new Promise((done) => {
@@ -88,7 +91,7 @@ export async function follow<T>(
   path: string,
   params: Params,
   signal: AbortSignal,
-  tell: (live: Live<T>) => void,
+  tell: (live: Live<T>) => void | Promise<void>,
   every: number,
 ): Promise<void> {
   let index = 0;
@@ -98,31 +101,37 @@ export async function follow<T>(
     await seen(signal);
     try {
       const waits = index > 0 && waiting < WAITING_MAX;
+      const started = performance.now();
       const answer = waits ? await change<T>(path, params, index, signal) : await request<T>(path, params, signal);
       if (signal.aborted) return;
       if (!answer) continue;
       const blocks = answer.index > 0;
-      if (answer.index !== index || !blocks) {
+      const isChanged = answer.index !== index;
+      if (isChanged || !blocks) {
         data = answer.data;
         const age = answer.headers?.get("X-Consul-LastContact");
-        tell(Number(age) > 0 ? { data, asOf: Date.now() - Number(age) } : { data });
+        await tell(Number(age) > 0 ? { data, asOf: Date.now() - Number(age) } : { data });
       }
       // If the index decreases, the state was replaced, so start again.
       index = answer.index < index ? 0 : answer.index;
       wait = FIRST_PAUSE;
       if (!blocks || waiting >= WAITING_MAX) await pause(every, signal);
+      // Some endpoints have an index, but return immediately.
+      else if (waits && (!isChanged || SUMMARIES.test(path))) await pause(started + (isChanged ? SUMMARY_INTERVAL : every) - performance.now(), signal);
     } catch (error) {
       if (signal.aborted) return;
       index = 0;
-      tell(data === undefined ? { error } : { data, error });
-      await pause(wait, signal);
+      await tell(data === undefined ? { error } : { data, error });
+      // The agent logs each denied request, and permissions rarely change.
+      const isForbidden = error instanceof ApiError && error.message.startsWith("Permission denied");
+      await pause(isForbidden ? Math.max(every, LONGEST_PAUSE) : wait, signal);
       wait = Math.min(wait * 2, LONGEST_PAUSE);
     }
   }
 }
 
 /** Changes with the token, so that all data is requested again. */
-function useTokenVersion(): number {
+export function useTokenVersion(): number {
   const [tokenVersion, setTokenVersion] = useState(0);
   useEffect(() => onToken(() => setTokenVersion((n) => n + 1)), []);
   return tokenVersion;
@@ -164,6 +173,14 @@ export function useOnce<T>(path: string | undefined, params: Params, again: unkn
     return () => stop.abort();
   }, [path, JSON.stringify(params), again, tokenVersion, stale]);
   return live;
+}
+
+/** Recognizes a missing ACL object. The API reports it with the same error as an unknown token of the caller. */
+export function useAclObject<T>(live: Live<T>, dc: string): Live<T> {
+  const isNotFound = live.data === undefined && live.error instanceof ApiError && live.error.message.includes("ACL not found");
+  const self = useOnce(isNotFound ? "/v1/acl/token/self" : undefined, { dc }, undefined);
+  if (!isNotFound || self.error !== undefined) return live;
+  return self.data ? { data: null } : {};
 }
 
 /** Returns the same state with converted data. */

@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { fromConsul } from "./consul-links";
+import { fromConsul, withoutScope } from "./consul-links";
 import { settings } from "./settings";
 
 export interface Route {
@@ -24,7 +24,7 @@ function decode(text: string): string {
 export function route(url: URL): Route {
   const rest = url.pathname.startsWith(settings.base) ? url.pathname.slice(settings.base.length) : "";
   const segments = rest.split("/").filter((part) => part !== "");
-  const [datacenter, ...given] = segments.map(decode);
+  const [datacenter, ...given] = withoutScope(segments.map(decode));
   const [path, implied] = fromConsul(given, rest.endsWith("/"));
   const query = new URLSearchParams({ ...implied, ...Object.fromEntries(url.searchParams) });
   return { datacenter: datacenter ?? settings.datacenter, path, query };
@@ -46,13 +46,15 @@ export function guardLeaving(mayLeave: (() => boolean) | undefined): void {
   guard = mayLeave;
 }
 
-export function go(href: string, replace = false): void {
-  if (guard && !guard()) return;
+/** Opens a page. Returns false if the user stays because of unsaved changes. */
+export function go(href: string, replace = false): boolean {
+  if (guard && !guard()) return false;
   guard = undefined;
   if (replace) history.replaceState(null, "", href);
   else history.pushState(null, "", href);
   dispatchEvent(new Event(MOVED));
   if (!replace) scrollTo(0, 0);
+  return true;
 }
 
 /** Stores parameters in the URL, so that they survive navigation and can be shared. Empty ones are removed. */

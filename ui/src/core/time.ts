@@ -7,6 +7,12 @@ export function when(text: string | undefined): string {
   return date && !Number.isNaN(date.getTime()) && date.getFullYear() > 1 ? FORMAT.format(date) : "—";
 }
 
+/** Formats a time in milliseconds since 1970, without its date if that is the date of `now`. */
+export function clock(time: number, now: number): string {
+  const date = new Date(time);
+  return date.toDateString() === new Date(now).toDateString() ? date.toLocaleTimeString() : FORMAT.format(date);
+}
+
 /** Formats a duration in the largest unit that fits: `3 days`, `2 hours`. */
 export function span(milliseconds: number): string {
   const units: [string, number][] = [

@@ -13,4 +13,5 @@ export type Intention = Having<schema.Intention, "SourceName" | "DestinationName
 export type NodeRow = Having<schema.Node, "Node" | "Address">;
 export type NodeHealth = schema.NodeHealth & { Node: NodeRow };
 export type NodeService = Having<schema.NodeService, "ID" | "Service">;
+export type Change = Having<schema.HistoryEntry, "ID" | "Time" | "Kind" | "Name" | "Change" | "Omitted">;
 export type Check = Having<schema.HealthCheck, "Node" | "CheckID" | "Name" | "Status">;

@@ -2,19 +2,14 @@
 
 import { mapped, useLive } from "../core/live";
 import type { Route } from "../core/router";
+import type { CaRoot } from "../core/schema";
 import { span, when } from "../core/time";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { Health, type Status } from "../components/status";
 import { Card, Facts } from "../components/common";
 
-interface Root {
-  ID: string;
-  Name: string;
-  NotBefore: string;
-  NotAfter: string;
-  Active: boolean;
-}
+type Root = Required<CaRoot>;
 
 interface Metrics {
   Gauges: { Name: string; Value: number }[];

@@ -8,11 +8,12 @@ import { go, guardLeaving, link, Link, type Route } from "../core/router";
 import type { Entry } from "../core/schema";
 import type { Having } from "../core/types";
 import { Browse, compare } from "../components/browse";
+import { ObjectChanges } from "../components/changes";
 import { Editor } from "../components/code";
 import { Row } from "../components/list";
 import { notify } from "../components/notifications";
 import { Remove } from "../components/remove";
-import { ActionButton, Await, Field, Page, Select } from "../components/common";
+import { ActionButton, Await, Empty, Field, Page, Select } from "../components/common";
 import { Conflict } from "../components/conflict";
 import { useGuard } from "../components/draft";
 
@@ -28,6 +29,11 @@ const KINDS: Record<string, [about: string, start: object]> = {
   "proxy-defaults": ["Defaults for all proxies.", { Name: "global", Config: { protocol: "http" } }],
   "ingress-gateway": ["Services that are accessible from outside the mesh.", { Name: "", Listeners: [{ Port: 8080, Protocol: "http", Services: [{ Name: "" }] }] }],
   "terminating-gateway": ["Services outside the mesh.", { Name: "", Services: [{ Name: "" }] }],
+  "api-gateway": ["Listeners of an API gateway.", { Name: "", Listeners: [{ Name: "http", Port: 8080, Protocol: "http" }] }],
+  "http-route": ["HTTP routes of an API gateway.", { Name: "", Parents: [{ Name: "" }], Rules: [{ Services: [{ Name: "" }] }] }],
+  "tcp-route": ["TCP routes of an API gateway.", { Name: "", Parents: [{ Name: "" }], Services: [{ Name: "" }] }],
+  "jwt-provider": ["Issuers of the JWTs that intentions can require.", { Name: "", JSONWebKeySet: { Remote: { URI: "" } } }],
+  "exported-services": ["Services that peers can use.", { Name: "default", Services: [{ Name: "", Consumers: [{ Peer: "" }] }] }],
 };
 const CHOICES = Object.keys(KINDS).map((value) => ({ value, text: value }));
 
@@ -71,12 +77,21 @@ export function Entries({ route }: { route: Route }) {
 
 export function EntryPage({ route, kind, name }: { route: Route; kind: string; name: string | undefined }) {
   const live = useLive<ConfigEntry>(name === undefined ? undefined : `/v1/config/${segment(kind)}/${segment(name)}`, { dc: route.datacenter });
-  const start = { Kind: kind, Name: "", ...KINDS[kind]?.[1] };
+  const start = { Kind: kind, Name: "", ...KINDS[kind]?.[1], ...(route.query.get("new") && { Name: route.query.get("new") ?? "" }) };
+  const gone = (
+    <Empty>
+      <p>{`The ${kind} ${name} does not exist.`}</p>
+      <Link class="button primary" href={link(route.datacenter, ["config", kind], { new: name })}>
+        Create
+      </Link>
+    </Empty>
+  );
   return (
     <Page title={name ?? `New ${kind}`} crumbs={[["Config entries", link(route.datacenter, ["config"], { kind })]]} about={KINDS[kind]?.[0]}>
-      <Await live={name === undefined ? { data: start } : live}>
+      <Await live={name === undefined ? { data: start } : live} gone={gone}>
         {(found) => <Form key={name} route={route} found={found} isNew={name === undefined} />}
       </Await>
+      {name !== undefined && <ObjectChanges dc={route.datacenter} kind="config" name={`${kind}/${name}`} />}
     </Page>
   );
 }

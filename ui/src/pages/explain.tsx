@@ -2,16 +2,12 @@
 
 import { useState } from "preact/hooks";
 import { get } from "../core/api";
+import type { AclExplanation } from "../core/schema";
 import { Code } from "../components/code";
 import { Health } from "../components/status";
 import { ActionButton, Card, Facts, Select, TextField } from "../components/common";
 
-interface ApiResponse {
-  Allowed: boolean;
-  Rule: string | null;
-  Policy: string | null;
-  MinimalRule: string | null;
-}
+type ApiResponse = Required<AclExplanation>;
 
 const NAMED = ["key", "service", "node", "session", "event", "query", "agent", "intention"];
 const RESOURCES = [...NAMED, "operator", "keyring", "acl"].map((value) => ({ value, text: value }));

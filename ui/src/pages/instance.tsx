@@ -1,4 +1,4 @@
-// A service instance: checks with their output, addresses, metadata and upstreams.
+// A service instance: checks with their output, sidecars, timeline, addresses, metadata and upstreams.
 
 import { segment, write } from "../core/api";
 import { mapped, useLive } from "../core/live";
@@ -7,8 +7,11 @@ import type { ServiceHealth } from "../core/schema";
 import { Checks } from "../components/checks";
 import { Remove } from "../components/remove";
 import { Health, worst } from "../components/status";
-import { Await, Card, Empty, Facts, Meta, Page, Tags } from "../components/common";
+import { Tabs } from "../components/tabs";
+import { Absent, Await, Card, Facts, Meta, Page, Tags } from "../components/common";
 import { type Instance, reach } from "./instances";
+import { sidecarsOf, useSidecars } from "./sidecars";
+import { InstanceTimeline } from "./timeline";
 
 interface Props {
   route: Route;
@@ -22,8 +25,11 @@ export function InstancePage({ route, name, node, id }: Props) {
   const all = useLive<Instance[]>(`/v1/health/service/${segment(name)}`, { dc });
   const live = mapped(all, (instances) => instances.find((i) => i.Node.Node === node && i.Service.ID === id) ?? null);
   const here = live.data;
+  const proxies = useSidecars(dc, name).data ?? [];
+  const sidecars = here ? sidecarsOf(here, proxies) : [];
   const health = useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc, name }).data?.[0];
   const hasFailingSidecar = health?.FailingSidecars.some((other) => other.Node === node && other.ID === id);
+  const timeline = (parts: Instance[]) => <InstanceTimeline dc={dc} name={name} node={node} id={id} parts={parts} />;
   const deregister = async () => {
     await write("PUT", "/v1/catalog/deregister", { dc }, { Datacenter: dc, Node: node, ServiceID: id });
     go(link(dc, ["services", name]));
@@ -47,18 +53,28 @@ export function InstancePage({ route, name, node, id }: Props) {
         )
       }
     >
-      <Await live={live} gone={<Empty>This instance is no longer registered.</Empty>}>
-        {(instance) => instance && <Details route={route} here={instance} />}
+      <Await live={live} gone={<Absent subject="this instance">This instance is no longer registered, or your token cannot read it.</Absent>}>
+        {(instance) => (
+          <Tabs
+            route={route}
+            tabs={[
+              { name: "details", title: "Details", show: () => <Details route={route} here={instance} sidecars={sidecars} /> },
+              { name: "timeline", title: "Timeline", show: () => timeline([instance, ...sidecars]) },
+            ]}
+          />
+        )}
       </Await>
+      {here === null && timeline([])}
     </Page>
   );
 }
 
-function Details({ route, here }: { route: Route; here: Instance }) {
+function Details({ route, here, sidecars }: { route: Route; here: Instance; sidecars: Instance[] }) {
   const { Service, Node } = here;
   const dc = route.datacenter;
   const tagged = Object.entries(Service.TaggedAddresses ?? {}).map(([tag, at]): [string, string] => [tag, `${at.Address}:${at.Port}`]);
-  const upstreams = Service.Proxy?.Upstreams ?? [];
+  const upstreams = [here, ...sidecars].flatMap((one) => one.Service.Proxy?.Upstreams ?? []);
+  const destination = Service.Proxy?.DestinationServiceName;
   return (
     <>
       <Card>
@@ -66,7 +82,7 @@ function Details({ route, here }: { route: Route; here: Instance }) {
           facts={[
             ["Address", <code>{reach(here)}</code>],
             ["Node", <Link href={link(dc, ["nodes", Node.Node])}>{Node.Node}</Link>],
-            ["Kind", Service.Kind || "service"],
+            destination ? ["Sidecar of", <Link href={link(dc, ["services", destination])}>{destination}</Link>] : ["Kind", Service.Kind || "service"],
             ["Weights", Service.Weights ? `${Service.Weights.Passing} passing, ${Service.Weights.Warning} warning` : "—"],
             ["Tags", Service.Tags?.length ? <Tags tags={Service.Tags} /> : ""],
           ]}
@@ -74,6 +90,14 @@ function Details({ route, here }: { route: Route; here: Instance }) {
       </Card>
       <h2>Checks</h2>
       <Checks checks={here.Checks} dc={dc} />
+      {sidecars.map((proxy) => (
+        <section key={`${proxy.Node.Node}/${proxy.Service.ID}`}>
+          <h2>
+            Sidecar <Link href={link(dc, ["services", proxy.Service.Service, proxy.Node.Node, proxy.Service.ID])}>{proxy.Service.ID}</Link> at {reach(proxy)}
+          </h2>
+          <Checks checks={proxy.Checks.filter((check) => check.ServiceID || check.Node !== Node.Node)} dc={dc} />
+        </section>
+      ))}
       {tagged.length > 0 && (
         <Card title="Tagged addresses">
           <Facts facts={tagged} />

@@ -8,18 +8,15 @@ import { go, link, Link, type Route } from "../core/router";
 import type { AccessVerdict } from "../core/schema";
 import type { Intention } from "../core/types";
 import { Browse, compare } from "../components/browse";
+import { ObjectChanges } from "../components/changes";
 import { Row } from "../components/list";
 import { useDraft } from "../components/draft";
 import { ActionChip, actionOf, intentionLink, intentionTitle, Verdict } from "../components/intention";
 import { Remove } from "../components/remove";
 import { Tabs } from "../components/tabs";
 import { ActionButton, Await, Page, plural, Select, TextField } from "../components/common";
+import { ACTIONS, HttpRules, NEW_RULE, requireComplete } from "./http-rules";
 import { Proxies } from "./proxies";
-
-const ACTIONS = [
-  { value: "allow", text: "Allow" },
-  { value: "deny", text: "Deny" },
-];
 
 export function Intentions({ route }: { route: Route }) {
   return (
@@ -125,6 +122,7 @@ export function IntentionPage({ route, source, destination }: { route: Route; so
       crumbs={[["Intentions", link(route.datacenter, ["intentions"])]]}
     >
       <Await live={isNew ? { data: empty } : live}>{(found) => <Form route={route} found={found} isNew={isNew} />}</Await>
+      {!isNew && <ObjectChanges dc={route.datacenter} kind="config" name={`service-intentions/${destination}`} title={`Changes of the intentions to ${destination}`} />}
     </Page>
   );
 }
@@ -134,25 +132,30 @@ function Form({ route, found, isNew }: { route: Route; found: Intention; isNew: 
   const [destination, setDestination] = useState(found.DestinationName);
   const draft = useDraft("intention", sourceOf(found), isNew ? undefined : () => readSource(dc, destination, sourceOf(found)));
   const { value, set } = draft;
+  // An intention has an action or rules. The form keeps the rules in case the user switches back.
+  const [lastRules, setLastRules] = useState([NEW_RULE]);
+  const setAction = (Action: string) => {
+    if (!value.Action) setLastRules(value.Permissions);
+    set({ Action, Permissions: Action ? [] : lastRules });
+  };
   const save = async () => {
     if (!value.Name || !destination) throw new Error("Enter a source and a destination.");
+    if (!value.Action) requireComplete(value.Permissions);
     const saved = await draft.save((merged, replaced) => replaceSource(dc, destination, isNew ? null : replaced, merged).then(() => merged));
     if (saved) go(link(dc, ["intentions"]));
   };
   return (
-    <form class="narrow" onSubmit={(event) => event.preventDefault()}>
-      <TextField label="Source" hint="Name of a service, or * for all." value={value.Name} onInput={(Name) => set({ Name })} />
-      {!value.SamenessGroup && <TextField label="Peer" hint="Cluster of the source. Empty: this cluster." value={value.Peer} onInput={(Peer) => set({ Peer })} />}
-      {isNew && <TextField label="Destination" hint="Name of a service, or * for all." value={destination} onInput={setDestination} />}
-      <div class="field">
-        {value.Permissions.length > 0 ? (
-          <Link class="button" href={link(dc, ["config", "service-intentions", destination])}>
-            Edit {plural(value.Permissions.length, "HTTP rule")} in the config entry
-          </Link>
-        ) : (
-          <Select label="Action" value={value.Action} choices={ACTIONS} onChange={(Action) => set({ Action })} />
-        )}
+    <form onSubmit={(event) => event.preventDefault()}>
+      <div class="sides">
+        <TextField label="Source" hint="Name of a service, or * for all." value={value.Name} onInput={(Name) => set({ Name })} />
+        {!value.SamenessGroup && <TextField label="Peer" hint="Cluster of the source. Empty: this cluster." value={value.Peer} onInput={(Peer) => set({ Peer })} />}
+        {isNew && <TextField label="Destination" hint="Name of a service, or * for all." value={destination} onInput={setDestination} />}
       </div>
+      <div class="field">
+        <Select label="Action" value={value.Action} choices={[...ACTIONS, { value: "", text: "Depends on HTTP rules" }]} onChange={setAction} />
+        {value.Action && found.Permissions?.length ? <small class="wrong">Saving removes {plural(found.Permissions.length, "HTTP rule")}.</small> : null}
+      </div>
+      {!value.Action && <HttpRules value={value.Permissions} onChange={(Permissions) => set({ Permissions })} />}
       <TextField label="Description" value={value.Description} onInput={(Description) => set({ Description })} />
       <div class="actions">
         <ActionButton kind="primary" run={save}>

@@ -8,6 +8,7 @@ import { type Entry, kvPath, putIf, read, release, removeIf } from "../core/kv";
 import { useLive } from "../core/live";
 import { go, guardLeaving, link, Link, type Route } from "../core/router";
 import { when } from "../core/time";
+import { ObjectChanges } from "../components/changes";
 import { Code, Editor } from "../components/code";
 import { useGuard } from "../components/draft";
 import { notify, notifyWithUndo } from "../components/notifications";
@@ -85,6 +86,7 @@ export function KeyPage({ route, name }: { route: Route; name: string }) {
           {([found]) => found && <View route={route} entry={found} />}
         </Await>
       )}
+      {!edits && live.data !== undefined && <ObjectChanges dc={dc} kind="key,lock" name={name} />}
     </Page>
   );
 }

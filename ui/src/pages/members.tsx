@@ -4,19 +4,14 @@ import { useState } from "preact/hooks";
 import { segment, write } from "../core/api";
 import { mapped, useLive } from "../core/live";
 import type { Route } from "../core/router";
+import type { AgentMember } from "../core/schema";
 import { settings } from "../core/settings";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { Remove } from "../components/remove";
 import { Health, type Status } from "../components/status";
 
-interface Member {
-  Name: string;
-  Addr: string;
-  Port: number;
-  Tags: Record<string, string>;
-  Status: number;
-}
+type Member = Required<AgentMember>;
 
 const EVERY = 3_000;
 const STATES: [word: string, status: Status][] = [

@@ -1,4 +1,4 @@
-// A node: checks, services, round-trip times and sessions.
+// A node: checks, timeline, services, round-trip times and sessions.
 
 import { segment } from "../core/api";
 import { distance } from "../core/distance";
@@ -10,9 +10,10 @@ import { Checks } from "../components/checks";
 import { Row } from "../components/list";
 import { Health, RANK, worst } from "../components/status";
 import { Tabs } from "../components/tabs";
-import { Await, Card, Empty, Facts, Page, Tags } from "../components/common";
+import { Absent, Await, Card, Empty, Facts, Page, Tags } from "../components/common";
 import { COORDINATES_INTERVAL, FailingServices, type NodeCoordinate } from "./nodes";
 import { SessionList } from "./sessions";
+import { NodeTimeline } from "./timeline";
 
 interface NodeDetail {
   Node: NodeRow;
@@ -24,6 +25,7 @@ export function NodePage({ route, name }: { route: Route; name: string }) {
   const detail = useLive<NodeDetail>(`/v1/catalog/node/${segment(name)}`, { dc });
   const checks = useLive<Check[]>(`/v1/health/node/${segment(name)}`, { dc });
   const health = useLive<NodeHealth[]>("/v1/internal/ui/node-health", { dc, name }).data?.[0];
+  const timeline = <Await live={checks}>{(all) => <NodeTimeline dc={dc} node={name} checks={all} />}</Await>;
   const badges = health && (
     <>
       <Health status={health.Health} />
@@ -32,7 +34,7 @@ export function NodePage({ route, name }: { route: Route; name: string }) {
   );
   return (
     <Page title={name} crumbs={[["Nodes", link(dc, ["nodes"])]]} badges={badges}>
-      <Await live={detail} gone={<Empty>This node is no longer in the catalog.</Empty>}>
+      <Await live={detail} gone={<Absent subject="this node">This node is no longer in the catalog, or your token cannot read it.</Absent>}>
         {(found) => (
           <>
             <Card>
@@ -48,6 +50,7 @@ export function NodePage({ route, name }: { route: Route; name: string }) {
               route={route}
               tabs={[
                 { name: "checks", title: "Checks", show: () => <Await live={checks}>{(all) => <Checks checks={all} dc={dc} />}</Await> },
+                { name: "timeline", title: "Timeline", show: () => timeline },
                 { name: "services", title: "Services", show: () => <NodeServices route={route} detail={found} checks={checks.data ?? []} /> },
                 { name: "rtt", title: "Round-trip times", show: () => <Distances route={route} name={name} /> },
                 { name: "sessions", title: "Sessions", show: () => <SessionList route={route} node={name} /> },
@@ -57,6 +60,7 @@ export function NodePage({ route, name }: { route: Route; name: string }) {
           </>
         )}
       </Await>
+      {detail.data === null && timeline}
     </Page>
   );
 }
@@ -139,6 +143,7 @@ function Distances({ route, name }: { route: Route; name: string }) {
       <Browse
         nouns="nodes"
         live={ways}
+        isUnfiltered
         keyOf={(r) => r.node}
         texts={(r) => [r.node]}
         height={48}

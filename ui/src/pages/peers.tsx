@@ -2,7 +2,9 @@
 
 import { type Live, mapped, useLive } from "../core/live";
 import { link, type Route } from "../core/router";
+import type { PeeringDocument, PeeringLink, PeeringStreams } from "../core/schema";
 import { span } from "../core/time";
+import type { Having } from "../core/types";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { HEALTH_CHOICES, Health, RANK, type Status, worst } from "../components/status";
@@ -10,18 +12,7 @@ import { Await, Card, Empty, Facts, Page, Tags } from "../components/common";
 import { Tabs } from "../components/tabs";
 import { type Instance, reach } from "./instances";
 
-interface Peer {
-  Name: string;
-  State: string;
-  /** Only on the dialing side. */
-  PeerServerAddresses?: string[];
-  StreamStatus: { ImportedServices: string[]; ExportedServices: string[] };
-}
-
-interface PeerLink {
-  SilenceMillis?: number;
-  Failure?: string;
-}
+type Peer = Having<PeeringDocument, "Name" | "State"> & { StreamStatus: Required<PeeringStreams> };
 
 const STATES: Record<string, [Status, string]> = {
   PENDING: ["warning", "The peer has not used its token yet."],
@@ -51,6 +42,7 @@ export function Peers({ route }: { route: Route }) {
     <Page title="Peers" about="Independent clusters that share services with this one.">
       <Browse
         nouns="peers"
+        isUnfiltered
         live={live}
         search="Search by name or service"
         keyOf={(peer) => peer.Name}
@@ -80,12 +72,12 @@ export function Peers({ route }: { route: Route }) {
 }
 
 function LinkFacts({ dc, peer }: { dc: string; peer: Peer }) {
-  const live = useLive<PeerLink>(`/v1/internal/peering-link/${encodeURIComponent(peer.Name)}`, { dc });
+  const live = useLive<PeeringLink>(`/v1/internal/peering-link/${encodeURIComponent(peer.Name)}`, { dc });
   // The age in an earlier response is no longer true.
   const seen = live.error === undefined ? live.data : undefined;
   const facts: [string, string][] = [
     ["Direction", direction(peer)],
-    ["Last contact", !seen ? "unknown" : seen.SilenceMillis === undefined ? "none with the current leader" : `${span(seen.SilenceMillis)} ago`],
+    ["Last contact", !seen ? "unknown" : typeof seen.SilenceMillis !== "number" ? "none with the current leader" : `${span(seen.SilenceMillis)} ago`],
   ];
   if (seen?.Failure) facts.push(["Last failure", seen.Failure]);
   return (
@@ -103,6 +95,7 @@ export function PeerPage({ route, name }: { route: Route; name: string }) {
       key={path[0]}
       nouns="services"
       live={{ data: names }}
+      isUnfiltered
       keyOf={(service) => service}
       texts={(service) => [service]}
       orders={[{ name: "name", text: "Name", by: compare }]}

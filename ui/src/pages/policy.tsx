@@ -1,10 +1,11 @@
 // An ACL policy and its rules.
 
 import { latestInPrimary, segment, write } from "../core/api";
-import { useLive } from "../core/live";
+import { useAclObject, useLive } from "../core/live";
 import { go, link, type Route } from "../core/router";
 import type { Policy } from "../core/types";
 import { Editor } from "../components/code";
+import { ObjectChanges } from "../components/changes";
 import { useDraft } from "../components/draft";
 import { Remove } from "../components/remove";
 import { ActionButton, Await, Field, Page, TextField } from "../components/common";
@@ -15,10 +16,12 @@ const MANAGEMENT = "00000000-0000-0000-0000-000000000001";
 
 export function PolicyPage({ route, id }: { route: Route; id: string }) {
   const isNew = id === "new";
-  const live = useLive<Policy>(isNew ? undefined : `/v1/acl/policy/${segment(id)}`, { dc: route.datacenter });
+  const read = useLive<Policy>(isNew ? undefined : `/v1/acl/policy/${segment(id)}`, { dc: route.datacenter });
+  const live = useAclObject(read, route.datacenter);
   return (
     <Page title={isNew ? "New policy" : live.data?.Name || "Policy"} crumbs={[["Policies", link(route.datacenter, ["acls", "policies"])]]}>
       <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.ID} route={route} found={found} />}</Await>
+      {live.data && <ObjectChanges dc={route.datacenter} kind="policy" name={live.data.Name} />}
     </Page>
   );
 }

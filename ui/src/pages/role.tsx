@@ -1,9 +1,10 @@
 // An ACL role.
 
 import { latestInPrimary, segment, write } from "../core/api";
-import { useLive } from "../core/live";
+import { useAclObject, useLive } from "../core/live";
 import { go, link, type Route } from "../core/router";
 import type { Policy, Role } from "../core/types";
+import { ObjectChanges } from "../components/changes";
 import { useDraft } from "../components/draft";
 import { Remove } from "../components/remove";
 import { ActionButton, Await, Page, TextField } from "../components/common";
@@ -13,10 +14,12 @@ const EMPTY: Role = { ID: "", Name: "", Description: "" };
 
 export function RolePage({ route, id }: { route: Route; id: string }) {
   const isNew = id === "new";
-  const live = useLive<Role>(isNew ? undefined : `/v1/acl/role/${segment(id)}`, { dc: route.datacenter });
+  const read = useLive<Role>(isNew ? undefined : `/v1/acl/role/${segment(id)}`, { dc: route.datacenter });
+  const live = useAclObject(read, route.datacenter);
   return (
     <Page title={isNew ? "New role" : live.data?.Name || "Role"} crumbs={[["Roles", link(route.datacenter, ["acls", "roles"])]]}>
       <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.ID} route={route} found={found} />}</Await>
+      {live.data && <ObjectChanges dc={route.datacenter} kind="role" name={live.data.Name} />}
     </Page>
   );
 }

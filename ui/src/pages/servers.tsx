@@ -3,6 +3,7 @@
 import { write } from "../core/api";
 import { mapped, useLive } from "../core/live";
 import type { Route } from "../core/router";
+import type { AutopilotState, ServerState } from "../core/schema";
 import { when } from "../core/time";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
@@ -11,25 +12,9 @@ import { Health } from "../components/status";
 import { Card, Facts, plural } from "../components/common";
 import { AutopilotSettings } from "./autopilot";
 
-interface Server {
-  ID: string;
-  Name: string;
-  Address: string;
-  NodeStatus: string;
-  Version: string;
-  LastContact: string;
-  LastIndex: number;
-  Healthy: boolean;
-  StableSince: string;
-  Status: string;
-}
+type Server = Required<ServerState>;
 
-interface Autopilot {
-  Healthy: boolean;
-  FailureTolerance: number;
-  Servers: Record<string, Server>;
-  Voters: string[] | null;
-}
+type Autopilot = Omit<AutopilotState, "Servers"> & { Servers: Record<string, Server> };
 
 interface Usage {
   Usage: Record<string, { Nodes: number; Services: number; ServiceInstances: number }>;

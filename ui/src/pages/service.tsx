@@ -1,4 +1,4 @@
-// A service: instances, topology, metrics and tags.
+// A service: instances, sidecars, timeline, topology, routing, metrics and tags.
 
 import { segment } from "../core/api";
 import { type Live, mapped, useLive } from "../core/live";
@@ -9,9 +9,12 @@ import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { describe, HEALTH_CHOICES, Health, RANK, worst } from "../components/status";
 import { Tabs } from "../components/tabs";
-import { Page, plural, Tags } from "../components/common";
+import { Await, Page, plural, Tags } from "../components/common";
 import { ServiceMetrics } from "./service-metrics";
 import { type Instance, reach } from "./instances";
+import { Routing } from "./routing";
+import { useSidecars } from "./sidecars";
+import { ServiceTimeline } from "./timeline";
 import { Topology } from "./topology";
 
 export function Service({ route, name }: { route: Route; name: string }) {
@@ -41,7 +44,10 @@ export function Service({ route, name }: { route: Route; name: string }) {
         route={route}
         tabs={[
           { name: "instances", title: "Instances", show: () => <Instances route={route} name={name} live={live} health={health} /> },
+          ...(health?.Sidecars ? [{ name: "sidecars", title: "Sidecars", show: () => <Sidecars route={route} name={name} /> }] : []),
+          { name: "timeline", title: "Timeline", show: () => <Await live={live}>{(all) => <ServiceTimeline dc={route.datacenter} name={name} instances={all} />}</Await> },
           { name: "topology", title: "Topology", show: () => <Topology route={route} name={name} /> },
+          ...(kind ? [] : [{ name: "routing", title: "Routing", show: () => <Routing dc={route.datacenter} name={name} /> }]),
           ...(settings.metrics ? [{ name: "figures", title: "Metrics", show: () => <ServiceMetrics name={name} /> }] : []),
           { name: "tags", title: "Tags", show: () => <AllTags route={route} name={name} live={live} /> },
         ]}
@@ -69,20 +75,24 @@ function Instances({ route, name, live, health }: { route: Route; name: string; 
         { name: "node", text: "Node", by: (a, b) => compare(a.Node.Node, b.Node.Node) || byId(a, b) },
       ]}
       filters={[{ name: "health", label: "Health", choices: HEALTH_CHOICES, fits: (i, value) => statusOf(i) === value }]}
-      empty={<p>{`The service ${name} does not exist. It may have been deregistered.`}</p>}
+      empty={<p>{`The service ${name} does not exist. If it was deregistered, its timeline shows when.`}</p>}
       row={(i) => (
         <Row
           mark={statusOf(i)}
-          href={link(route.datacenter, ["services", name, i.Node.Node, i.Service.ID])}
+          href={link(route.datacenter, ["services", i.Service.Service, i.Node.Node, i.Service.ID])}
           title={i.Service.ID}
           badges={<Tags tags={i.Service.Tags} />}
-          detail={`${reach(i)} on ${i.Node.Node}`}
+          detail={`${reach(i)} on ${i.Node.Node}${i.Service.Proxy?.DestinationServiceID ? `, for ${i.Service.Proxy.DestinationServiceID}` : ""}`}
           end={<Health status={statusOf(i)} />}
           under={hasFailingSidecar(i) ? "its sidecar is failing" : plural(i.Checks.length, "check")}
         />
       )}
     />
   );
+}
+
+function Sidecars({ route, name }: { route: Route; name: string }) {
+  return <Instances route={route} name={name} live={useSidecars(route.datacenter, name)} health={undefined} />;
 }
 
 function AllTags({ route, name, live }: { route: Route; name: string; live: Live<Instance[]> }) {
@@ -94,6 +104,7 @@ function AllTags({ route, name, live }: { route: Route; name: string; live: Live
   return (
     <Browse
       nouns="tags"
+      isUnfiltered={Boolean(live.data?.length)}
       live={counted}
       keyOf={([tag]) => tag}
       texts={([tag]) => [tag]}

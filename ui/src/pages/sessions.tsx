@@ -5,21 +5,14 @@ import { segment, write } from "../core/api";
 import { type Entry, locked, release } from "../core/kv";
 import { useLive } from "../core/live";
 import { link, Link, type Route } from "../core/router";
+import type { Session as StoredSession } from "../core/schema";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { Remove } from "../components/remove";
 import { Tabs } from "../components/tabs";
 import { ActionButton, Empty, Page, plural, TextField } from "../components/common";
 
-export interface Session {
-  ID: string;
-  Name: string;
-  Node: string;
-  TTL: string;
-  Behavior: string;
-  LockDelay: number;
-  CreateIndex: number;
-}
+export type Session = Required<StoredSession>;
 
 export function Sessions({ route }: { route: Route }) {
   return (

@@ -59,7 +59,7 @@ function Enter({ route, onClose, has }: { route: Route; onClose: () => void; has
           {(id) => <input id={id} type="password" autocomplete="off" value={secret} onInput={(event) => setSecret(event.currentTarget.value)} />}
         </Field>
         <div class="actions">
-          <ActionButton kind="primary" disabled={secret.trim() === ""} run={use}>
+          <ActionButton kind="primary" submits disabled={secret.trim() === ""} run={use}>
             Use this token
           </ActionButton>
           {has && (
@@ -77,7 +77,7 @@ function Enter({ route, onClose, has }: { route: Route; onClose: () => void; has
           onInput={setMethod}
         />
         <div class="actions">
-          <ActionButton disabled={method.trim() === ""} run={() => begin(route, method.trim())}>
+          <ActionButton submits disabled={method.trim() === ""} run={() => begin(route, method.trim())}>
             Sign in
           </ActionButton>
           <button type="button" class="last" onClick={onClose}>
@@ -105,7 +105,7 @@ async function finish(route: Route): Promise<void> {
   if (route.datacenter !== "oidc" || route.path[0] !== "callback") return;
   const code = route.query.get("code") ?? "";
   const state = route.query.get("state") ?? "";
-  go(link(settings.datacenter, ["services"]), true);
+  go(link(settings.datacenter, ["overview"]), true);
   try {
     const waiting = JSON.parse(sessionStorage.getItem(WAITING) ?? "null") as { nonce: string; method: string; dc: string } | null;
     sessionStorage.removeItem(WAITING);

@@ -2,11 +2,12 @@
 
 import { useState } from "preact/hooks";
 import { latest, latestInPrimary, segment, write } from "../core/api";
-import { useLive } from "../core/live";
+import { useAclObject, useLive } from "../core/live";
 import { go, link, type Route } from "../core/router";
 import { when } from "../core/time";
 import { setToken } from "../core/token";
 import type { Policy, Role, Token } from "../core/types";
+import { ObjectChanges } from "../components/changes";
 import { useDraft } from "../components/draft";
 import { Remove } from "../components/remove";
 import { ActionButton, Await, Card, Facts, Page, TextField } from "../components/common";
@@ -17,10 +18,12 @@ const EMPTY: Token = { AccessorID: "", Description: "", Local: false };
 
 export function TokenPage({ route, id }: { route: Route; id: string }) {
   const isNew = id === "new";
-  const live = useLive<Token>(isNew ? undefined : `/v1/acl/token/${segment(id)}`, { dc: route.datacenter });
+  const read = useLive<Token>(isNew ? undefined : `/v1/acl/token/${segment(id)}`, { dc: route.datacenter });
+  const live = useAclObject(read, route.datacenter);
   return (
     <Page title={isNew ? "New token" : live.data?.Description || "Token"} crumbs={[["Tokens", link(route.datacenter, ["acls", "tokens"])]]}>
       <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.AccessorID} route={route} found={found} />}</Await>
+      {!isNew && <ObjectChanges dc={route.datacenter} kind="token" name={id} />}
     </Page>
   );
 }

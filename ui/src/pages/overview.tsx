@@ -1,0 +1,271 @@
+// The first page: what fails and since when, the state of the cluster, recent changes and the busiest callers.
+// Each part has its own request, so that a missing permission or a slow response only affects that part.
+
+import type { ComponentChildren } from "preact";
+import { ApiError, segment } from "../core/api";
+import { useHistory } from "../core/history";
+import { type Live, useLive, useOnce } from "../core/live";
+import { link, Link } from "../core/router";
+import type { CallerLoad, Diagnosis, FailingCheck, Finding, Overview as Summary, TopCallers } from "../core/schema";
+import { settings } from "../core/settings";
+import { failingSince, type History, keyOf, stateOf, timeOf } from "../core/timeline";
+import type { Change, Token } from "../core/types";
+import { AwaitHistory, ChangeList, placeOf, shortId } from "../components/changes";
+import { Absent, Await, Card, isAnonymous, Page, plural, Problem } from "../components/common";
+import { describe, Health, Mark, type Status } from "../components/status";
+import { Age } from "../components/time";
+import { serviceLink } from "./instances";
+
+/** Intervals in milliseconds. A diagnosis contacts all servers, and probes their ports. */
+const DIAGNOSIS_INTERVAL = 30_000;
+const SUMMARY_INTERVAL = 2_000;
+const CALLERS_INTERVAL = 10_000;
+/** Kinds of changes that can cause an incident. Checks and locks follow from one, and would crowd out its cause. */
+const CAUSES = "instance,node,acl,config,leader,restore";
+
+const total = (counts: object) => (Object.values(counts) as number[]).reduce((sum, count) => sum + count, 0);
+
+export function Overview({ dc }: { dc: string }) {
+  const live = useLive<Summary>("/v1/internal/ui/overview", { dc }, SUMMARY_INTERVAL);
+  const { data, error } = live;
+  const isBlank = data ? total(data.Services) + total(data.Nodes) === 0 : error === undefined;
+  const content = () => {
+    if (error instanceof ApiError && error.denied) return <Problem error={error} />;
+    if (isAnonymous() && isBlank) return <Await live={live}>{() => <Absent subject="this datacenter" />}</Await>;
+    return <Dashboard dc={dc} live={live} />;
+  };
+  return <Page title="Overview">{content()}</Page>;
+}
+
+function Dashboard({ dc, live }: { dc: string; live: Live<Summary> }) {
+  // An agent only examines its own datacenter.
+  const isLocal = dc === settings.datacenter;
+  const diagnosis = useLive<Diagnosis>(isLocal ? "/v1/operator/diagnosis" : undefined, {}, DIAGNOSIS_INTERVAL);
+  const top = useLive<TopCallers>(isLocal ? "/v1/operator/top" : undefined, { limit: 5 }, CALLERS_INTERVAL);
+  const recent = useHistory(dc, [{ kind: CAUSES }], 50);
+  // Keys have their own query, so that a busy key does not displace all other changes.
+  const keys = useHistory(dc, [{ kind: "key" }], 50).data;
+  function forOperators<T>(part: Live<T>, show: (data: T) => ComponentChildren) {
+    if (!isLocal) return <p class="dim">Open the UI of an agent in {dc} to see this.</p>;
+    if (part.error instanceof ApiError && part.error.denied) return <p class="dim">{withCode("Your token needs `operator:read` to see this.")}</p>;
+    return <Await live={part}>{show}</Await>;
+  }
+  return (
+    <>
+      {live.data && <Tiles dc={dc} summary={live.data} />}
+      <div class="columns">
+        <div>
+          <Card title="Down or degraded" actions={<Link href={link(dc, ["services"])}>All services</Link>}>
+            <Await live={live}>{(summary) => <Failures dc={dc} summary={summary} recent={recent.data?.changes ?? []} />}</Await>
+          </Card>
+          <Card title="Busiest callers">{forOperators(top, (data) => <Callers dc={dc} top={data} />)}</Card>
+        </div>
+        <div>
+          <Card title="Cluster" actions={<Link href={link(dc, ["cluster"], { tab: "servers" })}>Servers</Link>}>
+            {forOperators(diagnosis, (data) => <Findings findings={data.Findings} />)}
+          </Card>
+          <Card title="Recent changes" actions={<Link href={link(dc, ["changes"])}>All changes</Link>}>
+            <AwaitHistory live={recent}>{(history) => <ChangeList dc={dc} history={lastOfEachObject(history, keys)} count={8} isBrief />}</AwaitHistory>
+          </Card>
+        </div>
+      </div>
+    </>
+  );
+}
+
+/** Merges two histories, and keeps the last change of each object. */
+function lastOfEachObject(history: History, other: History | null | undefined): History {
+  const all = [...history.changes, ...(other?.changes ?? [])].sort((a, b) => timeOf(b) - timeOf(a));
+  const objects = Map.groupBy(all, (change) => `${change.Kind}/${change.Node}/${change.Name}`);
+  const gaps = [...history.gaps, ...(other?.gaps.filter((gap) => gap.Kind) ?? [])];
+  return { ...history, gaps, changes: [...objects.values()].flatMap((changes) => changes.slice(0, 1)) };
+}
+
+function Tiles({ dc, summary: { Services, Nodes } }: { dc: string; summary: Summary }) {
+  const tile = (title: string, noun: string, counts: Summary["Services"], health: Status) => (
+    <Link class={`card tile ${counts[health] ? health : ""}`} href={link(dc, [`${noun}s`], { health })}>
+      <span>{title}</span> <strong>{counts[health] ?? 0}</strong> <span class="detail">of {plural(total(counts), noun)}</span>
+    </Link>
+  );
+  return (
+    <div class="tiles">
+      {tile("Down", "service", Services, "critical")}
+      {tile("Degraded", "service", Services, "degraded")}
+      {tile("With warnings", "service", Services, "warning")}
+      {tile("In maintenance", "service", Services, "maintenance")}
+      {tile("Failed nodes", "node", Nodes, "critical")}
+    </div>
+  );
+}
+
+function Failures({ dc, summary, recent }: { dc: string; summary: Summary; recent: Change[] }) {
+  const { Services, Nodes, FailingServices, FailingNodes } = summary;
+  const isCalm = FailingServices.length + FailingNodes.length === 0;
+  const current = useHistory(dc, isCalm ? [] : [{ current: true }], 500, JSON.stringify(summary)).data ?? undefined;
+  const more = (noun: string, count: number) =>
+    count > 0 && (
+      <li>
+        <Link href={link(dc, [`${noun}s`])}>Show {plural(count, `more ${noun}`)}</Link>
+      </li>
+    );
+  if (total(Services) + total(Nodes) === 0) return <p class="dim">Your token cannot read any service or node.</p>;
+  return (
+    <ul class="rows feed" aria-label="Failures">
+      {isCalm && (
+        <li>
+          <Mark status="passing" /> No service or node {settings.acls && "that your token can read "}is failing.
+        </li>
+      )}
+      {FailingServices.map(({ Service, Checks }) => {
+        const { Name, Peer } = Service;
+        const removal = recent.find((change) => !Peer && change.Service === Name && change.Change === "deleted");
+        return (
+          <Failure key={`${Peer}/${Name}`} dc={dc} status={Service.Health} checks={Checks} current={current} removal={removal}>
+            <Link href={Peer ? serviceLink(dc, Name, Peer) : link(dc, ["services", Name], { tab: "timeline" })}>{Name}</Link>
+            {Peer && <span class="tag">from peer {Peer}</span>}
+            <span class={`verdict ${Service.Health}`}>{describe(Service)}</span>
+          </Failure>
+        );
+      })}
+      {more("service", (Services.critical ?? 0) + (Services.degraded ?? 0) - FailingServices.length)}
+      {FailingNodes.map(({ Name, Instances, Checks }) => (
+        <Failure key={Name} dc={dc} status="critical" checks={Checks} current={current}>
+          <Link href={link(dc, ["nodes", Name], { tab: "timeline" })}>{Name}</Link>
+          <span class="verdict critical">failed node with {plural(Instances, "instance")}</span>
+        </Failure>
+      ))}
+      {more("node", (Nodes.critical ?? 0) - FailingNodes.length)}
+      {Services.unknown && <li class="dim">The health of {plural(Services.unknown, "service")} is unknown, because your token cannot read the sidecars.</li>}
+    </ul>
+  );
+}
+
+interface FailureProps {
+  dc: string;
+  status: Status;
+  checks: FailingCheck[];
+  /** Changes with which the failing checks of the datacenter got their status. */
+  current: History | undefined;
+  /** Last deregistration of an instance. A service also goes down when it loses its last healthy instance. */
+  removal?: Change | undefined;
+  children: ComponentChildren;
+}
+
+function Failure({ dc, status, checks, current, removal, children }: FailureProps) {
+  // In a large incident, the list for the datacenter is truncated. The missing checks then need their own queries.
+  const listed = new Set(current?.changes.map((change) => keyOf(change.Node, change.Name)));
+  const missing = current?.next ? checks.filter((check) => !listed.has(keyOf(check.Node, check.CheckID))) : [];
+  const queries = new Map(missing.map(({ ServiceName: service, Node: node }) => [service || node, { current: true, ...(service ? { service } : { node }) }]));
+  const own = useHistory(dc, [...queries.values()].slice(0, 2), 500, JSON.stringify(missing)).data;
+  const since = failingSince(checks, [...(current?.changes ?? []), ...(own?.changes ?? [])], status === "critical" ? "all" : "any");
+  const example = checks.find((check) => check.Output) ?? checks[0];
+  return (
+    <li>
+      <Mark status={status} />
+      <div class="grow">
+        <div class="line">
+          {children}
+          <div class="detail age">{since === undefined ? current && "start unknown" : <>for <Age time={since} /></>}</div>
+        </div>
+        {example && (
+          <div class="detail clamped" title={example.Output}>
+            {example.Name || example.CheckID}
+            {example.Instance && ` on ${example.Node}`}
+            {stateOf(example.CheckID, "critical") !== "maintenance" && `: ${example.Output || "fails without output"}`}
+          </div>
+        )}
+        {removal && status === "critical" && timeOf(removal) > (since ?? 0) && (
+          <div class="detail">
+            {removal.Name} on {removal.Node} was deregistered <Age time={timeOf(removal)} /> ago
+          </div>
+        )}
+      </div>
+    </li>
+  );
+}
+
+/** Renders the parts of a text that are between backticks as code. */
+function withCode(text: string): ComponentChildren {
+  return text.split("`").map((part, at) => (at % 2 === 1 ? <code>{part}</code> : part));
+}
+
+function Findings({ findings }: { findings: Finding[] }) {
+  const passing = findings.filter((finding) => finding.Status === "passing");
+  const unknown = findings.filter((finding) => finding.Status === "unknown");
+  const problems = findings.filter((finding) => !passing.includes(finding) && !unknown.includes(finding));
+  const list = (some: Finding[]) => (
+    <ul class="rows findings">
+      {some.map(({ Topic, Status, Node, Cause, Remedy }) => (
+        <li>
+          <Health status={Status} text={`${Topic.replace("-", " ")}${Node ? ` on ${Node}` : ""}`} />
+          <span class="spoken">{Status}</span>
+          <div>{withCode(Cause)}</div>
+          {Remedy && <div class="detail">{withCode(Remedy)}</div>}
+        </li>
+      ))}
+    </ul>
+  );
+  const folded = (some: Finding[], status: Status, text: string) =>
+    some.length > 0 && (
+      <details>
+        <summary>
+          <Health status={status} text={text} />
+        </summary>
+        {list(some)}
+      </details>
+    );
+  const rest = problems.slice(3);
+  return (
+    <>
+      {problems.length > 0 && list(problems.slice(0, 3))}
+      {folded(rest, rest[0]?.Status ?? "warning", plural(rest.length, "more problem"))}
+      {folded(unknown, "unknown", `${plural(unknown.length, "check")} could not run`)}
+      {folded(passing, "passing", `${plural(passing.length, "check")} passed`)}
+    </>
+  );
+}
+
+const rate = (value: number) => (value > 0 && value < 0.1 ? "<0.1" : value.toLocaleString("en", { maximumFractionDigits: value < 10 ? 1 : 0 }));
+
+function Callers({ dc, top: { Callers, Unreachable } }: { dc: string; top: TopCallers }) {
+  return (
+    <>
+      <table class="callers">
+        <thead>
+          <tr>
+            <th>Caller</th>
+            <th>Requests/s</th>
+            <th>Rejected/s</th>
+            <th>Watches</th>
+          </tr>
+        </thead>
+        <tbody>
+          {Callers.map((caller) => (
+            <CallerRow key={caller.Caller} dc={dc} caller={caller} />
+          ))}
+        </tbody>
+      </table>
+      {Unreachable.length > 0 && <p class="detail">Not counted: {Unreachable.join("; ")}</p>}
+    </>
+  );
+}
+
+function CallerRow({ dc, caller }: { dc: string; caller: CallerLoad }) {
+  const { AccessorID } = caller;
+  const token = useOnce<Token>(AccessorID ? `/v1/acl/token/${segment(AccessorID)}` : undefined, { dc }, undefined).data;
+  return (
+    <tr>
+      <td>
+        {AccessorID ? <Link href={link(dc, ["acls", "tokens", AccessorID])}>{token?.Description || `token ${shortId(AccessorID)}`}</Link> : caller.Caller}{" "}
+        {AccessorID && <span class="detail">{placeOf(caller)}</span>}
+        <div class="detail clipped" title={caller.Endpoints.map((endpoint) => `${endpoint.Name}: ${rate(endpoint.RequestsPerSecond)}/s`).join("\n")}>
+          {caller.Endpoints[0]?.Name}
+          {caller.Endpoints.length > 1 && ` and ${caller.Endpoints.length - 1} more`}
+        </div>
+      </td>
+      <td>{rate(caller.RequestsPerSecond)}</td>
+      <td class={caller.RejectionsPerSecond ? "verdict critical" : ""}>{rate(caller.RejectionsPerSecond)}</td>
+      <td>{caller.Watches}</td>
+    </tr>
+  );
+}

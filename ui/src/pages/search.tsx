@@ -1,0 +1,129 @@
+// The search box in the navigation, which finds services, nodes and keys.
+
+import { useEffect, useRef, useState } from "preact/hooks";
+import { ApiError, get, messageOf } from "../core/api";
+import { go, link } from "../core/router";
+import type { SearchMatch, SearchMatches, SearchResult } from "../core/schema";
+import { isAnonymous } from "../components/common";
+import { Icon, type Sign } from "../components/icons";
+import { Health } from "../components/status";
+import { serviceLink } from "./instances";
+
+/** Milliseconds without a keystroke before a request is sent. */
+const DEBOUNCE = 150;
+
+interface Option {
+  sign: Sign;
+  title: string;
+  note: string;
+  href: string;
+  match?: SearchMatch;
+}
+
+function optionsOf(dc: string, q: string, found: SearchResult): Option[] {
+  const group = (noun: string, sign: Sign, { Best, Total }: SearchMatches, hrefOf: (match: SearchMatch) => string, all: string): Option[] => [
+    ...Best.map((match) => ({ sign, title: match.Name, note: match.Peer ? `${noun} of peer ${match.Peer}` : noun, href: hrefOf(match), match })),
+    ...(Total > Best.length ? [{ sign: "search" as const, title: `Show all ${Total} ${noun}s`, note: "", href: all }] : []),
+  ];
+  const keyLink = ({ Name }: SearchMatch) => link(dc, ["kv"], Name.endsWith("/") ? { prefix: Name } : { key: Name });
+  return [
+    ...group("service", "services", found.Services, (match) => serviceLink(dc, match.Name, match.Peer), link(dc, ["services"], { q, kind: "all" })),
+    ...group("node", "nodes", found.Nodes, (match) => link(dc, ["nodes", match.Name]), link(dc, ["nodes"], { q })),
+    ...group("key", "file", found.Keys, keyLink, link(dc, ["kv"], { q, deep: "" })),
+  ];
+}
+
+/** Returns the latest result, with the text that it belongs to. */
+function useSearch(dc: string, text: string) {
+  const [result, setResult] = useState<{ text: string; options: Option[]; error?: unknown }>();
+  useEffect(() => {
+    if (!text) return void setResult(undefined);
+    const stop = new AbortController();
+    // A stale read spares the leader, and also works without one.
+    const search = () =>
+      get<SearchResult>("/v1/internal/ui/search", { dc, text, stale: true }, stop.signal).then(
+        ({ data }) => setResult({ text, options: optionsOf(dc, text, data) }),
+        (error: unknown) => stop.signal.aborted || setResult({ text, options: [], error }),
+      );
+    const timer = setTimeout(search, DEBOUNCE);
+    return () => {
+      clearTimeout(timer);
+      stop.abort();
+    };
+  }, [dc, text]);
+  return result;
+}
+
+function whyEmpty(error: unknown): string {
+  if (error instanceof ApiError && error.unsupported) return "The search needs newer servers. Finish their upgrade.";
+  if (error !== undefined) return messageOf(error);
+  return isAnonymous() ? "Nothing found. Sign in to search with your permissions." : "No service, node or key has such a name.";
+}
+
+/** `onOpen` is called after the user has chosen a result. */
+export function GlobalSearch({ dc, onOpen }: { dc: string; onOpen: () => void }) {
+  const list = useRef<HTMLUListElement>(null);
+  const [text, setText] = useState("");
+  const [selected, setSelected] = useState(0);
+  const [isSubmitted, setSubmitted] = useState(false);
+  const result = useSearch(dc, text.trim());
+  const options = result?.options ?? [];
+  const type = (next: string) => {
+    setText(next);
+    setSelected(0);
+    setSubmitted(false);
+  };
+  const open = (option: Option) => {
+    type("");
+    if (go(option.href)) onOpen();
+  };
+  // Enter can come before the result of the last keystroke.
+  useEffect(() => {
+    if (isSubmitted && result?.text === text.trim() && options[selected]) open(options[selected]);
+  }, [isSubmitted, result]);
+  useEffect(() => void list.current?.children[selected]?.scrollIntoView({ block: "nearest" }), [selected]);
+  const press = (event: KeyboardEvent) => {
+    const step = { ArrowDown: 1, ArrowUp: options.length - 1 }[event.key];
+    if (step !== undefined && options.length > 0) setSelected((selected + step) % options.length);
+    else if (event.key === "Enter") setSubmitted(true);
+    else if (event.key === "Escape") type("");
+    else return;
+    event.preventDefault();
+  };
+  return (
+    <div class="finder" role="search">
+      <Icon sign="search" />
+      <input
+        role="combobox"
+        aria-label="Global search"
+        aria-keyshortcuts="Control+K"
+        aria-autocomplete="list"
+        aria-controls="found"
+        aria-expanded={options.length > 0}
+        aria-activedescendant={options[selected] && `found-${selected}`}
+        placeholder="Services, nodes, keys"
+        autocomplete="off"
+        spellcheck={false}
+        value={text}
+        onInput={(event) => type(event.currentTarget.value)}
+        onKeyDown={press}
+      />
+      {options.length > 0 && (
+        <ul id="found" class="found" ref={list} role="listbox" aria-label="Results" onMouseDown={(event) => event.preventDefault()}>
+          {options.map((option, at) => (
+            <li key={option.href} id={`found-${at}`} role="option" aria-selected={at === selected} onClick={() => open(option)}>
+              <Icon sign={option.sign} />
+              <span>{option.title}</span> <span class="detail grow">{option.note}</span>
+              {option.match && !["none", "unknown"].includes(option.match.Health) && <Health status={option.match.Health} />}
+            </li>
+          ))}
+        </ul>
+      )}
+      {result && options.length === 0 && (
+        <p class="found" role="status">
+          {whyEmpty(result.error)}
+        </p>
+      )}
+    </div>
+  );
+}
