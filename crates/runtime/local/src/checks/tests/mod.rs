@@ -161,7 +161,7 @@ async fn assert_killed_with_children(text: &str, count: usize) {
         let outcome =
             shell(&format!("{{ {text}; }} >> {}", file.path().display()), timeout, 4096).await;
         let output = format!("Timed out ({}) running check", model::format_duration(timeout));
-        assert_eq!(outcome, Outcome::new(Status::Critical, output));
+        assert_eq!(outcome, Outcome::of_error(output));
         let pids = std::fs::read_to_string(file.path()).expect("readable");
         if pids.lines().count() == count {
             break pids;
