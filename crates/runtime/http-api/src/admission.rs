@@ -10,6 +10,7 @@ use budget::{Account, Class, Flow, Permit, Queue, Reservation, Source, WriteGuar
 use http::request::Parts;
 use http::{Method, Request, Version};
 use model::Token;
+use parking_lot::Mutex;
 
 use crate::budgets::{decoded_bytes, waiting_bytes};
 use crate::extract::Call;
@@ -20,11 +21,17 @@ use crate::reply::Failure;
 pub(crate) struct ConnectionMemory {
     pub reservation: Reservation,
     is_assigned: AtomicBool,
+    /// Last valid token on this connection, with its flow.
+    last_caller: Mutex<Option<(Token, Flow)>>,
 }
 
 impl ConnectionMemory {
     pub fn new(reservation: Reservation) -> Arc<Self> {
-        Arc::new(Self { reservation, is_assigned: AtomicBool::new(false) })
+        Arc::new(Self {
+            reservation,
+            is_assigned: AtomicBool::new(false),
+            last_caller: Mutex::new(None),
+        })
     }
 
     /// Makes the connection known to the admission of one of its requests.
@@ -89,6 +96,26 @@ pub(crate) fn is_system(head: &Parts) -> bool {
         Method::DELETE => path.starts_with("acl/token/"),
         _ => false,
     }
+}
+
+/// Returns the flow under which the meter counts a request. A connection resolves its token only
+/// once for this, so the result must never decide about access or admission.
+pub(crate) fn metered_flow(call: &Call<'_>, head: &Parts) -> Flow {
+    let connection = head.extensions.get::<Arc<ConnectionMemory>>();
+    let Some(connection) = connection.filter(|_| call.state.acl_resolver.is_enabled()) else {
+        return call.account().flow().clone();
+    };
+    let token = call.token();
+    if let Some((known, flow)) = &*connection.last_caller.lock()
+        && *known == token
+    {
+        return flow.clone();
+    }
+    let flow = call.account().flow().clone();
+    if flow.is_verified() {
+        *connection.last_caller.lock() = Some((token, flow.clone()));
+    }
+    flow
 }
 
 /// Returns whether a request is a blocking query.

@@ -178,7 +178,7 @@ async fn serve_route(
         format!("{} {}", head.method, route.pattern)
     });
     let metered = state.backend.admission().meter().count(
-        call.account().flow(),
+        &admission::metered_flow(&call, &head),
         meter::Endpoint(endpoint.method.as_str(), route.pattern),
         admission::is_blocking(&call, &head),
     );
