@@ -9,6 +9,7 @@ const SOURCES: &[&str] = &[
     include_str!("../../src/cluster/status.rs"),
     include_str!("../../src/cluster/tokens.rs"),
     include_str!("../../src/resources/controller.rs"),
+    include_str!("../../src/resources/error.rs"),
     include_str!("../../src/operation/controller.rs"),
     include_str!("../../src/peering/controller.rs"),
     include_str!("../../src/peering/error.rs"),
