@@ -212,6 +212,7 @@ spec:
   selector:
     app.kubernetes.io/instance: consul
     app.kubernetes.io/name: concord
+  type: ClusterIP
 ---
 apiVersion: v1
 kind: Service
@@ -354,6 +355,25 @@ metadata:
     uid: 2f7c0a52-0000-4000-8000-000000000001
 type: Opaque
 ---
+apiVersion: v1
+kind: ConfigMap
+data:
+  ca.crt: certificates
+metadata:
+  labels:
+    app.kubernetes.io/component: public-ca
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-ca.crt
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -446,6 +466,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
+        - name: CONCORD_TRACK_SERVICE_OWNERS
+          value: 'true'
+        - name: CONCORD_RESOLVE_HOST_NAMES
+          value: 'true'
         image: concord:0.1.0
         imagePullPolicy: IfNotPresent
         lifecycle:
@@ -516,6 +540,8 @@ spec:
           name: tls
           readOnly: true
       enableServiceLinks: false
+      nodeSelector:
+        kubernetes.io/os: linux
       securityContext:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
@@ -621,6 +647,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
+        - name: CONCORD_TRACK_SERVICE_OWNERS
+          value: 'true'
+        - name: CONCORD_RESOLVE_HOST_NAMES
+          value: 'true'
         - name: CONCORD_RESTART_GRACE
           value: 30s
         image: concord:0.1.0
@@ -727,6 +757,8 @@ spec:
         - mountPath: /consul/data
           name: data
           subPathExpr: $(NODE_NAME)
+      nodeSelector:
+        kubernetes.io/os: linux
       securityContext:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch

@@ -418,16 +418,19 @@ spec:
   clusterIP: 10.96.0.53
   ports:
   - name: dns
+    nodePort: 30053
     port: 53
     protocol: UDP
     targetPort: dns
   - name: dns-tcp
+    nodePort: 30053
     port: 53
     protocol: TCP
     targetPort: dns-tcp
   selector:
     app.kubernetes.io/instance: consul
     app.kubernetes.io/name: concord
+  type: LoadBalancer
 ---
 apiVersion: v1
 kind: Service
@@ -690,6 +693,28 @@ spec:
   issuerRef:
     name: internal
 ---
+apiVersion: v1
+kind: ConfigMap
+data:
+  ca.crt: certificates
+metadata:
+  labels:
+    app.kubernetes.io/component: public-ca
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+    team: a
+  name: consul-ca.crt
+  annotations:
+    example.test/owner: b
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -789,6 +814,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
+        - name: CONCORD_TRACK_SERVICE_OWNERS
+          value: 'true'
+        - name: CONCORD_RESOLVE_HOST_NAMES
+          value: 'true'
         - name: SSL_CERT_DIR
           value: /etc/ssl/certs:/consul/authorities
         - name: CONSUL_HTTP_ADDR
@@ -878,6 +907,8 @@ spec:
       enableServiceLinks: false
       imagePullSecrets:
       - name: login
+      nodeSelector:
+        kubernetes.io/os: linux
       securityContext:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
@@ -1003,6 +1034,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
+        - name: CONCORD_TRACK_SERVICE_OWNERS
+          value: 'true'
+        - name: CONCORD_RESOLVE_HOST_NAMES
+          value: 'true'
         - name: CONCORD_RESTART_GRACE
           value: 30s
         - name: SSL_CERT_DIR
@@ -1133,6 +1168,7 @@ spec:
           subPathExpr: $(NODE_NAME)
       nodeSelector:
         agents: yes
+        kubernetes.io/os: linux
       securityContext:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
@@ -1378,6 +1414,7 @@ spec:
           name: cni-socket
       nodeSelector:
         agents: yes
+        kubernetes.io/os: linux
       priorityClassName: system-node-critical
       securityContext:
         runAsGroup: 65532

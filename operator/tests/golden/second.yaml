@@ -244,6 +244,26 @@ spec:
   selector:
     app.kubernetes.io/instance: consul
     app.kubernetes.io/name: concord
+  type: ClusterIP
+---
+apiVersion: v1
+kind: ConfigMap
+data:
+  ca.crt: certificates
+metadata:
+  labels:
+    app.kubernetes.io/component: public-ca
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-ca.crt
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -312,6 +332,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
+        - name: CONCORD_TRACK_SERVICE_OWNERS
+          value: 'true'
+        - name: CONCORD_RESOLVE_HOST_NAMES
+          value: 'true'
         image: concord:0.1.0
         imagePullPolicy: IfNotPresent
         lifecycle:
@@ -382,6 +406,8 @@ spec:
           name: tls
           readOnly: true
       enableServiceLinks: false
+      nodeSelector:
+        kubernetes.io/os: linux
       securityContext:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch

@@ -224,6 +224,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
+        - name: CONCORD_TRACK_SERVICE_OWNERS
+          value: 'true'
+        - name: CONCORD_RESOLVE_HOST_NAMES
+          value: 'true'
         image: concord:0.1.0
         imagePullPolicy: IfNotPresent
         lifecycle:
@@ -291,6 +295,8 @@ spec:
         - mountPath: /consul/data
           name: data
       enableServiceLinks: false
+      nodeSelector:
+        kubernetes.io/os: linux
       securityContext:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch

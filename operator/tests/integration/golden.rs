@@ -274,7 +274,7 @@ fn external_servers_get_no_objects() {
     assert_eq!(
         Vec::from_iter(objects.desired.iter().map(name)).join(" "),
         "NetworkPolicy/consul Service/consul-dns Service/consul-agent ServiceAccount/consul-client \
-         ConfigMap/consul-client Secret/consul-client-settings Certificate/consul-client-tls DaemonSet/consul-client"
+         ConfigMap/consul-client Secret/consul-client-settings Certificate/consul-client-tls ConfigMap/consul-ca.crt DaemonSet/consul-client"
     );
     assert!(objects.unwanted.iter().all(|(_, kind, _)| kind != "StatefulSet"));
     let wrong = "{externalServers: {join: [a]}, server: {replicas: 5}, acl: {enabled: true, anonymous: None}, networkPolicy: {enabled: true}}";
