@@ -95,14 +95,16 @@ fn a_local_registration_needs_a_valid_port() {
 
 /// Returns the secret of the servers from the Raft log in a directory.
 fn secret_on_disk(path: &std::path::Path) -> Option<String> {
-    const COMMAND: &[u8] = b"\x2f\x81\xa6secret";
+    const COMMAND: &[u8] = b"\x2f\x82\xa5$from";
+    const FIELD: &[u8] = b"\xa6secret";
     if let Ok(entries) = std::fs::read_dir(path) {
         return entries.flatten().find_map(|entry| secret_on_disk(&entry.path()));
     }
     let mut bytes = Vec::new();
     std::fs::File::open(path).ok()?.take(1 << 20).read_to_end(&mut bytes).ok()?;
     let at = bytes.windows(COMMAND.len()).rposition(|window| window == COMMAND)?;
-    rmp_serde::from_slice(&bytes[at + COMMAND.len()..]).ok()
+    let field = at + bytes[at..].windows(FIELD.len()).position(|window| window == FIELD)?;
+    rmp_serde::from_slice(&bytes[field + FIELD.len()..]).ok()
 }
 
 #[test]
