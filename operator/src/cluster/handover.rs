@@ -46,7 +46,9 @@ pub fn next_stage(
     if !spec.acl.enabled {
         return stored.or(is_applied.then_some(AclStage::Servers));
     }
-    let has_tokens = is_applied && matches!(outcome.acl, Some(Ok(())));
+    // DNS keeps anonymous read access until it has a token, so it is no reason to allow everything.
+    let has_tokens =
+        is_applied && (matches!(outcome.acl, Some(Ok(()))) || outcome.lacks_only_dns_token);
     let absent_proxies = outcome.absent_clients.max(outcome.absent_proxies);
     let are_agents_updated = (!spec.client.enabled
         || observed.clients.is_complete(outcome.absent_clients))
@@ -167,6 +169,12 @@ mod tests {
             let outcome = Outcome { acl: has_tokens.then_some(Ok(())), ..Outcome::default() };
             let next = next_stage(&cluster, &observed, &outcome);
             assert_eq!(next, wanted, "{has_acls} {stored:?} {servers} {clients} {has_tokens}");
+            let outcome = Outcome {
+                acl: Some(Err(("UnsuitableToken", String::new()))),
+                lacks_only_dns_token: has_tokens,
+                ..Outcome::default()
+            };
+            assert_eq!(next_stage(&cluster, &observed, &outcome), wanted, "without a DNS token");
         }
     }
 }

@@ -47,6 +47,8 @@ pub struct Outcome {
     pub core_dns: Option<Result<(), String>>,
     /// Status of policies and tokens; `None` without ACLs. An error has a reason and a message.
     pub acl: Option<Result<(), (&'static str, String)>>,
+    /// True if the only error in `acl` is that the user's token for DNS is missing or unsuitable.
+    pub lacks_only_dns_token: bool,
     /// Stage of enabling ACLs for the next reconciliation.
     pub acl_stage: Option<AclStage>,
     /// True if anonymous callers keep reading the catalog until the agents have the token for DNS.

@@ -91,6 +91,7 @@ pub async fn ensure(
         };
         let result = result.await;
         is_idle = matches!(result, Ok(Step::Idle));
+        outcome.lacks_only_dns_token = matches!(result, Err(TokenError::DnsToken));
         outcome.acl = Some(result.map(drop).map_err(|error| (error.reason(), error.to_string())));
         outcome.anonymous = context.stored_messages(ANONYMOUS, cluster);
         outcome.awaits_dns_token = !context.stored_messages(HANDOVER, cluster).is_empty();
