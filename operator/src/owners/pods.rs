@@ -3,8 +3,10 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::{ContainerState, Pod, PodIP};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::jiff::Timestamp;
@@ -14,12 +16,17 @@ use kube::runtime::watcher::{self, Event};
 use kubernetes_catalog::owners::{PodFacts, PodIndex, PodOwner};
 use serde::{Deserialize, Deserializer};
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
 use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
 
 /// Number of pods in one response, which is in memory as a whole.
 const PAGE_SIZE: u32 = 200;
+/// Time without an event after which the watch counts as current.
+const BURST_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum time for which events are collected before they take effect together.
+const BURST_MAX: Duration = Duration::from_secs(1);
 
 /// Current pods; `None` until the first list is complete.
 pub(super) type Pods = watch::Receiver<Option<PodIndex>>;
@@ -113,27 +120,56 @@ pub(super) async fn follow(
     let mut events =
         watcher::watcher(resources.watched::<SlimPod>(), config).default_backoff().boxed();
     let mut listed = Vec::new();
-    while let Some(event) = events.next().await {
-        let now = Timestamp::now().as_second();
-        match event {
-            Ok(Event::Init) => listed.clear(),
-            Ok(Event::InitApply(pod)) => listed.extend(pod.facts()),
-            Ok(Event::InitDone) => index.send_modify(|index| {
-                index.get_or_insert_default().replace(std::mem::take(&mut listed), now);
-            }),
-            Ok(Event::Apply(pod)) => {
-                index.send_if_modified(|index| {
-                    index.as_mut().zip(pod.facts()).is_some_and(|(index, pod)| index.put(pod))
-                });
+    while let Some(burst) = next_burst(&mut events).await {
+        index.send_if_modified(|index| {
+            let mut is_changed = false;
+            for event in burst {
+                is_changed |= apply(index, &mut listed, event);
             }
-            Ok(Event::Delete(pod)) => index.send_modify(|index| {
-                if let Some((index, uid)) = index.as_mut().zip(pod.metadata.uid) {
-                    index.delete(&uid, now);
-                }
-            }),
-            Err(error) => tracing::warn!("watching the pods that own instances: {error}"),
-        }
+            is_changed
+        });
     }
+}
+
+/// Returns the next events up to a pause. After an interruption, a watch replays the past: between
+/// the end of a pod and the start of the next one at its address, a live instance would look dead.
+async fn next_burst<T>(events: &mut BoxStream<'static, T>) -> Option<Vec<T>> {
+    let mut burst = vec![events.next().await?];
+    let start = Instant::now();
+    while start.elapsed() < BURST_MAX {
+        let Ok(Some(event)) = timeout(BURST_PAUSE, events.next()).await else { break };
+        burst.push(event);
+    }
+    Some(burst)
+}
+
+/// Applies an event, and returns whether the index has changed. `listed` collects the pages of a
+/// list until it is complete.
+fn apply(
+    index: &mut Option<PodIndex>,
+    listed: &mut Vec<PodFacts>,
+    event: watcher::Result<Event<SlimPod>>,
+) -> bool {
+    let now = Timestamp::now().as_second();
+    match event {
+        Ok(Event::Init) => listed.clear(),
+        Ok(Event::InitApply(pod)) => listed.extend(pod.facts()),
+        Ok(Event::InitDone) => {
+            index.get_or_insert_default().replace(std::mem::take(listed), now);
+            return true;
+        }
+        Ok(Event::Apply(pod)) => {
+            return index.as_mut().zip(pod.facts()).is_some_and(|(index, pod)| index.put(pod));
+        }
+        Ok(Event::Delete(pod)) => {
+            if let Some((index, uid)) = index.as_mut().zip(pod.metadata.uid) {
+                index.delete(&uid, now);
+                return true;
+            }
+        }
+        Err(error) => tracing::warn!("watching the pods that own instances: {error}"),
+    }
+    false
 }
 
 /// Asks the API server whether a pod has ended or lost an address. The watch can be behind the
@@ -148,4 +184,17 @@ pub(super) async fn has_ended(
     Ok(found
         .and_then(SlimPod::facts)
         .is_none_or(|it| *it.uid != owner.uid || !it.may_have(address)))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::stream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn replayed_events_take_effect_together() {
+        let mut events = stream::iter(["ended", "started"]).chain(stream::pending()).boxed();
+        assert_eq!(next_burst(&mut events).await, Some(vec!["ended", "started"]));
+    }
 }

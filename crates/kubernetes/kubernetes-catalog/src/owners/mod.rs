@@ -96,9 +96,10 @@ impl Registered {
         })
     }
 
-    /// Returns whether the registration was certainly made before a pod existed.
+    /// Returns whether the registration was certainly made before a pod existed. The clock of the
+    /// API server and the clock of the pod's node must agree on that.
     fn predates(&self, pod: &PodFacts) -> bool {
-        self.time.is_some_and(|time| time + CLOCK_SKEW < pod.created)
+        self.time.is_some_and(|time| time + CLOCK_SKEW < pod.created) && !self.follows_start_of(pod)
     }
 
     /// Returns whether a pod was already running at the time of the registration.
@@ -151,9 +152,8 @@ impl Owners<'_> {
             // The ID changes with the operator's option `--namespace`.
             return if is_foreign { self.owner(pod, instance).map(Verdict::Bind) } else { None };
         }
-        let is_renewed = owner.stamp != instance.ownership.registered_at;
         match self.pods.holder(instance.address) {
-            Some(next) if is_renewed && !instance.predates(next) => {
+            Some(next) if self.is_renewed_by(next, instance, owner) => {
                 self.owner(next, instance).map(Verdict::Bind)
             }
             Some(next) if is_foreign => (self.has_all_servers && self.includes(&next.namespace))
@@ -165,6 +165,26 @@ impl Owners<'_> {
             None if is_foreign || self.awaits_status(instance, pod.is_some()) => None,
             _ => Some(Verdict::Ended(owner.clone())),
         }
+    }
+
+    /// Returns whether the next pod with the address of an instance has registered it again. The owner
+    /// can have repeated its registration too. The age of `next` does not tell the two apart, because
+    /// the existing pods of a node exchange their addresses when it reboots.
+    fn is_renewed_by(&self, next: &PodFacts, instance: &Registered, owner: &PodOwner) -> bool {
+        let is_replacement = next.namespace == owner.namespace && next.name == owner.name;
+        let was_running = instance
+            .time
+            .zip(next.running_since)
+            .is_some_and(|(time, start)| start <= time + CLOCK_SKEW);
+        owner.stamp != instance.ownership.registered_at
+            && !instance.predates(next)
+            // An init container registers before its pod counts as running.
+            && (was_running || is_replacement || self.is_recent(instance))
+    }
+
+    /// Returns whether a registration can be newer than the status of its pod.
+    fn is_recent(&self, instance: &Registered) -> bool {
+        instance.time.is_some_and(|time| (self.now - time).abs() < STATUS_DELAY)
     }
 
     fn judge_unbound(&self, instance: &Registered) -> Option<Verdict> {
@@ -191,9 +211,8 @@ impl Owners<'_> {
     /// Returns whether a recent registration can belong to a pod whose status lacks the address.
     /// After a reboot, that applies to all pods of the node.
     fn awaits_status(&self, instance: &Registered, is_reboot: bool) -> bool {
-        instance.time.is_some_and(|time| {
-            (self.now - time).abs() < STATUS_DELAY && (is_reboot || self.pods.has_starting(time))
-        })
+        self.is_recent(instance)
+            && (is_reboot || instance.time.is_some_and(|time| self.pods.has_starting(time)))
     }
 
     fn includes(&self, namespace: &str) -> bool {

@@ -94,6 +94,26 @@ fn an_instance_ends_with_its_pod_and_with_nothing_else() {
 }
 
 #[test]
+fn a_repeated_registration_does_not_pass_to_an_older_pod_after_a_reboot() {
+    for (name, running_since, time, wanted) in [
+        ("billing", Some(900), 120, "ended orders-100"),
+        ("billing", None, 120, "ended orders-100"),
+        ("replica", Some(900), 910, "bind replica-115"),
+        ("replica", None, 999, "bind replica-115"),
+        ("orders", Some(900), 120, "bind orders-115"),
+    ] {
+        let pods = index(&[PodFacts { running_since, ..pod(name, 115) }]);
+        assert_eq!(verdict(owners(&pods), &renewed(time)), wanted);
+    }
+}
+
+#[test]
+fn a_node_whose_clock_is_behind_the_api_server_keeps_its_registrations() {
+    let pods = index(&[PodFacts { running_since: Some(141), ..pod("orders", 200) }]);
+    assert_eq!(verdict(owners(&pods), &registered(150)), "bind orders-200");
+}
+
+#[test]
 fn a_new_list_ends_the_pods_that_it_lacks() {
     let mut pods = index(&[pod("orders", 100)]);
     pods.replace(Vec::new(), 150);
