@@ -8,11 +8,10 @@ use model::{ConfigEntry, HealthCheck, HeldLock, KvEntry, Node};
 use state::{Effect, Instance, Origin, Versions};
 
 use crate::limits::{DETAIL_BYTES_MAX, NAME_BYTES_MAX};
+use crate::redact::redact;
 
 /// Start of the output of a TTL check that has not been updated in time.
 const TTL_EXPIRED: &str = "TTL expired";
-/// Shape of a UUID, which may be a token.
-const UUID: &[u8] = b"00000000-0000-0000-0000-000000000000";
 
 /// Lists the fields that differ between two values, such as `changed tags, port`.
 macro_rules! changed_fields {
@@ -263,36 +262,4 @@ fn changed_intentions(versions: &Versions<ConfigEntry>) -> String {
     let removed = old.keys().filter(|key| !new.contains_key(*key));
     let all = written.chain(removed.map(|(name, _)| format!("{name}: removed")));
     all.take(DETAIL_BYTES_MAX).collect::<Vec<_>>().join(", ")
-}
-
-/// Returns the start of a text on one line, without the usual places of secrets: query strings,
-/// credentials in URLs, bearer tokens, UUIDs and PEM blocks.
-pub fn redact(text: &str) -> String {
-    let start = &text[..text.floor_char_boundary(4 * DETAIL_BYTES_MAX)];
-    let mut words = Vec::new();
-    let mut is_credential = false;
-    for word in start.split("-----BEGIN").take(1).flat_map(str::split_whitespace) {
-        words.push(if is_credential { "<hidden>".to_owned() } else { redact_word(word) });
-        is_credential = word.ends_with("Bearer") || word.ends_with("Basic");
-    }
-    words.join(" ")
-}
-
-fn redact_word(word: &str) -> String {
-    let mut word = match word.split_once('?') {
-        Some((path, query)) if !query.is_empty() => format!("{path}?<hidden>"),
-        _ => word.to_owned(),
-    };
-    if let Some((scheme, rest)) = word.split_once("://")
-        && let Some((_, host)) = rest.rsplit_once('@')
-    {
-        word = format!("{scheme}://{host}");
-    }
-    let is_uuid = |window: &[u8]| {
-        window.iter().map(|it| if it.is_ascii_hexdigit() { &b'0' } else { it }).eq(UUID)
-    };
-    while let Some(start) = word.as_bytes().windows(UUID.len()).position(is_uuid) {
-        word.replace_range(start..start + UUID.len(), "<uuid>");
-    }
-    word
 }

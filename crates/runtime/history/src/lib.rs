@@ -24,6 +24,7 @@ mod describe;
 mod fill;
 mod gaps;
 mod limits;
+mod redact;
 mod search;
 #[cfg(test)]
 mod tests;

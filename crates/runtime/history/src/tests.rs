@@ -13,7 +13,6 @@ use server::acl::Caller;
 use state::{Command, Origin, Store};
 
 use crate::buffer::Buffer;
-use crate::describe::redact;
 use crate::gaps::Reason;
 use crate::limits::{BUFFER_BYTES_MAX, KIND_RATE, NAME_BYTES_MAX, OBJECT_ENTRIES_MAX};
 use crate::worker::{FILE, HistorySettings, SET_ASIDE, Volume, Worker};
@@ -441,19 +440,4 @@ fn the_history_pauses_on_a_nearly_full_disk_and_then_gives_up_its_space() {
     let page = server.read("", "");
     assert_eq!(changes(&page), ["key again created"]);
     assert_eq!(reasons(&page), [Reason::DiskFull.text()]);
-}
-
-#[test]
-fn outputs_lose_the_usual_places_of_secrets() {
-    for (output, expected) in [
-        (
-            "GET http://me:pw@host/ping?token=x: 503\nbusy?",
-            "GET http://host/ping?<hidden> 503 busy?",
-        ),
-        ("ü=5ec2e700-0000-4000-8000-000000000001,", "ü=<uuid>,"),
-        ("Authorization: Bearer abc rejected", "Authorization: Bearer <hidden> rejected"),
-        ("bad key -----BEGIN EC PRIVATE KEY----- abc", "bad key"),
-    ] {
-        assert_eq!(redact(output), expected);
-    }
 }
