@@ -721,4 +721,8 @@ fn a_supervisor_only_removes_the_registration_that_it_has_seen() {
         root.wait_for("/v1/health/service/web", |all| rows(all).is_empty());
         assert_eq!(root.get("/v1/agent/services"), json!({}));
     }
+    let history = root.get("/v1/history?service=web&kind=instance");
+    let entries = history["Entries"].as_array().unwrap();
+    let shared_removal = entries.iter().rfind(|it| it["Change"] == "deleted").unwrap();
+    assert!(shared_removal["Caller"]["AccessorID"].is_string(), "{shared_removal}");
 }

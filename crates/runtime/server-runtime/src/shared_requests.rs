@@ -195,7 +195,10 @@ impl Server {
                     self.remove_shared(token, earlier).await?;
                 }
             }
-            Action::Replace(operation) => return Box::pin(self.replace_shared(*operation)).await,
+            Action::Replace(operation) => {
+                return Box::pin(self.context_of(token).scope(self.replace_shared(*operation)))
+                    .await;
+            }
             Action::Remove(removal) => self.remove_shared(token, removal).await?,
             Action::Heartbeat(check, status, _) => self.await_status(term, &check, status).await?,
             Action::CreateSession(session) => {
