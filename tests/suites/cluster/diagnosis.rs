@@ -253,3 +253,23 @@ fn a_client_agent_finds_callers_and_faults_also_without_a_leader() {
     expect(&client, ROOT, "operator top", 2, &["Not included: n2"]);
     expect(&client, ROOT, "services health", 2, &["consul", "no leader"]);
 }
+
+#[test]
+fn a_noisy_application_hides_no_other_in_the_log_and_mistyped_requests_leave_no_secrets() {
+    let program = Program::ours();
+    let server = Agent::server(&program, &[HARDENED]);
+    let client = Agent::start(&program, &[HARDENED, &format!("-retry-join={}", server.address())]);
+    create_reader(&client);
+    for path in [format!("kv/a&token={ROOT}"), format!("kv/a%3Ftoken%3D{ROOT}")] {
+        for _ in 0..8 {
+            assert_eq!(send(&client, "PUT", &path, "", &Value::Null), 403);
+        }
+    }
+    assert_eq!(send(&client, "PUT", "kv/quiet", READER, &Value::Null), 403);
+    let question = format!("{ROOT}.query.a.b.c.consul A");
+    Question::parse(&question).send_request(client.address().port(8600)).expect("a response");
+    let denial = format!("Request error*/v1/kv/quiet*accessor {READER_ACCESSOR}");
+    let log =
+        eventually("the log", TIMEOUT, || with_lines(client.log(), &[&denial, "<hidden>.query"]));
+    assert!(!log.contains(ROOT), "{log}");
+}

@@ -242,11 +242,15 @@ impl DnsServer {
         Some(draft.unwrap_or_else(|failure| match failure {
             Failure::NoSuchName => Draft::no_such_name(context),
             Failure::Request(error) => {
-let from = context.client.map(tracing::field::display);
-error!(target: "agent::dns", name = logged_name(context), from, %error, "a lookup failed");
-if error.kind == ErrorKind::NoPath { Draft::no_such_name(context) } else { Draft::failed(context) }
-}
-Failure::Other => Draft::failed(context),
+                let from = context.client.map(tracing::field::display);
+                error!(target: "agent::dns", name = logged_name(context), from, %error, "a lookup failed");
+                if error.kind == ErrorKind::NoPath {
+                    Draft::no_such_name(context)
+                } else {
+                    Draft::failed(context)
+                }
+            }
+            Failure::Other => Draft::failed(context),
         }))
     }
 
@@ -637,16 +641,16 @@ fn failure(error: &RequestError) -> Failure {
     }
 }
 
-/// Returns the requested name, unless it has the ID of a prepared query, which grants access.
+/// Returns the requested name without the ID of a prepared query, which grants access. The name need
+/// not be valid, because resolvers append their search domains.
 fn logged_name(context: Context<'_>) -> String {
-    match dns::plan(context) {
-        Plan::Lookup(Lookup { target: Target::Query { name }, .. })
-            if name.len() == 36 && name.matches('-').count() == 4 =>
-        {
-            "<hidden>.query".to_owned()
-        }
-        _ => context.question.name.to_string(),
+    let name = context.question.name.to_string();
+    if !name.to_ascii_lowercase().contains(".query.") {
+        return name;
     }
+    let is_id =
+        |label: &str| label.trim_start_matches('_').split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    name.split('.').map(|it| if is_id(it) { "<hidden>" } else { it }).collect::<Vec<_>>().join(".")
 }
 
 /// Handles an unexpected response, which a server of another version may send.

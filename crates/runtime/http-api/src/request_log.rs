@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Instant;
 
+use budget::{Flow, Principal};
 use http::StatusCode;
 use http::request::Parts;
 use telemetry::audit::precedes_secret;
@@ -23,8 +24,12 @@ fn hides_suffix(pattern: &str) -> bool {
         || ["/v1/acl/token/", "/v1/acl/rules/translate/", "/v1/query/"].contains(&pattern)
 }
 
+/// Returns the start of a path or error. It ends before a token that has become part of the path,
+/// as in `/v1/kv/a&token=` or with an escaped question mark.
 fn truncated(text: &str) -> &str {
-    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+    let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+    let token = ["token=", "token%3"].into_iter().filter_map(|it| text.find(it)).min();
+    token.map_or(text, |start| &text[..start + "token".len()])
 }
 
 fn url(call: &Call<'_>, head: &Parts, pattern: &str) -> String {
@@ -52,13 +57,27 @@ fn error<'a>(failure: &'a Failure, pattern: &str) -> Cow<'a, str> {
     format!("{}...", message[..end].trim_end_matches(|it| it != ' ')).into()
 }
 
+/// Returns the caller of a failed request. A client agent forwards most tokens without resolving
+/// them, but a denial by the servers names the accessor ID.
+fn caller(call: &Call<'_>, failure: &Failure) -> Flow {
+    let mut flow = call.account().flow().clone();
+    let message = failure.message().trim_start_matches("rpc error making call: ");
+    if !flow.is_verified()
+        && let Some(rest) = message.strip_prefix("Permission denied: token with AccessorID '")
+        && let Some((accessor, _)) = rest.split_once('\'')
+    {
+        flow.principal = Principal::Token(accessor.into());
+    }
+    flow
+}
+
 /// Logs a failed request with its caller.
 pub(crate) fn failed(call: &Call<'_>, head: &Parts, pattern: &str, failure: &Failure) {
     // Missing objects and agents that are not ready yet are ordinary results.
     if ![StatusCode::NOT_FOUND, StatusCode::SERVICE_UNAVAILABLE].contains(&failure.status()) {
         tracing::error!(
             target: "agent::http", method = %head.method, url = %url(call, head, pattern),
-            from = call.client.map(display), caller = call.account().flow().to_string(),
+            from = call.client.map(display), caller = caller(call, failure).to_string(),
             status = failure.status().as_u16(), error = &*error(failure, pattern), "Request error"
         );
     }

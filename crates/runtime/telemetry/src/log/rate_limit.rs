@@ -4,7 +4,7 @@
 //! message, so one noisy caller does not hide the others. A larger bucket bounds all parties together.
 
 use std::collections::HashMap;
-use std::fmt::Debug;
+use std::fmt::{Debug, Write as _};
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -14,6 +14,9 @@ use tracing::{Event, Level};
 
 /// Fields that name the other party, or the object that it changes. The first one in a line counts.
 const PARTY_FIELDS: [&str; 6] = ["from", "peer", "caller", "candidate", "check", "service"];
+/// Later fields that divide a party, because all applications of a client agent have one address.
+/// A party must not be able to invent values for them.
+const DIVIDING_FIELDS: [&str; 2] = ["caller", "status"];
 /// Maximum number of buckets for single parties.
 const PARTIES_MAX: usize = 4096;
 const PER_PARTY: Rate = Rate { burst: 10, interval: Duration::from_secs(5) };
@@ -52,13 +55,19 @@ impl Bucket {
 
 /// Returns the other party of an event, without a port.
 pub(super) fn party(event: &Event<'_>) -> Option<String> {
-    let mut party = None;
+    let mut party = None::<String>;
     event.record(&mut |field: &Field, value: &dyn Debug| {
-        if party.is_none() && PARTY_FIELDS.contains(&field.name()) {
-            party = Some(format!("{value:?}"));
+        if let Some(party) = &mut party {
+            if DIVIDING_FIELDS.contains(&field.name()) {
+                // Writing to a string cannot fail.
+                let _ = write!(party, " {value:?}");
+            }
+        } else if PARTY_FIELDS.contains(&field.name()) {
+            let text = format!("{value:?}");
+            party = Some(text.parse::<SocketAddr>().map_or(text, |it| it.ip().to_string()));
         }
     });
-    party.map(|text| text.parse::<SocketAddr>().map_or(text, |it| it.ip().to_string()))
+    party
 }
 
 /// Token buckets of all messages.
