@@ -63,6 +63,11 @@ pub fn acls_enabled(environment: &Environment) -> Result<()> {
     drop(meshed);
     disable_mesh(&environment.kubectl)?;
     ensure!(anonymous(&site, "GET", "/v1/agent/self")?.0 == 403, "the cluster still allows");
+    all_of(&results)
+}
+
+/// Fails with all errors, so that one violation does not hide another.
+fn all_of(results: &[Result<()>]) -> Result<()> {
     let errors: Vec<_> =
         results.iter().filter_map(|it| Some(format!("{:#}", it.as_ref().err()?))).collect();
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
@@ -131,13 +136,13 @@ pub fn restored(environment: &Environment) -> Result<()> {
     checker.start([at_servers("users"), Application { node: 1, ..at_agent("ledger") }])?;
     checker.kill(&old)?;
     checker.start([2, 3].map(|node| Application { api: "", node, ..at_agent("stranger") }))?;
-    checker.verify()?;
+    let before = checker.verify().map(drop);
     command(environment, &["snapshot", "restore"], &[FILE])?;
     checker.expect_registration("ledger");
     checker.extend_deadlines();
     // Until then, the rules accept the dead instances, whose checks can pass again.
     std::thread::sleep(crate::truth::REMOVAL_MAX);
-    verified(environment, "snapshot restored", &mut checker)
+    all_of(&[before, verified(environment, "snapshot restored", &mut checker)])
 }
 
 /// Resolves external services with host names in a pod, of which one leads back to itself.
