@@ -206,8 +206,13 @@ async fn synchronize<K: DesiredObject>(
     };
     status.observed_generation = generation;
     status.id.clone_from(&live.id);
-    status.modify_index = live.index;
-    if let Some(field) = objects::drift(&desired, &live, status) {
+    let drift = objects::drift(&desired, &live, status);
+    // A changed status starts the next reconciliation at once. With the index of each futile write
+    // in it, the operator would write without a pause.
+    if drift.is_none() || status.modify_index == 0 {
+        status.modify_index = live.index;
+    }
+    if let Some(field) = drift {
         let text = format!(
             "{field} differs in Consul right after the write: stop the other program that writes it, or check that this version of Consul supports it"
         );
