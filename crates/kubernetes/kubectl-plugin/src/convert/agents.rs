@@ -50,6 +50,10 @@ impl Clients {
 
 /// Returns whether the image belongs to a chart before 1.0; `None` if its version is unknown.
 pub(super) fn has_old_image(input: &Input) -> Option<bool> {
+    // Consul Dataplane has replaced the client agents.
+    if input.has("global.imageConsulDataplane") {
+        return Some(false);
+    }
     let (_, tag) = input.get("global.image")?.as_str()?.split('@').next()?.rsplit_once(':')?;
     let mut numbers = tag.split(['.', '-']).map(|number| number.parse::<u32>().ok());
     Some((numbers.next()??, numbers.next()??) < FIRST_WITHOUT_CLIENTS)

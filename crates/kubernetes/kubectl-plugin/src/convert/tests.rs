@@ -140,6 +140,12 @@ fn the_loss_of_a_protection_needs_a_confirmation() {
                 .to_owned(),
             "verify_outgoing",
         ),
+        (
+            "{global: {tls: {enabled: true}}, client: {extraConfig: {verify_incoming: true}}}"
+                .to_owned(),
+            "verify_incoming",
+        ),
+        ("server: {extraConfig: {acl_datacenter: dc1}}".to_owned(), "acl_datacenter"),
         (resource("TrafficPermissions", "{}"), "no such resource"),
         (
             resource("ServiceIntentions", "{destination: {name: db, namespace: other}}"),
@@ -204,10 +210,17 @@ fn the_api_stays_on_the_nodes_that_had_it() {
         ("global: {image: 'registry.test:5000/consul:1.9.4'}", json!("HostPort")),
         ("client: {enabled: true, hostNetwork: true}", json!("HostNetwork")),
         ("client: {enabled: false}", Value::Null),
+        ("global: {imageConsulDataplane: a}\nclient: {grpc: true}", Value::Null),
         ("global: {image: 'consul:1.16.0'}\nclient: {grpc: true}", Value::Null),
     ] {
         assert_eq!(specs(values)[0]["client"]["network"], expected, "{values}");
     }
+}
+
+#[test]
+fn servers_keep_the_default_mesh_without_global_enabled() {
+    let all = specs("global: {enabled: false}\nserver: {enabled: true}");
+    assert_eq!(all[0]["mesh"]["enabled"], true);
 }
 
 #[test]

@@ -195,9 +195,9 @@ pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion)
     let mut spec = json!({});
     let clients = Clients::of(&mut input, is_default_on)?;
     let asks_for_mesh = input.has("connectInject");
-    // Charts before 1.0 have no mesh by default.
-    let is_mesh_default =
-        (is_default_on || asks_for_mesh) && agents::has_old_image(&input) != Some(true);
+    // Since chart 1.0, the mesh is on by default, even without `global.enabled`.
+    let is_mesh_default = (is_default_on || has_servers || asks_for_mesh)
+        && agents::has_old_image(&input) != Some(true);
     let has_mesh = input.is_enabled("connectInject", is_mesh_default)?;
     // The mesh of Concord and external servers need client agents.
     if clients == Clients::Disabled && has_servers && !has_mesh {
@@ -295,15 +295,25 @@ fn dns_type(input: &mut Input, spec: &mut Value, conversion: &mut Conversion) {
 /// Removes and reports the settings in `extraConfig` that the operator sets itself.
 fn remove_managed_settings(spec: &mut Value, conversion: &mut Conversion) {
     let lacks_tls = spec["tls"]["mode"] == "None";
+    let has_only_https = spec["tls"]["http"] == "Only";
     for agents in ["server", "client"] {
         let Some(Value::Object(config)) = spec.pointer_mut(&format!("/{agents}/extraConfig"))
         else {
             continue;
         };
-        let managed: Vec<_> = config.keys().filter_map(|key| reserved(key)).collect();
+        let managed: Vec<_> = config
+            .iter()
+            .filter_map(|(key, value)| Some((reserved(key)?, *value != false)))
+            .collect();
         config.retain(|key, _| reserved(key).is_none());
-        for key in managed {
-            let is_protective = ["acl", "tls", "encrypt", "ports", "client_addr"].contains(&key)
+        for (key, is_on) in managed {
+            // The HTTPS API of the operator's agents does not ask for client certificates.
+            let guards_api = has_only_https
+                && is_on
+                && matches!(key, "verify_incoming" | "verify_incoming_https");
+            let is_protective = ["acl", "acl_datacenter", "tls", "encrypt", "ports", "client_addr"]
+                .contains(&key)
+                || guards_api
                 || lacks_tls && key.starts_with("verify_");
             conversion.report_unsupported(
                 format!("{agents}.extraConfig.{key}"),
