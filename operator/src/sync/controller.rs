@@ -52,6 +52,8 @@ const UID_PREFIX_LENGTH: usize = 8;
 
 /// Status of a response to a token without the necessary permissions.
 const FORBIDDEN: u16 = 403;
+/// Statuses with which Kubernetes refuses one object: by a webhook, a quota or its validation.
+const REFUSALS: [u16; 3] = [400, FORBIDDEN, 422];
 
 /// Error of a reconciliation.
 #[derive(Debug, Error)]
@@ -374,7 +376,8 @@ async fn read_services(
     Ok(all)
 }
 
-/// Applies the Services and EndpointSlices, and deletes those that are no longer wanted.
+/// Applies the Services and EndpointSlices, and deletes those that are no longer wanted. Anyone who
+/// registers a service can cause a refusal, so it is only returned after all other changes.
 async fn ensure_services(
     resources: &ResourceContext,
     sync: &ConsulCatalogSync,
@@ -389,6 +392,7 @@ async fn ensure_services(
         BTreeMap::from_iter(own_services.items.iter().map(|it| (it.name_any(), it)));
     let live_slices = BTreeMap::from_iter(own_slices.items.iter().map(|it| (it.name_any(), it)));
     let mut retained = BTreeSet::new();
+    let mut first_refusal = None;
     for ServiceObjects { service, slices: parts } in created {
         let name = service.name_any();
         let live = live_services.get(&name).copied();
@@ -397,11 +401,20 @@ async fn ensure_services(
             status.skipped.push(format!("{name}: a Service with this name already exists"));
             continue;
         }
-        ensure(&services, &resources.applied, sync, service, live).await?;
+        let mut outcome = ensure(&services, &resources.applied, sync, service, live).await;
         for slice in parts {
-            let live = live_slices.get(&slice.name_any()).copied();
-            ensure(&slices, &resources.applied, sync, slice, live).await?;
+            if outcome.is_ok() {
+                let live = live_slices.get(&slice.name_any()).copied();
+                outcome = ensure(&slices, &resources.applied, sync, slice, live).await;
+            }
             retained.insert(slice.name_any());
+        }
+        match outcome {
+            Err(kube::Error::Api(refusal)) if REFUSALS.contains(&refusal.code) => {
+                status.skipped.push(format!("{name}: {:.300}", refusal.message));
+                first_refusal.get_or_insert(kube::Error::Api(refusal));
+            }
+            other => other?,
         }
         retained.insert(name);
     }
@@ -415,7 +428,7 @@ async fn ensure_services(
     {
         delete(&services, &service.name_any()).await?;
     }
-    Ok(())
+    first_refusal.map_or(Ok(()), Err)
 }
 
 /// Applies an object if it is not up to date.

@@ -83,6 +83,7 @@ const CASES: &[Grouped<Test>] = &[
     ("annotations_of_consul_k8s_apply_or_get_an_event", switching::annotations, &[MAIN]),
     ("the_catalog_has_addresses_for_machines", switching::addresses, &[MAIN]),
     ("a_denied_name_blocks_no_other_service", switching::denied_name, &[ACCESS]),
+    ("a_refused_service_blocks_no_other", switching::refused_service, &[ACCESS]),
     ("converted_values_are_valid", switching::converted_values, &[MAIN]),
     ("teams_get_the_public_ca", switching::public_ca, &[CLUSTERS]),
     ("dns_can_be_exposed_and_pods_need_linux", switching::dns_and_linux, &[CLUSTERS]),

@@ -212,3 +212,35 @@ pub fn converted_values(world: &World) {
         }
     }
 }
+
+/// Checks that a Service above the quota does not freeze the endpoints of the others.
+pub fn refused_service(world: &World) {
+    let namespace = world.namespace("quota");
+    let register = |name: &str, address: &str| {
+        let service = json!({"Service": name, "Address": address, "Port": 80});
+        let body = json!({"Node": "quota", "Address": "10.3.3.9", "Service": service});
+        assert_eq!(world.consul("PUT", "/v1/catalog/register", &body.to_string()).status, 200);
+    };
+    register("quota-b", "10.3.3.1");
+    let spec = json!({"toKubernetes": {"enabled": true, "services": ["quota-a", "quota-b"]}});
+    let sync = world.ours(&namespace, "ConsulCatalogSync", "sync", spec);
+    let slices = "/apis/discovery.k8s.io/v1/namespaces/quota/endpointslices";
+    containing(world, slices, "10.3.3.1");
+    let one = json!({"services": "1"});
+    let metadata = json!({"name": "one", "namespace": namespace});
+    world.create(&json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": metadata, "spec": {"hard": one}}));
+    let status = json!({"status": {"hard": one, "used": one}});
+    world.patch("/api/v1/namespaces/quota/resourcequotas/one/status", &status);
+    let probe = json!({"metadata": {"name": "probe"}, "spec": {"ports": [{"port": 80}]}});
+    eventually("the quota", TIMEOUT, || {
+        let created =
+            world.call("POST", "/api/v1/namespaces/quota/services?dryRun=All", Some(&probe));
+        created.err().ok_or_else(|| "not enforced".to_owned())
+    });
+    register("quota-a", "10.3.3.2");
+    containing(world, &sync, "exceeded quota");
+    register("quota-b", "::ffff:10.3.3.3");
+    containing(world, slices, "10.3.3.3");
+    world.delete(&sync);
+    assert_eq!(world.consul("PUT", "/v1/catalog/deregister", r#"{"Node": "quota"}"#).status, 200);
+}

@@ -82,8 +82,8 @@ pub fn objects(
         let address =
             if row.service.address.is_empty() { &row.node.address } else { &row.service.address };
         // EndpointSlices for proxies cannot contain host names, and a Service requires a port.
-        // The API server refuses most local addresses, which would stop the sync of all services.
-        if let Ok(address) = address.parse::<IpAddr>()
+        // The API server refuses most local addresses, and IPv4 addresses in the form of IPv6.
+        if let Ok(address) = address.parse::<IpAddr>().map(|it| it.to_canonical())
             && !model::valid::is_local_address(address)
             && let Ok(port @ 1..) = u16::try_from(row.service.port)
         {
@@ -180,6 +180,7 @@ mod tests {
             row("10.0.0.2", 5432, "critical", ""),
             row("", 5433, "warning", ""),
             row("fd00::1", 5432, "passing", ""),
+            row("::ffff:10.9.9.10", 5433, "passing", ""),
             row("127.0.0.1", 1, "passing", ""),
         ];
         let ServiceObjects { service, slices } =

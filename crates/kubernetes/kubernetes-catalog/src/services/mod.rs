@@ -168,7 +168,8 @@ impl Desired {
         options: &ToConsul,
     ) {
         let (namespace, name) = key(service);
-        let id = format!("{namespace}/{name}/{}:{}", target.address, target.port);
+        // The catalog ignores the case of IDs, so two spellings would replace each other forever.
+        let id = format!("{namespace}/{name}/{}:{}", target.address.to_lowercase(), target.port);
         self.sources.insert(id.clone(), Arc::clone(service));
         let instance = self.instances.entry(id).or_insert_with(|| Instance {
             address: target.address.to_owned(),

@@ -68,6 +68,16 @@ fn endpoints_become_instances() {
 }
 
 #[test]
+fn spellings_of_an_address_are_one_instance() {
+    let endpoints = json!([{"addresses": ["FD00::1"]}, {"addresses": ["fd00::1"]}]);
+    let list = FullList {
+        services: vec![service("web", &json!({}))],
+        slices: vec![slice("web", &endpoints)],
+    };
+    assert_eq!(instances(&list, &on(), "prod", "o").len(), 1);
+}
+
+#[test]
 fn services_are_chosen() {
     let annotated = |value: &str| json!({"annotations": {"concord.dev/service-sync": value}});
     let ours = json!({"labels": {"app.kubernetes.io/managed-by": MANAGER}});
