@@ -151,6 +151,34 @@ fn the_history_outlasts_a_restore_a_new_leader_and_the_majority_and_has_no_secre
 }
 
 #[test]
+fn a_lost_lock_says_why_its_session_ended() {
+    let server = Agent::server(&Program::ours(), &[]);
+    let node = |status: &str| json!({"Node": "x", "Address": "a", "Check": {"Name": "c", "Status": status}});
+    for (key, checks, operation, body, reason) in [
+        ("a", json!(["c"]), "register", node("critical"), "checks became critical"),
+        (
+            "b",
+            json!(["c"]),
+            "deregister",
+            json!({"Node": "x", "CheckID": "c"}),
+            "checks was deregistered",
+        ),
+        ("c", json!([]), "deregister", json!({"Node": "x"}), "node was deregistered"),
+    ] {
+        put(&server, "", "/v1/catalog/register", &node("passing"));
+        let session = json!({"Node": "x", "NodeChecks": checks, "Behavior": "delete"});
+        let session = put(&server, "", "/v1/session/create", &session).json();
+        let id = session["ID"].as_str().unwrap();
+        put(&server, "", &format!("/v1/kv/{key}?acquire={id}"), &Value::Null);
+        put(&server, "", &format!("/v1/catalog/{operation}"), &body);
+        for (kind, change) in [("lock", "released"), ("key", "deleted")] {
+            let found = entry(&server, &format!("kind={kind}&name={key}"), change);
+            assert!(found.detail.ends_with(reason), "{found:?}");
+        }
+    }
+}
+
+#[test]
 fn a_server_continues_its_history_after_a_kill_and_after_damage() {
     let mut server = Agent::server(&Program::ours(), &[]);
     server.put_with_retry("/v1/kv/a", "1");

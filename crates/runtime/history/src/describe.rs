@@ -86,15 +86,22 @@ fn caller(origin: &Origin<'_>) -> Option<HistoryCaller> {
 struct Cascade {
     /// Session that has ended last. Its locks are released next.
     ended_session: Option<model::SessionId>,
+    /// Last change of the catalog that ends sessions. It names no check or node, because the
+    /// readers of a key may have no access to them.
+    invalidation: Option<&'static str>,
 }
 
 impl Cascade {
     fn describe(&mut self, effect: &Effect) -> Option<HistoryEntry> {
+        self.invalidation = invalidation(effect).or(self.invalidation);
         Some(match effect {
             Effect::Node(it) => node(it)?,
             Effect::Instance(it) => instance(it)?,
             Effect::Check(it) => check(it)?,
-            Effect::Key(it) => key(it)?,
+            Effect::Key(it) => {
+                let end = it.old.as_ref().and_then(|old| self.end_of(&old.session));
+                HistoryEntry { detail: end.unwrap_or_default(), ..key(it)? }
+            }
             Effect::KeyTree(it) => entry(ObjectKind::Key, &it.to_text(), ChangeKind::DeletedTree),
             Effect::Session(it) => {
                 self.ended_session = it.old.as_ref().map(|session| session.id.clone());
@@ -122,9 +129,29 @@ impl Cascade {
             (lock, ChangeKind::Deleted) => (lock, ChangeKind::Released),
             _ => return None,
         };
-        let has_ended = self.ended_session.as_ref() == Some(&lock.session);
-        let detail = format!("session {}{}", lock.session, if has_ended { " ended" } else { "" });
+        let detail =
+            self.end_of(&lock.session).unwrap_or_else(|| format!("session {}", lock.session));
         Some(HistoryEntry { detail, ..entry(ObjectKind::Lock, &lock.key.to_text(), change) })
+    }
+
+    /// Describes the end of a session, if it has just ended.
+    fn end_of(&self, session: &model::SessionId) -> Option<String> {
+        (self.ended_session.as_ref() == Some(session)).then(|| match self.invalidation {
+            Some(reason) => format!("session {session} ended: {reason}"),
+            None => format!("session {session} ended"),
+        })
+    }
+}
+
+/// Returns why an effect ends the sessions that depend on its row, if it does.
+fn invalidation(effect: &Effect) -> Option<&'static str> {
+    match effect {
+        Effect::Node(Versions { new: None, .. }) => Some("its node was deregistered"),
+        Effect::Check(Versions { new: None, .. }) => Some("one of its checks was deregistered"),
+        Effect::Check(Versions { new: Some(check), .. }) if check.is_critical() => {
+            Some("one of its checks became critical")
+        }
+        _ => None,
     }
 }
 
