@@ -112,7 +112,17 @@ impl Api for Agent {
     type Error = anyhow::Error;
 
     async fn get(&self, target: &str) -> Result<Vec<u8>> {
-        Ok(self.0.send(Method::Get, target, Vec::new()).await?.ok()?.body.into())
+        let response = self.0.send(Method::Get, target, Vec::new()).await?;
+        // An application on this machine shares the limits of its address with this command.
+        if response.status == 429 {
+            bail!(
+                "the agent refuses this command with status 429: {}\n\
+                 To find the busy caller, run `consul operator top` on another agent, or search the log of \
+                 this one for \"refused requests\".",
+                response.text().trim_end()
+            );
+        }
+        Ok(response.ok()?.body.into())
     }
 }
 

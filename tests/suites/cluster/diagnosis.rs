@@ -126,7 +126,7 @@ fn the_explanation_of_dns_matches_the_answer_and_hides_what_the_caller_cannot_re
         ROOT,
         "services health web",
         2,
-        &["4 of 7", "check http is critical since 2*broken"],
+        &["4 of 7", "check http is critical since 2*broken", "no output*troubleshoot cluster"],
     );
     expect(&agent, ROOT, "services health consul", 0, &["1 of 1"]);
     expect(&agent, ROOT, "services health absent", 3, &["Nothing is registered"]);

@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Severity;
-use crate::health::{is_maintenance, output_of};
-use crate::text::{excerpt, table};
+use crate::health::{is_maintenance, output_of, shown_output};
+use crate::text::table;
 
 /// Explanation of the response of one agent to a DNS query.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -84,7 +84,7 @@ impl Exclusion {
     /// Describes a check that excludes its instance.
     #[must_use]
     pub fn of_check(check: &HealthCheck) -> Self {
-        let output = excerpt(output_of(check));
+        let output = shown_output(output_of(check));
         let (kind, owner) = if check.service_id.is_empty() {
             (ExclusionKind::Node, "node")
         } else {

@@ -16,6 +16,10 @@ pub const NO_INSTANCES: &str = "Nothing is registered under this name, or your t
     node:read. `consul history service NAME` shows deregistrations, and `consul troubleshoot cluster` shows \
     agents whose registrations are refused.";
 
+/// Advice for a failing check without an output. A new check stays so until a result reaches the catalog.
+const NO_OUTPUT: &str =
+    "no output (`consul troubleshoot cluster` shows agents whose updates are refused)";
+
 /// Health of one service, or of all.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -71,8 +75,12 @@ pub(crate) fn is_maintenance(check: &HealthCheck) -> bool {
 
 /// Returns the output of a check, or the reason for a maintenance.
 pub(crate) fn output_of(check: &HealthCheck) -> &str {
-    let text = if is_maintenance(check) { &check.notes } else { &check.output };
-    if text.is_empty() { "(no output)" } else { text }
+    if is_maintenance(check) { &check.notes } else { &check.output }
+}
+
+/// Returns the start of the output of a failing check, or advice if it has none.
+pub(crate) fn shown_output(output: &str) -> String {
+    if output.is_empty() { NO_OUTPUT.to_owned() } else { excerpt(output) }
 }
 
 /// Returns the address of an instance, which defaults to the address of its node.
@@ -150,7 +158,7 @@ impl fmt::Display for HealthReport {
                 writeln!(out, "  {:8}  {id} on {node} ({address}, port {port})", status.as_str())?;
                 for FailingCheck { id, status, output, since } in failing_checks {
                     let state = format!("{} since {}", status.as_str(), self.since(*since));
-                    writeln!(out, "{:12}check {id} is {state}: {}", "", excerpt(output))?;
+                    writeln!(out, "{:12}check {id} is {state}: {}", "", shown_output(output))?;
                 }
             }
         }

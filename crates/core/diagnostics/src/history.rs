@@ -72,7 +72,10 @@ pub fn lines(page: &HistoryPage, has_header: bool) -> Vec<String> {
 pub fn notes(page: &HistoryPage) -> String {
     let is_empty = page.entries.is_empty();
     let notes = [
-        (is_empty, "No changes found among the objects that this token can read.\n"),
+        (
+            is_empty,
+            "No changes found among the objects that this token can read. Keys and locks need key:read, and ACL objects acl:read.\n",
+        ),
         (page.next.is_some(), "Earlier changes are not shown; use -since or -limit.\n"),
         (page.callers_hidden && !is_empty, "Callers are hidden; they need operator:read.\n"),
     ];
