@@ -151,6 +151,16 @@ fn the_history_outlasts_a_restore_a_new_leader_and_the_majority_and_has_no_secre
 }
 
 #[test]
+fn an_overwritten_instance_is_not_shown_as_deregistered() {
+    let server = Agent::server(&Program::ours(), &[]);
+    for name in ["web", "db"] {
+        let body = json!({"Node": "x", "Address": "a", "Service": {"ID": "app", "Service": name}});
+        put(&server, "", "/v1/catalog/register", &body);
+    }
+    assert_eq!(entry(&server, "service=web", "deleted").cause, "ID reused by another service");
+}
+
+#[test]
 fn a_lost_lock_says_why_its_session_ended() {
     let server = Agent::server(&Program::ours(), &[]);
     let node = |status: &str| json!({"Node": "x", "Address": "a", "Check": {"Name": "c", "Status": status}});

@@ -12,6 +12,8 @@ use crate::redact::redact;
 
 /// Start of the output of a TTL check that has not been updated in time.
 const TTL_EXPIRED: &str = "TTL expired";
+/// Cause of the deletion of an instance that a registration has overwritten.
+const ID_REUSED: &str = "ID reused by another service";
 
 /// Lists the fields that differ between two values, such as `changed tags, port`.
 macro_rules! changed_fields {
@@ -46,7 +48,8 @@ pub fn entries(
             if both(it).is_some_and(|(old, new)| old.service.service != new.service.service) =>
         {
             [
-                instance(&Versions { old: it.old.clone(), new: None }),
+                instance(&Versions { old: it.old.clone(), new: None })
+                    .map(|entry| HistoryEntry { cause: ID_REUSED.to_owned(), ..entry }),
                 instance(&Versions { old: None, new: it.new.clone() }),
             ]
         }
