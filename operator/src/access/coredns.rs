@@ -31,8 +31,12 @@ pub enum CorefileError {
 }
 
 /// Returns the server block that forwards queries for the domain to the DNS Service.
+///
+/// By default, CoreDNS would repeat a single failure of a stopping agent to all pods for five seconds.
 pub fn server_block(domain: &str, address: &str) -> String {
-    format!("{domain}:53 {{\n    errors\n    cache 1\n    forward . {address}\n}}\n")
+    format!(
+        "{domain}:53 {{\n    errors\n    cache 1 {{\n        servfail 0\n    }}\n    forward . {address}\n}}\n"
+    )
 }
 
 /// Returns the Corefile with the cluster's block. Returns the same text if the block is up to date.
@@ -159,7 +163,7 @@ mod tests {
         let with = with_block(PLAIN, "default/consul", "consul", "10.96.0.53").unwrap();
         assert!(with.starts_with(PLAIN), "{with}");
         assert!(
-            with.contains("consul:53 {\n    errors\n    cache 1\n    forward . 10.96.0.53\n}\n"),
+            with.contains("consul:53 {\n    errors\n    cache 1 {\n        servfail 0\n    }\n    forward . 10.96.0.53\n}\n"),
             "{with}"
         );
         assert_eq!(without_block(&with, "default/consul").unwrap(), PLAIN);

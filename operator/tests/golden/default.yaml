@@ -804,7 +804,9 @@ data:
   Corefile: |
     consul:53 {
         errors
-        cache 1
+        cache 1 {
+            servfail 0
+        }
         forward . 10.96.0.53
     }
 metadata:
