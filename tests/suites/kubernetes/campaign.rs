@@ -279,7 +279,9 @@ fn objects(site: &Site<'_>) -> Result<BTreeMap<String, Value>> {
             owner["uid"].take();
         }
         let (metadata, kind) = (&object["metadata"], text(&object, "/kind"));
-        let data = (kind != "Secret").then_some(&object["data"]);
+        // Each cluster has its own CA.
+        let has_keys = kind == "Secret" || metadata["name"] == "consul-ca.crt";
+        let data = (!has_keys).then_some(&object["data"]);
         let essence =
             json!([metadata["labels"], metadata["ownerReferences"], object["spec"], data]);
         (format!("{kind}/{}", text(metadata, "/name")), essence)

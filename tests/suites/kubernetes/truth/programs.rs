@@ -100,10 +100,10 @@ fn observe(service: &str, route: Route, mut file: &File) -> Result<()> {
 
 /// Asks the resolver of the C library.
 fn resolve(name: &str) -> Result<Option<Vec<IpAddr>>> {
-    let is_negative = |text: String| text.contains("not known") || text.contains("No address");
     match (name, PORT).to_socket_addrs() {
         Ok(all) => Ok(Some(all.map(|address| address.ip()).collect())),
-        Err(error) if is_negative(error.to_string()) => Ok(Some(Vec::new())),
+        // NXDOMAIN. "No address" is a failure: SERVFAIL for one family, and no data for the other.
+        Err(error) if error.to_string().contains("not known") => Ok(Some(Vec::new())),
         Err(error) => Err(error.into()),
     }
 }
