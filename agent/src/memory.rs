@@ -10,15 +10,6 @@ use state::Quota;
 /// resource limits also count memory that is only reserved, such as the stacks of threads.
 const RESOURCE_LIMIT_PER_STATE_BYTE: u64 = 4;
 
-/// Memory of the process for each arena of the allocator, in bytes.
-const MEMORY_PER_ARENA: u64 = 128 << 20;
-
-/// Limits the arenas of the allocator. Large computations move from thread to thread, and would
-/// otherwise leave their freed memory in so many arenas that a small agent runs out of it.
-pub(crate) fn configure_allocator() {
-    platform::limit_allocator_arenas((of_process() / MEMORY_PER_ARENA).clamp(2, 16) as u8);
-}
-
 /// Tokio's default for the number of threads for blocking work.
 const BLOCKING_THREADS_MAX: u64 = 512;
 

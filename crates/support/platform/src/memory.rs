@@ -31,23 +31,6 @@ impl ProcessMemory {
     }
 }
 
-/// Limits the number of heaps between which glibc's allocator divides the threads. Memory that is
-/// freed in one arena cannot be reused in another, and the default is eight arenas for each core.
-///
-/// Call it before starting threads. Has no effect with other C libraries, or if the environment
-/// sets `MALLOC_ARENA_MAX`.
-#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), expect(unused_variables))]
-pub fn limit_allocator_arenas(count: u8) {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    if std::env::var_os("MALLOC_ARENA_MAX").is_none() {
-        #[expect(unsafe_code, reason = "neither nix nor rustix wraps this function")]
-        // SAFETY: The function takes only numbers, and every number of arenas is valid.
-        unsafe {
-            nix::libc::mallopt(nix::libc::M_ARENA_MAX, count.into());
-        }
-    }
-}
-
 /// Returns freed memory to the system. The allocator of glibc otherwise keeps it resident, for the
 /// threads that allocated it. Has no effect with other C libraries.
 ///
