@@ -141,7 +141,7 @@ impl Recursors {
                 Ok(Ok(_)) => debug!(peer = %server, "a recursor did not resolve a name"),
                 Ok(Err(error)) => tracing::error!(peer = %server, %error, "a recursor failed"),
                 Err(_) => {
-                    tracing::error!(peer = %server, timeout = ?self.wait, "a recursor did not answer")
+                    tracing::error!(peer = %server, timeout = ?self.wait, "a recursor did not answer");
                 }
             }
         }
