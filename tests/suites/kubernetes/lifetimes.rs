@@ -62,7 +62,10 @@ pub fn acls_enabled(environment: &Environment) -> Result<()> {
     ];
     drop(meshed);
     disable_mesh(&environment.kubectl)?;
-    ensure!(anonymous(&site, "GET", "/v1/agent/self")?.0 == 403, "the cluster still allows");
+    ensure!(
+        anonymous(&site, "GET", "/v1/operator/keyring")?.1.contains("denied"),
+        "the cluster still allows"
+    );
     all_of(&results)
 }
 
