@@ -369,12 +369,13 @@ impl Datacenters {
     fn remote(&self, datacenter: &str) -> Result<Arc<RemoteDatacenter>, RequestError> {
         let remote = self.with_remotes(|remotes| remotes.get(datacenter).cloned());
         remote.ok_or_else(|| {
-let datacenter = &datacenter[..datacenter.floor_char_boundary(LOGGED_NAME_BYTES_MAX)];
-let source = budget::RequestContext::current().source;
-let from = source.agent.or(source.address).map_or_else(|| "this agent".to_owned(), |it| it.to_string());
-tracing::warn!(target: "agent::server", datacenter, from, "no path to a requested datacenter");
-RequestError::no_path()
-})
+            let datacenter = &datacenter[..datacenter.floor_char_boundary(LOGGED_NAME_BYTES_MAX)];
+            let source = budget::RequestContext::current().source;
+            let from = source.agent.or(source.address);
+            let from = from.map_or_else(|| "this agent".to_owned(), |it| it.to_string());
+            tracing::warn!(target: "agent::server", datacenter, from, "no path to a requested datacenter");
+            RequestError::no_path()
+        })
     }
 
     /// Sends a request to its datacenter, which must not be the local one. The method depends on
