@@ -227,6 +227,20 @@ fn a_status_does_not_survive_a_crash_of_the_machine() {
 }
 
 #[test]
+fn a_renamed_agent_keeps_its_instances_with_checks() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("name.hcl");
+    std::fs::write(&file, r#"node_name = "before""#).unwrap();
+    let mut agent = Agent::server(&Program::ours(), &[&format!("-config-file={}", file.display())]);
+    agent.put(REGISTER, r#"{"Name": "web", "Check": {"TTL": "1h"}}"#);
+    until(&"before", || agent.get_json("/v1/health/checks/web")[0]["Node"].clone());
+    std::fs::write(&file, r#"node_name = "after""#).unwrap();
+    agent.restart();
+    agent.wait_for_leader();
+    until(&"after", || agent.get_json("/v1/health/checks/web")[0]["Node"].clone());
+}
+
+#[test]
 fn a_failed_client_agent_is_removed_after_the_timeout_that_it_advertises() {
     let server = Agent::server(&Program::ours(), &["-node=n1"]);
     let join = format!("-retry-join={}", server.address());

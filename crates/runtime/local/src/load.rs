@@ -180,6 +180,8 @@ impl LocalAgent {
         let StoredCheck { mut check, spec, token, source } = stored;
         let (id, now) = (check.check_id.clone(), Instant::now());
         check.status = Status::Critical.into();
+        // The agent may have a new name, and the catalog refuses checks of another node.
+        check.node.clone_from(&self.node().node);
         let is_added = self.with_registry_mut(|registry| {
             if registry.checks().contains_key(&id) {
                 return false;
