@@ -58,6 +58,7 @@ async function fillMesh() {
     { Name: "web", Permissions, Description: "local" },
     { Name: "trial", Action: "deny", DryRun: true },
   ];
+  await createEntry("vault", { Kind: "service-intentions", Name: "vault", JWT, Sources: [{ Name: "web", Action: "allow" }] });
   for (const Name of ["db", "db2"]) {
     await createEntry(Name, { Kind: "service-intentions", Name, Sources, Meta: { team: "shop" } });
     await agent.request("POST", "/v1/connect/intentions", { SourceName: "old", DestinationName: Name, Action: "allow", Meta: { a: "b" } });
@@ -195,6 +196,25 @@ describe("ACL forms", () => {
     await save();
   });
 
+  const restrict = ({ role }) => {
+    role.ServiceIdentities = [{ ServiceName: "web", Datacenters: ["dc2"] }];
+    role.TemplatedPolicies = [{ TemplateName: "builtin/dns", Datacenters: ["dc2"] }];
+  };
+  changes("drops no datacenter that the user has typed", restrict, async () => {
+    await type(pageOf("role"), "Service identities", "web: dc2");
+    await field("Templated policies").fill("builtin/dns:dc2");
+    await save();
+  });
+
+  it("does not offer a hidden secret for use", async () => {
+    const { SecretID } = await put("acl/token", { Policies: [{ Name: "builtin/global-read-only" }] });
+    const reader = await openPage(browser, agent, { token: SecretID });
+    await reader.goto(pageOf("token"));
+    await reader.page.getByText("Accessor ID").waitFor();
+    assert.equal(await reader.page.getByRole("button", { name: "Use here" }).count(), 0);
+    await reader.close();
+  });
+
   changes("keeps a concurrent revocation", (all) => delete Object.assign(all.token, { Description: "mine" }).Policies, async () => {
     await type(pageOf("token"), "Description", "mine");
     await concurrently("token", { Policies: [] });
@@ -264,6 +284,22 @@ describe("mesh forms", () => {
     await save(/Enter the path of rule 2/);
   });
 
+  changes("does not allow all methods when the last one is cleared", nothing, async () => {
+    await view.goto("dc1/intentions/web/db");
+    for (const method of ["GET", "POST"]) await view.page.getByLabel(method, { exact: true }).last().uncheck();
+    await save(/Choose the methods/);
+  });
+
+  changes("does not save a name with a pasted space", nothing, async () => {
+    await type("dc1/intentions/new?to=db", "Source", "shop ");
+    await save(/Remove the spaces/);
+  });
+
+  changes("does not end the requirement of a JWT with the last intention", nothing, async () => {
+    await view.goto("dc1/intentions/web/vault");
+    await confirm("Delete", /no longer require a JWT/);
+  });
+
   changes("does not create an intention over another", nothing, async () => {
     await type("dc1/intentions/new?to=db", "Source", "WEB");
     await save(/already exists/);
@@ -309,6 +345,19 @@ describe("other forms", () => {
       assert.ok(Math.abs((await expiry()) - expires) < 60_000, "the expiration time stays");
     });
   }
+
+  changes("keeps the expiration through an export and an import", nothing, async (page) => {
+    await view.goto("dc1/kv?prefix=expiring");
+    const [download] = await Promise.all([page.waitForEvent("download"), press("Export")]);
+    await page.locator('input[type="file"]').setInputFiles(await download.path());
+    await outcome(/imported/);
+    assert.ok((await read("kv/expiring?times")).ExpireTime);
+  });
+
+  it("does not open the neighbor of a key with a leading slash", async () => {
+    await view.goto("dc1/kv?key=/lock");
+    assert.match(await view.page.locator(".pane").locator(".problem, .empty, pre").first().innerText(), /cannot address/);
+  });
 
   changes("releases a lock", (all) => delete all.lock.Session, async () => {
     await view.goto("dc1/kv?key=lock");

@@ -75,6 +75,10 @@ async function send(method: string, url: string, { body, signal, secret = token(
     if (signal?.aborted) throw error;
     throw new ApiError(0, "The agent does not respond. Check that it is running and reachable from this computer.");
   }
+  // The agent redirects `/v1/kv//a` to `/v1/kv/a`, which is another object.
+  if (response.redirected && url.split("?")[0]?.includes("//")) {
+    throw new ApiError(0, "A URL cannot address a name that starts with a slash. Use a transaction of the HTTP API.");
+  }
   const skew = Date.parse(response.headers.get("Date") ?? "") - Date.now();
   clockSkew = Math.abs(skew) > SKEW_MIN ? skew : 0;
   if (!response.ok) {

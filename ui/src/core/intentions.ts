@@ -42,6 +42,10 @@ export async function replaceSource(dc: string, destination: string, before: Sou
   }
   if (after) Sources[at] = { ...stored, ...pick(after, changedFields(shown(stored), after)) };
   else Sources.splice(at, 1);
+  // An entry cannot exist without sources, and its JWT also binds the callers that a wildcard or the default policy allows.
+  if (Sources.length === 0 && entry?.JWT) {
+    throw new ApiError(409, `Without its last intention, ${destination} would no longer require a JWT. Change the action to Deny, or delete the service-intentions entry under Config.`);
+  }
   const params = { dc, cas: entry?.ModifyIndex ?? 0 };
   const body = { Kind: "service-intentions", Name: destination, ...entry, Sources };
   const isWritten = Sources.length > 0 ? await write<boolean>("PUT", "/v1/config", params, body) : await write<boolean>("DELETE", pathOf(destination), params);

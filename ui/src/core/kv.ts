@@ -1,6 +1,6 @@
 // KV operations over the HTTP API. Every write checks the index, so that concurrent changes are not overwritten.
 
-import { agentTime, ApiError, bytes, get, latest, write } from "./api";
+import { agentNow, agentTime, ApiError, bytes, get, latest, write } from "./api";
 import { fromBase64 } from "./bytes";
 import { parseExact, requireExact } from "./json";
 import type { KvEntry } from "./schema";
@@ -23,13 +23,16 @@ export async function read(dc: string, key: string): Promise<Entry | undefined> 
   return (await latest<Entry[]>(kvPath(key), dc, { times: true }))?.[0];
 }
 
+/** Returns the TTL with which a key that is written at `now`, in milliseconds since 1970, expires at a time. */
+const ttlUntil = (expireTime: string, now: number) => `${Math.max(1, Math.floor((Date.parse(expireTime) - now) / 1000))}s`;
+
 /**
  * Writes the key if its index is still `index` (0: if it does not exist). Returns whether it was written.
  * Without `expireTime`, the key becomes permanent.
  */
 export async function putIf(dc: string, key: string, value: Uint8Array, flags: Flags, index: number, expireTime?: string): Promise<boolean> {
   requireExact(flags);
-  const ttl = expireTime && `${Math.max(1, Math.floor((Date.parse(expireTime) - (await agentTime())) / 1000))}s`;
+  const ttl = expireTime && ttlUntil(expireTime, await agentTime());
   const answer = await bytes("PUT", kvPath(key), { dc, cas: index, flags: String(flags), ttl }, new Blob([value as Uint8Array<ArrayBuffer>]));
   return (await answer.text()).trim() === "true";
 }
@@ -80,13 +83,14 @@ export interface Exported {
   key: string;
   flags: Flags;
   value: string;
+  expire_time?: string | undefined;
 }
 
 export async function exportTree(dc: string, prefix: string): Promise<Exported[]> {
   try {
-    const { data } = await get<Entry[]>(kvPath(prefix), { dc, recurse: true });
+    const { data } = await get<Entry[]>(kvPath(prefix), { dc, recurse: true, times: true });
     requireExact(data);
-    return data.map((entry) => ({ key: entry.Key, flags: entry.Flags, value: entry.Value ?? "" }));
+    return data.map((entry) => ({ key: entry.Key, flags: entry.Flags, value: entry.Value ?? "", expire_time: entry.ExpireTime }));
   } catch (error) {
     if (error instanceof ApiError && error.missing) return [];
     throw error;
@@ -103,7 +107,7 @@ export function parseExport(text: string): Exported[] {
   }
   if (!Array.isArray(data)) throw new Error("This file is not an export of `consul kv export`: it must contain a list.");
   return data.map((row: unknown, at) => {
-    const { key, flags, value } = (row ?? {}) as Partial<Exported>;
+    const { key, flags, value, expire_time } = (row ?? {}) as Partial<Exported>;
     if (typeof key !== "string" || key === "") throw new Error(`Entry ${at + 1} has no key.`);
     if (value !== undefined && value !== null && typeof value !== "string") throw new Error(`The value of ${key} is not base64 text.`);
     try {
@@ -111,7 +115,8 @@ export function parseExport(text: string): Exported[] {
     } catch {
       throw new Error(`The value of ${key} is not base64.`);
     }
-    return { key, flags: typeof flags === "number" || typeof flags === "bigint" ? flags : 0, value: value ?? "" };
+    if (expire_time && Number.isNaN(Date.parse(expire_time))) throw new Error(`The expiration of ${key} is not a time.`);
+    return { key, flags: typeof flags === "number" || typeof flags === "bigint" ? flags : 0, value: value ?? "", expire_time };
   });
 }
 
@@ -128,7 +133,7 @@ export async function importAll(dc: string, entries: Exported[], progress: (done
       bytes += entries[to]?.value.length ?? 0;
       to++;
     }
-    const operations = entries.slice(from, to).map((e) => ({ KV: { Verb: "set", Key: e.key, Value: e.value, Flags: e.flags } }));
+    const operations = entries.slice(from, to).map((e) => ({ KV: { Verb: "set", Key: e.key, Value: e.value, Flags: e.flags, TTL: e.expire_time ? ttlUntil(e.expire_time, agentNow()) : undefined } }));
     await write("PUT", "/v1/txn", { dc }, operations);
     from = to;
     progress(from);

@@ -94,6 +94,8 @@ export async function follow<T>(
   tell: (live: Live<T>) => void | Promise<void>,
   every: number,
 ): Promise<void> {
+  // Any write of a key ends the query for a list of keys.
+  const isSummary = SUMMARIES.test(path) || Boolean(params["keys"]);
   let index = 0;
   let wait = FIRST_PAUSE;
   let data: T | undefined;
@@ -117,7 +119,7 @@ export async function follow<T>(
       wait = FIRST_PAUSE;
       if (!blocks || waiting >= WAITING_MAX) await pause(every, signal);
       // Some endpoints have an index, but return immediately.
-      else if (waits && (!isChanged || SUMMARIES.test(path))) await pause(started + (isChanged ? SUMMARY_INTERVAL : every) - performance.now(), signal);
+      else if (waits && (!isChanged || isSummary)) await pause(started + (isChanged ? SUMMARY_INTERVAL : every) - performance.now(), signal);
     } catch (error) {
       if (signal.aborted) return;
       index = 0;

@@ -23,6 +23,8 @@ export function requireComplete(rules: Permission[]): void {
     const http = rule.HTTP ?? {};
     const path = pathFieldOf(http);
     if (path && !http[path]) throw new Error(`Enter the path of rule ${at + 1}.`);
+    if (http.Methods?.length === 0) throw new Error(`Choose the methods of rule ${at + 1}.`);
+    if (rule.HTTP && !path && !http.Methods && !http.Header?.length) throw new Error(`Rule ${at + 1} has no condition. To match all requests, let the path start with /.`);
     const isIncomplete = (header: HeaderPermission) => !header.Name || !header[comparisonOf(header) ?? "Present"];
     if (http.Header?.some(isIncomplete)) throw new Error(`Enter the name and the value of each header in rule ${at + 1}.`);
   }
@@ -72,7 +74,9 @@ export function HttpRules({ value: rules, onChange }: Props<Permission[]>) {
 }
 
 function Conditions({ value: http, onChange }: Props<HttpPermission>) {
-  const { Methods = [], Header = [] } = http;
+  // Only an absent list stands for all methods, so that clearing the last one does not widen the rule.
+  const { Methods = [], ...withAllMethods } = http;
+  const { Header = [] } = http;
   const field = pathFieldOf(http);
   const path = (field && http[field]) ?? "";
   const setPath = (next: string, text: string) => {
@@ -85,11 +89,11 @@ function Conditions({ value: http, onChange }: Props<HttpPermission>) {
     <>
       <div class="line">
         <Select label="Path" value={field ?? ""} choices={choicesOf({ ...PATHS, "": "is anything" })} onChange={(next) => setPath(next, path)} />
-        {field && <Input label={field === "PathRegex" ? "Regular expression" : "Path"} value={path} onChange={(text) => setPath(field, text)} />}
+        {field && <Input label={field === "PathRegex" ? "Regular expression" : "Path"} value={path} onChange={(text) => setPath(field, field === "PathRegex" ? text : text.trim())} />}
       </div>
       <div class="line methods" role="group" aria-label="Methods">
         <span class="caption">Methods</span>
-        <Checkbox label="all" value={Methods.length === 0} onChange={(isOn) => onChange({ ...http, Methods: isOn ? [] : ["GET"] })} />
+        <Checkbox label="all" value={!http.Methods} onChange={(isOn) => onChange(isOn ? withAllMethods : { ...http, Methods: [] })} />
         {[...new Set([...METHODS, ...Methods])].map((method) => (
           <Checkbox key={method} label={method} value={Methods.includes(method)} onChange={(isOn) => setMethod(method, isOn)} />
         ))}
@@ -127,7 +131,7 @@ function HeaderCondition({ value: header, onChange }: Props<HeaderPermission>) {
   return (
     <>
       <span class="caption">Header</span>
-      <Input label="Name" value={header.Name ?? ""} onChange={(Name) => onChange({ ...header, Name })} />
+      <Input label="Name" value={header.Name ?? ""} onChange={(Name) => onChange({ ...header, Name: Name.trim() })} />
       <Select label="Comparison" hidesLabel value={field} choices={choicesOf({ ...COMPARISONS, Present: "is present" })} onChange={setField} />
       {field !== "Present" && <Input label="Value" value={text} onChange={(next) => onChange({ ...header, [field]: next })} />}
       {canIgnoreCase(field) && <Checkbox label="ignore case" value={header.IgnoreCase ?? false} onChange={(IgnoreCase) => onChange({ ...header, IgnoreCase })} />}

@@ -140,6 +140,9 @@ function Form({ route, found, isNew }: { route: Route; found: Intention; isNew: 
   };
   const save = async () => {
     if (!value.Name || !destination) throw new Error("Enter a source and a destination.");
+    // The API accepts such a name, but a denial would then apply to no service.
+    const padded = [value.Name, value.Peer, destination].find((name) => name !== name.trim());
+    if (padded) throw new Error(`Remove the spaces around “${padded}”.`);
     if (!value.Action) requireComplete(value.Permissions);
     const saved = await draft.save((merged, replaced) => replaceSource(dc, destination, isNew ? null : replaced, merged).then(() => merged));
     if (saved) go(link(dc, ["intentions"]));

@@ -1,7 +1,7 @@
 // Folders in the KV store.
 
 import { useEffect, useState } from "preact/hooks";
-import { messageOf } from "../core/api";
+import { agentNow, messageOf } from "../core/api";
 import { download } from "../core/bytes";
 import { stringify } from "../core/json";
 import { exportTree, importAll, kvPath, parseExport, removeTree } from "../core/kv";
@@ -143,9 +143,10 @@ function Import({ dc }: { dc: string }) {
     if (!file) return;
     void (async () => {
       try {
-        const entries = parseExport(await file.text());
+        const all = parseExport(await file.text());
+        const entries = all.filter(({ expire_time }) => !expire_time || Date.parse(expire_time) > agentNow());
         await importAll(dc, entries, (done) => setProgress(`${done} of ${entries.length}`));
-        notify(`${entries.length} keys were imported.`);
+        notify(`${entries.length} keys were imported.${all.length > entries.length ? ` Skipped as expired: ${all.length - entries.length}.` : ""}`);
       } catch (error) {
         notify(messageOf(error), true);
       } finally {

@@ -54,7 +54,9 @@ interface WordsProps<T> extends Notation<T> {
 export function WordsField<T>({ label, hint, items = [], format, parse, onChange }: WordsProps<T>) {
   const [typed, setTyped] = useState<{ text: string; items: T[] }>();
   const input = (text: string) => {
-    const next = text.split(/\s+/).filter(Boolean).map((word) => items.find((item) => format(item) === word) ?? parse(word));
+    // As two words, `web: dc2` would be valid in all datacenters.
+    const words = text.replace(/\s*([:,])\s*/g, "$1").split(/\s+/);
+    const next = words.filter(Boolean).map((word) => items.find((item) => format(item) === word) ?? parse(word));
     setTyped({ text, items: next });
     onChange(next);
   };
@@ -75,11 +77,15 @@ const SERVICE: Notation<ServiceIdentity> = {
 /** Responses spell the variable in lowercase, as in Consul. */
 const variable = ({ Name, name }: TemplateVariables & { name?: string }) => Name ?? name;
 
+/** Templates without a variable. The API ignores a name for them, so `builtin/dns:dc2` must be read as a datacenter. */
+const NAMELESS = ["builtin/dns", "builtin/nomad-server", "builtin/nomad-client"];
+
 const TEMPLATE: Notation<TemplatedPolicy> = {
   format: (policy) => joined(policy.TemplateName, variable(policy.TemplateVariables ?? {}), policy.Datacenters?.join(",")),
   parse(word) {
-    const [TemplateName = "", Name, ...rest] = word.split(":");
-    return { TemplateName, TemplateVariables: Name ? { Name } : null, Datacenters: datacenters(rest) };
+    const [TemplateName = "", ...rest] = word.split(":");
+    const Name = NAMELESS.includes(TemplateName) ? "" : rest.shift();
+    return { TemplateName, TemplateVariables: Name ? { Name } : null, Datacenters: datacenters(rest.filter(Boolean)) };
   },
 };
 

@@ -16,6 +16,9 @@ import { Identities, Pick } from "./permissions";
 
 const EMPTY: Token = { AccessorID: "", Description: "", Local: false };
 
+/** Returns the secret ID, or an empty text if the API hides it from a caller without `acl:write`. */
+const secretOf = ({ SecretID = "" }: Token) => (SecretID === "<hidden>" ? "" : SecretID);
+
 export function TokenPage({ route, id }: { route: Route; id: string }) {
   const isNew = id === "new";
   const read = useLive<Token>(isNew ? undefined : `/v1/acl/token/${segment(id)}`, { dc: route.datacenter });
@@ -46,7 +49,7 @@ function Form({ route, found }: { route: Route; found: Token }) {
         <Card>
           <Facts
             facts={[
-              ["Secret ID", <Secret secret={found.SecretID ?? ""} />],
+              ["Secret ID", <Secret secret={secretOf(found)} />],
               ["Accessor ID", <code>{found.AccessorID}</code>],
               ["Created", when(found.CreateTime)],
               ["Expires", found.ExpirationTime ? when(found.ExpirationTime) : "never"],
@@ -77,7 +80,7 @@ function Form({ route, found }: { route: Route; found: Token }) {
         {found.AccessorID && <Known route={route} found={found} remove={() => draft.remove(() => write("DELETE", path, { dc }))} />}
       </div>
       {draft.conflict}
-      {found.SecretID && <Explain secret={found.SecretID} />}
+      {secretOf(found) && <Explain secret={secretOf(found)} />}
     </form>
   );
 }
@@ -95,8 +98,8 @@ function Known({ route, found, remove }: { route: Route; found: Token; remove: (
       >
         Copy
       </ActionButton>
-      {found.SecretID && (
-        <ActionButton run={async () => setToken(found.SecretID ?? "")} done="The UI now uses this token.">
+      {secretOf(found) && (
+        <ActionButton run={async () => setToken(secretOf(found))} done="The UI now uses this token.">
           Use here
         </ActionButton>
       )}
