@@ -258,7 +258,8 @@ fn a_client_agent_finds_callers_and_faults_also_without_a_leader() {
 fn a_noisy_application_hides_no_other_in_the_log_and_mistyped_requests_leave_no_secrets() {
     let program = Program::ours();
     let server = Agent::server(&program, &[HARDENED]);
-    let client = Agent::start(&program, &[HARDENED, &format!("-retry-join={}", server.address())]);
+    let join = format!("-retry-join={}", server.address());
+    let client = Agent::start(&program, &[HARDENED, "-node=client", &join]);
     create_reader(&client);
     for path in [format!("kv/a&token={ROOT}"), format!("kv/a%3Ftoken%3D{ROOT}")] {
         for _ in 0..8 {
