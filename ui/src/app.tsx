@@ -14,7 +14,7 @@ import { ChangesPage } from "./pages/changes";
 import { Cluster } from "./pages/cluster";
 import { Entries, EntryPage } from "./pages/entries";
 import { InstancePage } from "./pages/instance";
-import { IntentionPage, Intentions } from "./pages/intentions";
+import { IntentionById, IntentionPage, Intentions } from "./pages/intentions";
 import { Kv } from "./pages/kv";
 import { NodePage } from "./pages/node";
 import { Nodes } from "./pages/nodes";
@@ -76,6 +76,7 @@ function Shown({ route }: { route: Route }) {
       return <Sessions route={route} />;
     case "intentions":
       if (a === "proxies" && b !== undefined && !route.query.has("peer")) return <ProxyPage key={b} route={route} id={b} />;
+      if (a !== undefined && a !== "new" && b === undefined) return <IntentionById key={a} route={route} id={a} />;
       return a === undefined ? <Intentions route={route} /> : <IntentionPage key={`${a}/${b}?${route.query}`} route={route} source={a} destination={b} />;
     case "config":
       return a === undefined ? <Entries route={route} /> : <EntryPage key={`${a}/${b}`} route={route} kind={a} name={b} />;

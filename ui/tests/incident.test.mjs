@@ -76,6 +76,9 @@ it("lists services without a healthy instance first, with their own mark", async
   await view.page.getByText("down: 0 of 3 healthy, 3 with a failing sidecar").waitFor();
   await view.row("node-b").getByRole("link").click();
   await view.page.locator(".head").getByText("its sidecar is failing").waitFor();
+  await view.goto("dc1/nodes/node-b/service-instances?filter=payments");
+  await view.row("payments").getByText("its sidecar is failing").waitFor();
+  assert.equal(await view.row("web").count(), 0);
 });
 
 it("does not blame a node for its services", async () => {

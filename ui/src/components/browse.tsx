@@ -55,21 +55,28 @@ function amount(count: number, nouns: string): string {
   return `${count} ${count === 1 ? nouns.replace(/ies$/, "y").replace(/s$/, "") : nouns}`;
 }
 
+/** Reads the search, order and filters from the URL. Links of Consul's UI call the search `filter`, and can have choices that this UI lacks. */
+function choicesInUrl<T>(filters: Filter<T>[]): Record<string, string> {
+  const { filter = "", ...chosen } = Object.fromEntries(new URL(location.href).searchParams);
+  for (const { name, choices } of filters) if (!choices.some(({ value }) => value === chosen[name])) delete chosen[name];
+  return { q: filter, ...chosen };
+}
+
 export function Browse<T>({ nouns, live, keyOf, row, texts, search, orders, filters = [], empty, isUnfiltered, actions, height }: Props<T>) {
-  const [chosen, setChosen] = useState<Record<string, string>>(() => Object.fromEntries(new URL(location.href).searchParams));
+  const [chosen, setChosen] = useState(() => choicesInUrl(filters));
   const timer = useRef(0);
   useEffect(() => () => clearTimeout(timer.current), []);
   const set = (name: string, value: string) => {
     const next = { ...chosen, [name]: value };
     setChosen(next);
     clearTimeout(timer.current);
-    const names = ["q", "sort", ...filters.map((filter) => filter.name)];
+    const names = ["q", "filter", "sort", ...filters.map((filter) => filter.name)];
     timer.current = window.setTimeout(() => remember(Object.fromEntries(names.map((key) => [key, next[key] ?? ""]))), PAUSE);
   };
   const words = chosen["q"] ?? "";
   const order = orders.find((one) => one.name === chosen["sort"]) ?? orders[0];
   const clear = () => {
-    const none = Object.fromEntries(["q", ...filters.map((filter) => filter.name)].map((name) => [name, ""]));
+    const none = Object.fromEntries(["q", "filter", ...filters.map((filter) => filter.name)].map((name) => [name, ""]));
     setChosen({ ...chosen, ...none });
     remember(none);
   };

@@ -16,10 +16,18 @@ function kv(segments: string[], isFolder: boolean): Target {
   return [["kv"], { prefix: folder(segments) }];
 }
 
-/** Consul names an intention `partition:namespace:source:partition:namespace:destination`; `peer:NAME` can replace the first partition. */
-function intention(id: string): Target {
-  const [, peer, source, destination] = /^(?:peer:([^:]+)|[^:]*):[^:]*:([^:]+):[^:]*:[^:]*:([^:]+)$/.exec(id) ?? [];
-  return source && destination ? [["intentions", source, destination], peer ? { peer } : {}] : [["intentions"]];
+/**
+ * Consul names an intention `partition:namespace:source:partition:namespace:destination`; `peer:NAME` can replace the first partition.
+ * Older versions omit the partitions, or use the UUID. Returns `undefined` for any other text.
+ */
+function intention(id: string): Target | undefined {
+  if (/^[\da-f-]{36}$/.test(id)) return [["intentions", id]];
+  const parts = id.split(":");
+  const peer = parts.length === 7 && parts.shift() === "peer" ? parts[0] : undefined;
+  if (parts.length !== 4 && parts.length !== 6) return undefined;
+  const source = parts[parts.length / 2 - 1];
+  const destination = parts.at(-1);
+  return source && destination ? [["intentions", source, destination], peer ? { peer } : {}] : undefined;
 }
 
 /** Removes the segments that Consul puts before the datacenter: `_default` for the partition, `~default` for the namespace, and `:PEER`. */
@@ -45,13 +53,14 @@ export function fromConsul(path: string[], endsWithSlash: boolean): Target {
     case "kv":
       return kv(path.slice(1), endsWithSlash);
     case "services":
+      if (section === "intentions" && rest[0]) return rest[0] === "create" ? [[section, "new"], { to: name }] : (intention(rest[0]) ?? [path]);
       if (section === "instances" && rest.length >= 2) return [[page, name, ...rest.slice(0, 2)]];
       return section !== undefined && rest.length === 0 ? withTab([page, name], SERVICE_TABS.get(section)) : [path];
     case "nodes":
       return withTab([page, name], NODE_TABS.get(section ?? ""));
     case "intentions":
       if (section !== undefined || name === "new") return [path];
-      return name === "create" ? [[page, "new"]] : intention(name);
+      return name === "create" ? [[page, "new"]] : (intention(name) ?? [[page]]);
     case "acls":
       if (name === "auth-methods") return [[page, "methods"]];
       return [section === "create" ? [page, name, "new"] : path];

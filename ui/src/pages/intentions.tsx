@@ -1,7 +1,7 @@
 // Intentions between services.
 
 import { useState } from "preact/hooks";
-import { get } from "../core/api";
+import { get, segment } from "../core/api";
 import { identity, readSource, replaceSource, sourceOf } from "../core/intentions";
 import { mapped, useLive } from "../core/live";
 import { go, link, Link, type Route } from "../core/router";
@@ -106,6 +106,12 @@ function Check({ route }: { route: Route }) {
       </div>
     </form>
   );
+}
+
+/** Shows the intention with a UUID. Only intentions from `POST /v1/connect/intentions` have one. */
+export function IntentionById({ route, id }: { route: Route; id: string }) {
+  const live = useLive<Intention>(`/v1/connect/intentions/${segment(id)}`, { dc: route.datacenter });
+  return <Await live={live}>{(found) => <IntentionPage route={route} source={found.SourceName} destination={found.DestinationName} />}</Await>;
 }
 
 export function IntentionPage({ route, source, destination }: { route: Route; source: string; destination: string | undefined }) {

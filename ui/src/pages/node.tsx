@@ -4,6 +4,7 @@ import { segment } from "../core/api";
 import { distance } from "../core/distance";
 import { mapped, useLive } from "../core/live";
 import { link, type Route } from "../core/router";
+import type { ServiceHealth } from "../core/schema";
 import type { Check, NodeHealth, NodeRow, NodeService } from "../core/types";
 import { Browse, compare } from "../components/browse";
 import { Checks } from "../components/checks";
@@ -84,7 +85,10 @@ function NodeMeta({ meta }: { meta: Record<string, string> | null | undefined })
 
 function NodeServices({ route, detail, checks }: { route: Route; detail: NodeDetail; checks: Check[] }) {
   const node = detail.Node.Node;
-  const health = (s: NodeService) => worst(checks.filter((c) => !c.ServiceID || c.ServiceID === s.ID));
+  const services = useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc: route.datacenter });
+  const failing = (services.data ?? []).flatMap((s) => (s.Peer ? [] : s.FailingSidecars)).filter((instance) => instance.Node === node);
+  const hasFailingSidecar = (s: NodeService) => failing.some((instance) => instance.ID === s.ID);
+  const health = (s: NodeService) => (hasFailingSidecar(s) ? "critical" : worst(checks.filter((c) => !c.ServiceID || c.ServiceID === s.ID)));
   const byId = (a: NodeService, b: NodeService) => compare(a.ID, b.ID);
   return (
     <Browse
@@ -105,7 +109,7 @@ function NodeServices({ route, detail, checks }: { route: Route; detail: NodeDet
           badges={<Tags tags={s.Tags} />}
           detail={s.Service === s.ID ? undefined : s.Service}
           end={<Health status={health(s)} />}
-          under={s.Port ? `port ${s.Port}` : undefined}
+          under={hasFailingSidecar(s) ? "its sidecar is failing" : s.Port ? `port ${s.Port}` : undefined}
         />
       )}
     />
