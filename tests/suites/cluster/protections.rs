@@ -31,6 +31,26 @@ fn entry(kind: &str, name: &str, mut fields: Value) -> Value {
 }
 
 #[test]
+fn deleting_intentions_does_not_end_the_requirement_of_a_jwt() {
+    let (agent, _dir) = guarded();
+    token(&agent, "any", "");
+    let sources = ["web", "api"].map(|name| json!({"Name": name, "Action": "allow"}));
+    let jwt = json!({"Providers": [{"Name": "login"}]});
+    for entry in [
+        entry("service-defaults", "db", json!({"Protocol": "http"})),
+        entry("jwt-provider", "login", json!({"JSONWebKeySet": {"Local": {"JWKS": "e30="}}})),
+        entry("service-intentions", "db", json!({"JWT": jwt, "Sources": sources})),
+    ] {
+        put(&agent, "/v1/config", &entry);
+    }
+    let delete = |path: &str| call(&agent, "DELETE", path, MASTER, &Value::Null);
+    assert_eq!(delete("/v1/connect/intentions/exact?source=web&destination=db").status, 200);
+    let refusal = delete("/v1/connect/intentions/exact?source=api&destination=db").text();
+    assert!(refusal.contains("no longer require a JWT"), "{refusal}");
+    assert_eq!(delete("/v1/config/service-intentions/db").status, 200);
+}
+
+#[test]
 fn intentions_keep_the_protocol_and_the_providers_that_they_need() {
     let (agent, _dir) = guarded();
     token(&agent, "any", "");

@@ -38,6 +38,23 @@ const OMITTED: [&str; 10] = [
     "Hash",
 ];
 
+/// Refuses to delete the last intention of a destination that requires a JWT. The requirement would
+/// end with its config entry, also for the callers that a wildcard or the default policy allows.
+pub(super) fn check_deletion(
+    view: &View,
+    source: &str,
+    destination: &str,
+) -> Result<(), RequestError> {
+    let entry = view.config_entry(EntryKind::ServiceIntentions, destination);
+    let single = entry.filter(|it| it.sources().len() == 1).and_then(|it| it.intentions().pop());
+    if single.is_some_and(|it| it.jwt.is_some() && it.source_name.eq_ignore_ascii_case(source)) {
+        return Err(RequestError::failed(
+            "without its last intention, the destination would no longer require a JWT; change the action to deny, or delete its service-intentions config entry",
+        ));
+    }
+    Ok(())
+}
+
 /// Returns an intention in the format of the API.
 pub(super) fn document(intention: &Intention) -> Json {
     let rendered = Intention { hash: digest(intention), ..intention.clone() };

@@ -372,17 +372,19 @@ pub(crate) fn prepare(
             Command::PutIntention(intentions::checked(view, intention, None)?)
         }
         MeshWrite::DeleteIntention { id } => {
-            if view.intention(id).is_none() {
+            let Some(found) = view.intention(id) else {
                 return Err(RequestError::failed(format!(
                     "Cannot delete non-existent intention: '{id}'"
                 )));
-            }
+            };
+            intentions::check_deletion(view, &found.source_name, &found.destination_name)?;
             Command::DeleteIntention(DeleteIntention {
                 id: id.clone(),
                 ..DeleteIntention::default()
             })
         }
         MeshWrite::DeleteExactIntention { source, destination } => {
+            intentions::check_deletion(view, source, destination)?;
             Command::DeleteIntention(DeleteIntention {
                 id: String::new(),
                 source_name: source.clone(),
