@@ -9,12 +9,18 @@ use rpc::limits::ROUTE_CHECK_INTERVAL;
 use server::blocking::{self, Reading, Requester};
 use server::request::{
     Action, Body, Consistency, MeshQuery, Query, ReadMeta, ReadOptions, Request, RequestError,
-    Response, Rows,
+    Response, Rows, UiQuery,
 };
 use server::{acl, endpoint};
 
 use super::metrics;
 use crate::server::{Attempt, Server};
+
+/// Returns whether a read must not run on the threads that serve other requests. A search scans all
+/// keys, whatever its caller can read.
+fn is_expensive(options: &ReadOptions, query: &Query) -> bool {
+    blocking::is_expensive(options) || matches!(query, Query::Ui(UiQuery::Search(_)))
+}
 
 impl Server {
     /// Executes a read that does not have to wait or contact other servers, which is the common
@@ -29,7 +35,7 @@ impl Server {
         if is_elsewhere
             || !self.owns_data()
             || options.min_index > 0
-            || blocking::is_expensive(options)
+            || is_expensive(options, query)
             || matches!(query, Query::ExplainQuery { .. } | Query::History(_))
             || matches!(query, Query::ExecuteQuery(_) | Query::Mesh(MeshQuery::Chain { .. }))
         {
@@ -142,7 +148,7 @@ impl Server {
             return Box::pin(self.read_history(token, options, query, done)).await;
         }
         let compiles = endpoint::compiles_template(&self.raft.reader().load(), query);
-        if compiles || blocking::is_expensive(options) {
+        if compiles || is_expensive(options, query) {
             return Box::pin(
                 self.account(token).run_expensive(self.read_here(token, options, query, done)),
             )
