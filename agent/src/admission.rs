@@ -8,6 +8,7 @@ use budget::{AdmissionController, AdmissionSettings, Class};
 use config::Config;
 use platform::ProcessMemory;
 use telemetry::Gauge;
+use tokio::task::JoinHandle;
 
 /// Lowest effective value of `limits.request_memory_max_bytes`. The largest request must fit.
 const LIMIT_BYTES_MIN: usize = 8 << 20;
@@ -20,6 +21,7 @@ const SAMPLES: u32 = 10;
 /// Reports the real memory of the process to the controller, returns freed memory to the system when
 /// little is left, and logs the refusals that no warning has covered. `memory` is the limit in bytes.
 async fn monitor(controller: AdmissionController, memory: u64) {
+    let mut release: Option<JoinHandle<()>> = None;
     loop {
         for sample in 1..=SAMPLES {
             tokio::time::sleep(INTERVAL / SAMPLES).await;
@@ -34,9 +36,9 @@ async fn monitor(controller: AdmissionController, memory: u64) {
             }
         }
         controller.flush_warning();
-        if controller.is_process_full() {
-            // This only fails while the agent stops.
-            let _ = tokio::task::spawn_blocking(platform::release_freed_memory).await;
+        // Measurements must continue while all threads for blocking work are busy.
+        if controller.is_process_full() && release.as_ref().is_none_or(JoinHandle::is_finished) {
+            release = Some(tokio::task::spawn_blocking(platform::release_freed_memory));
         }
     }
 }
