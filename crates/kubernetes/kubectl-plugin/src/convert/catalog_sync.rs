@@ -68,6 +68,11 @@ pub(super) fn convert(input: &mut Input, cluster: &str, conversion: &mut Convers
     }
     serde_json::from_value::<ConsulCatalogSyncSpec>(spec.clone())
         .context("a value in syncCatalog has the wrong type or format")?;
+    if spec["toConsul"]["enabled"] == true {
+        let node =
+            input.get("syncCatalog.consulNodeName").and_then(Value::as_str).unwrap_or("k8s-sync");
+        conversion.add_task(format!("once the old sync has stopped, deregister its node {node}, whose instances would stay in DNS forever; see docs/operations/migrating.md"));
+    }
     conversion.add("ConsulCatalogSync", cluster, &spec);
     Ok(())
 }

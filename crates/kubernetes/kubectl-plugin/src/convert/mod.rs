@@ -6,6 +6,7 @@
 mod agents;
 mod catalog_sync;
 mod entries;
+mod releases;
 mod values;
 
 use std::fmt::Write as _;
@@ -90,10 +91,13 @@ pub fn convert(
     cluster: Option<&str>,
     is_partial: bool,
 ) -> Result<String> {
-    let (mut helm_values, mut resources) = (None, Vec::new());
+    let mut conversion = Conversion::default();
+    let mut helm_values: Option<Value> = None;
+    let mut resources = Vec::new();
     for (name, text) in files {
         for document in serde_yaml::Deserializer::from_str(text) {
             let document = parse(document).with_context(|| format!("{name} is not valid YAML"))?;
+            let document = releases::inline_values(&document, &mut conversion)?.unwrap_or(document);
             match (&document["kind"], &document["items"]) {
                 _ if document.is_null() => {}
                 (Value::String(_), Value::Array(items)) => resources.extend(items.iter().cloned()),
@@ -105,9 +109,9 @@ pub fn convert(
             }
         }
     }
+    let helm_values = helm_values.map(releases::chart_values).transpose()?;
     let named = helm_values.as_ref().and_then(|values| values["global"]["name"].as_str());
     let cluster = cluster.or(named).unwrap_or(DEFAULT_NAME).to_owned();
-    let mut conversion = Conversion::default();
     if let Some(helm_values) = helm_values {
         values::convert(helm_values, &cluster, &mut conversion)?;
     }

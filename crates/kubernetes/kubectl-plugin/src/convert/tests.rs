@@ -190,7 +190,8 @@ fn invalid_input_is_refused() {
     for input in [
         "a: [",
         "- 1",
-        "consul: {global: {}}",
+        "other: {global: {}}",
+        "{consul: {global: {}}, server: {}}",
         "server: {enabled: false}",
         "server: {replicas: many}",
     ] {
@@ -276,4 +277,30 @@ fn dns_is_only_exposed_with_its_restrictions() {
         json!({"type": "LoadBalancer", "annotations": {"a": "b"}})
     );
     assert_eq!(service("additionalSpec: 'loadBalancerSourceRanges: [10.0.0.0/8]'"), Value::Null);
+}
+
+#[test]
+fn values_are_found_in_releases_and_parent_charts() {
+    let values = "{global: {acls: {manageSystemACLs: true}}}";
+    for wrapper in [
+        "consul: VALUES",
+        "{global: {name: a}, consul: VALUES}",
+        "{kind: HelmRelease, spec: {chart: {spec: {chart: consul}}, values: VALUES}}",
+        "{kind: Application, spec: {source: {chart: consul, helm: {values: 'VALUES'}}}}",
+        "{kind: Application, spec: {sources: [{chart: consul, helm: {valuesObject: VALUES}}]}}",
+    ] {
+        assert_eq!(specs(&wrapper.replace("VALUES", values)), specs(values), "{wrapper}");
+    }
+    for incomplete in [
+        "{kind: HelmRelease, spec: {chartRef: {name: consul}, valuesFrom: [{name: a}]}}",
+        "{global: {name: a}, alias: {global: {tls: {enabled: true}}}}",
+    ] {
+        assert!(run(&[incomplete], false).is_err(), "{incomplete}");
+    }
+}
+
+#[test]
+fn the_node_of_the_old_sync_is_named() {
+    let output = run(&["syncCatalog: {enabled: true, consulNodeName: old}"], false).unwrap();
+    assert!(output.contains("deregister its node old,"), "{output}");
 }

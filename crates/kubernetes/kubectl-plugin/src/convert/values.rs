@@ -171,23 +171,6 @@ pub(super) fn set(target: &mut Value, path: &str, value: Value) {
 
 /// Converts the values into a `ConsulCluster` and a `ConsulCatalogSync`.
 pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion) -> Result<()> {
-    if ![
-        "global",
-        "server",
-        "externalServers",
-        "client",
-        "connectInject",
-        "syncCatalog",
-        "ui",
-        "dns",
-    ]
-    .iter()
-    .any(|it| values[it].is_object())
-    {
-        bail!(
-            "these are not values of consul-k8s; if they belong to a parent chart, pass only the part for Consul"
-        );
-    }
     let mut input = Input(values);
     let is_default_on = input.flag("global.enabled")?.unwrap_or(true);
     let is_external = input.is_enabled("externalServers", false)?;
@@ -388,7 +371,9 @@ fn report(value: &Value, path: &[&str], conversion: &mut Conversion) {
             let (start, advice, is_protective) =
                 found.unwrap_or(&("", "Concord has no such setting", false));
             let depth = start.split_terminator('.').count().max(2).min(path.len());
-            let is_protective = *is_protective && *value != false;
+            // A parent chart can include the chart under any alias.
+            let is_nested = whole.contains(".global.acls.") || whole.contains(".global.tls.");
+            let is_protective = (*is_protective || is_nested) && *value != false;
             let input = if is_protective { whole } else { path[..depth].join(".") };
             conversion.report_unsupported(
                 input,
