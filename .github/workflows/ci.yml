@@ -53,6 +53,9 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
+      # The group `switching`, which only runs nightly, downloads Traefik with micromamba.
+      - uses: mamba-org/setup-micromamba@v2
+        if: github.event_name == 'schedule'
       # The suite starts Kubernetes and needs root. It fetches the Consul for comparisons from Debian's archive.
       - name: Run the suite as root
         run: sudo --preserve-env env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" cargo xtask test "$SET"
