@@ -93,6 +93,9 @@ async fn remove<K: DesiredObject>(
         ObjectLocation::Entry { .. } if error.status() == Some(DEPENDED_ON) => {
             SyncError::InUse(error.to_string())
         }
+        ObjectLocation::Intention { .. } if error.to_string().contains("require a JWT") => {
+            SyncError::InUse(error.to_string())
+        }
         _ => error.into(),
     })
 }
