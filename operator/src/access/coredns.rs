@@ -32,11 +32,10 @@ pub enum CorefileError {
 
 /// Returns the server block that forwards queries for the domain to the DNS Service.
 ///
-/// By default, CoreDNS would repeat a single failure of a stopping agent to all pods for five seconds.
+/// It has no cache, which would repeat a single failure of a stopping agent to all pods for five
+/// seconds. Older versions of CoreDNS do not start with the setting that prevents this.
 pub fn server_block(domain: &str, address: &str) -> String {
-    format!(
-        "{domain}:53 {{\n    errors\n    cache 1 {{\n        servfail 0\n    }}\n    forward . {address}\n}}\n"
-    )
+    format!("{domain}:53 {{\n    errors\n    forward . {address}\n}}\n")
 }
 
 /// Returns the Corefile with the cluster's block. Returns the same text if the block is up to date.
@@ -162,10 +161,7 @@ mod tests {
     fn adds_and_removes_its_own_block_only() {
         let with = with_block(PLAIN, "default/consul", "consul", "10.96.0.53").unwrap();
         assert!(with.starts_with(PLAIN), "{with}");
-        assert!(
-            with.contains("consul:53 {\n    errors\n    cache 1 {\n        servfail 0\n    }\n    forward . 10.96.0.53\n}\n"),
-            "{with}"
-        );
+        assert!(with.contains("consul:53 {\n    errors\n    forward . 10.96.0.53\n}\n"), "{with}");
         assert_eq!(without_block(&with, "default/consul").unwrap(), PLAIN);
         assert_eq!(without_block(&with, "default/other").unwrap(), with);
     }

@@ -804,9 +804,6 @@ data:
   Corefile: |
     consul:53 {
         errors
-        cache 1 {
-            servfail 0
-        }
         forward . 10.96.0.53
     }
 metadata:
