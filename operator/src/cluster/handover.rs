@@ -3,6 +3,9 @@
 //! - Tokens can only be created once the leader has ACLs, so a running cluster gets ACLs in stages
 //!   ([`AclStage`]), and denies in the last one. Objects are built from the stored stage, and only a
 //!   cluster that was seen to run without ACLs has one. A cluster that denies thus never allows again.
+//! - The anonymous token has no policy during these stages. Its rules would override the default
+//!   `allow`, and lock out the node proxies and agents that have no token yet. It gets the policy
+//!   before the first server restarts to deny.
 //! - When DNS gets a token, anonymous callers keep reading the catalog until the agents have loaded
 //!   it. They lose all other access at once, and never gain any.
 //! - When DNS loses its token, the agents keep it until anonymous callers can read.
@@ -61,7 +64,7 @@ pub fn next_stage(
 }
 
 /// Returns the access that anonymous callers need now. It differs from the spec while DNS lookups
-/// depend on it.
+/// depend on it, and while ACLs are enabled in stages.
 ///
 /// # Errors
 /// Returns the servers' error.
@@ -71,13 +74,15 @@ pub async fn anonymous_access(
     server: &Client,
     values: &SecretValues,
 ) -> Result<Anonymous, AclError> {
+    if cluster.acl_stage().is_some() {
+        return Ok(Anonymous::None);
+    }
     let wanted = &cluster.spec.acl;
     let is_ending = wanted.anonymous == Anonymous::None
         && wanted.default_policy == AclPolicy::Deny
         && wanted.dns_token.is_some()
         && (acl::reads_catalog(&acl::anonymous_grants(server).await?) || allows(server).await?);
-    let is_sent =
-        is_ending && values.dns.is_some() && cluster.acl_stage() != Some(AclStage::Servers);
+    let is_sent = is_ending && values.dns.is_some();
     // An agent that does not report its token must not keep the catalog open.
     let limit = Duration::from_secs(SPREAD_SECONDS.unsigned_abs());
     let has_arrived = context.has_lasted("DNS token", cluster, is_sent, limit)

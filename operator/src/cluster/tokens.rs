@@ -30,6 +30,8 @@ const UNREAD: &str = "unread anonymous token";
 const HANDOVER: &str = "handover";
 /// Interval for checking whether that token has arrived.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(2);
+/// Key under which it is remembered that the anonymous token gets its policy after the ACL stages.
+const DEFERRED: &str = "deferred anonymous policy";
 
 #[derive(Debug, thiserror::Error)]
 enum TokenError {
@@ -239,6 +241,8 @@ impl Upkeep<'_> {
         // A restore can remove the token at any time.
         !is_checked
             || self.stored.lacks_dns_token
+            || self.cluster.acl_stage().is_none()
+                && !self.context.stored_messages(DEFERRED, self.cluster).is_empty()
             || !self.context.stored_messages(HANDOVER, self.cluster).is_empty()
                 && self.context.is_due(HANDOVER, self.cluster, HANDOVER_INTERVAL)
             || self.context.is_due("acl", self.cluster, INTERVAL)
@@ -247,6 +251,8 @@ impl Upkeep<'_> {
 
     async fn anonymous_access(&self) -> Result<Anonymous, AclError> {
         let Self { context, cluster, client, stored } = *self;
+        let is_deferred = cluster.acl_stage().is_some();
+        context.remember(DEFERRED, cluster, Vec::from_iter(is_deferred.then(String::new)));
         // The anonymous token of a Consul that is in use gets no further permissions.
         let access = match cluster.spec.migration {
             Some(_) => Anonymous::None,

@@ -60,6 +60,10 @@ pub fn acls_enabled(environment: &Environment) -> Result<()> {
         verified(environment, "ACLs enabled: DNS and HTTP", &mut plain),
         verified(environment, "ACLs enabled: mesh", &mut meshed),
     ];
+    if results.iter().any(Result::is_err) {
+        // The logs of the node proxies are deleted with the mesh.
+        environment.print_state();
+    }
     drop(meshed);
     disable_mesh(&environment.kubectl)?;
     ensure!(
