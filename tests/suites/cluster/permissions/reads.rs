@@ -83,9 +83,13 @@ fn responses(agent: &Guarded, token: &str, queries: &[&str]) -> BTreeMap<String,
             for parameters in queries {
                 found.entry(format!("{path}?{parameters}")).or_insert_with_key(|target| {
                     let mut response = agent.call("GET", target, token, &Value::Null);
-                    let varies = ["date", "age", "x-consul-index", "x-consul-lastcontact"];
+                    // The cursor of the history repeats the index, which follows hidden writes too.
+                    let index = response.header("x-consul-index").unwrap_or_default();
+                    let body = response.text().replace(&format!(r#""End":"{index}-"#), "");
+                    let varies =
+                        ["date", "age", "content-length", "x-consul-index", "x-consul-lastcontact"];
                     response.headers.retain(|(name, _)| !varies.contains(&&*name.to_lowercase()));
-                    format!("{} {:?} {}", response.status, response.headers, response.text())
+                    format!("{} {:?} {body}", response.status, response.headers)
                 });
             }
         }
