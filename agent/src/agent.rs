@@ -69,7 +69,8 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMo
         }
     };
     let (control, queue) = ControlHandle::channel();
-    let (debug_config, mut settings) = (loaded.debug_config(), loaded.settings);
+    let debug_config = loaded.debug_config();
+    let mut settings = loaded.settings;
     let config = Arc::new(loaded.config);
     let mut parts = start::start(config.clone(), debug_config, control, issued).await?;
     let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
@@ -130,7 +131,8 @@ async fn request_auto_config(
     read_again: &ReadAgain,
 ) -> anyhow::Result<(Loaded, Option<AutoConfigResult>, Vec<Source>)> {
     let config = &loaded.config;
-    let (token, tls) = (start::tokens(config)?.agent(), start::load_tls(config)?);
+    let token = start::tokens(config)?.agent();
+    let tls = start::load_tls(config)?;
     let issued = Box::pin(auto_config::request_auto_config(config, &tls, token)).await?;
     let settings = issued.as_ref().and_then(|issued| issued.settings.as_ref());
     let Some(settings) = settings else { return Ok((loaded, issued, Vec::new())) };

@@ -26,7 +26,8 @@ const WAN_PORT: u16 = 8302;
 
 /// Returns the settings for local registrations.
 pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) -> LocalSettings {
-    let (lan, wan) = (config.advertise_addr.to_string(), config.advertise_addr_wan.to_string());
+    let lan = config.advertise_addr.to_string();
+    let wan = config.advertise_addr_wan.to_string();
     let family = |address: &IpAddr| if address.is_ipv4() { "ipv4" } else { "ipv6" };
     let mut tagged_addresses: TextMap = config
         .other_addresses

@@ -222,7 +222,8 @@ impl AutoConfigClient<'_> {
             bail!("auto_encrypt.tls requires the addresses of servers: set retry_join");
         }
         let resolver = Resolver::new(port);
-        let (mut backoff, mut pool) = (RETRY_FIRST, None::<Pool>);
+        let mut backoff = RETRY_FIRST;
+        let mut pool = None::<Pool>;
         loop {
             let mut failures = Vec::new();
             let members = pool.as_ref().map(Pool::members).unwrap_or_default();
@@ -361,7 +362,8 @@ fn answers_to(auto_config: &AutoConfigSettings) -> (Vec<String>, Vec<std::net::I
 
 /// Logs an error regularly while the servers have other settings than this agent has started with.
 pub async fn compare_settings(config: Arc<Config>, tls: Arc<AgentTls>, used: SharedSettings) {
-    let (auto_config, token) = (&config.auto_config, Token::default());
+    let auto_config = &config.auto_config;
+    let token = Token::default();
     let client = AutoConfigClient { config: &config, auto_config, tls: &tls, token };
     loop {
         sleep(COMPARE_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
@@ -383,7 +385,9 @@ pub async fn renew_certificate(
     tokens: Arc<Tokens>,
     mut issued: AutoConfigResult,
 ) {
-    let (mut index, mut backoff, first_token) = (0, RETRY_FIRST, issued.token());
+    let mut index = 0;
+    let mut backoff = RETRY_FIRST;
+    let first_token = issued.token();
     // The renewal time has a random part, which is computed once per certificate.
     let mut renew_at = issued.renew_at();
     loop {

@@ -196,9 +196,11 @@ fn banner(config: &Config) -> String {
 }
 
 fn encryption(config: &Config) -> String {
-    let (gossip, rpc) = (config.gossip_encryption.key.is_some(), &config.tls.internal_rpc);
+    let gossip = config.gossip_encryption.key.is_some();
+    let rpc = &config.tls.internal_rpc;
     let is_given = config.auto_config.by == Some(AutoConfigMethod::Token);
-    let (outgoing, incoming) = (rpc.verify_outgoing, rpc.verify_incoming);
+    let outgoing = rpc.verify_outgoing;
+    let incoming = rpc.verify_incoming;
     format!(
         "Gossip: {gossip}, TLS-Outgoing: {outgoing}, TLS-Incoming: {incoming}, Auto-Encrypt-TLS: {is_given}"
     )

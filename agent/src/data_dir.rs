@@ -153,7 +153,8 @@ pub fn check_layout(dir: &Path) -> Result<(), DataDirError> {
     let layout: Layout = serde_json::from_str(&text)
         .map_err(|error| DataDirError::Damaged { path: rendered(), cause: error.to_string() })?;
     if layout.layout > LAYOUT {
-        let (dir, by) = (dir.display().to_string(), layout.written_by);
+        let dir = dir.display().to_string();
+        let by = layout.written_by;
         return Err(DataDirError::Newer { dir, found: layout.layout, by });
     }
     Ok(())

@@ -194,7 +194,8 @@ pub(crate) async fn follow_queues(lan: Pool) {
 /// Counts the membership events.
 pub(crate) async fn follow_members(lan: Pool) {
     let mut changes = lan.changes();
-    let (mut known, mut members) = (Arc::default(), lan.members());
+    let mut known = Arc::default();
+    let mut members = lan.members();
     loop {
         let before: Arc<Vec<_>> = std::mem::replace(&mut known, members);
         for (old, new) in serf::differences(&before, &known) {
@@ -216,7 +217,8 @@ pub(crate) async fn follow_members(lan: Pool) {
 /// last heard from a majority.
 pub(crate) async fn follow_raft(raft: RaftNode) {
     let mut leadership = raft.leadership();
-    let (mut was_leader, mut candidacy) = (None, None);
+    let mut was_leader = None;
+    let mut candidacy = None;
     loop {
         let is_leader = leadership.current().is_local;
         raft_metrics::lead(is_leader);

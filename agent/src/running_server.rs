@@ -205,7 +205,8 @@ impl RunningServer {
 
     /// Tracks other datacenters through the WAN pool.
     pub(crate) fn follow_datacenters(&self, tasks: &Tasks, wan: &Pool) {
-        let (datacenters, wan) = (self.local.datacenters().clone(), wan.clone());
+        let datacenters = self.local.datacenters().clone();
+        let wan = wan.clone();
         tasks.spawn(async move { datacenters.follow(wan).await });
     }
 
@@ -218,7 +219,8 @@ impl RunningServer {
         tokens: &Arc<Tokens>,
     ) {
         self.local.join_pool(lan.clone());
-        let (local, pool) = (self.local.clone(), lan.clone());
+        let local = self.local.clone();
+        let pool = lan.clone();
         tasks.spawn(async move { local.admit_former_servers(&pool).await });
         let local = self.local.clone();
         tasks.spawn(
@@ -244,7 +246,8 @@ impl RunningServer {
             tokens: tokens.clone(),
         };
         tasks.spawn(leader::run(Arc::new(context)));
-        let (resolver, entries) = (Resolver::new(config.ports.serf_lan), config.retry_join.clone());
+        let resolver = Resolver::new(config.ports.serf_lan);
+        let entries = config.retry_join.clone();
         tasks.spawn(crate::bootstrap::join_all(self.local.clone(), lan.clone(), resolver, entries));
         let expect = if config.bootstrap { 1 } else { config.bootstrap_expect };
         let membership = server_runtime::membership::MembershipManager::new(
@@ -253,7 +256,8 @@ impl RunningServer {
             raft::membership::Rules::default(),
         );
         tasks.spawn(async move { membership.run().await });
-        let (raft, stop) = (self.raft.clone(), tasks.stop.clone());
+        let raft = self.raft.clone();
+        let stop = tasks.stop.clone();
         tasks.spawn_critical(async move {
             let stopped = stop.run_until_cancelled(raft.stopped()).await;
             stopped.map_or(Ok(()), |reason| Err(anyhow::anyhow!("Raft stopped: {reason}")))

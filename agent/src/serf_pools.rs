@@ -133,7 +133,8 @@ fn encryption(config: &Config, file: &str, pool: &'static str) -> Result<Option<
         }
         (None, None) => return Ok(None),
     };
-    let (verify_incoming, verify_outgoing) = (set.verify_incoming, set.verify_outgoing);
+    let verify_incoming = set.verify_incoming;
+    let verify_outgoing = set.verify_outgoing;
     Ok(Some(PoolEncryption { keys, verify_incoming, verify_outgoing, file }))
 }
 
@@ -143,7 +144,9 @@ fn write_first(path: &Path, keys: &[Vec<u8>]) -> Result<()> {
 
 /// Starts a task that adds the servers of the LAN pool to the WAN pool.
 pub(crate) fn flood(tasks: &Tasks, lan: &Pool, wan: &Pool, datacenter: &str) {
-    let (lan, wan, datacenter) = (lan.clone(), wan.clone(), datacenter.to_owned());
+    let lan = lan.clone();
+    let wan = wan.clone();
+    let datacenter = datacenter.to_owned();
     tasks.spawn(async move {
         let mut changes = lan.changes();
         loop {

@@ -137,8 +137,8 @@ pub(crate) async fn start(
     let (proxies, tls_proxies) = mpsc::channel(PROXIES_WAITING_MAX);
     let sockets = Sockets::bind(&mut config, &tls, tls_proxies)?;
     let peer_sockets = peering::listener::bind(&mut config)?;
-    let (http_connections, rates) =
-        (sockets.http_connections.clone(), Arc::new(Rates::new(&config.limits)));
+    let http_connections = sockets.http_connections.clone();
+    let rates = Arc::new(Rates::new(&config.limits));
     let (tasks, failures) = Tasks::new();
 
     metrics::start(&config, &tasks, &tls);
@@ -284,7 +284,8 @@ fn follow_authority(
     tokens: &Arc<Tokens>,
     issued: Option<AutoConfigResult>,
 ) -> Result<()> {
-    let (tls, backend) = (tls.clone(), backend.clone());
+    let tls = tls.clone();
+    let backend = backend.clone();
     if let Some(issued) = issued {
         tls.give(issued.given()?).context("the certificate issued by the servers")?;
         if let Some(used) = issued.settings.clone() {
@@ -311,7 +312,8 @@ pub(crate) fn tokens(config: &Config) -> Result<Tokens> {
 
 /// Loads the certificates for HTTPS and RPC.
 pub(crate) fn load_tls(config: &Config) -> Result<Arc<AgentTls>> {
-    let (datacenter, domain) = (config.datacenter.clone(), config.domain.clone());
+    let datacenter = config.datacenter.clone();
+    let domain = config.domain.clone();
     let accepts_no_client_cert = config.auto_config.is_offered();
     let role = Role { is_server: config.server, datacenter, domain, accepts_no_client_cert };
     AgentTls::load(role, &config.tls).context("TLS")
@@ -330,7 +332,8 @@ fn bind_http(config: &Config, tls: &Arc<AgentTls>) -> Result<Vec<http_api::Liste
 /// Stops the agent when another node has the same name and most members side with that node, or
 /// when this agent is a clone of it.
 fn watch_name(tasks: &Tasks, lan: &Pool) {
-    let (mut events, name) = (lan.events(), lan.local().name.clone());
+    let mut events = lan.events();
+    let name = lan.local().name.clone();
     let stop = tasks.stop.clone();
     tasks.spawn_critical(async move {
         let lost = async {
@@ -356,7 +359,9 @@ fn watch_name(tasks: &Tasks, lan: &Pool) {
 /// Updates the server directory and its file from gossip.
 fn follow_servers(tasks: &Tasks, lan: &Pool, directory: &Directory, datacenter: &str) {
     remember_servers(tasks, directory);
-    let (lan, directory, datacenter) = (lan.clone(), directory.clone(), datacenter.to_owned());
+    let lan = lan.clone();
+    let directory = directory.clone();
+    let datacenter = datacenter.to_owned();
     let mut changes = lan.changes();
     tasks.spawn(async move {
         let mut members = lan.members();
@@ -488,7 +493,8 @@ async fn start_registrations(
     settings: local::LocalSettings,
 ) -> Result<Arc<LocalAgent>> {
     let (services, checks) = definitions(config, &settings.tokens)?;
-    let (backend, pool) = (backend.clone(), lan.clone());
+    let backend = backend.clone();
+    let pool = lan.clone();
     let call: local::ServerCall = Arc::new(move |request| {
         let backend = backend.clone();
         Box::pin(async move { backend.call(request).await })
@@ -523,7 +529,8 @@ impl Sockets {
         tls: &Arc<AgentTls>,
         accepted: mpsc::Receiver<(ProxyConnection, IpAddr)>,
     ) -> Result<Self> {
-        let (http, dns) = (bind_http(config, tls)?, dns_server::bind(&config.dns_addrs())?);
+        let http = bind_http(config, tls)?;
+        let dns = dns_server::bind(&config.dns_addrs())?;
         let http_connections =
             ConnectionLimiter::new(config.limits.http_max_conns_per_client as usize);
         let tls_sockets = xds_server::bind(config.xds_tls_addrs())?;
@@ -660,7 +667,8 @@ fn join_others(
     local: &Arc<LocalAgent>,
 ) -> Arc<Notify> {
     let joined = Arc::new(Notify::new());
-    let (interval, tries_max) = (config.retry_interval, config.retry_max);
+    let interval = config.retry_interval;
+    let tries_max = config.retry_max;
     let retry =
         RetryJoin { entries: config.retry_join.clone(), interval, tries_max, any_member: true };
     if retry.entries.is_empty() {
@@ -668,7 +676,8 @@ fn join_others(
     }
     join_pool(tasks, lan, Resolver::new(config.ports.serf_lan), retry, joined.clone(), local);
     if let Some((wan, port)) = wan.zip(config.ports.serf_wan) {
-        let (interval, tries_max) = (config.retry_interval_wan, config.retry_max_wan);
+        let interval = config.retry_interval_wan;
+        let tries_max = config.retry_max_wan;
         let retry = RetryJoin {
             entries: config.retry_join_wan.clone(),
             interval,
@@ -689,7 +698,9 @@ fn join_pool(
     local: &Arc<LocalAgent>,
 ) {
     if !retry.entries.is_empty() {
-        let (pool, local, stop) = (pool.clone(), local.clone(), tasks.stop.clone());
+        let pool = pool.clone();
+        let local = local.clone();
+        let stop = tasks.stop.clone();
         tasks.spawn_critical(async move {
             let joined = stop
                 .run_until_cancelled(join::retry_join(&pool, &resolver, &retry, &reached))

@@ -24,7 +24,8 @@ pub(crate) async fn follow(raft: RaftNode, datacenter: String) {
     });
     let mut ages = LogAges::default();
     loop {
-        let (reader, datacenter) = (raft.reader().clone(), datacenter.clone());
+        let reader = raft.reader().clone();
+        let datacenter = datacenter.clone();
         let counted =
             tokio::task::spawn_blocking(move || of_view(&reader.load(), &datacenter)).await;
         let Ok(mut gauges) = counted else { return };
@@ -101,7 +102,8 @@ mod tests {
 
     #[test]
     fn the_age_is_that_of_the_first_entry_in_the_log() {
-        let (mut ages, start) = (LogAges::default(), Instant::now());
+        let mut ages = LogAges::default();
+        let start = Instant::now();
         let mut at = |seconds, first, last| {
             ages.oldest(first, last, start + Duration::from_secs(seconds)).as_secs()
         };

@@ -38,7 +38,8 @@ fn run(parsed: &Parsed) -> Outcome {
     let checked = verify(&paths)?;
     let mut lines = Vec::new();
     for file in &checked {
-        let (first, last) = (file.first, file.last.sequence);
+        let first = file.first;
+        let last = file.last.sequence;
         let mut line =
             format!("{}: {} events, {first} to {last}", file.path.display(), last - first + 1);
         if file.lost > 0 {

@@ -177,8 +177,9 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             path.display().to_string()
         };
-        let (one, two, empty) =
-            (file("one", "file\n"), file("two", "env-file\n"), file("empty", "\n"));
+        let one = file("one", "file\n");
+        let two = file("two", "env-file\n");
+        let empty = file("empty", "\n");
         for (flags, set, wanted) in [
             (
                 &[("token", "flag"), ("token-file", &*one)][..],

@@ -17,7 +17,8 @@ pub(crate) struct Descendants {
 impl Descendants {
     /// Starts to adopt orphans. Earlier orphans of the child are not tracked.
     pub(crate) fn adopt() -> Self {
-        let (all, adopted) = (processes(), platform::adopt_orphans());
+        let all = processes();
+        let adopted = platform::adopt_orphans();
         if all.is_empty() {
             eprintln!(
                 "Warning: cannot track processes, so the child's descendants may outlive it; mount /proc"

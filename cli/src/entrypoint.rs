@@ -148,7 +148,8 @@ impl Environment {
             }
             None => Ok(USER),
         };
-        let (user, group) = (id(&self.user, "CONSUL_UID")?, id(&self.group, "CONSUL_GID")?);
+        let user = id(&self.user, "CONSUL_UID")?;
+        let group = id(&self.group, "CONSUL_GID")?;
         for dir in [&self.data_dir, &self.config_dir] {
             let is_foreign = std::fs::metadata(dir).is_ok_and(|dir| dir.uid() != user);
             if is_foreign && let Err(error) = chown(dir, Some(user), Some(group)) {

@@ -62,7 +62,8 @@ fn run(parsed: &Parsed) -> Outcome {
     .flatten()
     .filter(|(_, key)| !key.is_empty())
     .collect();
-    let (list, primary) = (parsed.is_set(LIST), parsed.is_set(LIST_PRIMARY));
+    let list = parsed.is_set(LIST);
+    let primary = parsed.is_set(LIST_PRIMARY);
     let actions = changes.len() + usize::from(list) + usize::from(primary);
     if actions == 0 {
         return Err(usage_error(

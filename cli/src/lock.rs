@@ -167,7 +167,8 @@ impl Job {
         {
             return Err(error).context("Error querying Consul agent");
         }
-        let (path, limit) = (&self.options.path, self.options.limit);
+        let path = &self.options.path;
+        let limit = self.options.limit;
         match limit {
             1 => self.print_verbose(&format!("Setting up lock at path: {path}")),
             _ => self
@@ -294,7 +295,8 @@ pub(crate) async fn end(
     descendants: &Descendants,
 ) -> std::io::Result<ExitStatus> {
     let started = Instant::now();
-    let (mut signal, mut left) = (Some(Signal::SIGTERM), Vec::new());
+    let mut signal = Some(Signal::SIGTERM);
+    let mut left = Vec::new();
     loop {
         let status = child.try_wait()?;
         left = descendants.reap_and_list(pid_of(child), &left);

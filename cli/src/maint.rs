@@ -35,8 +35,10 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let (enable, disable) = (parsed.is_set(ENABLE), parsed.is_set(DISABLE));
-    let (reason, service) = (parsed.value(REASON).unwrap_or_default(), parsed.text(SERVICE));
+    let enable = parsed.is_set(ENABLE);
+    let disable = parsed.is_set(DISABLE);
+    let reason = parsed.value(REASON).unwrap_or_default();
+    let service = parsed.text(SERVICE);
     if enable && disable {
         bail!("Only one of -enable or -disable may be provided");
     }

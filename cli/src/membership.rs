@@ -62,7 +62,8 @@ fn join(parsed: &Parsed) -> Outcome {
         return Err(usage_error("Flags must stand before the addresses."));
     }
     with_agent(parsed, async |client| {
-        let (mut joined, mut err) = (0, String::new());
+        let mut joined = 0;
+        let mut err = String::new();
         for address in &parsed.args {
             match client.join(address, parsed.is_set(WAN)).await {
                 Ok(()) => joined += 1,

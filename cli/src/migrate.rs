@@ -136,7 +136,8 @@ fn plan(parsed: &Parsed) -> Outcome {
                 "no configuration was checked: add the files or directories of an agent".to_owned(),
             ),
         }
-        let (mut lines, is_ready) = (plan.summary, plan.blockers.is_empty());
+        let mut lines = plan.summary;
+        let is_ready = plan.blockers.is_empty();
         lines.extend(plan.warnings.iter().map(|text| format!("Warning: {text}")));
         lines.extend(plan.blockers.iter().map(|text| format!("Blocker: {text}")));
         lines.extend(is_ready.then(|| "Nothing prevents the migration.".to_owned()));

@@ -36,7 +36,8 @@ const fn row(
     flags: &'static [Flag],
     run: fn(&Parsed) -> Outcome,
 ) -> Command {
-    let (usage, shared) = ("[options]", SharedFlags::HttpAndServer);
+    let usage = "[options]";
+    let shared = SharedFlags::HttpAndServer;
     Command { name, synopsis, usage, about: synopsis, flags, shared, run: Run::Once(run) }
 }
 
@@ -107,7 +108,8 @@ fn datacenter(parsed: &Parsed) -> Vec<(&'static str, &str)> {
 }
 
 fn generate_token(parsed: &Parsed) -> Outcome {
-    let (name, is_json) = (required_flag(parsed, NAME)?, wants_json(parsed)?);
+    let name = required_flag(parsed, NAME)?;
+    let is_json = wants_json(parsed)?;
     let addresses =
         parsed.text(SERVER_EXTERNAL_ADDRESSES).map(|text| text.split(',').map(str::trim).collect());
     let addresses: Vec<&str> = addresses.unwrap_or_default();
@@ -127,7 +129,8 @@ fn generate_token(parsed: &Parsed) -> Outcome {
 }
 
 fn establish(parsed: &Parsed) -> Outcome {
-    let (name, token) = (required_flag(parsed, NAME)?, required_flag(parsed, PEERING_TOKEN)?);
+    let name = required_flag(parsed, NAME)?;
+    let token = required_flag(parsed, PEERING_TOKEN)?;
     let body = json!({"PeerName": name, "PeeringToken": token, "Meta": meta(parsed)?});
     with_agent(parsed, async |client| {
         let done = client

@@ -40,7 +40,8 @@ pub fn page(all: &[Command]) -> String {
         all.iter().filter(|command| !matches!(command.run, Run::Group)).collect();
     commands.sort_by_key(|command| command.name);
     let row = |command: &&Command| {
-        let (name, synopsis) = (command.name, command.synopsis.trim_end_matches('.'));
+        let name = command.name;
+        let synopsis = command.synopsis.trim_end_matches('.');
         format!("| [`consul {name}`](#consul-{}) | {synopsis} |\n", name.replace(' ', "-"))
     };
     let sections = commands.iter().map(|command| section(command));

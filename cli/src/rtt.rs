@@ -44,7 +44,8 @@ fn run(parsed: &Parsed) -> Outcome {
         };
         let known = if wan { between(&client).await } else { within(parsed, &client).await };
         let known = known.context("Error getting coordinates")?;
-        let (a, b) = (coordinate(&known, &from)?, coordinate(&known, &to)?);
+        let a = coordinate(&known, &from)?;
+        let b = coordinate(&known, &to)?;
         let milliseconds = a.distance(b) * 1000.0;
         let pool = if wan { "WAN" } else { "LAN" };
         Ok(Report::line(format!(

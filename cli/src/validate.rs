@@ -34,7 +34,8 @@ fn run(parsed: &Parsed) -> Outcome {
     }
     let failed = "Config validation failed";
     let format = config_format(parsed.text(CONFIG_FORMAT)).context(failed)?;
-    let (mut inputs, mut warnings) = (Inputs::default(), Vec::new());
+    let mut inputs = Inputs::default();
+    let mut warnings = Vec::new();
     for path in &parsed.args {
         let found = read(path, format).context(failed)?;
         inputs.files.extend(found.sources);

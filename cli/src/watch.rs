@@ -65,7 +65,8 @@ fn run(parsed: &Parsed) -> Outcome {
         asked.context("Error querying Consul agent")?;
         let listen = |kind| signal(kind).context("Error listening for signals");
         let mut follower = Follower::new(watch, client);
-        let (mut failures, mut running) = (0, None);
+        let mut failures = 0;
+        let mut running = None;
         let follow = async {
             loop {
                 let change = match follower.next().await {

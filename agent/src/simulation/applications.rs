@@ -128,12 +128,14 @@ impl Application {
     /// Returns its registration. All replicas have the same IDs, as with Spring Cloud.
     fn registration(self) -> SharedChange {
         let nanos = |time: Duration| Nanos(time.as_nanos() as i64);
-        let (mut definition, mut probe) = (CheckDefinition::default(), None);
+        let mut definition = CheckDefinition::default();
+        let mut probe = None;
         if self.sends_heartbeats {
             definition.ttl = nanos(TTL);
         } else {
             (definition.interval, definition.timeout) = (nanos(INTERVAL), nanos(INTERVAL));
-            let (kind, target) = (ProbeKind::Tcp, self.target());
+            let kind = ProbeKind::Tcp;
+            let target = self.target();
             probe = Some(NetworkProbe { kind, target, ..NetworkProbe::default() });
         }
         let check = HealthCheck {
@@ -143,7 +145,9 @@ impl Application {
             definition: definition.into(),
             ..HealthCheck::default()
         };
-        let (id, service, address) = (self.service.into(), self.service.into(), self.address());
+        let id = self.service.into();
+        let service = self.service.into();
+        let address = self.address();
         SharedChange::Register(Box::new(SharedRegistration {
             service: NodeService { id, service, address, ..NodeService::default() },
             checks: vec![ProbedCheck { check, probe }],
@@ -170,7 +174,9 @@ impl Application {
             sleep(INTERVAL / 10).await;
         }
         while self.sends_heartbeats && self.runs() {
-            let (id, output, start) = ("alive".into(), String::new(), Instant::now());
+            let id = "alive".into();
+            let output = String::new();
+            let start = Instant::now();
             match self.send(SharedChange::Heartbeat { id, status: Status::Passing, output }).await {
                 Ok(true) if self.status() != Some(Status::Passing) => {
                     violate(format!("{self:?} is not passing after a heartbeat"));
@@ -267,8 +273,8 @@ pub fn require_probed_healthy() {
 /// Checks that all running applications are healthy, and that the others have this status.
 pub fn require_status(of_stopped: Option<Status>) {
     for it in all() {
-        let (found, wanted) =
-            (it.status(), if it.runs() { Some(Status::Passing) } else { of_stopped });
+        let found = it.status();
+        let wanted = if it.runs() { Some(Status::Passing) } else { of_stopped };
         if found != wanted {
             violate(format!("{it:?} is {found:?} instead of {wanted:?}"));
         }

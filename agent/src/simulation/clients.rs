@@ -216,7 +216,8 @@ fn change(verb: KvVerb, key: Key, value: u32, index: u64) -> KvChange {
 }
 
 fn registration(service: Option<NodeService>) -> Registration {
-    let (node, address) = (NODE.into(), "10.9.9.9".to_owned());
+    let node = NODE.into();
+    let address = "10.9.9.9".to_owned();
     Registration { node, address, service, ..Registration::default() }
 }
 
@@ -244,7 +245,8 @@ pub async fn read_all_pairs() {
     for pair in pairs {
         let options =
             || ReadOptions { consistency: Consistency::Consistent, ..ReadOptions::default() };
-        let (started, mut tries) = (time(), 0);
+        let started = time();
+        let mut tries = 0;
         let seen = loop {
             tries += 1;
             match pair.read(options()).await {
@@ -386,7 +388,8 @@ async fn hold(id: &SessionId, mut renewed: Duration) {
 
 /// Writes increasing numbers to the watched key. Each must be written before the next one.
 pub async fn count_up() {
-    let (mut value, key) = (0, || Key::from("watched"));
+    let mut value = 0;
+    let key = || Key::from("watched");
     while !is_over() {
         value += 1;
         // A check-and-set makes late retries harmless.

@@ -131,7 +131,8 @@ fn one_fault(removes: bool) {
         ),
         5 => divide(),
         6 => {
-            let (from, to) = (server, some_server());
+            let from = server;
+            let to = some_server();
             block(&[(from, to)]);
         }
         7 => {

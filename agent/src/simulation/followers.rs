@@ -97,8 +97,11 @@ async fn stream(name: &'static str, backend: Backend, consistency: Consistency) 
 
 /// Copies the tree into another store, with the requests and commands of `kv_replication`.
 async fn replicate(agent: Backend) {
-    let (mut store, of, mut seen) = (Store::new(), ReplicatedKind::Keys(TREE.into()), 0);
-    let (mut after, mut index) = (replication::Progress::default(), 0);
+    let mut store = Store::new();
+    let of = ReplicatedKind::Keys(TREE.into());
+    let mut seen = 0;
+    let mut after = replication::Progress::default();
+    let mut index = 0;
     loop {
         let view = store.reader().view();
         change_copy("the replica", |copy| *copy = tree_of(&view));

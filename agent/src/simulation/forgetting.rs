@@ -33,7 +33,8 @@ pub fn forget_a_write(seed: u64, root: &Path) -> Vec<String> {
     roles.shuffle(random);
     let [intact, damaged, behind] = roles;
     servers::create(seed, roles.len(), servers::Plan::new(root, roles.len()));
-    let (latency_us, disk_us) = (random.random_range(200..5000), random.random_range(100..8000));
+    let latency_us = random.random_range(200..5000);
+    let disk_us = random.random_range(100..8000);
     world::with(|world| {
         world.conditions = world::FaultConditions { latency_us, disk_us, ..Default::default() }
     });

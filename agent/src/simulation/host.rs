@@ -98,7 +98,8 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) } as c_int;
     }
     let start = if clock == libc::CLOCK_REALTIME { CALENDAR_START } else { MONOTONIC_START };
-    let (seconds, rest) = (now() / 1_000_000_000, now() % 1_000_000_000);
+    let seconds = now() / 1_000_000_000;
+    let rest = now() % 1_000_000_000;
     // SAFETY: the caller provides a valid pointer.
     unsafe { *time = libc::timespec { tv_sec: start + seconds as i64, tv_nsec: rest as i64 } };
     0

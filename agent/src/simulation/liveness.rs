@@ -145,7 +145,8 @@ fn remove(removal: Removal, server: usize, healthy: usize) {
 /// Starts a cluster with a read replica, and injects faults that end. The last server stays off.
 fn begin(seed: u64, root: &Path, voters: usize, random: &mut StdRng) {
     let replica = Some(voters + 1);
-    let (snapshot_threshold, trailing_logs) = (*[50, 5000].choose(random).expect("two"), 5);
+    let snapshot_threshold = *[50, 5000].choose(random).expect("two");
+    let trailing_logs = 5;
     let plan = servers::Plan {
         replica,
         snapshot_threshold,
@@ -170,7 +171,8 @@ fn begin(seed: u64, root: &Path, voters: usize, random: &mut StdRng) {
 pub fn outlast_faults(seed: u64, root: &Path) -> Vec<String> {
     let random = &mut StdRng::seed_from_u64(seed);
     let voters = if random.random_ratio(2, 3) { 3 } else { 5 };
-    let (replica, spare) = (voters + 1, voters + 2);
+    let replica = voters + 1;
+    let spare = voters + 2;
     begin(seed, root, voters, random);
     let mut order: Vec<usize> = (1..=voters).collect();
     order.shuffle(random);
@@ -343,7 +345,8 @@ pub fn restart_during_lease(seed: u64, root: &Path) {
     // The candidate must miss no entry, so it is cut off between two checkpoints.
     run_for(Duration::from_secs(6));
     let leader = faults::leader();
-    let (restarted, candidate) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let restarted = leader % 3 + 1;
+    let candidate = (leader + 1) % 3 + 1;
     let cut_off = |server| {
         world::with(|world| {
             world.sever(leader, server, Cut::Packets);

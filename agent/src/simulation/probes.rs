@@ -131,7 +131,8 @@ async fn run(probe: Probe, agent: Agent) -> anyhow::Result<()> {
             let before = read(&backend, consistent).await?;
             // A client agent notices a wrong MTU by its blocked connection, which is not simulated.
             let size = if matches!(agent, Agent::Server(_)) { world::MTU } else { 0 };
-            let (flags, value) = (rand::random(), model::Blob::new(vec![0; size]));
+            let flags = rand::random();
+            let value = model::Blob::new(vec![0; size]);
             let change = KvChange { key: "probe".into(), flags, value, ..KvChange::default() };
             call(&backend, Action::Write(Write::Kv(change))).await?;
             anyhow::ensure!(

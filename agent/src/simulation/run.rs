@@ -134,7 +134,8 @@ fn finish(mut broken: Vec<String>, facts: &str) -> Verdict {
     let verdict = world::with(|world| {
         broken.append(&mut world.violations);
         broken.append(&mut take_panics());
-        let (faults, messages) = (world.faults, world.messages);
+        let faults = world.faults;
+        let messages = world.messages;
         let facts = format!("faults={faults} messages={messages} disk-operations={disk} {facts}");
         Verdict { broken, trace: world.trace(), facts }
     });
@@ -179,8 +180,8 @@ fn run(seed: u64, root: &Path) -> Verdict {
     let mut broken = history.find_violations(Duration::from_nanos(heal) + Duration::from_secs(9));
     broken.extend(converged.err());
     let calls: usize = history.pairs.values().map(Vec::len).sum();
-    let (holds, watch_responses) =
-        (history.holds.len(), history.watch_responses.values().map(Vec::len).sum::<usize>());
+    let holds = history.holds.len();
+    let watch_responses = history.watch_responses.values().map(Vec::len).sum::<usize>();
     finish(broken, &format!("calls={calls} holds={holds} sights={watch_responses}"))
 }
 

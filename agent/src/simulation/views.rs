@@ -77,7 +77,8 @@ fn evaluate(view: &View, query: &Query, rules: &str) -> Outcome {
 pub async fn serve(server: Arc<Server>) {
     let record = async {
         loop {
-            let (view, mut watches) = (server.raft().reader().view(), Watches::default());
+            let view = server.raft().reader().view();
+            let mut watches = Watches::default();
             for (number, (query, _)) in queries().iter().enumerate() {
                 let source = endpoint::source(query, false).as_source();
                 watches.extend(view.watches(source));
@@ -116,7 +117,8 @@ pub async fn serve(server: Arc<Server>) {
 async fn write(agent: Backend) {
     while !HISTORY.with_borrow(|it| it.is_quiet) {
         let row = rand::random_range(0..10);
-        let (node, key) = (format!("n{row}"), format!("rows/{row}").as_str().into());
+        let node = format!("n{row}");
+        let key = format!("rows/{row}").as_str().into();
         // The results are too large for a reset without a summary.
         let change = KvChange {
             key,
@@ -203,7 +205,8 @@ pub fn follow_changes(seed: u64, root: &Path) {
         }
     });
     run_for(Duration::from_secs(10));
-    let (backup, time) = (truth::newest_state().snapshot(), Duration::from_secs(20));
+    let backup = truth::newest_state().snapshot();
+    let time = Duration::from_secs(20);
     faults::inject_faults(host::now() + time.as_nanos() as u64, faults::Extra::None);
     run_for(time);
     faults::heal();

@@ -427,7 +427,8 @@ impl World {
 
     fn cancel(&mut self, call: u64) {
         let Some(waiting) = self.waiting.remove(&call) else { return };
-        let (from, to) = (waiting.from.0, waiting.to);
+        let from = waiting.from.0;
+        let to = waiting.to;
         if to < self.machines.len() {
             let stop = move || {
                 if let Some(task) = with(|world| world.running.remove(&call)) {

@@ -115,10 +115,8 @@ fn update(parsed: &Parsed) -> Outcome {
 fn delete(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
-        let (wrong, done) = (
-            format!("Error deleting policy {id:?}"),
-            format!("Policy {id:?} deleted successfully"),
-        );
+        let wrong = format!("Error deleting policy {id:?}");
+        let done = format!("Policy {id:?} deleted successfully");
         super::delete(&client, parsed, &["policy", &id], &wrong, done).await
     })
 }

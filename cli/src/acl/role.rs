@@ -103,8 +103,8 @@ fn update(parsed: &Parsed) -> Outcome {
 fn delete(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
-        let (wrong, done) =
-            (format!("Error deleting role {id:?}"), format!("Role {id:?} deleted successfully"));
+        let wrong = format!("Error deleting role {id:?}");
+        let done = format!("Role {id:?} deleted successfully");
         super::delete(&client, parsed, &["role", &id], &wrong, done).await
     })
 }

@@ -267,8 +267,8 @@ fn clone(parsed: &Parsed) -> Outcome {
 fn delete(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
-        let (wrong, done) =
-            (format!("Error deleting token {id:?}"), format!("Token {id:?} deleted successfully"));
+        let wrong = format!("Error deleting token {id:?}");
+        let done = format!("Token {id:?} deleted successfully");
         super::delete(&client, parsed, &["token", &id], &wrong, done).await
     })
 }

@@ -32,7 +32,8 @@ fn run(parsed: &Parsed) -> Outcome {
     }
 
     let given = [NODE, SERVICE].map(|flag| Some((flag.name, parsed.text(flag)?)));
-    let (pairs, options) = (Vec::from_iter(given.into_iter().flatten()), query_options(parsed));
+    let pairs = Vec::from_iter(given.into_iter().flatten());
+    let options = query_options(parsed);
     with_agent(parsed, async |client| {
         let found = client.document(&["health", "runs"], &pairs, &options).await;
         let runs: Vec<CheckRun> = found.context("Error listing checks")?;

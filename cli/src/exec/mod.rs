@@ -94,8 +94,8 @@ impl Job {
                 usage_error(format!("invalid value {value:?} for flag -{flag}: parse error"))
             }),
         };
-        let (wait, replication_wait) =
-            (time(WAIT, WAIT_DEFAULT)?, time(WAIT_REPL, REPLICATION_WAIT_DEFAULT)?);
+        let wait = time(WAIT, WAIT_DEFAULT)?;
+        let replication_wait = time(WAIT_REPL, REPLICATION_WAIT_DEFAULT)?;
         let spec = spec(parsed, wait)?;
         let event = EventToFire {
             name: EVENT_NAME.to_owned(),

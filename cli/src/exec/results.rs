@@ -42,8 +42,11 @@ impl ResultKey {
 /// Prints results until none arrive within the wait time. Returns the exit code.
 pub(super) async fn follow(job: &Job, client: &Client, dir: &str) -> Result<u8> {
     let started = Instant::now();
-    let (mut seen, mut index) = (BTreeSet::new(), 0);
-    let (mut acks, mut exits, mut failures) = (0_u64, 0_u64, 0_u64);
+    let mut seen = BTreeSet::new();
+    let mut index = 0;
+    let mut acks = 0_u64;
+    let mut exits = 0_u64;
+    let mut failures = 0_u64;
     let mut quiet_since = Instant::now();
     loop {
         // Consul's agents give signs of life no more often than that, and they may be late.

@@ -33,7 +33,8 @@ fn run(parsed: &Parsed) -> Outcome {
         [argument] => argument,
         more => bail!(too_many("1", more.len())),
     };
-    let (recurse, cas) = (parsed.is_set(RECURSE), parsed.is_set(CAS));
+    let recurse = parsed.is_set(RECURSE);
+    let cas = parsed.is_set(CAS);
     if argument.is_empty() && !recurse {
         bail!("Error! Missing KEY argument");
     }

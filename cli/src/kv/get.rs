@@ -65,7 +65,8 @@ async fn keys(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
 }
 
 async fn recurse(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
-    let (prefix, options) = (super::key(prefix), query_options(parsed));
+    let prefix = super::key(prefix);
+    let options = query_options(parsed);
     let found = client.kv_scan(&prefix, parsed.uint(AT_INDEX), &options).await;
     let found = found.context("Error querying Consul agent")?;
     let mut out = Vec::new();
@@ -86,7 +87,8 @@ async fn recurse(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
 }
 
 async fn one(client: &Client, parsed: &Parsed, argument: &str) -> Outcome {
-    let (key, options) = (super::key(argument), query_options(parsed));
+    let key = super::key(argument);
+    let options = query_options(parsed);
     let found = match parsed.uint(AT_INDEX) {
         Some(index) => client.kv_get_at(&key, index, &options).await,
         None => client.kv_get(&key, &options).await,

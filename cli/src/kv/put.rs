@@ -78,7 +78,8 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 fn condition(parsed: &Parsed) -> Result<Condition> {
-    let (acquire, release) = (parsed.is_set(ACQUIRE), parsed.is_set(RELEASE));
+    let acquire = parsed.is_set(ACQUIRE);
+    let release = parsed.is_set(RELEASE);
     let session = || match parsed.text(SESSION) {
         Some(session) => Ok(SessionId::from(session)),
         None => Err(anyhow!("Error! Missing -session (required with -acquire and -release)")),

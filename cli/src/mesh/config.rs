@@ -29,7 +29,8 @@ const fn row(
     flags: &'static [Flag],
     run: fn(&Parsed) -> Outcome,
 ) -> Command {
-    let (usage, shared) = ("[options]", SharedFlags::HttpAndServer);
+    let usage = "[options]";
+    let shared = SharedFlags::HttpAndServer;
     Command { name, synopsis, usage, about: synopsis, flags, shared, run: Run::Once(run) }
 }
 
@@ -120,7 +121,8 @@ fn write(parsed: &Parsed) -> Outcome {
 /// fields that they do not know, even empty ones.
 fn without_defaults(entry: &ConfigEntry) -> Result<Json> {
     let defaults = ConfigEntry::from_fields(entry.kind(), "", &serde_json::json!({}))?;
-    let (defaults, mut body) = (serde_json::to_value(defaults)?, serde_json::to_value(entry)?);
+    let defaults = serde_json::to_value(defaults)?;
+    let mut body = serde_json::to_value(entry)?;
     if let Some(fields) = body.as_object_mut() {
         fields.retain(|name, value| name == "Kind" || defaults.get(name) != Some(&*value));
     }
@@ -133,7 +135,8 @@ fn required_flag(parsed: &Parsed, flag: Flag) -> Result<&str> {
 }
 
 fn read(parsed: &Parsed) -> Outcome {
-    let (kind, name) = (required_flag(parsed, KIND)?, required_flag(parsed, NAME)?);
+    let kind = required_flag(parsed, KIND)?;
+    let name = required_flag(parsed, NAME)?;
     let failed = || format!("Error reading config entry {kind}/{name}");
     kind.parse::<model::EntryKind>().with_context(failed)?;
     with_agent(parsed, async |client| {
@@ -175,7 +178,8 @@ fn delete(parsed: &Parsed) -> Outcome {
             (_, index) => index.to_string(),
         };
     with_agent(parsed, async |client| {
-        let (below, mut pairs) = (["config", kind.as_str(), name.as_str()], datacenter(parsed));
+        let below = ["config", kind.as_str(), name.as_str()];
+        let mut pairs = datacenter(parsed);
         if parsed.is_set(DELETE_CAS) {
             pairs.push(("cas", index.as_str()));
         }

@@ -90,8 +90,8 @@ mod tests {
     #[test]
     fn the_scheme_or_the_agent_decides_about_tls() {
         let both = json!({"Port": 8503, "Ports": {"Plaintext": 8502, "TLS": 8503}});
-        let (unknown, none) =
-            (json!({}), json!({"Port": -1, "Ports": {"Plaintext": -1, "TLS": -1}}));
+        let unknown = json!({});
+        let none = json!({"Port": -1, "Ports": {"Plaintext": -1, "TLS": -1}});
         let choose = |given, has_ca, reported| {
             let reported = &model::protection::decode(reported).unwrap();
             GrpcPorts { given, http: "https://[::1]:8501", has_ca, reported }

@@ -149,7 +149,8 @@ pub(super) async fn replace(
             .await
             .map(|_| ());
     }
-    let (source, destination) = (end(old, Source), end(old, Destination));
+    let source = end(old, Source);
+    let destination = end(old, Destination);
     let mut pairs = datacenter(parsed);
     pairs.extend([("source", source.as_str()), ("destination", destination.as_str())]);
     client.write_document(Method::Put, &EXACT, &pairs, new).await.map(|_| ())
@@ -198,7 +199,8 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Document<Intention>>> {
     let [source, destination] = parsed.args.as_slice() else {
         bail!("Error: Must specify two arguments: source and destination");
     };
-    let (source, destination) = (split(source), split(destination));
+    let source = split(source);
+    let destination = split(destination);
     let meta = parsed.values(META).map(|pair| {
         let parts = pair.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
         let reason = format!(
@@ -232,7 +234,8 @@ fn create(parsed: &Parsed) -> Outcome {
             let text = describe(intention);
             let failed = |verb: &str| format!("Error {verb} intention {text:?}");
             let old = if parsed.is_set(REPLACE) {
-                let (source, destination) = (end(intention, Source), end(intention, Destination));
+                let source = end(intention, Source);
+                let destination = end(intention, Destination);
                 let cluster = (&*intention.source_peer, &*intention.source_sameness_group);
                 find_from(&client, parsed, cluster, &source, &destination).await
             } else {

@@ -119,7 +119,8 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let socket = PathBuf::from(parsed.text(HELPER_SOCKET).unwrap_or(SOCKET));
     if parsed.is_set(HELPER) {
-        let (plaintext, plugin) = (plaintext(parsed)?, plugin(parsed)?);
+        let plaintext = plaintext(parsed)?;
+        let plugin = plugin(parsed)?;
         return start(parsed, async move |stop| {
             // A separate thread, which ends with the program.
             let serving = tokio::task::spawn_blocking(move || {
@@ -133,17 +134,20 @@ fn run(parsed: &Parsed) -> Outcome {
         });
     }
     let node = parsed.text(NODE).context("name the Kubernetes node with -node")?.to_owned();
-    let (client, metrics_address) =
-        (agent(parsed)?, parsed.text(METRICS_ADDR).map(str::parse).transpose());
+    let client = agent(parsed)?;
+    let metrics_address = parsed.text(METRICS_ADDR).map(str::parse).transpose();
     let metrics_address =
         metrics_address.map_err(|_| anyhow!("-metrics-addr needs an IP address and a port"))?;
     let login = login(parsed, &client)?;
     start(parsed, async move |stop| {
-        let (metrics, ready) = (Arc::default(), Arc::new(Notify::new()));
+        let metrics = Arc::default();
+        let ready = Arc::new(Notify::new());
         if let Some(address) = metrics_address {
             let socket = TcpListener::bind(&model::listen_candidates(address)[..]).await;
             let socket = socket.with_context(|| format!("cannot listen on {address}"))?;
-            let (metrics, ready, stop) = (Arc::clone(&metrics), Arc::clone(&ready), stop.clone());
+            let metrics = Arc::clone(&metrics);
+            let ready = Arc::clone(&ready);
+            let stop = stop.clone();
             // Kubernetes stops the previous proxy as soon as this one responds.
             tokio::spawn(async move {
                 ready.notified().await;

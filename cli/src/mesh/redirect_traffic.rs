@@ -196,7 +196,8 @@ fn rules(parsed: &Parsed, Ports { inbound, outbound, plain }: &Ports) -> Result<
     let direct =
         each(EXCLUDE_OUTBOUND_PORT, &to_ports)? + &each(EXCLUDE_OUTBOUND_CIDR, &to_network)?;
     let plain: String = plain.iter().map(|port| format!("tcp dport {port} return\n")).collect();
-    let (open, dns) = (each(EXCLUDE_INBOUND_PORT, &to_ports)?, dns_rule(parsed)?);
+    let open = each(EXCLUDE_INBOUND_PORT, &to_ports)?;
+    let dns = dns_rule(parsed)?;
     Ok(format!(
         "add table {TABLE}
         delete table {TABLE}
@@ -220,7 +221,8 @@ fn rules(parsed: &Parsed, Ports { inbound, outbound, plain }: &Ports) -> Result<
 
 fn to_ports(given: &str) -> Option<String> {
     let (first, last) = given.split_once([':', '-']).unwrap_or((given, given));
-    let (first, last) = (first.parse::<u16>().ok()?, last.parse::<u16>().ok()?);
+    let first = first.parse::<u16>().ok()?;
+    let last = last.parse::<u16>().ok()?;
     (first <= last).then(|| format!("tcp dport >= {first} tcp dport <= {last}"))
 }
 
@@ -244,13 +246,14 @@ fn family(address: IpAddr) -> &'static str {
 /// Returns the rule for DNS. As in Consul, a port redirects only the queries that are sent to the
 /// given address.
 fn dns_rule(parsed: &Parsed) -> Result<String> {
-    let (given, port) = (parsed.text(CONSUL_DNS_IP), port(parsed, CONSUL_DNS_PORT)?);
+    let given = parsed.text(CONSUL_DNS_IP);
+    let port = port(parsed, CONSUL_DNS_PORT)?;
     let address: IpAddr = given
         .unwrap_or("127.0.0.1")
         .parse()
         .map_err(|_| anyhow!("-consul-dns-ip is not an IP address"))?;
-    let (queries, family) =
-        (format!("meta l4proto {{ tcp, udp }} th dport {DNS_PORT}"), family(address));
+    let queries = format!("meta l4proto {{ tcp, udp }} th dport {DNS_PORT}");
+    let family = family(address);
     Ok(match (given, port) {
         (None, None) => String::new(),
         (Some(_), None) => format!("{queries} dnat {family} to {address}"),

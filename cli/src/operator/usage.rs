@@ -41,8 +41,9 @@ pub const INSTANCES: Command = Command {
 type Usage = BTreeMap<String, ServiceUsage>;
 
 fn instances(parsed: &Parsed) -> Outcome {
-    let (billable, connect, all) =
-        (parsed.is_set(BILLABLE), parsed.is_set(CONNECT), parsed.is_set(ALL_DATACENTERS));
+    let billable = parsed.is_set(BILLABLE);
+    let connect = parsed.is_set(CONNECT);
+    let all = parsed.is_set(ALL_DATACENTERS);
     if billable && connect {
         bail!("Cannot specify both -billable and -connect flags");
     }

@@ -45,7 +45,8 @@ impl<'a> Health<'a> {
 
     /// Keeps the check up to date. Never returns, because snapshots must not depend on it.
     pub(super) async fn report(&self, last: &watch::Sender<LastSave>, log: fn(&str)) {
-        let (mut last, mut is_failing) = (last.subscribe(), false);
+        let mut last = last.subscribe();
+        let mut is_failing = false;
         loop {
             let current = *last.borrow_and_update();
             let updated = self.update(current).await;

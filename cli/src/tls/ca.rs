@@ -51,8 +51,8 @@ pub const CREATE: Command = Command {
 
 fn create(parsed: &Parsed) -> Outcome {
     let domain = parsed.text(DOMAIN).unwrap_or("consul");
-    let (cert_file, key_file) =
-        (format!("{domain}-agent-ca.pem"), format!("{domain}-agent-ca-key.pem"));
+    let cert_file = format!("{domain}-agent-ca.pem");
+    let key_file = format!("{domain}-agent-ca-key.pem");
     refuse_existing(&cert_file)?;
     refuse_existing(&key_file)?;
     let failed = "cannot make the authority";

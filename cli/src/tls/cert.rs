@@ -132,14 +132,16 @@ impl Role {
 
 fn create(parsed: &Parsed) -> Outcome {
     let role = Role::chosen(parsed)?;
-    let (dc, domain) = (parsed.text(DC).unwrap_or("dc1"), parsed.text(DOMAIN).unwrap_or("consul"));
+    let dc = parsed.text(DC).unwrap_or("dc1");
+    let domain = parsed.text(DOMAIN).unwrap_or("consul");
     let or = |flag: Flag, ending: &str| {
         parsed.text(flag).map_or_else(
             || format!("{domain}-agent-{ending}"),
             |path| path.replace("#DOMAIN#", domain),
         )
     };
-    let (ca_file, ca_key_file) = (or(CA, "ca.pem"), or(KEY, "ca-key.pem"));
+    let ca_file = or(CA, "ca.pem");
+    let ca_key_file = or(KEY, "ca-key.pem");
     let issuer = issuer(&ca_file, &ca_key_file)?;
     let names = names(parsed, role, dc, domain)?;
     let failed = "cannot make the certificate";

@@ -85,7 +85,8 @@ fn policy_spec(resources: &[String]) -> ValidatingAdmissionPolicySpec {
     )];
     for (path, resource) in REFERENCES {
         let outer = path.split_once('.').map_or(path, |(outer, _)| outer);
-        let (outer, field) = (format!("object.spec.{outer}"), format!("spec.{path}"));
+        let outer = format!("object.spec.{outer}");
+        let field = format!("spec.{path}");
         let is_allowed =
             format!("{}.name(object.{field}.name).check('get').allowed()", may(resource));
         validations.push(require(

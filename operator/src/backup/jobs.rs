@@ -93,7 +93,8 @@ impl Work for ConsulRestore {
         };
         // The safety snapshot is kept without deleting older ones.
         let save = spec.save_before.then_some(0);
-        let (resources, pod_template) = (spec.resources, spec.pod_template);
+        let resources = spec.resources;
+        let pod_template = spec.pod_template;
         Ok(Ok(Task {
             cluster: spec.cluster,
             store,
@@ -122,8 +123,8 @@ async fn reconcile<K: Work>(
     if object.meta().deletion_timestamp.is_some() {
         return Ok(Requeue::await_change());
     }
-    let (generation, now) =
-        (object.meta().generation.unwrap_or_default(), Timestamp::now().to_string());
+    let generation = object.meta().generation.unwrap_or_default();
+    let now = Timestamp::now().to_string();
     let result = Some(&status).filter(|status| is_over(status));
     if let Origin::Copy(result) = once::record(&resources, &object, result).await? {
         let unknown = Step::Fail(once::UNKNOWN_RESULT.to_owned());

@@ -297,7 +297,8 @@ mod tests {
     fn a_restore_from_a_bucket_saves_first() {
         let store = json!({"s3": {"bucket": "b", "endpoint": "https://s3.test", "credentials": "keys", "encrypt": true}});
         let pod = built(&task(store, Some(0), Some("consul-1.snap")));
-        let (first, then) = (&pod["spec"]["initContainers"][0], &pod["spec"]["containers"][0]);
+        let first = &pod["spec"]["initContainers"][0];
+        let then = &pod["spec"]["containers"][0];
         assert_eq!((&first["name"], &then["name"]), (&json!(SAVE), &json!(RESTORE)));
         let words = then["command"].as_array().expect("words");
         assert_eq!(words.last(), Some(&json!("consul-1.snap")));

@@ -58,7 +58,8 @@ pub async fn apply(
     objects: &Objects,
     updating: &[String],
 ) -> kube::Result<Report> {
-    let (mut report, mut keeps_images) = (Report::default(), false);
+    let mut report = Report::default();
+    let mut keeps_images = false;
     for object in &objects.desired {
         let kind = object["kind"].as_str().unwrap_or_default();
         let name = object["metadata"]["name"].as_str().unwrap_or_default();

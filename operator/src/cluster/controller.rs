@@ -102,7 +102,8 @@ async fn run_once(
     cluster: Arc<ConsulCluster>,
     context: Arc<Context>,
 ) -> Result<Requeue, ReconcileError> {
-    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let namespace = cluster.namespace().unwrap_or_default();
+    let name = cluster.name_any();
     let _guard = context.locks.lock(&namespace, &name).await;
     let start = Instant::now();
     let result = match cluster.metadata.deletion_timestamp {

@@ -71,7 +71,8 @@ impl CoreDnsPods {
     /// Reads the pods that have not ended.
     pub(crate) async fn find(kube: &Client, target: &CoreDns) -> kube::Result<Self> {
         let pods: Api<Pod> = Api::namespaced(kube.clone(), &target.namespace);
-        let (mut images, mut accounts) = (BTreeSet::new(), BTreeSet::new());
+        let mut images = BTreeSet::new();
+        let mut accounts = BTreeSet::new();
         let mut volumes: Vec<ConfigMapVolumeSource> = Vec::new();
         for pod in pods
             .list(
@@ -156,8 +157,9 @@ pub async fn insert(
     cluster: &ConsulCluster,
     address: &str,
 ) -> Result<bool, DnsError> {
-    let (name, domain, target) =
-        (display_name(cluster), &cluster.spec.domain, &cluster.spec.dns.core_dns);
+    let name = display_name(cluster);
+    let domain = &cluster.spec.domain;
+    let target = &cluster.spec.dns.core_dns;
     let volumes = match Box::pin(CoreDnsPods::find(client, target)).await {
         // An operator for one namespace may only read the ConfigMap that it edits.
         Err(kube::Error::Api(status)) if status.code == 403 => Vec::new(),
@@ -185,7 +187,8 @@ pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, scope: &Sco
         return std::future::pending().await;
     }
     let mut targets = vec![CoreDns::default()];
-    let (mut known, mut due) = (BTreeSet::new(), Instant::now());
+    let mut known = BTreeSet::new();
+    let mut due = Instant::now();
     loop {
         let state = clusters.state();
         let trusted = state
@@ -203,7 +206,8 @@ pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, scope: &Sco
             due = Instant::now() + if is_gone { REPEAT_INTERVAL } else { CLEAN_INTERVAL };
             for target in &targets {
                 if let Err(error) = remove_stale(client, target, clusters, scope).await {
-                    let (namespace, name) = (&target.namespace, &target.config_map);
+                    let namespace = &target.namespace;
+                    let name = &target.config_map;
                     tracing::debug!(
                         "cannot search for old blocks in ConfigMap {namespace}/{name}: {error}"
                     );

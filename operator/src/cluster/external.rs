@@ -43,7 +43,8 @@ pub fn validate(spec: &ConsulClusterSpec) -> Vec<String> {
     if spec.has_servers() {
         return Vec::new();
     }
-    let (default, acl) = (ConsulClusterSpec::default(), &spec.acl);
+    let default = ConsulClusterSpec::default();
+    let acl = &spec.acl;
     let of_servers = [
         ("acl.anonymous", acl.anonymous != default.acl.anonymous),
         ("acl.managementToken", acl.management_token.is_some()),
@@ -90,7 +91,8 @@ pub fn validate(spec: &ConsulClusterSpec) -> Vec<String> {
 pub async fn leftovers(kube: &kube::Client, names: &Names) -> kube::Result<Option<String>> {
     let sets: Api<StatefulSet> = Api::namespaced(kube.clone(), &names.namespace);
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(kube.clone(), &names.namespace);
-    let (name, query) = (names.server(), ListParams::default().labels(&names.server_query()));
+    let name = names.server();
+    let query = ListParams::default().labels(&names.server_query());
     let remain = sets.find(&name).await?.is_some() || !claims.list(&query).await?.items.is_empty();
     Ok(remain.then(|| {
         format!("spec.externalServers: the StatefulSet {name} or its volumes remain from an earlier cluster: choose another name, or delete them if you no longer need their data")

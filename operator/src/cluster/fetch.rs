@@ -82,7 +82,8 @@ impl Observed {
     /// Returns the names of the workloads that still replace their pods. Client agents that are not
     /// ready do not count, so that a failed node does not stop an upgrade.
     pub fn updating(&self, names: &Names) -> Vec<String> {
-        let (servers, clients) = (&self.servers, &self.clients);
+        let servers = &self.servers;
+        let clients = &self.clients;
         let has_old_server = self.pods.iter().any(|pod| pod.revision != self.revision);
         let has_old_client = clients.updated < clients.ready;
         [(names.server(), servers, has_old_server), (names.client(), clients, has_old_client)]
@@ -266,8 +267,9 @@ pub async fn fetch(
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let namespaces: Api<Namespace> = Api::all(client.clone());
-    let (server_name, client_name, dns_name) =
-        (names.server(), names.client(), names.dns_service());
+    let server_name = names.server();
+    let client_name = names.client();
+    let dns_name = names.dns_service();
     let mesh_name = names.mesh();
     let server_query = ListParams::default().labels(&names.server_query());
     let (statefulset, daemonset, mesh, dns, found, claims, home) = tokio::try_join!(

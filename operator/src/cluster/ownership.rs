@@ -22,7 +22,8 @@ pub async fn own_data(
     cluster: &ConsulCluster,
     observed: &Observed,
 ) -> kube::Result<()> {
-    let (names, uid) = (Names::of(cluster), cluster.uid().unwrap_or_default());
+    let names = Names::of(cluster);
+    let uid = cluster.uid().unwrap_or_default();
     let is_owner = cluster.spec.deletion_policy == DeletionPolicy::Delete;
     let claims: Api<PersistentVolumeClaim> =
         Api::namespaced(context.client.clone(), &names.namespace);

@@ -235,7 +235,8 @@ async fn ensure_objects(
     outcome.client_data = client_data(context, &input).await;
     input.allows_host_path = !matches!(outcome.client_data, Some(Err(_)));
     let owner = cluster.controller_owner_ref(&()).unwrap_or_default();
-    let (objects, updating) = (build(&input), observed.updating(&names));
+    let objects = build(&input);
+    let updating = observed.updating(&names);
     let report =
         apply(&context.client, &context.applied, &names.namespace, &owner, &objects, &updating)
             .await?;
@@ -272,7 +273,8 @@ fn feasible(cluster: &ConsulCluster, observed: &Observed, outcome: &Outcome) -> 
 /// configured.
 async fn client_data(context: &Context, input: &Input<'_>) -> Option<Result<(), String>> {
     const KEY: &str = "client data";
-    let (cluster, spec) = (input.cluster, input.spec());
+    let cluster = input.cluster;
+    let spec = input.spec();
     if !spec.client.enabled || spec.hibernate || spec.client.data == ClientData::EmptyDir {
         return None;
     }
@@ -394,7 +396,8 @@ async fn missing_pods(
     observed: &Observed,
     plan_state: &PlanState,
 ) -> kube::Result<Vec<String>> {
-    let (spec, clients) = (&cluster.spec, &observed.clients);
+    let spec = &cluster.spec;
+    let clients = &observed.clients;
     let size = if spec.has_servers() { plan_state.size_or(spec.server.replicas) } else { 0 };
     let has_servers = i32::try_from(observed.healthy_count()).is_ok_and(|count| count >= size);
     let has_clients =
@@ -465,10 +468,8 @@ async fn update_status(
     let access = Access::of(&context.client, cluster, &token).await?;
     let observed = Box::pin(fetch(&context.client, &context.ids, names, &access)).await?;
     let missing = missing_pods(context, cluster, &observed, &plan_state).await?;
-    let (plan, mut outcome) = (
-        Plan { plan_state, ..Plan::default() },
-        Outcome { not_permitted, missing, ..Outcome::default() },
-    );
+    let plan = Plan { plan_state, ..Plan::default() };
+    let mut outcome = Outcome { not_permitted, missing, ..Outcome::default() };
     Box::pin(measure(context, cluster, &access, &observed, &mut outcome, now)).await?;
     outcome.acl_stage = handover::next_stage(cluster, &observed, &outcome);
     report(context, cluster, &status(cluster, &context.defaults, &observed, &outcome, &plan, now))
@@ -485,7 +486,8 @@ async fn measure(
     outcome: &mut Outcome,
     now: i64,
 ) -> Result<(), SecretError> {
-    let (names, dns) = (Names::of(cluster), &cluster.spec.dns);
+    let names = Names::of(cluster);
+    let dns = &cluster.spec.dns;
     let store = Store::new(&context.client, &names);
     outcome.certificates = store.check_certificates(cluster, now).await?;
     if cluster.spec.has_servers() {
@@ -552,7 +554,8 @@ fn finish_rotation(
 ) {
     if let Some(request) = request.filter(|_| stored.is_fulfilled && decided.finished.is_none()) {
         let message = "all agents use the new keys or certificates".to_owned();
-        let (id, finished_at) = (request.id.clone(), time_text(now));
+        let id = request.id.clone();
+        let finished_at = time_text(now);
         decided.finished = Some(RequestResult { id, succeeded: true, message, finished_at });
     }
 }

@@ -80,7 +80,8 @@ async fn step(
     now: i64,
 ) -> Result<Option<String>, ActError> {
     let Some(seeding) = &mut state.seeding else { return Ok(None) };
-    let (consul, marker) = (consul.get().await?, marker(cluster));
+    let consul = consul.get().await?;
+    let marker = marker(cluster);
     let is_marked = objects::read(consul, &marker.location).await?.is_some();
     match (seeding.stage, is_marked) {
         (SeedingStage::Form, false) => objects::write(consul, &marker, None).await?,
@@ -97,7 +98,8 @@ async fn step(
 
 /// Removes the marker of an abandoned restore, so that the data that clients write is never replaced.
 async fn remove_marker(cluster: &ConsulCluster, consul: &LazyClient<'_>) -> Result<(), ActError> {
-    let (consul, location) = (consul.get().await?, marker(cluster).location);
+    let consul = consul.get().await?;
+    let location = marker(cluster).location;
     if let Some(live) = objects::read(consul, &location).await? {
         objects::remove(consul, &location, &live).await?;
     }
@@ -122,7 +124,8 @@ async fn ensure_restore(
     source: &BackupSource,
     now: i64,
 ) -> kube::Result<Option<String>> {
-    let (api, name) = (restores(context, cluster), Names::of(cluster).first_restore());
+    let api = restores(context, cluster);
+    let name = Names::of(cluster).first_restore();
     let BackupSource { store, file, resources, pod_template } = source.clone();
     let spec = ConsulRestoreSpec {
         cluster: ClusterRef { name: Some(cluster.name_any()), ..ClusterRef::default() },

@@ -242,7 +242,8 @@ impl StatusInputs<'_> {
             (false, false) if !spec.paused && !spec.hibernate => (true, ready.1, ready.2.clone()),
             _ => (false, "Settled", "nothing to do".to_owned()),
         };
-        let (secure, mesh_secure) = (self.secure(ready.0), self.mesh_secure(ready.0));
+        let secure = self.secure(ready.0);
+        let mesh_secure = self.mesh_secure(ready.0);
         let mut verdicts = vec![
             ("Ready", ready),
             ("Available", self.available()),
@@ -374,7 +375,8 @@ impl StatusInputs<'_> {
         if self.outcome.not_permitted.is_some() || !mesh::reserves(self.cluster) {
             return None;
         }
-        let (outcome, mut gaps) = (self.outcome, mesh::gaps(&self.cluster.spec));
+        let outcome = self.outcome;
+        let mut gaps = mesh::gaps(&self.cluster.spec);
         if let Some(grant) = outcome.anonymous.iter().find(|it| *it != READ_POLICY.0) {
             gaps.push(("AnonymousAccess", format!("the anonymous token has {grant}")));
         }
@@ -425,7 +427,8 @@ impl StatusInputs<'_> {
 
     fn storage(&self) -> ConditionUpdate {
         let server = &self.cluster.spec.server;
-        let (size, mut sizes) = (&server.storage.size, std::collections::BTreeSet::new());
+        let size = &server.storage.size;
+        let mut sizes = std::collections::BTreeSet::new();
         if let Some(refusal) = &self.outcome.storage {
             let message =
                 format!("{refusal}; allow the expansion, or revert spec.server.storage.size");
@@ -485,13 +488,13 @@ impl StatusInputs<'_> {
                 (true, "LessTolerance", text)
             }
             left if (left.is_some() || is_external) && self.outcome.absent_clients > 0 => {
-                let (count, causes) =
-                    (self.outcome.absent_clients, self.outcome.missing.join("; "));
+                let count = self.outcome.absent_clients;
+                let causes = self.outcome.missing.join("; ");
                 (true, "ClientsAbsent", format!("nodes without a client agent: {count}; {causes}"))
             }
             Some(_) if self.outcome.absent_proxies > 0 => {
-                let (count, causes) =
-                    (self.outcome.absent_proxies, self.outcome.missing.join("; "));
+                let count = self.outcome.absent_proxies;
+                let causes = self.outcome.missing.join("; ");
                 (
                     true,
                     "ProxiesAbsent",
@@ -578,7 +581,9 @@ impl StatusInputs<'_> {
     }
 
     fn ready(&self) -> ConditionUpdate {
-        let (spec, observed, outcome) = (&self.cluster.spec, self.observed, self.outcome);
+        let spec = &self.cluster.spec;
+        let observed = self.observed;
+        let outcome = self.outcome;
         if let Some(message) = &outcome.not_permitted {
             return (false, "NotPermitted", message.clone());
         }
@@ -624,7 +629,9 @@ impl StatusInputs<'_> {
         if spec.mesh.enabled
             && !mesh.is_complete(outcome.absent_clients.max(outcome.absent_proxies))
         {
-            let (ready, all, updated) = (mesh.ready, mesh.desired, mesh.updated);
+            let ready = mesh.ready;
+            let all = mesh.desired;
+            let updated = mesh.updated;
             return (
                 false,
                 "MeshNotReady",
@@ -651,9 +658,11 @@ impl StatusInputs<'_> {
 
     /// Returns the part of `Ready` that concerns the cluster's own servers.
     fn servers_ready(&self, cause: &str) -> ConditionUpdate {
-        let (spec, observed) = (&self.cluster.spec, self.observed);
+        let spec = &self.cluster.spec;
+        let observed = self.observed;
         let replicas = spec.server.replicas;
-        let (voters, well) = (observed.voters(), observed.healthy_count());
+        let voters = observed.voters();
+        let well = observed.healthy_count();
         let as_many = |count: usize| i32::try_from(count).is_ok_and(|count| count == replicas);
         let Some(leader) = observed.leader() else {
             return (

@@ -190,7 +190,9 @@ impl Upkeep<'_> {
         is_applied: bool,
     ) -> Result<Step, TokenError> {
         let Self { context, cluster, client, stored } = *self;
-        let (spec, names, values) = (&cluster.spec, Names::of(cluster), &stored.secret_values);
+        let spec = &cluster.spec;
+        let names = Names::of(cluster);
+        let values = &stored.secret_values;
         let store = Store::new(&context.client, &names).with_owner_of(cluster);
         let current =
             TokenPair { management: values.management.clone(), agent: values.agent.clone() };
@@ -211,8 +213,8 @@ impl Upkeep<'_> {
                     });
                     return Err(error.into());
                 }
-                let (mut replaced, kept) =
-                    (acl::accessors(client, &current).await?, acl::accessors(client, next).await?);
+                let mut replaced = acl::accessors(client, &current).await?;
+                let kept = acl::accessors(client, next).await?;
                 replaced.retain(|accessor| !kept.contains(accessor));
                 rotation.retire(replaced);
                 if next.agent != current.agent {
@@ -266,7 +268,8 @@ impl Upkeep<'_> {
     }
 
     async fn check(&self, current: &TokenPair, rotation: &Rotation) -> Result<(), TokenError> {
-        let (spec, client) = (&self.cluster.spec, self.client);
+        let spec = &self.cluster.spec;
+        let client = self.client;
         let ensured = async {
             if spec.federation.follows() {
                 return acl::arrived(client, &current.agent).await;

@@ -71,7 +71,8 @@ pub fn validate(cluster: &ConsulCluster) -> Vec<String> {
         problems.push("spec.server.network: HostPort cannot be combined with spec.client.network: HostNetwork, because a server could receive the gossip of the client agent on its node: use HostPort for both".to_owned());
     }
     let names = Names::of(cluster);
-    let (server, client) = (server_settings(&names, spec), client_settings(&names, spec));
+    let server = server_settings(&names, spec);
+    let client = client_settings(&names, spec);
     problems.extend(blocked_path("server", &server, PROBED_PATHS.iter().chain(&MANAGED_PATHS)));
     problems.extend(blocked_path("client", &client, PROBED_PATHS.iter()));
     if problems.is_empty() && spec.version.is_none() && spec.image.digest.is_none() {

@@ -23,7 +23,8 @@ pub async fn resize(
     cluster: &ConsulCluster,
     observed: &Observed,
 ) -> kube::Result<Option<String>> {
-    let (names, size) = (Names::of(cluster), &cluster.spec.server.storage.size);
+    let names = Names::of(cluster);
+    let size = &cluster.spec.server.storage.size;
     if cluster.spec.server.storage.ephemeral {
         return Ok(None);
     }

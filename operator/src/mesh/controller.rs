@@ -121,7 +121,8 @@ impl Context {
 
 /// Returns the node proxies of a cluster.
 fn proxies<'a>(names: &Names, pods: &'a [Arc<Pod>]) -> impl Iterator<Item = &'a Pod> + use<'a> {
-    let (namespace, labels) = (names.namespace.clone(), names.component_selector("mesh"));
+    let namespace = names.namespace.clone();
+    let labels = names.component_selector("mesh");
     pods.iter().map(|pod| &**pod).filter(move |pod| {
         let has = |(key, value)| pod.labels().get::<String>(key) == Some(value);
         pod.namespace().as_ref() == Some(&namespace) && labels.iter().all(has)
@@ -139,7 +140,9 @@ pub async fn run(resources: Arc<ResourceContext>) {
             .with_config(Config::default().debounce(DEBOUNCE))
             .reconcile_all_on(woken);
     let clusters = controller.store();
-    let (lists, issuers, clean) = (Mutex::default(), IssuerCache::default(), Mutex::default());
+    let lists = Mutex::default();
+    let issuers = IssuerCache::default();
+    let clean = Mutex::default();
     let context = Context {
         resources,
         watches,

@@ -71,7 +71,8 @@ pub async fn serve(client: Client, namespace: Option<String>, scope: Scope) -> R
     };
     let scope = Arc::new(scope);
     let read = move || {
-        let (client, scope) = (client.clone(), Arc::clone(&scope));
+        let client = client.clone();
+        let scope = Arc::clone(&scope);
         async move { settings(&client, &scope).await }
     };
     tokio::select! {
@@ -117,9 +118,11 @@ async fn settings(client: &Client, scope: &Scope) -> Result<InjectorSettings, St
     let clusters = clusters.map_err(|error| format!("cannot list the ConsulClusters: {error}"))?;
     let cluster = crate::access::mesh::holder(&scope.trust, &clusters.items)
         .ok_or("no ConsulCluster has a mesh: set spec.mesh.enabled, or remove the annotation that asks for Envoy")?;
-    let (spec, names) = (&cluster.spec, Names::of(cluster));
+    let spec = &cluster.spec;
+    let names = Names::of(cluster);
     let (agent, (scheme, port)) = (names.agent_host(), spec.tls.http.simplest());
-    let (mut agent_grpc, mut agent_ca) = (format!("{agent}:{}", spec.tls.http.grpc_port()), None);
+    let mut agent_grpc = format!("{agent}:{}", spec.tls.http.grpc_port());
+    let mut agent_ca = None;
     if spec.tls.http == HttpMode::Only {
         let secret = names.certificate_secret("client");
         let ca = secret_text(client, &names.namespace, &secret, trust::CA_KEY).await;

@@ -322,7 +322,9 @@ impl Controller {
         key: &Key,
         slices: &[Arc<EndpointSlice>],
     ) -> (Vec<Source>, Result<(), String>) {
-        let (stored, mut sources, mut result) = (objects::stored(slices), Vec::new(), Ok(()));
+        let stored = objects::stored(slices);
+        let mut sources = Vec::new();
+        let mut result = Ok(());
         match self.local.get(key) {
             Some(Ok((export, _))) if self.members.share(&key.namespace) => {
                 sources.push(Source {
@@ -453,7 +455,8 @@ impl Controller {
         let cluster = self.members.home.as_ref().and_then(|it| self.clusters.get(&it.key()));
         let cluster =
             cluster.filter(|it| it.metadata.deletion_timestamp.is_none() && self.dns_check.take());
-        let (resources, has_peers) = (Arc::clone(&self.resources), !self.peers.is_empty());
+        let resources = Arc::clone(&self.resources);
+        let has_peers = !self.peers.is_empty();
         let peerings = self.peerings.all().filter(|it| takes_part(it, &resources.trust));
         let verdicts =
             Vec::from_iter(peerings.map(|it| (Arc::clone(it), self.verdict(&Key::of(&**it)))));

@@ -90,7 +90,8 @@ async fn session(
     let consul = members.home.as_ref().context("no ConsulCluster")?.connect(resources).await?;
     let mut catalog =
         Catalog::read(consul, &members).await.context("cannot read the exports in Consul")?;
-    let (end, mut is_first) = (Instant::now() + AUDIT_INTERVAL, true);
+    let end = Instant::now() + AUDIT_INTERVAL;
+    let mut is_first = true;
     while Instant::now() < end {
         let (parts, has_new_lists) = {
             let wanted = wanted.borrow_and_update();
@@ -133,10 +134,12 @@ struct Lists {
 
 impl Lists {
     fn update(&mut self, wanted: &Wanted, catalog: &Catalog) {
-        let (members, old) = (&wanted.members.peers, std::mem::take(self));
+        let members = &wanted.members.peers;
+        let old = std::mem::take(self);
         let mut consumers = BTreeMap::<String, Vec<Consumer>>::new();
         for (name, id) in &catalog.peerings {
-            let (service, mut index) = (record::index_name(name), Index::default());
+            let service = record::index_name(name);
+            let mut index = Index::default();
             match members.get(name) {
                 Some(member) if member.id.as_ref() == Some(id) => {
                     let peer = &member.peer;

@@ -43,8 +43,8 @@ pub(super) fn conditions(
     old: &[Condition],
     verdicts: &[Verdict],
 ) -> (Vec<Condition>, bool) {
-    let (generation, now) =
-        (object.meta().generation.unwrap_or(0), format!("{:.0}", Timestamp::now()));
+    let generation = object.meta().generation.unwrap_or(0);
+    let now = format!("{:.0}", Timestamp::now());
     let new = Vec::from_iter(
         verdicts.iter().map(|(type_, it)| condition(type_, it, old, generation, &now)),
     );

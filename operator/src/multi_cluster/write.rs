@@ -107,7 +107,8 @@ impl Job {
     }
 
     async fn write_slices(&self, merged: &Merged, service: &Service) -> Result<(), WriteError> {
-        let (mut names, mut result) = (Vec::new(), Ok(()));
+        let mut names = Vec::new();
+        let mut result = Ok(());
         for slice in objects::slices(&self.key, merged, service) {
             let cached =
                 self.slices.iter().find(|it| it.metadata.name == slice.metadata.name).cloned();
@@ -164,7 +165,8 @@ impl Job {
         cached: Option<Arc<K>>,
     ) -> Result<Arc<K>, WriteError> {
         let api: Api<K> = self.resources.api_in_namespace_of(&desired);
-        let (name, mark) = (desired.name_any(), hash(&to_json(&desired)));
+        let name = desired.name_any();
+        let mark = hash(&to_json(&desired));
         desired.annotations_mut().insert(APPLIED.to_owned(), mark);
         let desired = to_json(&desired);
         let live = if cached.is_some() { cached } else { api.find(&name).await?.map(Arc::new) };

@@ -68,7 +68,8 @@ pub(crate) async fn read(consul: &Client, node: &str) -> Result<Option<LiveObjec
     }
     let checks: Json = consul.document(&["health", "node", node], &[], &options).await?;
     let check = checks.as_array().and_then(|all| all.iter().find(|it| it["CheckID"] == ID));
-    let (node, service) = (&found["Node"], &found["Services"][ID]);
+    let node = &found["Node"];
+    let service = &found["Services"][ID];
     let definition = check.map(|it| {
         let typed = serde_json::from_value::<CheckDefinition>(it["Definition"].clone());
         json!(typed.unwrap_or_default()).to_string()

@@ -141,7 +141,8 @@ async fn decide(
                 new.leader_before.clone_from(&leader.node);
             }
             let spec = &operation.spec;
-            let (leader_before, has_acted) = (&*new.leader_before, !new.steps.is_empty());
+            let leader_before = &*new.leader_before;
+            let has_acted = !new.steps.is_empty();
             let target = spec.target.as_deref();
             next(
                 &OperationRequest {
@@ -187,7 +188,8 @@ async fn end_copy(
         return Ok(false);
     };
     let result = result.unwrap_or_else(|| {
-        let (mut new, step) = (status.clone(), Next::Fail(once::UNKNOWN_RESULT.to_owned()));
+        let mut new = status.clone();
+        let step = Next::Fail(once::UNKNOWN_RESULT.to_owned());
         let generation = operation.metadata.generation.unwrap_or_default();
         note(&mut new, status, &step, generation, &Timestamp::now().to_string());
         new

@@ -140,7 +140,8 @@ impl Pass<'_> {
     async fn observe(&self, consul: &Client) -> Result<Option<Observation>, client::Error> {
         let own = self.read(consul).await?.filter(|live| decision::is_own(self.resource, live));
         let Some(live) = own else { return Ok(None) };
-        let (path, options) = (["internal", "peering-link", &live.name], QueryOptions::default());
+        let path = ["internal", "peering-link", &live.name];
+        let options = QueryOptions::default();
         let link = match consul.document::<Option<PeeringLink>>(&path, &[], &options).await {
             // Older servers refuse the request, and only report the state.
             Err(error) if error.status().is_some() => {
@@ -158,7 +159,8 @@ impl Pass<'_> {
         consul: &Client,
         live: Option<&PeeringDocument>,
     ) -> Result<IssuedToken, PeeringError> {
-        let (resources, resource) = (self.resources, self.resource);
+        let resources = self.resources;
+        let resource = self.resource;
         let secret = TokenSecret::read(resources.api_in_namespace_of(resource), resource).await?;
         let addresses = addresses::read(resources, resource).await?;
         let cause = match decision::keep_token(resource, live, secret.issued(), &addresses) {
@@ -217,7 +219,8 @@ impl Pass<'_> {
     /// Ends the peering and releases the resource. A forgotten peering would keep its access, so
     /// this does not give up while the cluster exists.
     async fn finalize(&self, old: &PeeringStatus) -> Result<(), PeeringError> {
-        let (resources, resource) = (self.resources, self.resource);
+        let resources = self.resources;
+        let resource = self.resource;
         if resource.spec.deletion == Deletion::Delete
             && let Err(error) = self.remove().await
         {

@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn the_reason_names_the_cause() {
-        let (good, bad) = (ConditionUpdate::yes("Used", ""), ConditionUpdate::no("NoToken", ""));
+        let good = ConditionUpdate::yes("Used", "");
+        let bad = ConditionUpdate::no("NoToken", "");
         for (found, token, reason) in [
             (observed("ACTIVE", "", false), &bad, "Active"),
             (observed("ACTIVE", "wrong secret", true), &good, "Rejected"),

@@ -14,8 +14,8 @@ static REQUESTED: LazyLock<watch::Sender<bool>> = LazyLock::new(|| watch::Sender
 /// # Errors
 /// Fails when the signal handlers cannot be installed.
 pub fn listen() -> io::Result<()> {
-    let (mut terminate, mut interrupt) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::spawn(async move {
         tokio::select! {
             _ = terminate.recv() => {}

@@ -125,7 +125,8 @@ async fn pair<K: NamespacedResource>(
         };
         return Ok(Input::Pair { accessor: text(ACCESSOR)?, secret: text(TOKEN)? });
     }
-    let (accessor, secret) = (Uuid::new_v4().to_string(), Uuid::new_v4().to_string());
+    let accessor = Uuid::new_v4().to_string();
+    let secret = Uuid::new_v4().to_string();
     let entry = |key: &str, text: &str| (key.to_owned(), ByteString(text.as_bytes().to_vec()));
     let mut new = Secret {
         data: Some(BTreeMap::from([entry(ACCESSOR, &accessor), entry(TOKEN, &secret)])),

@@ -277,8 +277,8 @@ pub async fn issue(client: &Client, next: &TokenPair, rotation: &Rotation) -> Re
         return Err(AclError::DeletedManagement);
     }
     for purpose in Purpose::ALL {
-        let (policy, secret) =
-            (policy(client, purpose.policy()).await?, purpose.secret(&next.agent));
+        let policy = policy(client, purpose.policy()).await?;
+        let secret = purpose.secret(&next.agent);
         match find(client, &secret).await? {
             Some(_) if reads_acls(client, &secret).await? => return Err(AclError::Excessive),
             Some(known) => known.require("agentToken", &policy.id, purpose.policy().0)?,
@@ -457,8 +457,8 @@ mod tests {
         let policy = json!({"ID": "p", "Description": issued_note(&Token::new("old"))}).to_string();
         tokio::spawn(async move {
             loop {
-                let (mut stream, mut line) =
-                    (BufReader::new(listener.accept().await.unwrap().0), String::new());
+                let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+                let mut line = String::new();
                 stream.read_line(&mut line).await.unwrap();
                 let body = if line.contains("/policy") {
                     &policy
@@ -482,7 +482,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_rotation_does_not_create_a_replaced_agent_token() {
-        let (client, mut rotation) = (servers().await, Rotation::default());
+        let client = servers().await;
+        let mut rotation = Rotation::default();
         let next = TokenPair { management: Token::new("m"), agent: Token::new("older") };
         issue(&client, &next, &rotation).await.unwrap();
         rotation.note_replaced(&next.agent);

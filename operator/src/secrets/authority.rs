@@ -91,7 +91,8 @@ impl CertificateAuthority {
 
     /// Replaces a CA whose key is lost. The agents still trust the old CA and now also `next`.
     pub fn after(agents: &Leaf, next: Pair, now: i64) -> Self {
-        let (certificate, expires) = (agents.trusted.clone(), agents.pair.expires);
+        let certificate = agents.trusted.clone();
+        let expires = agents.pair.expires;
         let current = Pair { certificate, expires, ..Pair::default() };
         Self { current, next: Some(next), changed: now, ..Self::default() }
     }
@@ -237,7 +238,8 @@ impl Leaf {
         request: Option<&str>,
         now: i64,
     ) -> Result<Option<Self>, rcgen::Error> {
-        let (signer, trusted) = (authority.current.issued, authority.trusted());
+        let signer = authority.current.issued;
+        let trusted = authority.trusted();
         let basis = format!(
             "{} {} for {} s by {signer}",
             subject.name,
@@ -442,7 +444,8 @@ mod tests {
             from.next("one", YEAR, request, SPREAD, now).expect("random numbers")
         };
         let old = CertificateAuthority::new("one", YEAR, NOW).expect("an authority");
-        let (due, switch) = (NOW + 245 * DAY, NOW + 285 * DAY);
+        let due = NOW + 245 * DAY;
+        let switch = NOW + 285 * DAY;
         let both = step(&old, None, due).expect("a next CA");
         assert_eq!(both.planned_switch(), Some(switch));
         assert_eq!(step(&both, None, switch - 1), None);

@@ -222,7 +222,8 @@ impl<'a> Store<'a> {
         if cluster.spec.tls.mode != TlsMode::None {
             stored.secret_values.authorities = self.mounted(cluster).await?.authorities();
         }
-        let (in_use, has_servers) = (self.in_use(cluster).await?, cluster.spec.has_servers());
+        let in_use = self.in_use(cluster).await?;
+        let has_servers = cluster.spec.has_servers();
         if !has_servers {
             self.read_external(cluster, &in_use, &mut stored).await?;
         }
@@ -340,7 +341,8 @@ impl<'a> Store<'a> {
         in_use: &InUse,
         stored: &mut StoredSecrets,
     ) -> Result<(), SecretError> {
-        let (spec, values) = (&cluster.spec, &mut stored.secret_values);
+        let spec = &cluster.spec;
+        let values = &mut stored.secret_values;
         let own = TokenPair {
             management: self.token_of_user(spec.acl.management_token.as_ref()).await?,
             agent: self.token_of_user(spec.acl.agent_token.as_ref()).await?,
@@ -555,7 +557,8 @@ impl<'a> Store<'a> {
     ) -> Result<(), SecretError> {
         let tls = &cluster.spec.tls;
         let name = format!("{} {}", self.names.cluster, cluster.spec.datacenter);
-        let (life, secret) = (tls.authority_duration.get(), self.names.authority_secret());
+        let life = tls.authority_duration.get();
+        let secret = self.names.authority_secret();
         let follows = cluster.spec.federation.follows();
         let server = self.leaf("server").await?;
         let mut authority = self.authority(&name, life, follows, server.as_ref(), now).await?;

@@ -141,7 +141,8 @@ impl Store<'_> {
     ) -> Result<Option<Invalid>, SecretError> {
         let [server, client] = ["server", "client"].map(|it| self.names.issued_secret(it));
         let issued = self.pair(cluster, TlsSecrets { server: Some(server), client }).await?;
-        let (mounted, name) = (self.mounted(cluster).await?, cluster.spec.server_name());
+        let mounted = self.mounted(cluster).await?;
+        let name = cluster.spec.server_name();
         if let Err(invalid) = issued.validate_after(&mounted, &name, now) {
             return Ok(Some(invalid));
         }
@@ -255,7 +256,8 @@ mod tests {
             params.not_after = rcgen::date_time_ymd(year, 1, 1);
             CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
         };
-        let (expired, good) = (authority(2020), authority(2100));
+        let expired = authority(2020);
+        let good = authority(2100);
         let pair = |by: &CertifiedIssuer<'_, KeyPair>, trusted: String| {
             let key = KeyPair::generate().unwrap();
             let leaf =
@@ -284,7 +286,8 @@ mod tests {
     fn a_new_authority_is_trusted_before_it_is_used() {
         let pair = |data: Data| Pair { server: Some((String::new(), data)), client: None };
         let of = |name: &str| pair(FILES.map(|it| (it.to_owned(), format!("{name}\n"))).into());
-        let (issued, mut mounted) = (of("new"), of("old"));
+        let issued = of("new");
+        let mut mounted = of("old");
         for (now, trusted, used) in [
             (0, "old\nnew\n", "old\n"),
             (SPREAD_SECONDS - 1, "old\nnew\n", "old\n"),

@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn an_interrupted_rotation_keeps_its_secrets_and_its_overlap() {
-        let (own, request) = (TokenPair::default(), ("1".to_owned(), None));
+        let own = TokenPair::default();
+        let request = ("1".to_owned(), None);
         let mut rotation = Rotation::default();
         assert_eq!(rotation.next(&old(), &own, Some(&request), 0), Step::Record);
         let Step::Switch(new) = rotation.next(&old(), &own, Some(&request), 0) else {
@@ -151,8 +152,8 @@ mod tests {
     #[test]
     fn a_reverted_token_of_the_user_leaves_nothing_to_do() {
         let own = |secret| TokenPair { management: Some(Token::new(secret)), agent: None };
-        let (mut rotation, wanted) =
-            (Rotation::default(), TokenPair { management: Token::new("x"), ..old() });
+        let mut rotation = Rotation::default();
+        let wanted = TokenPair { management: Token::new("x"), ..old() };
         assert_eq!(rotation.next(&old(), &own("x"), None, 0), Step::Switch(wanted));
         assert_eq!(rotation.next(&old(), &own("m"), None, 0), Step::Idle);
     }

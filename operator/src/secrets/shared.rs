@@ -58,7 +58,8 @@ pub async fn take_over(
 /// Reports whether a CA does not succeed the previous one, so that the agents do not trust it.
 /// False for all other Secrets.
 fn is_recreated(old: &Data, new: &Data) -> bool {
-    let (old, new) = (CertificateAuthority::of(old), CertificateAuthority::of(new));
+    let old = CertificateAuthority::of(old);
+    let new = CertificateAuthority::of(new);
     old.zip(new).is_some_and(|(old, new)| !new.trusted().contains(&old.current.certificate))
 }
 
@@ -101,7 +102,8 @@ async fn primary(
 /// Returns the reason why a cluster cannot join the primary datacenter, if any.
 fn refusal(primary: &ConsulCluster, cluster: &ConsulCluster) -> Option<String> {
     let Names { cluster: name, namespace } = Names::of(primary);
-    let (theirs, own) = (&primary.spec, &cluster.spec);
+    let theirs = &primary.spec;
+    let own = &cluster.spec;
     let ours = Names::of(cluster).namespace;
     if !theirs.federation.shared_with.contains(&ours) {
         return Some(format!(
@@ -143,8 +145,8 @@ mod tests {
         let other = CertificateAuthority::new("one", life, 0).expect("an authority");
         assert!(!is_recreated(&first.data(), &second.data()));
         assert!(is_recreated(&first.data(), &other.data()));
-        let (old, new) =
-            (Data::from([("key".into(), "a".into())]), Data::from([("key".into(), "b".into())]));
+        let old = Data::from([("key".into(), "a".into())]);
+        let new = Data::from([("key".into(), "b".into())]);
         assert!(!is_recreated(&old, &new), "a gossip key tells nothing");
     }
 

@@ -120,7 +120,8 @@ impl CatalogCache {
     ) -> Option<(Instances, BTreeSet<String>)> {
         let mut contents = self.contents.lock();
         contents.wanted = Arc::clone(wanted);
-        let (mut ours, mut others) = (Instances::new(), BTreeSet::new());
+        let mut ours = Instances::new();
+        let mut others = BTreeSet::new();
         for (name, cached) in contents.instances.as_ref()? {
             if let Some(instance) = &cached.own {
                 ours.insert(name.id.clone(), instance.clone());

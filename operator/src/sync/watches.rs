@@ -194,10 +194,11 @@ async fn follow(consul: Client, cache: Arc<CatalogCache>, wake: mpsc::Sender<()>
 /// Sends a notification after each change of the catalog or of a health check.
 async fn poll(consul: Client, wake: &mpsc::Sender<()>) {
     let consul = consul.with_timeout(DELAY * 10);
-    let (mut catalog, mut health) = (0, 0);
+    let mut catalog = 0;
+    let mut health = 0;
     loop {
-        let (after, since) =
-            (QueryOptions::blocking(catalog, WAIT), QueryOptions::blocking(health, WAIT));
+        let after = QueryOptions::blocking(catalog, WAIT);
+        let since = QueryOptions::blocking(health, WAIT);
         tokio::select! {
             response = consul.services(&after) => catalog = index(response),
             response = consul.health_state("any", &since) => health = index(response),

@@ -203,7 +203,8 @@ impl Client {
             whole => return whole.map(|found| KvScan { rows: found.rows, is_mixed: false }),
         };
         let mut scan = KvScan { rows: Vec::new(), is_mixed: false };
-        let (mut limit, mut first_index) = (PAGE_ROWS, None);
+        let mut limit = PAGE_ROWS;
+        let mut first_index = None;
         loop {
             let after = scan.rows.last().map(&name).unwrap_or_default();
             let page = to.clone().pair("limit", &limit.to_string()).optional("after", &after);

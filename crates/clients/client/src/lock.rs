@@ -279,7 +279,8 @@ impl Contender {
 
     /// Monitors the lock until it is no longer held.
     async fn monitor(&self) {
-        let (mut index, mut failures) = (0, 0);
+        let mut index = 0;
+        let mut failures = 0;
         loop {
             match self.is_held(index).await {
                 Ok((true, seen)) => (index, failures) = (seen, 0),

@@ -86,7 +86,8 @@ pub(crate) async fn addresses(host: &str, port: u16) -> Vec<SocketAddr> {
     let Some(place) = LOOKUPS.place(host).await else { return Vec::new() };
     let host = host.to_owned();
     let lookup = tokio::task::spawn_blocking(move || {
-        let (_place, start) = (place, Instant::now());
+        let _place = place;
+        let start = Instant::now();
         let found = host_lookup::resolve_blocking(&host, port).unwrap_or_default();
         LOOKUPS.record(&host, start.elapsed());
         found

@@ -88,7 +88,8 @@ impl Client {
         self.follow_instances(&[("filter", filter), ("stale", "")], |event| match event {
             InstanceEvent::Reset => pending = empty(true),
             InstanceEvent::Put(row) => {
-                let (service, id) = (row.service.service.to_string(), row.service.id.to_string());
+                let service = row.service.service.to_string();
+                let id = row.service.id.to_string();
                 let name = InstanceName { service, node: row.node.node.to_string(), id };
                 pending.instances.insert(name, reduce(row));
             }
@@ -132,7 +133,9 @@ impl Client {
         let start = async { self.start(Method::Get, &url, Bytes::new()).await?.ok().await };
         let mut body = timeout(SILENCE_MAX, start).await.map_err(silent)??;
         handle(InstanceEvent::Reset);
-        let (mut frame, mut bytes, mut behind_since) = (Vec::new(), 0, None::<Instant>);
+        let mut frame = Vec::new();
+        let mut bytes = 0;
+        let mut behind_since = None::<Instant>;
         while let Some(chunk) = timeout(SILENCE_MAX, body.chunk()).await.map_err(silent)?? {
             bytes += chunk.len();
             if bytes > self.response_bytes_max {

@@ -275,7 +275,8 @@ impl Client {
     /// Returns whether both clients send the same headers, such as the token, to the same address.
     #[must_use]
     pub fn has_access_of(&self, other: &Self) -> bool {
-        let (one, two) = (&self.shared, &other.shared);
+        let one = &self.shared;
+        let two = &other.shared;
         (one.way.scheme(), &one.authority, &one.prefix, &self.headers)
             == (two.way.scheme(), &two.authority, &two.prefix, &other.headers)
     }
@@ -456,7 +457,8 @@ impl Receiving<'_> {
 
     /// Reads the rest of the body, up to the limit of the client.
     pub(crate) async fn collect(mut self) -> Result<Reply, Error> {
-        let (mut bytes, max) = (BytesMut::new(), self.call.client.response_bytes_max);
+        let mut bytes = BytesMut::new();
+        let max = self.call.client.response_bytes_max;
         while let Some(chunk) = self.chunk().await? {
             bytes.extend_from_slice(&chunk);
             if bytes.len() > max {

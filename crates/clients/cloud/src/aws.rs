@@ -207,8 +207,10 @@ impl Api {
 }
 
 async fn instances(cloud: &Cloud<'_>, api: &Api) -> Result<Vec<String>, ProviderError> {
-    let (tag, value) = (format!("tag:{}", cloud.get("tag_key")), cloud.get("tag_value"));
-    let (mut found, mut next) = (Vec::new(), String::new());
+    let tag = format!("tag:{}", cloud.get("tag_key"));
+    let value = cloud.get("tag_value");
+    let mut found = Vec::new();
+    let mut next = String::new();
     for _ in 0..PAGES_MAX {
         let mut fields = vec![
             ("Action", "DescribeInstances"),
@@ -251,7 +253,8 @@ async fn tasks(cloud: &Cloud<'_>, api: &Api) -> Result<Vec<String>, ProviderErro
         "" => api.list("ListClusters", json!({})).await?.cluster_arns,
         cluster => vec![cluster.into()],
     };
-    let (key, value) = (cloud.get("tag_key"), cloud.get("tag_value"));
+    let key = cloud.get("tag_key");
+    let value = cloud.get("tag_value");
     let mut found = Vec::new();
     for cluster in clusters {
         let mut wanted = json!({"cluster": cluster, "desiredStatus": "RUNNING"});

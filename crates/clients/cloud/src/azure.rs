@@ -46,8 +46,10 @@ struct ConfigurationProperties {
 
 pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, ProviderError> {
     let subscription = encoded(&cloud.required("subscription_id", "ARM_SUBSCRIPTION_ID")?);
-    let (name, value) = (cloud.get("tag_name"), cloud.get("tag_value"));
-    let (group, set) = (cloud.get("resource_group"), cloud.get("vm_scale_set"));
+    let name = cloud.get("tag_name");
+    let value = cloud.get("tag_value");
+    let group = cloud.get("resource_group");
+    let set = cloud.get("vm_scale_set");
     let path = match (name.is_empty() || value.is_empty(), group.is_empty() || set.is_empty()) {
         (false, true) => "providers/Microsoft.Network".to_owned(),
         (true, false) => format!(

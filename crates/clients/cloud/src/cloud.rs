@@ -176,7 +176,8 @@ pub(super) async fn pages<T: DeserializeOwned>(
     headers: &[(&'static str, &str)],
     next: impl Fn(&T, usize) -> Option<String>,
 ) -> Result<Vec<T>, ProviderError> {
-    let (mut url, mut read) = (first, Vec::new());
+    let mut url = first;
+    let mut read = Vec::new();
     for number in 1..=PAGES_MAX {
         let page = send(&url, headers, Sent::Nothing).await?.json()?;
         let following = next(&page, number);

@@ -51,7 +51,9 @@ async fn send_query(
     let mut query = Message::query();
     query.add_query(Query::query(name.clone(), RecordType::PTR));
     socket.send_to(&query.to_vec().map_err(std::io::Error::other)?, group).await?;
-    let (end, mut buffer, mut records) = (Instant::now() + wait, vec![0; DATAGRAM_MAX], Vec::new());
+    let end = Instant::now() + wait;
+    let mut buffer = vec![0; DATAGRAM_MAX];
+    let mut records = Vec::new();
     while let Ok(received) = timeout_at(end, socket.recv_from(&mut buffer)).await {
         let (length, _) = received?;
         if let Ok(mut message) = Message::from_vec(&buffer[..length]) {
@@ -98,7 +100,8 @@ mod tests {
             let mut buffer = [0; 512];
             let (length, from) = responder.recv_from(&mut buffer).await.unwrap();
             let mut message = Message::from_vec(&buffer[..length]).unwrap().into_response();
-            let (instance, host) = (name("one._consul._tcp.local."), name("one.local."));
+            let instance = name("one._consul._tcp.local.");
+            let host = name("one.local.");
             message.add_answer(Record::from_rdata(service, 10, RData::PTR(PTR(instance.clone()))));
             message.add_additional(Record::from_rdata(
                 instance,
@@ -115,7 +118,8 @@ mod tests {
 
     #[tokio::test]
     async fn instances_answer_with_address_and_port() {
-        let (mut wait, mut records) = (Duration::from_millis(500), Vec::new());
+        let mut wait = Duration::from_millis(500);
+        let mut records = Vec::new();
         // On a busy machine, the wait can end before the response arrives.
         while records.is_empty() && wait < Duration::from_secs(20) {
             records = query_one_instance(wait).await;

@@ -91,7 +91,8 @@ pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, Provider
     let url = format!("{}/servers/detail?{query}", compute.trim_end_matches('/'));
     let Servers { servers } =
         send_to(authorities, &url, &[("x-auth-token", token)], Sent::Nothing).await?.json()?;
-    let (key, value) = (cloud.get("tag_key"), cloud.get("tag_value"));
+    let key = cloud.get("tag_key");
+    let value = cloud.get("tag_value");
     let wanted =
         servers.into_iter().filter(|it| it.metadata.get(key).is_some_and(|tag| tag == value));
     let addresses = wanted.flat_map(|server| server.addresses.into_values()).flatten();

@@ -57,8 +57,9 @@ pub(super) async fn aliyun(cloud: &Cloud<'_>) -> Result<Vec<String>, ProviderErr
     let endpoint = cloud.endpoint("https://ecs.aliyuncs.com");
     let page = |number: usize| {
         let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let (nonce, number, size) =
-            (uuid::Uuid::new_v4().to_string(), number.to_string(), PER_PAGE.to_string());
+        let nonce = uuid::Uuid::new_v4().to_string();
+        let number = number.to_string();
+        let size = PER_PAGE.to_string();
         let query = aliyun_query(
             &[
                 ("AccessKeyId", &key),
@@ -150,8 +151,8 @@ pub(super) async fn tencentcloud(cloud: &Cloud<'_>) -> Result<Vec<String>, Provi
             json!({"Filters": filters, "Limit": PER_PAGE, "Offset": page * PER_PAGE}).to_string();
         let seconds =
             SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let (time, proof) =
-            (seconds.to_string(), tencent_authorization(host, &body, (&key, &secret), seconds));
+        let time = seconds.to_string();
+        let proof = tencent_authorization(host, &body, (&key, &secret), seconds);
         let headers = [
             ("authorization", &*proof),
             ("content-type", JSON),

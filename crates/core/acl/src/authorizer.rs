@@ -234,7 +234,8 @@ impl Authorizer {
         prefixes: impl IntoIterator<Item = &'a [u8]>,
         level: Level,
     ) -> bool {
-        let (mut prefixes, default) = (prefixes.into_iter(), self.default_allows(resource));
+        let mut prefixes = prefixes.into_iter();
+        let default = self.default_allows(resource);
         let Some(names) = self.named.get(&resource) else {
             return default && prefixes.next().is_some();
         };

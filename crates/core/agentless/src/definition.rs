@@ -140,7 +140,8 @@ fn address_of(host: &str) -> Option<IpAddr> {
 }
 
 fn target_of(probe: &NetworkProbe) -> Result<(String, u16), InvalidField> {
-    let (field, target) = (probe.kind.field(), probe.target.as_str());
+    let field = probe.kind.field();
+    let target = probe.target.as_str();
     let address = match probe.kind {
         ProbeKind::Http(_) => {
             let url = Url::parse(target).or_else(|error| invalid(field, error))?;

@@ -75,7 +75,8 @@ mod tests {
             reported
                 .push(damper.take(STATUSES[if at % 2 == 0 { 0 } else { 2 }], start + second * at));
         }
-        let (good, bad) = (Status::Passing, Status::Critical);
+        let good = Status::Passing;
+        let bad = Status::Critical;
         assert_eq!(reported, [good, bad, good, bad, bad, bad], "three changes are let through");
         assert_eq!(damper.take(good, start + HALF_LIFE), bad);
         assert_eq!(damper.take(good, start + 3 * HALF_LIFE), good);

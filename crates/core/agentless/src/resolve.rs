@@ -403,7 +403,8 @@ impl<'a> Resolver<'a> {
         if !self.settings.shares_services {
             return Ok(None);
         }
-        let (view, caller) = (self.view, &self.origin.caller);
+        let view = self.view;
+        let caller = &self.origin.caller;
         let mut service = given.service.clone();
         // The errors below depend on stored instances.
         self.authorize(Object::Service(service.service.clone()), Some(&service))?;
@@ -589,7 +590,8 @@ impl<'a> Resolver<'a> {
 /// Returns the removal of an instance whose caller now registers its ID with another address. It
 /// could be a replica behind the same proxy, so it stays unless its heartbeats have stopped.
 fn succession(earlier: &Instance) -> Result<Option<Deregistration>, RequestError> {
-    let (node, service) = (&earlier.node.node, &earlier.service);
+    let node = &earlier.node.node;
+    let service = &earlier.service;
     let mut own = earlier.checks.iter().filter(|it| !it.service_id.is_empty()).peekable();
     if own.peek().is_none() {
         return Err(refusal(format!(
@@ -599,7 +601,8 @@ fn succession(earlier: &Instance) -> Result<Option<Deregistration>, RequestError
         )));
     }
     let is_gone = own.any(|it| it.is_critical() && it.output.starts_with(TTL_EXPIRED));
-    let (node, service_id) = (node.clone(), service.id.clone());
+    let node = node.clone();
+    let service_id = service.id.clone();
     Ok(is_gone.then(|| Deregistration { node, service_id, ..Deregistration::default() }))
 }
 

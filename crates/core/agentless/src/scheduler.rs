@@ -235,7 +235,8 @@ impl CheckScheduler {
     fn check_runners(&mut self, now: Instant) {
         let entries = &mut self.entries;
         self.runners.all.retain(|name, runner| {
-            let (is_silent, has_overdue) = (runner.is_silent(now), runner.has_overdue(now));
+            let is_silent = runner.is_silent(now);
+            let has_overdue = runner.has_overdue(now);
             if has_overdue {
                 runner.excluded_until = Some(now + EXCLUSION);
             }
@@ -357,7 +358,8 @@ impl CheckScheduler {
                 self.entries.insert(key, entry);
             }
         }
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         while changes.len() < CHANGES_PER_WRITE_MAX
             && bytes < CHANGED_BYTES_PER_WRITE_MAX
             && let Some(key) = self.changed.pop_front()
@@ -380,7 +382,8 @@ impl CheckScheduler {
                 entry.failing_since = None;
             }
             if let Some(wanted) = entry.wanted.as_mut().filter(|_| was_queued) {
-                let (check, effect) = (&entry.check, wanted.effect.clone());
+                let check = &entry.check;
+                let effect = wanted.effect.clone();
                 wanted.is_proposed = true;
                 bytes += weight(&**check) + weight(&effect);
                 if effect == CheckEffect::Deregister
@@ -388,7 +391,8 @@ impl CheckScheduler {
                 {
                     self.departures.add(view, instance);
                 }
-                let (node, check_id) = (check.node.clone(), check.check_id.clone());
+                let node = check.node.clone();
+                let check_id = check.check_id.clone();
                 changes.push(CheckChange {
                     node,
                     check_id,

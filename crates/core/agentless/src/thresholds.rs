@@ -73,7 +73,8 @@ mod tests {
         let mut counted = thresholds(0, 1, 3);
         let reported: Vec<_> =
             (0..4).map(|_| counted.take(Status::Critical, Status::Passing)).collect();
-        let (warning, critical) = (Some(Status::Warning), Some(Status::Critical));
+        let warning = Some(Status::Warning);
+        let critical = Some(Status::Critical);
         assert_eq!(reported, [warning, warning, critical, critical]);
     }
 

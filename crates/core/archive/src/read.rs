@@ -91,7 +91,8 @@ fn read_with(
     let mut tar = GzDecoder::new(input);
     let mut read_state = Some(read_state);
     let mut state_error = None;
-    let (mut meta, mut sums) = (None, None);
+    let mut meta = None;
+    let mut sums = None;
     let mut found = BTreeMap::new();
     while let Some(entry) = next_entry(&mut tar)? {
         let mut member = Member { input: (&mut tar).take(entry.size), sum: Context::new(&SHA256) };

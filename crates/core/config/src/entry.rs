@@ -93,7 +93,8 @@ impl ParsedEntry {
     pub fn warning(&self) -> Option<String> {
         let keys =
             self.unknown_keys.iter().map(|key| format!("{key:?}")).collect::<Vec<_>>().join(", ");
-        let (kind, name) = (self.entry.kind(), &self.entry.name);
+        let kind = self.entry.kind();
+        let name = &self.entry.name;
         let unknown = (!keys.is_empty()).then(|| {
             format!("the config entry {kind}/{name} has unknown keys, which are ignored: {keys}")
         });

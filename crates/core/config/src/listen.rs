@@ -122,7 +122,8 @@ pub(crate) fn ports(reader: &mut Reader<'_>) -> Ports {
             0
         })
     };
-    let (serf_lan, server) = (needed("ports.serf_lan"), needed("ports.server"));
+    let serf_lan = needed("ports.serf_lan");
+    let server = needed("ports.server");
     Ports {
         dns: reader.port("ports.dns"),
         http: reader.port("ports.http"),
@@ -137,8 +138,8 @@ pub(crate) fn ports(reader: &mut Reader<'_>) -> Ports {
 }
 
 fn sidecar_ports(reader: &mut Reader<'_>) -> Option<(u16, u16)> {
-    let (first, last) =
-        (reader.port("ports.sidecar_min_port")?, reader.port("ports.sidecar_max_port")?);
+    let first = reader.port("ports.sidecar_min_port")?;
+    let last = reader.port("ports.sidecar_max_port")?;
     if first == 0 || last == 0 {
         return None;
     }
@@ -152,7 +153,8 @@ fn sidecar_ports(reader: &mut Reader<'_>) -> Option<(u16, u16)> {
 
 fn exposed_ports(reader: &mut Reader<'_>) -> (u16, u16) {
     let mut port = |key| reader.port(key).unwrap_or(0);
-    let (first, last) = (port("ports.expose_min_port"), port("ports.expose_max_port"));
+    let first = port("ports.expose_min_port");
+    let last = port("ports.expose_max_port");
     if first > last {
         let text =
             format!("expose_min_port must be less than expose_max_port: {first} is above {last}");
@@ -164,7 +166,8 @@ fn exposed_ports(reader: &mut Reader<'_>) -> (u16, u16) {
 /// Checks that no two TCP listeners have the same address.
 pub(crate) fn check_listeners(reader: &mut Reader<'_>, config: &Config) {
     let mut taken: Vec<(IpAddr, u16, &str)> = Vec::new();
-    let (ports, addresses) = (&config.ports, &config.addresses);
+    let ports = &config.ports;
+    let addresses = &config.addresses;
     let listeners = [
         ("DNS", &addresses.dns[..], ports.dns),
         ("HTTP", &addresses.http[..], ports.http),

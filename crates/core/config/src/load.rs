@@ -121,7 +121,8 @@ pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
 /// Returns the service definitions of files in the format of the HTTP API. Other settings are
 /// checked and ignored.
 pub fn services(files: &[Source]) -> Result<Vec<Value>, Problems> {
-    let (mut found, mut problems) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for layer in files.iter().map(Layer::of_source) {
         problems.extend(layer.problems);
         for Entry { setting, value, .. } in layer.entries {

@@ -130,7 +130,8 @@ impl Provider {
 /// Returns the name, the value and the written value of each `key=value` word. A value may be in
 /// single or double quotes, and a backslash keeps a quote in it. Spaces may surround the `=`.
 pub(crate) fn arguments(entry: &str) -> Vec<(&str, String, &str)> {
-    let (mut pairs, mut rest) = (Vec::new(), entry.trim());
+    let mut pairs = Vec::new();
+    let mut rest = entry.trim();
     while !rest.is_empty() {
         let Some((key, after)) = rest.split_once('=') else { break };
         let after = if starts_with_argument(after) { after } else { after.trim_start() };
@@ -155,7 +156,8 @@ fn starts_with_argument(text: &str) -> bool {
 
 /// Splits a text at the closing quote.
 fn quoted(text: &str, quote: char) -> (String, &str) {
-    let (mut value, mut is_escaped) = (String::new(), false);
+    let mut value = String::new();
+    let mut is_escaped = false;
     for (at, letter) in text.char_indices() {
         match letter {
             '\\' if !is_escaped => {

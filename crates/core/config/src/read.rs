@@ -231,7 +231,8 @@ impl<'a> Reader<'a> {
                 return (Vec::new(), Vec::new());
             }
         };
-        let (mut ips, mut sockets) = (Vec::new(), Vec::new());
+        let mut ips = Vec::new();
+        let mut sockets = Vec::new();
         for word in expanded.split_whitespace() {
             let bare =
                 word.strip_prefix('[').and_then(|word| word.strip_suffix(']')).unwrap_or(word);

@@ -232,7 +232,8 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
 }
 
 fn locality(reader: &mut Reader<'_>) -> Option<model::Locality> {
-    let (region, zone) = (reader.text("locality.region"), reader.text("locality.zone"));
+    let region = reader.text("locality.region");
+    let zone = reader.text("locality.zone");
     if region.is_empty() && !zone.is_empty() {
         reader.refuse("locality.zone", "locality.zone needs locality.region");
     }
@@ -541,7 +542,8 @@ fn recover_raft(reader: &mut Reader<'_>) -> Option<RaftRecovery> {
 }
 
 fn gossip_encryption(reader: &mut Reader<'_>) -> GossipEncryption {
-    let (main, others) = (reader.some_text("encrypt"), reader.text_list("encrypt_also"));
+    let main = reader.some_text("encrypt");
+    let others = reader.text_list("encrypt_also");
     let mut key_of = |setting: &'static str, text: &str| {
         let key =
             model::decode_base64(text).map_err(|error| error.to_string()).and_then(|key| match key
@@ -586,11 +588,11 @@ fn token_ttl(reader: &mut Reader<'_>) -> std::time::Duration {
 
 fn http_limits(reader: &mut Reader<'_>) -> crate::config::HttpLimits {
     let mut size = |key| Some(reader.size(key, 0)).filter(|size| *size > 0);
-    let (head_bytes, body_bytes) =
-        (size("http_config.max_header_bytes"), size("limits.http_max_request_body_size"));
+    let head_bytes = size("http_config.max_header_bytes");
+    let body_bytes = size("limits.http_max_request_body_size");
     let mut timeout = |key| Some(reader.duration(key)).filter(|timeout| !timeout.is_zero());
-    let (read_timeout, write_timeout) =
-        (timeout("http_config.read_timeout"), timeout("http_config.write_timeout"));
+    let read_timeout = timeout("http_config.read_timeout");
+    let write_timeout = timeout("http_config.write_timeout");
     let of_head = [
         timeout("http_config.read_header_timeout"),
         timeout("http_config.idle_timeout"),
@@ -634,7 +636,8 @@ fn limits(reader: &mut Reader<'_>) -> Limits {
 }
 
 fn request_limits(reader: &mut Reader<'_>) -> Option<RequestLimits> {
-    let (read, write) = ("limits.request_limits.read_rate", "limits.request_limits.write_rate");
+    let read = "limits.request_limits.read_rate";
+    let write = "limits.request_limits.write_rate";
     let rate = |rate: f64| (rate >= 0.0).then_some(rate);
     let rates = (rate(reader.float(read)), rate(reader.float(write)));
     let enforce = match reader.text("limits.request_limits.mode").as_str() {

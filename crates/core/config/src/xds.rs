@@ -24,7 +24,8 @@ pub struct Xds {
 }
 
 pub(crate) fn xds(reader: &mut Reader<'_>, client_addrs: &[IpAddr]) -> Xds {
-    let (port, tls_port) = (reader.port(PORT), reader.port(TLS_PORT));
+    let port = reader.port(PORT);
+    let tls_port = reader.port(TLS_PORT);
     let tls_port = tls_port.filter(|_| !reader.flag("server"));
     let (ips, mut sockets) = reader.ips_and_sockets("addresses.grpc");
     let addrs =

@@ -106,7 +106,8 @@ pub(super) fn parse(pem: &str) -> Result<Parsed, CaError> {
         .verify_signature()
         .map_err(|_| wrong("the CSR is not signed with its own key".to_owned()))?;
     let key = SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw)?;
-    let (mut uris, mut names) = (Vec::new(), Vec::new());
+    let mut uris = Vec::new();
+    let mut names = Vec::new();
     for extension in request.requested_extensions().into_iter().flatten() {
         let ParsedExtension::SubjectAlternativeName(found) = extension else { continue };
         for name in &found.general_names {

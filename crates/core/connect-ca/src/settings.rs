@@ -134,7 +134,8 @@ impl CaSettings {
             requests_at_once: given.csr_max_concurrent,
             curve_bits: None,
         };
-        let (kind, bits) = (given.private_key_type, given.private_key_bits.unwrap_or(256));
+        let kind = given.private_key_type;
+        let bits = given.private_key_bits.unwrap_or(256);
         if settings.private_key.is_empty() && !settings.root_cert.is_empty() {
             return wrong("must provide a private key when providing a root cert");
         }

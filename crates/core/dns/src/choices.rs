@@ -155,7 +155,9 @@ fn addresses<'r>(
     rows: impl Iterator<Item = &'r CheckServiceNode>,
     ttl: u32,
 ) -> (Vec<Group>, Vec<Group>) {
-    let (mut seen, mut found, mut hosts) = (HashSet::new(), Vec::new(), Vec::new());
+    let mut seen = HashSet::new();
+    let mut found = Vec::new();
+    let mut hosts = Vec::new();
     let group = |data| Group::from(zone.own(ttl, data));
     for address in rows.filter_map(|row| instance_address(zone, row)) {
         match (address_data(&address, zone.record_type), &address) {

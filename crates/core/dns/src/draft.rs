@@ -199,7 +199,8 @@ impl Draft {
 
 /// Returns the SOA record of the zone.
 pub(crate) fn soa(context: Context<'_>) -> Record {
-    let (settings, domain) = (context.settings, context.domain());
+    let settings = context.settings;
+    let domain = context.domain();
     let within = |label: &'static str| {
         let labels = std::iter::once(label.as_bytes()).chain(domain.labels());
         Name::from_labels(labels).unwrap_or_else(|_| domain.clone())

@@ -31,7 +31,9 @@ pub fn pack(context: Context<'_>, draft: &Draft) -> Vec<u8> {
         return message;
     }
     // Binary search for the largest number of answers that fit with all their additional records.
-    let (mut fits, mut too_many, mut best) = (0, groups.len(), None);
+    let mut fits = 0;
+    let mut too_many = groups.len();
+    let mut best = None;
     while fits + 1 < too_many {
         let middle = fits.midpoint(too_many);
         match packer.build(&groups[..middle], true, settings.enable_truncate) {

@@ -141,8 +141,10 @@ impl Question {
             return Err(reply(header, Rcode::NotImplemented));
         }
         let count = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
-        let (questions, answers, authorities, additionals) =
-            (count(4), count(6), count(8), count(10));
+        let questions = count(4);
+        let answers = count(6);
+        let authorities = count(8);
+        let additionals = count(10);
         if questions != 1 || answers > 1 || authorities > 1 || additionals > REQUEST_RECORDS_MAX {
             return Err(reply(header, Rcode::FormatError));
         }
@@ -186,7 +188,8 @@ impl<'a> Reader<'a> {
         let mut edns = None;
         for i in 0..skipped + additionals {
             self.name()?;
-            let (record_type, class) = (self.number()?, self.number()?);
+            let record_type = self.number()?;
+            let class = self.number()?;
             self.take(4)?;
             let length = self.number()?;
             let data = self.take(usize::from(length))?;
@@ -209,7 +212,9 @@ impl<'a> Reader<'a> {
 
     fn name(&mut self) -> Option<Name> {
         let mut wire = [0_u8; NAME_BYTES_MAX];
-        let (mut used, mut at, mut pointers) = (0, self.at, 0);
+        let mut used = 0;
+        let mut at = self.at;
+        let mut pointers = 0;
         loop {
             let length = usize::from(*self.packet.get(at)?);
             match length >> 6 {
@@ -248,7 +253,8 @@ fn client_subnet(options: &[u8]) -> Option<Option<ClientSubnet>> {
     let mut reader = Reader { packet: options, at: 0 };
     let mut found = None;
     while reader.at < options.len() {
-        let (code, length) = (reader.number()?, reader.number()?);
+        let code = reader.number()?;
+        let length = reader.number()?;
         let data = reader.take(usize::from(length))?;
         if code == OPTION_CLIENT_SUBNET {
             let (fixed, address) = data.split_at_checked(4)?;

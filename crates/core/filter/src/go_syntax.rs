@@ -96,8 +96,8 @@ impl<'a> Translator<'a> {
                 return false;
             }
             Some(name @ ('p' | 'P')) => {
-                let (is_inverted, is_braced) =
-                    (self.rest.starts_with("{^"), self.eat("{^") || self.eat("{"));
+                let is_inverted = self.rest.starts_with("{^");
+                let is_braced = self.eat("{^") || self.eat("{");
                 let one = self.rest.chars().next().map_or(0, char::len_utf8);
                 let (open, class) =
                     if is_braced { ("{", self.through("}")) } else { ("", self.take(one)) };

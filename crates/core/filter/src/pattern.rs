@@ -245,7 +245,8 @@ mod tests {
             texts in proptest::collection::vec("[aAα-εΒéÉ語٣1\u{7f}\u{80}\u{d7ff}\u{e000}\u{10ffff}]{0,3}", 20),
         ) {
             let pattern = format!("^(?:{pattern})$");
-            let (ours, plain) = (compile(&pattern).unwrap(), meta::Regex::new(&pattern).unwrap());
+            let ours = compile(&pattern).unwrap();
+            let plain = meta::Regex::new(&pattern).unwrap();
             for text in texts {
                 proptest::prop_assert_eq!(ours.is_match(&text), plain.is_match(&text), "{}", text);
             }

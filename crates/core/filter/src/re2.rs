@@ -42,7 +42,9 @@ pub fn check(pattern: &str) -> Result<(), InvalidPattern> {
 /// Returns a part that the parser accepts and RE2 does not: some escapes, flags and classes, and a
 /// repetition of a repetition.
 fn foreign_syntax(pattern: &str) -> Option<&str> {
-    let (mut rest, mut is_in_class, mut is_repeated) = (pattern, false, false);
+    let mut rest = pattern;
+    let mut is_in_class = false;
+    let mut is_repeated = false;
     while let Some(next) = rest.chars().next() {
         let through = |end: &str| rest.find(end).map_or(rest.len(), |at| at + end.len());
         let count = rest
@@ -119,7 +121,8 @@ fn instructions(syntax: &Hir, times: u64) -> Option<u64> {
 /// invalid.
 #[must_use]
 pub fn named_characters(pattern: &str) -> Option<BTreeSet<char>> {
-    let (syntax, mut found) = (parse(pattern).ok()?, BTreeSet::new());
+    let syntax = parse(pattern).ok()?;
+    let mut found = BTreeSet::new();
     let mut pending = vec![&syntax];
     while let Some(part) = pending.pop() {
         match part.kind() {

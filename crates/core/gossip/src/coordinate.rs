@@ -93,7 +93,8 @@ impl Coordinate {
 }
 
 fn decode(r: &mut Reader<'_>) -> Result<Option<Coordinate>, WireError> {
-    let (mut coordinate, mut complete) = (Coordinate::default(), false);
+    let mut coordinate = Coordinate::default();
+    let mut complete = false;
     for _ in 0..r.map()? {
         match r.raw()? {
             b"Vec" => {
@@ -215,7 +216,8 @@ mod tests {
         let mut nodes: Vec<Position> = (0..6).map(|_| Position::default()).collect();
         let mut ways = vec![vec![LatencySamples::default(); 6]; 6];
         for _ in 0..4000 {
-            let (a, b) = (rng.random_range(0..6usize), rng.random_range(0..6usize));
+            let a = rng.random_range(0..6usize);
+            let b = rng.random_range(0..6usize);
             if a != b {
                 let rtt = Duration::from_millis(10 * a.abs_diff(b) as u64);
                 let other = nodes[b].coordinate.clone();
@@ -223,8 +225,8 @@ mod tests {
             }
         }
         for (a, b) in [(0, 5), (1, 2), (3, 5)] {
-            let (guess, real) =
-                (nodes[a].coordinate.distance(&nodes[b].coordinate), 0.01 * (b - a) as f64);
+            let guess = nodes[a].coordinate.distance(&nodes[b].coordinate);
+            let real = 0.01 * (b - a) as f64;
             assert!((guess - real).abs() < 0.25 * real, "{a}-{b}: {guess} instead of {real}");
         }
         assert!(nodes.iter().all(|node| node.resets == 0));

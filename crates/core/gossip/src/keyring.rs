@@ -108,7 +108,8 @@ impl Key {
     }
 
     fn open(&self, nonce: &[u8; NONCE], head: &[u8], sealed: &mut [u8], tag: &[u8; TAG]) -> bool {
-        let (nonce, tag) = (nonce.into(), tag.into());
+        let nonce = nonce.into();
+        let tag = tag.into();
         match &self.cipher {
             Cipher::Aes128(cipher) => cipher.decrypt_in_place_detached(nonce, head, sealed, tag),
             Cipher::Aes192(cipher) => cipher.decrypt_in_place_detached(nonce, head, sealed, tag),
@@ -242,7 +243,8 @@ mod tests {
     #[test]
     fn only_keys_of_the_keyring_decrypt() {
         for size in [16, 24, 32] {
-            let (old, new) = (vec![1; size], vec![2; size]);
+            let old = vec![1; size];
+            let new = vec![2; size];
             let mut writer = ring(&[&new]);
             let sealed = writer.seal(b"head", b"secret");
             assert_eq!(sealed.len(), b"secret".len() + SEAL_OVERHEAD);
@@ -263,7 +265,8 @@ mod tests {
 
     #[test]
     fn keys_are_changed_by_the_rules() {
-        let (a, b) = ([1; 16], [2; 32]);
+        let a = [1; 16];
+        let b = [2; 32];
         let mut ring = ring(&[&a]);
         assert_eq!(ring.install(&[0; 15]), Err(KeyError::Size));
         assert_eq!(ring.make_primary(&b), Err(KeyError::Unknown));

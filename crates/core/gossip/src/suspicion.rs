@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn confirmations_shorten_the_wait_down_to_the_minimum() {
-        let (min, max) = (Duration::from_secs(2), Duration::from_secs(30));
+        let min = Duration::from_secs(2);
+        let max = Duration::from_secs(30);
         let mut suspicion = Suspicion::new(Time::ZERO, "a", 3, min, max);
         assert_eq!(suspicion.deadline().as_duration().as_secs(), 30);
         assert!(!suspicion.confirm("a"), "the first accuser is no confirmation");

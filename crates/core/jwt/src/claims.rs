@@ -56,7 +56,9 @@ fn leeway(set: i64, default: i64) -> i64 {
 /// # Errors
 /// Returns an error for the first claim that is invalid.
 pub fn check_claims(all: &Value, expected: &Expectations, now: i64) -> Result<(), JwtError> {
-    let (issued, mut begins, mut ends) = (time(all, "iat")?, time(all, "nbf")?, time(all, "exp")?);
+    let issued = time(all, "iat")?;
+    let mut begins = time(all, "nbf")?;
+    let mut ends = time(all, "exp")?;
     if issued == 0 && begins == 0 && ends == 0 {
         return Err(JwtError::NoTimes);
     }

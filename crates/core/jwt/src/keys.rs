@@ -132,7 +132,8 @@ impl PublicKey {
             return None;
         }
         let point = |size: usize| {
-            let (x, y) = (bytes("x")?, bytes("y")?);
+            let x = bytes("x")?;
+            let y = bytes("y")?;
             (x.len() == size && y.len() == size).then(|| [&[4], &x[..], &y[..]].concat())
         };
         let key = match (text("kty"), text("crv")) {

@@ -100,7 +100,9 @@ fn check_items(text: &[u8]) -> Result<(), Error> {
     if text.len() <= CONTAINERS_MAX {
         return Ok(());
     }
-    let (mut bytes, mut is_quoted, mut items) = (text.iter(), false, 0);
+    let mut bytes = text.iter();
+    let mut is_quoted = false;
+    let mut items = 0;
     while let Some(byte) = bytes.next() {
         match (byte, is_quoted) {
             (b'"', _) => is_quoted = !is_quoted,

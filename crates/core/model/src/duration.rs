@@ -224,7 +224,8 @@ pub(crate) fn from_nanos_or_text<'de, D: serde::Deserializer<'de>>(
 }
 
 fn fraction_nanos(digits: &str, factor: u64) -> u64 {
-    let (mut sum, mut scale) = (0_u128, u128::from(factor) * 1_000_000_000_000);
+    let mut sum = 0_u128;
+    let mut scale = u128::from(factor) * 1_000_000_000_000;
     for digit in digits.bytes() {
         scale /= 10;
         sum += u128::from(digit - b'0') * scale;
@@ -233,7 +234,8 @@ fn fraction_nanos(digits: &str, factor: u64) -> u64 {
 }
 
 fn decimal(value: u128, factor: u128) -> String {
-    let (whole, rest) = (value / factor, value % factor);
+    let whole = value / factor;
+    let rest = value % factor;
     if rest == 0 {
         return whole.to_string();
     }

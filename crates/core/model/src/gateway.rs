@@ -64,7 +64,8 @@ pub fn common_host(listener: &str, route: &str) -> Option<String> {
             || wide == name
             || wide.strip_prefix('*').is_some_and(|suffix| name.ends_with(suffix))
     };
-    let (listener, route) = (listener.to_ascii_lowercase(), route.to_ascii_lowercase());
+    let listener = listener.to_ascii_lowercase();
+    let route = route.to_ascii_lowercase();
     if includes(&listener, &route) {
         Some(route)
     } else {

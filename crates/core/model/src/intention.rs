@@ -254,10 +254,8 @@ impl Intention {
             (false, true) => 2,
             (false, false) => 3,
         };
-        let (source, destination) = (
-            exactness(self.end(IntentionSide::Source)),
-            exactness(self.end(IntentionSide::Destination)),
-        );
+        let source = exactness(self.end(IntentionSide::Source));
+        let destination = exactness(self.end(IntentionSide::Destination));
         (destination - 1) * 3 + source
     }
 
@@ -326,7 +324,9 @@ mod tests {
             };
             intention.computed_precedence()
         };
-        let (exact, any_name, any) = (("default", "a"), ("default", "*"), ("*", "*"));
+        let exact = ("default", "a");
+        let any_name = ("default", "*");
+        let any = ("*", "*");
         assert_eq!(rank(exact, exact), 9);
         assert_eq!(rank(any_name, exact), 8);
         assert_eq!(rank(exact, any_name), 6);

@@ -353,7 +353,8 @@ impl NodeService {
 }
 
 fn upstream_problems(upstreams: &[Upstream], problems: &mut Vec<String>) {
-    let (mut addresses, mut destinations) = (BTreeSet::new(), BTreeSet::new());
+    let mut addresses = BTreeSet::new();
+    let mut destinations = BTreeSet::new();
     for upstream in upstreams {
         if let Some(problem) = upstream.problem() {
             problems.push(problem);
@@ -373,7 +374,8 @@ fn upstream_problems(upstreams: &[Upstream], problems: &mut Vec<String>) {
 }
 
 fn path_problems(paths: &[ExposedPath], problems: &mut Vec<String>) {
-    let (mut known, mut ports) = (BTreeSet::new(), BTreeSet::new());
+    let mut known = BTreeSet::new();
+    let mut ports = BTreeSet::new();
     for path in paths {
         if path.path.is_empty() {
             problems.push("expose.paths: empty path exposed".to_owned());
@@ -388,7 +390,8 @@ fn path_problems(paths: &[ExposedPath], problems: &mut Vec<String>) {
             problems.push(format!("expose.paths: invalid listener port: {}", path.listener_port));
         }
         if !matches!(path.protocol.as_str().to_lowercase().as_str(), "" | "http" | "http2") {
-            let (protocol, path) = (path.protocol.as_str().to_lowercase(), &path.path);
+            let protocol = path.protocol.as_str().to_lowercase();
+            let path = &path.path;
             problems.push(format!(
                 "protocol '{protocol}' not supported for path: {path}, must be in: [http http2]"
             ));

@@ -44,7 +44,8 @@ impl CheckServiceNode {
     /// `None` unless both are valid.
     #[must_use]
     pub fn address(&self, is_remote: bool) -> Option<(Host<'_>, Port)> {
-        let (node, service) = (&*self.node, &*self.service);
+        let node = &*self.node;
+        let service = &*self.service;
         let wan = || node.tagged_addresses.as_ref()?.get("wan").map(String::as_str);
         let (host, port) = match service.tagged_addresses.get("wan").filter(|_| is_remote) {
             Some(wan) => (wan.address.as_str(), wan.port),
@@ -85,7 +86,8 @@ impl Serialize for ServiceInstance {
             row.serialize_field("Service", &self.service)?;
             return row.end();
         }
-        let (node, service) = (&*self.node, &*self.service);
+        let node = &*self.node;
+        let service = &*self.service;
         let mut row = serializer.serialize_struct("ServiceInstance", 24)?;
         row.serialize_field("ID", &node.id)?;
         row.serialize_field("Node", &node.node)?;

@@ -221,9 +221,11 @@ impl<'a> Read<'a> {
     ) -> Result<Self, RequestError> {
         endpoint::check_query(&query)?;
         let filter = endpoint::parse_filter(&query, &options.filter)?;
-        let (has_filter, filter) = (filter.is_some(), filter.filter(|_| !is_expensive(options)));
-        let (filter_text, page, form) =
-            (options.filter.clone(), options.page.clone(), options.form);
+        let has_filter = filter.is_some();
+        let filter = filter.filter(|_| !is_expensive(options));
+        let filter_text = options.filter.clone();
+        let page = options.page.clone();
+        let form = options.form;
         Ok(Self {
             held: options.view.as_deref(),
             has_deltas: options.view.is_some() && has_deltas(options, &query),
@@ -240,8 +242,9 @@ impl<'a> Read<'a> {
     }
 
     fn key(&self, caller: &Caller) -> ReadKey {
-        let (query, filter, page) =
-            (self.query.clone(), self.filter_text.clone(), self.page.clone());
+        let query = self.query.clone();
+        let filter = self.filter_text.clone();
+        let page = self.page.clone();
         ReadKey { query, filter, page, scope: caller.scope(), form: self.form }
     }
 
@@ -251,7 +254,8 @@ impl<'a> Read<'a> {
             return None;
         }
         let listing = Listing::new(&self.query, self.filter.as_ref(), self.form, caller)?;
-        let (query, filter) = (self.query.clone(), self.filter_text.clone());
+        let query = self.query.clone();
+        let filter = self.filter_text.clone();
         let policies = listing.caller.policies_digest().to_vec();
         Some((FeedKey { query, filter, form: self.form, policies }, listing))
     }
@@ -334,7 +338,8 @@ impl<'a> Read<'a> {
         caller: &Caller,
         filter: Option<&Filter>,
     ) -> Result<QueryResult, RequestError> {
-        let (query, datacenter) = (&self.query, self.shared.datacenter());
+        let query = &self.query;
+        let datacenter = self.shared.datacenter();
         if self.form == Form::Json {
             return endpoint::render(view, caller, query, filter, &self.page, self.shared);
         }

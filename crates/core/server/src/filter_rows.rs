@@ -101,7 +101,8 @@ fn any_of_service(service: &NodeService, field: &str, rest: &[String], test: Tes
 impl Row for ServiceInstanceRow<'_> {
     fn any(&self, path: &[String], test: Test<'_>) -> bool {
         let Some((step, rest)) = path.split_first() else { return test(Leaf::Missing) };
-        let (node, service) = (&*self.0.node, &*self.0.service);
+        let node = &*self.0.node;
+        let service = &*self.0.service;
         match step.as_str() {
             "ID" | "Node" | "Address" | "Datacenter" | "TaggedAddresses" | "PeerName" => {
                 NodeRow(node).any(path, test)

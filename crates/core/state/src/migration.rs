@@ -97,7 +97,8 @@ impl<'a> Records<'a> {
     /// Returns the number of records, and their SHA-256 digest in hexadecimal.
     #[must_use]
     pub fn summary(self) -> (u64, String) {
-        let (mut count, mut digest) = (0, model::digest::sha256_context());
+        let mut count = 0;
+        let mut digest = model::digest::sha256_context();
         for ((kind, _), body) in self.sorted() {
             count += 1;
             digest.update(&[kind]);
@@ -109,7 +110,8 @@ impl<'a> Records<'a> {
     /// Returns the encoded changes that turn these records into `wanted`; `None` if they are equal.
     #[must_use]
     pub fn delta(self, wanted: Records<'_>) -> Option<Vec<u8>> {
-        let (mut bytes, mut count) = (vec![rmp::Marker::Array32.to_u8(), 0, 0, 0, 0], 0_u32);
+        let mut bytes = vec![rmp::Marker::Array32.to_u8(), 0, 0, 0, 0];
+        let mut count = 0_u32;
         let mut add = |(kind, at): Id, body: Option<Vec<u8>>| {
             let change: Change = (kind, at, body.map(Bytes::from));
             bytes.extend(encode(&change));
@@ -136,12 +138,14 @@ impl<'a> Records<'a> {
             number: 0,
             source: msgpack::Error::new(&error.to_string()),
         };
-        let (mut draft, mut number) = (Draft::default(), 0);
+        let mut draft = Draft::default();
+        let mut number = 0;
         let mut add = |kind: u8, body: &[u8]| {
             number += 1;
             record::read_record(&mut draft, kind, number - 1, body)
         };
-        let (mut kinds, mut removed) = (BTreeSet::new(), BTreeSet::new());
+        let mut kinds = BTreeSet::new();
+        let mut removed = BTreeSet::new();
         let mut old = self.sorted().peekable();
         let count = rmp::decode::read_array_len(&mut delta);
         for _ in 0..count.map_err(|error| malformed(error.into()))? {
@@ -325,7 +329,8 @@ mod tests {
 
     /// Returns a source at a high index in which a session holds the key `lock`, and its copy.
     fn following() -> (Store, Store) {
-        let (mut source, mut copy) = (Store::new(), Store::new());
+        let mut source = Store::new();
+        let mut copy = Store::new();
         source.advance(500);
         let node = Registration {
             node: "n".into(),
@@ -377,7 +382,8 @@ mod tests {
         for command in [set("0"), Command::SessionDestroy { id: SESSION.into() }, set("z")] {
             run(&mut source, &command);
         }
-        let (old, new) = (copy.snapshot(), source.snapshot());
+        let old = copy.snapshot();
+        let new = source.snapshot();
         assert!(Records::of(&new).sorted().is_sorted());
         let delta = Records::of(&old).delta(Records::of(&new)).expect("a change");
         let mut changes: Vec<Change> = crate::command::decode(&delta).expect("a list");

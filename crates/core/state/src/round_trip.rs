@@ -344,8 +344,8 @@ fn peering(a: u8, b: u8, store: &Store) -> Command {
             let checks = checks(a, b).into_iter().map(Arc::new).collect();
             let row =
                 CheckServiceNode { node: Arc::new(node), service: Arc::new(service(a, b)), checks };
-            let (version, service) =
-                (ExportVersion(u64::from(b % 2), 0), format!("s{}", b % 3).as_str().into());
+            let version = ExportVersion(u64::from(b % 2), 0);
+            let service = format!("s{}", b % 3).as_str().into();
             let imported = ImportedService {
                 service,
                 version,
@@ -559,7 +559,8 @@ fn restore_by_log(store: &mut Store, bytes: Vec<u8>) {
 }
 
 fn assert_same(one: &Store, other: &Store) {
-    let (one, other) = (one.snapshot(), other.snapshot());
+    let one = one.snapshot();
+    let other = other.snapshot();
     for (one, other) in dump(one.tables()).into_iter().zip(dump(other.tables())) {
         assert_eq!(one, other);
     }
@@ -600,7 +601,8 @@ proptest! {
     fn no_command_adds_more_than_its_cost(steps in proptest::collection::vec(any::<Step>(), 0..150)) {
         let mut store = Store::new();
         for step in steps {
-            let (before, command) = (store.reader().view(), command(&store, step));
+            let before = store.reader().view();
+            let command = command(&store, step);
             let cost = before.cost(&command).expect("a small command");
             apply_all(&mut store, &[step]);
             let grown = store.reader().view().size().saturating_sub(before.size());

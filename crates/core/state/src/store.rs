@@ -129,7 +129,8 @@ impl Store {
     /// acknowledging its writes.
     pub fn publish(&mut self) -> Retired {
         let tables = self.draft.tables.clone();
-        let (values, restored) = (tables.len(), tables.restored);
+        let values = tables.len();
+        let restored = tables.restored;
         let published = &self.published;
         let view = self.draft.changes.publish_with(|| published.swap(Arc::new(View { tables })));
         let is_other = view.tables.restored != restored;

@@ -108,7 +108,8 @@ impl Identity {
         let key = PrivateKeyDer::from_pem_slice(bytes(KEY)).map_err(|_| malformed(KEY))?;
         CertifiedKey::from_der(chain.clone(), key, &default_provider())
             .map_err(|_| invalid(Defect::WrongKey))?;
-        let (mut roots, mut root_ends) = (RootCertStore::empty(), Vec::new());
+        let mut roots = RootCertStore::empty();
+        let mut root_ends = Vec::new();
         for authority in certificates(AUTHORITIES)? {
             let (_, parsed) = x509_parser::parse_x509_certificate(&authority)
                 .map_err(|_| malformed(AUTHORITIES))?;
@@ -117,7 +118,8 @@ impl Identity {
         }
         // Agents ignore the lifetime of a CA, but their clients do not.
         let expires = expires.min(root_ends.iter().copied().max().unwrap_or(i64::MAX));
-        let (secret, leaf) = (secret.to_owned(), chain.remove(0));
+        let secret = secret.to_owned();
+        let leaf = chain.remove(0);
         Ok(Self { secret, roots: Arc::new(roots), root_ends, leaf, intermediates: chain, expires })
     }
 

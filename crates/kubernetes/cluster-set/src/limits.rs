@@ -67,7 +67,8 @@ impl Usage {
     /// # Errors
     /// Fails without a change if it does not fit.
     pub fn admit(&mut self, key: &Key, export: &Export) -> Result<(), OverLimit> {
-        let (new, old) = (cost(export), self.services.get(key).copied().unwrap_or(0));
+        let new = cost(export);
+        let old = self.services.get(key).copied().unwrap_or(0);
         let has_capacity = |growth: usize| {
             let used: usize = in_namespace(&self.services, key).sum();
             has_place(&self.services, key)

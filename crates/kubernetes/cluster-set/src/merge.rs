@@ -44,7 +44,8 @@ pub fn merge(mut sources: Vec<Source>) -> Option<Merged> {
         (created.is_none(), created, it.cluster.clone())
     });
     let (oldest, others) = sources.split_first()?;
-    let (mut properties, mut conflicts) = (oldest.export.properties.clone(), Vec::new());
+    let mut properties = oldest.export.properties.clone();
+    let mut conflicts = Vec::new();
     for Source { cluster, export, .. } in others {
         let ports = &mut properties.spec.ports;
         for port in &export.properties.spec.ports {
@@ -67,7 +68,8 @@ pub fn merge(mut sources: Vec<Source>) -> Option<Merged> {
 }
 
 fn differences(one: &Properties, other: &Properties) -> impl Iterator<Item = &'static str> {
-    let (a, b) = (&one.spec, &other.spec);
+    let a = &one.spec;
+    let b = &other.spec;
     let all = [
         ("TypeConflict", a.type_ != b.type_),
         ("PortConflict", BTreeSet::from_iter(&a.ports) != BTreeSet::from_iter(&b.ports)),

@@ -158,7 +158,8 @@ pub fn import(key: &Key, properties: &Properties, service: Option<&Service>) -> 
 
 /// Returns the slices of an import, at least one for each cluster. They belong to its Service.
 pub fn slices(key: &Key, merged: &Merged, service: &Service) -> Vec<EndpointSlice> {
-    let (spec, mut all) = (&merged.properties.spec, Vec::new());
+    let spec = &merged.properties.spec;
+    let mut all = Vec::new();
     let owner = service.name_any();
     for source in &merged.sources {
         let mut parts = Vec::new();

@@ -86,7 +86,8 @@ impl Peer {
     }
 
     fn catalog_export(&self, import: &CatalogImport, groups: Vec<Group>) -> Export {
-        let (port, protocol) = (import.port, import.protocol);
+        let port = import.port;
+        let protocol = import.protocol;
         let name = format!("{}-{port}", protocol.as_str().to_lowercase());
         let families = BTreeSet::from_iter(self.ranges.iter().map(|it| Family::of(it.addr())));
         let spec = ImportSpec {
@@ -220,7 +221,8 @@ impl Remote {
             (_, Some(part)) if name.0 == record::NODE => Row::Part(part),
             _ => return,
         };
-        let (owner, bytes) = (subject.owner(), row.bytes(&name));
+        let owner = subject.owner();
+        let bytes = row.bytes(&name);
         let used = self.bytes_by_owner.get(&owner).copied().unwrap_or(0) + bytes;
         if self.bytes + bytes > ROWS_BYTES_MAX || used > namespace_share(ROWS_BYTES_MAX) {
             self.is_overfull = true;
@@ -241,7 +243,8 @@ impl Remote {
 
     fn remove(&mut self, subject: &Subject, name: &(String, String)) {
         let Some(rows) = self.rows.get_mut(subject) else { return };
-        let (owner, bytes) = (subject.owner(), rows.remove(name).map_or(0, |row| row.bytes(name)));
+        let owner = subject.owner();
+        let bytes = rows.remove(name).map_or(0, |row| row.bytes(name));
         self.bytes -= bytes;
         if let Some(used) = self.bytes_by_owner.remove(&owner).filter(|used| *used > bytes) {
             self.bytes_by_owner.insert(owner, used - bytes);
@@ -291,7 +294,8 @@ impl Remote {
                     }
                 }
                 let unusable = total - by_port.values().map(Vec::len).sum::<usize>();
-                let (peer, mut result) = (Arc::clone(&self.peer), Ok(()));
+                let peer = Arc::clone(&self.peer);
+                let mut result = Ok(());
                 for (key, import) in peer.imports_of(service) {
                     let groups = by_port.iter().map(|(to, endpoints)| Group {
                         targets: vec![Target {

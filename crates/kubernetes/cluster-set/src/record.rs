@@ -110,7 +110,9 @@ impl Part {
 /// Returns the parts of a record.
 pub fn encode(service: &str, record: &impl Serialize) -> Vec<Part> {
     let text = to_text(record);
-    let (digest, mut rest, mut texts) = (digest(&text).to_string(), text.as_str(), Vec::new());
+    let digest = digest(&text).to_string();
+    let mut rest = text.as_str();
+    let mut texts = Vec::new();
     while !rest.is_empty() {
         let (first, others) = rest.split_at(rest.floor_char_boundary(META_VALUE_MAX));
         texts.push(first.to_owned());

@@ -186,7 +186,8 @@ mod tests {
                 r#"{{"metadata":{{"name":"c"}},"spec":{{"server":{{"extraConfig":{value}}}}}}}"#
             )
         };
-        let (good, bad) = (cluster(1), cluster(200));
+        let good = cluster(1);
+        let bad = cluster(200);
         let list = |items: &[&str]| {
             format!(r#"{{"items":[{}],"metadata":{{}}}}"#, items.join(",")).into_bytes()
         };

@@ -21,7 +21,8 @@ pub(crate) async fn show(cluster: &Cluster) -> Result<String> {
     if !cluster.resource.spec.mesh.enabled {
         bail!("{} has no mesh; set spec.mesh.enabled", cluster.name);
     }
-    let (mut traffic, mut intentions) = (MeshTraffic::default(), Intentions::new());
+    let mut traffic = MeshTraffic::default();
+    let mut intentions = Intentions::new();
     let pods: Api<Pod> = Api::namespaced(cluster.kube.clone(), &cluster.namespace);
     let query = Names::of(&cluster.resource).mesh_query();
     for pod in pods.list(&ListParams::default().labels(&query)).await?.items {

@@ -81,7 +81,8 @@ fn parse_name(text: &str, also: char) -> Result<String, String> {
 
 /// Creates the token of a machine unless it has one, and writes its files. Returns the next steps.
 pub(crate) async fn write(cluster: &Cluster, machine: &Machine) -> Result<String> {
-    let (spec, names) = (&cluster.resource.spec, Names::of(&cluster.resource));
+    let spec = &cluster.resource.spec;
+    let names = Names::of(&cluster.resource);
     let name = &cluster.name;
     ensure!(spec.has_servers(), "{name} has spec.externalServers: do this where the servers run");
     ensure!(
@@ -296,7 +297,8 @@ mod tests {
 
     #[test]
     fn all_working_agents_must_advertise_their_nodes() {
-        let (server, client) = (pod(Some(9301), "True"), pod(Some(9311), "True"));
+        let server = pod(Some(9301), "True");
+        let client = pod(Some(9311), "True");
         let found = addresses(&[server.clone(), client.clone(), pod(None, "False")]).unwrap();
         assert_eq!(found, ["[fd00::1]:9301", "[fd00::1]:9311"]);
         assert!(addresses(&[server, pod(None, "True")]).is_err());

@@ -31,9 +31,12 @@ pub(crate) async fn run(arguments: &Arguments, options: &PeerOptions) -> Result<
     let for_second = cluster_set(options, first, &arguments.context)?;
     let mut progress = "waiting for the API servers".to_owned();
     let work = async {
-        let (one, other) = (find(arguments, 0).await?, find(arguments, 1).await?);
-        let (accepting, dialing) = (settings(&one, first)?, settings(&other, second)?);
-        let (east, west) = (&accepting.cluster_name, &dialing.cluster_name);
+        let one = find(arguments, 0).await?;
+        let other = find(arguments, 1).await?;
+        let accepting = settings(&one, first)?;
+        let dialing = settings(&other, second)?;
+        let east = &accepting.cluster_name;
+        let west = &dialing.cluster_name;
         ensure!(east != west, "both clusters have the spec.peering.clusterName {east}; change one");
         let accept = Side::prepare(first, &one, west, PeeringRole::Accept, for_first).await?;
         let dial = Side::prepare(second, &other, east, PeeringRole::Dial, for_second).await?;
@@ -115,7 +118,8 @@ async fn connect(accept: &Side<'_>, dial: &Side<'_>, progress: &mut String) -> R
     let mut needs_new_token = accept.before.is_some();
     let mut has_begun = false;
     loop {
-        let (one, other) = (accept.read().await?, dial.read().await?);
+        let one = accept.read().await?;
+        let other = dial.read().await?;
         let mut state = format!("{}\n{}", accept.describe(&one)?, dial.describe(&other)?);
         let observed = accept.observation(&one).zip(dial.observation(&other));
         match observed.map(|(accept, dial)| step(accept, dial)) {

@@ -42,7 +42,8 @@ pub(crate) async fn write(cluster: &Cluster, dir: &Path) -> Result<String> {
         std::fs::write(dir.join(name), text)
             .with_context(|| format!("cannot write {name} in {}", dir.display()))
     };
-    let (mut files, mut missing) = (0, 0);
+    let mut files = 0;
+    let mut missing = 0;
     let mut keep = |name: &str, found: Result<String>| {
         files += 1;
         missing += usize::from(found.is_err());

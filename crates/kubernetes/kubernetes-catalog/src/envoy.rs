@@ -142,8 +142,9 @@ mod tests {
     #[test]
     fn upstreams_have_the_form_of_consul_k8s() {
         let upstream = |kind: &str, name: &str, datacenter: &str, port| {
-            let (kind, name, datacenter) =
-                (kind.to_owned(), name.to_owned(), datacenter.to_owned());
+            let kind = kind.to_owned();
+            let name = name.to_owned();
+            let datacenter = datacenter.to_owned();
             Upstream { kind, name, datacenter, port }
         };
         assert_eq!(

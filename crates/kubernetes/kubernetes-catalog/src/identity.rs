@@ -201,7 +201,8 @@ fn is_valid(name: &str) -> bool {
 /// Returns a name that only pods with the same namespace and ServiceAccount can have: neither can
 /// contain an underscore.
 fn private_name(pod: &Pod, requested: Option<&str>) -> String {
-    let (account, namespace) = (account(pod), pod.namespace().unwrap_or_default());
+    let account = account(pod);
+    let namespace = pod.namespace().unwrap_or_default();
     let parts: Vec<&str> = requested
         .filter(|name| *name != account)
         .into_iter()
@@ -242,7 +243,8 @@ mod tests {
 
     #[test]
     fn a_name_stays_with_its_first_owner() {
-        let (mut owners, api) = (Owners::new(), pod(2, "shop/api", None));
+        let mut owners = Owners::new();
+        let api = pod(2, "shop/api", None);
         assert_eq!(services(std::slice::from_ref(&api), &[], &mut owners), ["api"]);
         let pods = [
             pod(1, "other/default", Some("api")),

@@ -77,7 +77,8 @@ pub fn present(
     checks: &[HealthCheck],
     owner: &str,
 ) -> (Instances, BTreeSet<String>) {
-    let (mut ours, mut others) = (Instances::new(), BTreeSet::new());
+    let mut ours = Instances::new();
+    let mut others = BTreeSet::new();
     let checks = BTreeMap::from_iter(checks.iter().map(|check| (check.check_id.as_str(), check)));
     for service in services {
         let id = service.id.to_string();

@@ -79,7 +79,8 @@ pub fn desired(
     datacenter: &str,
     services: &NodeServices,
 ) -> (AclObjects<AclPolicy>, AclObjects<AclBindingRule>) {
-    let (mut policies, mut rules) = (AclObjects::new(), AclObjects::new());
+    let mut policies = AclObjects::new();
+    let mut rules = AclObjects::new();
     let subject = format!("system:serviceaccount:{}:{}", account.namespace, account.name);
     for (node, services) in services {
         // A node can have a longer name than a policy, with other characters.

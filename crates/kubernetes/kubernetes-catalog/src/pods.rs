@@ -64,8 +64,8 @@ pub fn instances(
         }
     }
     for (name, tags) in [(mesh_pod::NAMESPACES, namespaces), (mesh_pod::MEMBERS, &members)] {
-        let (meta, tags) =
-            ([(OWNER.to_owned(), MESH.to_owned())].into(), tags.iter().cloned().collect());
+        let meta = [(OWNER.to_owned(), MESH.to_owned())].into();
+        let tags = tags.iter().cloned().collect();
         let list = Instance {
             name: name.to_owned(),
             address: String::new(),
@@ -114,7 +114,8 @@ pub fn proxy_id(uid: &str) -> String {
 
 /// Returns the proxy of an instance: Envoy in the pod, or the node proxy.
 fn proxy(pod: &Pod, instance: &Instance) -> Instance {
-    let (service, id) = (instance.name.clone(), pod.uid().unwrap_or_default());
+    let service = instance.name.clone();
+    let id = pod.uid().unwrap_or_default();
     let mut proxy = instance.clone();
     proxy.name = format!("{service}-sidecar-proxy");
     let (address, upstreams) = if runs_envoy(pod) {
@@ -132,7 +133,9 @@ fn proxy(pod: &Pod, instance: &Instance) -> Instance {
 }
 
 fn instance(pod: &Pod, service: &str, routes: &Routes<'_>) -> Option<Instance> {
-    let (spec, status, namespace) = (pod.spec.as_ref()?, pod.status.as_ref()?, pod.namespace()?);
+    let spec = pod.spec.as_ref()?;
+    let status = pod.status.as_ref()?;
+    let namespace = pod.namespace()?;
     let address = status.pod_ip.clone().unwrap_or_default();
     let others: Vec<&str> =
         status.pod_ips.iter().flatten().map(|it| &*it.ip).filter(|it| *it != address).collect();
@@ -440,7 +443,8 @@ mod tests {
 
     #[test]
     fn other_services_do_not_change_the_instance() {
-        let (pods, mut list) = ([pod("a", "10.0.0.1", &json!({}))], list());
+        let pods = [pod("a", "10.0.0.1", &json!({}))];
+        let mut list = list();
         let endpoints = json!([{"addresses": ["10.0.0.1"]}]);
         add(&mut list, ("other", "api"), json!({"clusterIP": "10.96.0.1"}), &endpoints);
         assert_eq!(found_with(&pods, &list), found(&pods));
@@ -532,18 +536,21 @@ mod tests {
     #[test]
     fn a_pod_has_an_instance_and_a_proxy() {
         let found = found(&[pod("a", "10.0.0.1", &json!({}))]);
-        let (own, proxy) = (&found["a"], &found["a-sidecar-proxy"]);
+        let own = &found["a"];
+        let proxy = &found["a-sidecar-proxy"];
         assert_eq!((own.name.as_str(), own.port, own.ready), ("api", 8080, true));
         assert_eq!(own.meta["concord-service-addresses"], "10.96.0.7:80=8080");
         assert_eq!((proxy.name.as_str(), proxy.port), ("api-sidecar-proxy", 15_008));
-        let (service, id, address) = ("api".to_owned(), "a".to_owned(), "10.0.0.1".to_owned());
+        let service = "api".to_owned();
+        let id = "a".to_owned();
+        let address = "10.0.0.1".to_owned();
         assert_eq!(
             proxy.proxy_for,
             Some(ProxyFor { service, id, address, port: 8080, upstreams: Vec::new() })
         );
         let registration = crate::registration(NODE, "a-sidecar-proxy", proxy);
-        let (service, check) =
-            (registration.service.expect("a service"), registration.check.expect("a check"));
+        let service = registration.service.expect("a service");
+        let check = registration.check.expect("a check");
         assert_eq!(
             crate::present(&[&service], &[check], MESH).0["a-sidecar-proxy"],
             *proxy,

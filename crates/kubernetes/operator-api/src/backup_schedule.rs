@@ -105,7 +105,8 @@ mod tests {
     #[test]
     fn only_the_latest_missed_time_counts() {
         let nightly = times(&spec("0 2 * * *", "UTC")).expect("a schedule");
-        let (created, now) = (at("2026-03-01T12:00:00Z"), at("2026-03-01T13:00:00Z"));
+        let created = at("2026-03-01T12:00:00Z");
+        let now = at("2026-03-01T13:00:00Z");
         assert_eq!(due(&nightly, created, now), (None, Some(at("2026-03-02T02:00:00Z"))));
         let later = at("2026-03-09T02:30:00Z");
         assert_eq!(

@@ -118,7 +118,8 @@ async fn accept(
             sleep(RETRY).await;
             continue;
         };
-        let (acceptor, sender) = (TlsAcceptor::from(Arc::clone(&tls.borrow())), sender.clone());
+        let acceptor = TlsAcceptor::from(Arc::clone(&tls.borrow()));
+        let sender = sender.clone();
         tokio::spawn(async move {
             match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
                 Ok(Ok(stream)) => drop(sender.send((stream, address)).await),

@@ -113,7 +113,8 @@ async fn create(
     pod: &Pod,
     service: &str,
 ) -> Result<(), String> {
-    let (name, namespace) = (&pod.annotations()[SECRET], pod.namespace().unwrap_or_default());
+    let name = &pod.annotations()[SECRET];
+    let namespace = pod.namespace().unwrap_or_default();
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), &namespace);
     let token = uuid::Uuid::new_v4().to_string();
     let mut secret =

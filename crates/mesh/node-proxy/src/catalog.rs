@@ -14,7 +14,8 @@ use crate::pods::{FILTER, Pods, Registration};
 pub(crate) async fn follow(client: &Client, mut take: impl FnMut(Pods)) {
     let mut failures = 0;
     loop {
-        let (mut known, mut has_worked) = (BTreeMap::new(), false);
+        let mut known = BTreeMap::new();
+        let mut has_worked = false;
         let stream = client.follow_changes(
             FILTER,
             |row| Registration::read(&row),

@@ -47,8 +47,9 @@ impl<'a> PodDestinations<'a> {
     /// No request to the helper is in progress when it returns, because that could restore a
     /// redirection that is removed.
     pub(crate) async fn follow(mut self, stop: &CancellationToken, tried: impl FnOnce()) {
-        let (mut changes, mut tried, mut failures) =
-            (self.node.destinations.subscribe(), Some(tried), 0);
+        let mut changes = self.node.destinations.subscribe();
+        let mut tried = Some(tried);
+        let mut failures = 0;
         while !stop.is_cancelled() {
             let wanted = changes.borrow_and_update().clone();
             let updated = self.update(wanted).await;

@@ -116,7 +116,8 @@ pub async fn run(
 async fn count_outside(node: &NodeProxy) {
     loop {
         sleep(OUTSIDE_INTERVAL).await;
-        let (pods, mut outside) = (node.pods(), BTreeMap::new());
+        let pods = node.pods();
+        let mut outside = BTreeMap::new();
         let joined = node.joined.borrow().clone();
         for (uid, pod) in joined.iter().filter_map(|uid| Some((uid, pods.all.get(uid)?))) {
             // A pod that has just ended has no callers.

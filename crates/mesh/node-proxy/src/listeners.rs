@@ -20,7 +20,8 @@ const LISTENING: &str = "0A";
 /// an `earlier` proxy.
 pub(crate) fn open(addresses: &[IpAddr], earlier: Option<u16>) -> io::Result<(u16, Vec<OwnedFd>)> {
     // With a random order, a conflict with a program that starts later does not repeat in each pod.
-    let (mut ports, random) = (LISTENER_PORTS.collect::<Vec<_>>(), RandomState::new());
+    let mut ports = LISTENER_PORTS.collect::<Vec<_>>();
+    let random = RandomState::new();
     ports.sort_by_cached_key(|port| random.hash_one(port));
     for port in earlier.into_iter().chain(ports) {
         let listen = |it: &IpAddr| listener(SocketAddr::new(*it, port), Some(port) == earlier);

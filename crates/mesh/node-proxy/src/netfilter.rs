@@ -523,7 +523,8 @@ fn dump(family: Family, kind: u16, name: &str) -> io::Result<Vec<Vec<u8>>> {
         &[text(1, TABLE), text(2, name)].concat(),
     );
     sendto(socket.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
-    let (mut bodies, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+    let mut bodies = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
     loop {
         let count = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
         for (kind, body) in messages(&buffer[..count]) {
@@ -637,7 +638,8 @@ fn send(messages: &[Vec<u8>]) -> io::Result<()> {
     }
     batch.extend(packet(BATCH_END, REQUEST, 0, 0, NFTABLES, &[]));
     sendto(socket.as_raw_fd(), &batch, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
-    let (mut answered, mut buffer) = (0, vec![0; 8192]);
+    let mut answered = 0;
+    let mut buffer = vec![0; 8192];
     while answered < messages.len() {
         let count = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
         answered += check(&buffer[..count])?;

@@ -47,7 +47,8 @@ pub(crate) async fn serve(
     tracing::info!(target: "agent::proxy", service, pod = uid, "a pod joined the mesh");
     let identity = node.identity(&service);
     let served = Arc::new(PodProxy { uid, pod, service, identity, node });
-    let (outgoing_ends, incoming_ends) = (CancellationToken::new(), CancellationToken::new());
+    let outgoing_ends = CancellationToken::new();
+    let incoming_ends = CancellationToken::new();
     let destinations =
         PodDestinations::new(&served.node, &served.uid, ports.redirection(ipv6.is_some()));
     let leave = async {
@@ -230,7 +231,8 @@ impl PodProxy {
     /// Serves a connection of another proxy.
     async fn handle_incoming(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
         tunnel::reset_on_close(&stream, true);
-        let (monitor, served) = (self.monitor(Purpose::Public), &self);
+        let monitor = self.monitor(Purpose::Public);
+        let served = &self;
         let connect = |server_name: String| async move {
             let target = served.target(address.ip(), &server_name).map_err(io::Error::other)?;
             let connected = served.connect(Some(address.ip()), target).await;

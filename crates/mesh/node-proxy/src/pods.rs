@@ -85,7 +85,8 @@ impl Pod {
     /// Returns the proxy for a port of the pod, if it has one. `dialed` is the address that the
     /// caller has used.
     fn instance(&self, dialed: IpAddr, port: u16) -> Option<Instance> {
-        let (service, datacenter) = (&self.service, &self.datacenter);
+        let service = &self.service;
+        let datacenter = &self.datacenter;
         let node_proxy = (!self.node.is_empty()).then_some(mesh_pod::PORT);
         let (address, proxy) = if self.is_envoys(port) {
             // Envoy only listens on the primary address.
@@ -171,7 +172,8 @@ impl Registration {
                 let (uid, pod, services) = read_row(row)?;
                 let tagged = service.tagged_addresses.get(VIRTUAL_ADDRESS_TAG);
                 let virtual_address = tagged.and_then(|tagged| tagged.address.parse().ok());
-                let (pod, port) = (Arc::new(pod), service.proxy.local_service_port);
+                let pod = Arc::new(pod);
+                let port = service.proxy.local_service_port;
                 Self::Pod(Arc::new(RegisteredPod { uid, pod, port, virtual_address, services }))
             }
         })
@@ -251,7 +253,8 @@ impl Pods {
     /// Returns the instances that a pod's connection to an address leads to, in the order in which
     /// to try them; `None` if it does not lead into the mesh.
     pub(crate) fn find(&self, caller: &str, destination: SocketAddr) -> Option<Vec<Instance>> {
-        let (dialed, port) = (destination.ip(), destination.port());
+        let dialed = destination.ip();
+        let port = destination.port();
         if let Some(behind) = self.services.get(&SocketAddr::new(dialed, port)) {
             return self.choose(caller, dialed, behind);
         }
@@ -280,8 +283,8 @@ impl Pods {
         behind: &[(String, Route)],
     ) -> Option<Vec<Instance>> {
         let node = self.all.get(caller).map(|pod| &pod.node);
-        let (is_sticky, random) =
-            (behind.iter().any(|(_, route)| route.is_sticky), RandomState::new());
+        let is_sticky = behind.iter().any(|(_, route)| route.is_sticky);
+        let random = RandomState::new();
         // A sticky choice only changes when that pod leaves, or when one with a better rank
         // appears.
         let sticky = BuildHasherDefault::<DefaultHasher>::default();

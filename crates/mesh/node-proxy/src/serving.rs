@@ -103,8 +103,10 @@ impl Serving {
         for (uid, pod) in pods.all.iter().filter(|(_, pod)| pod.node == self.name) {
             let has_network = starting.get(uid).map_or(!pod.addresses.is_empty(), Option::is_some);
             if has_network && !served.contains_key(uid) {
-                let (pod, stop) = (Arc::new(RwLock::new(Pod::clone(pod))), self.stop.child_token());
-                let (node, left) = (Arc::clone(&self.node), CancellationToken::new());
+                let pod = Arc::new(RwLock::new(Pod::clone(pod)));
+                let stop = self.stop.child_token();
+                let node = Arc::clone(&self.node);
+                let left = CancellationToken::new();
                 let serve = pod::serve(
                     node,
                     uid.clone(),
@@ -217,7 +219,8 @@ impl Serving {
     /// Notes an attempt of a pod to start without its registration. Returns the time since the
     /// first one.
     fn held_for(&self, uid: &str) -> Duration {
-        let (held, now) = (&mut self.state.lock().held, Instant::now());
+        let held = &mut self.state.lock().held;
+        let now = Instant::now();
         held.retain(|_, (_, last)| last.elapsed() < UNREGISTERED_MAX);
         let (first, last) = held.entry(uid.to_owned()).or_insert((now, now));
         *last = now;

@@ -163,7 +163,8 @@ impl Sockets {
         task: Task<'_>,
         sent: Vec<OwnedFd>,
     ) -> io::Result<(String, Vec<OwnedFd>)> {
-        let (path, connection) = (self.path.clone(), Arc::clone(&self.connection));
+        let path = self.path.clone();
+        let connection = Arc::clone(&self.connection);
         let request = task.to_string();
         spawn_blocking(move || {
             let mut connection = connection.lock();

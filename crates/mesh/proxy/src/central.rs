@@ -92,7 +92,8 @@ impl CentralConfig {
     #[must_use]
     pub fn follow(client: &Client, service: Option<&str>) -> Self {
         let (sender, documents) = watch::channel(Documents::default());
-        let (client, service) = (client.clone(), service.unwrap_or_default().to_owned());
+        let client = client.clone();
+        let service = service.unwrap_or_default().to_owned();
         let task = async move {
             let at = |path, name| Resource { path, name, parameters: &[], datacenter: "" };
             tokio::join!(

@@ -35,7 +35,8 @@ pub async fn follow<T: DeserializeOwned>(
     resource: Resource<'_>,
     mut take: impl FnMut(T),
 ) {
-    let (path, name) = (resource.path, resource.name);
+    let path = resource.path;
+    let name = resource.name;
     follow_text(client, resource, |json| match serde_json::from_slice(json) {
         Ok(value) => take(value),
         Err(error) => {
@@ -54,7 +55,8 @@ pub fn rows(json: &[u8]) -> impl Iterator<Item = CheckServiceNode> {
 /// Like [`follow`] without decoding, for lists, whose size others decide.
 pub async fn follow_text(client: &Client, resource: Resource<'_>, mut take: impl FnMut(&[u8])) {
     let Resource { path, name, parameters, datacenter } = resource;
-    let (mut index, mut failures) = (0, 0);
+    let mut index = 0;
+    let mut failures = 0;
     loop {
         let options =
             QueryOptions { index, datacenter: datacenter.to_owned(), ..QueryOptions::default() };

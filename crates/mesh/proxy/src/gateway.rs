@@ -36,7 +36,8 @@ pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, stop: Cancella
     });
     let monitor = proxy.monitor(Purpose::Public);
     let handle = |stream, address| {
-        let (destinations, monitor) = (Arc::clone(&destinations), monitor.clone());
+        let destinations = Arc::clone(&destinations);
+        let monitor = monitor.clone();
         async move {
             if let Err(cause) = handle(&destinations, &monitor, stream, address).await {
                 tracing::info!(target: "agent::proxy", %address, %cause, "cannot pass a connection on");
@@ -121,7 +122,9 @@ struct ClientHelloBytes {
 
 /// Reads the first message; `None` if the connection is closed before it, as by health checks.
 async fn read_hello(stream: &mut TcpStream) -> Result<Option<ClientHelloBytes>, ConnectionError> {
-    let (mut acceptor, mut bytes, mut chunk) = (Acceptor::default(), Vec::new(), vec![0; 4096]);
+    let mut acceptor = Acceptor::default();
+    let mut bytes = Vec::new();
+    let mut chunk = vec![0; 4096];
     while bytes.len() < HELLO_BYTES_MAX {
         let count = stream.read(&mut chunk).await?;
         if count == 0 {

@@ -181,7 +181,8 @@ impl Identity {
         if presented.trust_domain != tls.trust_domain
             || !model::same_name(&presented.service, &instance.service)
         {
-            let (presented, wanted) = (presented.uri, instance.service.clone());
+            let presented = presented.uri;
+            let wanted = instance.service.clone();
             return Err(ConnectionError::OtherService { presented, wanted });
         }
         Ok(stream)

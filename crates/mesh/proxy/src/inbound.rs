@@ -27,8 +27,9 @@ pub(crate) async fn serve(
     let monitor = proxy.monitor(Purpose::Public);
     let target: Arc<str> = settings.target.into();
     let handle = |stream, address| {
-        let (identity, monitor, target) =
-            (Arc::clone(&proxy.identity), monitor.clone(), Arc::clone(&target));
+        let identity = Arc::clone(&proxy.identity);
+        let monitor = monitor.clone();
+        let target = Arc::clone(&target);
         async move {
             let connect = |_| async move { Ok((connect(&target).await?, target.to_string())) };
             log_refusal(address, handle(&identity, &monitor, stream, address, connect).await);

@@ -162,7 +162,9 @@ impl Instances {
         if !target.subset.filter.is_empty() {
             parameters.push(("filter", &target.subset.filter));
         }
-        let (path, name, datacenter) = ("/v1/health/connect", &target.service, &target.datacenter);
+        let path = "/v1/health/connect";
+        let name = &target.service;
+        let datacenter = &target.datacenter;
         let resource = Resource { path, name, parameters: &parameters, datacenter };
         let is_remote = target.datacenter != self.datacenter;
         follow_text(&self.client, resource, |json| {
@@ -214,7 +216,8 @@ impl Instances {
     }
 
     async fn execute_query(self: Arc<Self>, upstream: Upstream) {
-        let (path, options) = (format!("{}/execute", upstream.name), QueryOptions::default());
+        let path = format!("{}/execute", upstream.name);
+        let options = QueryOptions::default();
         let mut failures = 0;
         loop {
             match self.client.read_text("/v1/query", &path, &[("connect", "true")], &options).await
@@ -225,8 +228,8 @@ impl Instances {
                         serde_json::from_slice(&found.rows).unwrap_or_default();
                     let is_remote = datacenter != self.datacenter;
                     let names_of = |row: &CheckServiceNode| {
-                        let (service, datacenter) =
-                            (row.service.mesh_destination()?.to_string(), datacenter.clone());
+                        let service = row.service.mesh_destination()?.to_string();
+                        let datacenter = datacenter.clone();
                         Some(service_and_server_name(&ChainTarget {
                             service,
                             datacenter,

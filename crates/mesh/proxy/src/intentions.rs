@@ -124,7 +124,8 @@ impl Intentions {
 
     /// Keeps the copy current. Never ends.
     pub(crate) async fn follow(self: Arc<Self>) {
-        let (mut index, mut failures) = (0, 0);
+        let mut index = 0;
+        let mut failures = 0;
         loop {
             match self.load(index).await {
                 Ok(next) => {
@@ -141,7 +142,8 @@ impl Intentions {
                     if error.status() == Some(FORBIDDEN) {
                         self.lock().policy = None;
                     }
-                    let (service, retry_in) = (&self.service, backoff(failures));
+                    let service = &self.service;
+                    let retry_in = backoff(failures);
                     tracing::warn!(target: "agent::proxy", service, %error, ?retry_in, "cannot read the intentions, will retry");
                     sleep(retry_in).await;
                 }

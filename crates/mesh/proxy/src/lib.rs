@@ -144,7 +144,8 @@ async fn start(
         async { TcpListener::bind(&host_lookup::resolve_address(address).await?[..]).await }.await;
     let socket = socket.map_err(|cause| ProxyError::Bind { address: address.to_owned(), cause })?;
     tracing::info!(target: "agent::proxy", %listener, "listening");
-    let (proxy, stop) = (Arc::clone(proxy), stop.child_token());
+    let proxy = Arc::clone(proxy);
+    let stop = stop.child_token();
     let task = match listener {
         Listener::Inbound(settings) => {
             tokio::spawn(inbound::serve(proxy, socket, settings.clone(), stop.clone()))

@@ -100,7 +100,8 @@ impl Login {
                 Ok(token) => return renewal(&token),
                 Err(error) => {
                     failures += 1;
-                    let (method, retry_in) = (&self.method, backoff(failures));
+                    let method = &self.method;
+                    let retry_in = backoff(failures);
                     tracing::warn!(target: "agent::proxy", method, %error, ?retry_in, "cannot log in, will retry");
                     sleep(retry_in).await;
                 }

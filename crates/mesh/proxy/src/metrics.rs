@@ -190,7 +190,8 @@ fn cluster_labels(purpose: &Purpose) -> Labels<'_> {
 /// Serves the metrics over HTTP until `stop` is cancelled.
 pub async fn serve(metrics: Arc<Metrics>, socket: TcpListener, stop: CancellationToken) {
     let handle = |stream, _| {
-        let (metrics, stop) = (Arc::clone(&metrics), stop.clone());
+        let metrics = Arc::clone(&metrics);
+        let stop = stop.clone();
         async move {
             let reply = service_fn(|_: Request<Incoming>| {
                 let response = Response::builder().header(CONTENT_TYPE, prometheus::CONTENT_TYPE);

@@ -57,7 +57,9 @@ impl Monitor {
             sent: 0,
             details: String::new(),
         };
-        let (monitor, bytes, since) = (self.clone(), Default::default(), Instant::now());
+        let monitor = self.clone();
+        let bytes = Default::default();
+        let since = Instant::now();
         Record { _open: self.counters.open(), monitor, bytes, since, is_logged: true, entry }
     }
 }

@@ -36,8 +36,10 @@ pub(crate) async fn serve(
         Instances::of_upstream(proxy.client.clone(), upstream, proxy.datacenter.clone());
     let _following = AbortOnDropHandle::new(tokio::spawn(task));
     let handle = |stream, address| {
-        let (identity, monitor) = (Arc::clone(&proxy.identity), monitor.clone());
-        let (instances, name) = (Arc::clone(&instances), Arc::clone(&name));
+        let identity = Arc::clone(&proxy.identity);
+        let monitor = monitor.clone();
+        let instances = Arc::clone(&instances);
+        let name = Arc::clone(&name);
         async move {
             let _permit = match identity.protections().admit_call(&name).await {
                 Ok(permit) => permit,

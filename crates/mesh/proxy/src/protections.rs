@@ -48,7 +48,8 @@ impl Effective {
     }
 
     fn enforcer(&self) -> Enforcer<'_> {
-        let (program, kind) = (Program::BuiltIn, ServiceKind::ConnectProxy);
+        let program = Program::BuiltIn;
+        let kind = ServiceKind::ConnectProxy;
         Enforcer { program, kind, settings: &self.merged, mesh: &self.mesh }
     }
 }

@@ -173,7 +173,8 @@ pub async fn settings_of(
     let mut hash = registration.content_hash.clone();
     let (sender, receiver) =
         watch::channel(ProxyConfig { registered, ..ProxyConfig::of_registration(registration)? });
-    let (client, id) = (client.clone(), id.to_owned());
+    let client = client.clone();
+    let id = id.to_owned();
     tokio::spawn(async move {
         let mut failures = 0;
         while !sender.is_closed() {

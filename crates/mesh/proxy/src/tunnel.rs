@@ -30,7 +30,8 @@ pub async fn copy(
     first: &mut (impl AsyncRead + AsyncWrite + Unpin),
     second: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> io::Result<(u64, u64)> {
-    let (mut first, mut second) = (Draining::new(first), Draining::new(second));
+    let mut first = Draining::new(first);
+    let mut second = Draining::new(second);
     copy_bidirectional_with_sizes(&mut first, &mut second, BUFFER_BYTES, BUFFER_BYTES).await
 }
 

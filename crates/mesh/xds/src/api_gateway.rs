@@ -91,10 +91,8 @@ pub(crate) fn destinations(snapshot: &Snapshot<'_>) -> Vec<Destination> {
     let bytes = |all: &Vec<Destination>| {
         all.len() * size_of::<Destination>() + texts_bytes(all.iter().map(|it| &it.service))
     };
-    let (http, tcp) = (
-        snapshot.inputs.entries(EntryKind::HttpRoute),
-        snapshot.inputs.entries(EntryKind::TcpRoute),
-    );
+    let http = snapshot.inputs.entries(EntryKind::HttpRoute);
+    let tcp = snapshot.inputs.entries(EntryKind::TcpRoute);
     let http = http.iter().flat_map(|it| meter::scope(|| of_http(it), bytes));
     http.chain(tcp.iter().flat_map(|it| meter::scope(|| of_tcp(it), bytes))).collect()
 }
@@ -123,7 +121,8 @@ fn token_of(policy: Option<&ListenerPolicy>) -> Option<&JwtRequirement> {
 
 pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
     let gateway: ApiGateway = gateway::entry(snapshot);
-    let (mut listeners, tcp) = (Vec::new(), tcp_routes(snapshot));
+    let mut listeners = Vec::new();
+    let tcp = tcp_routes(snapshot);
     // Listeners without TLS share their port: only the host name in a request tells them apart.
     let mut plain: BTreeMap<i64, (Vec<&ApiListener>, Vec<Binding>)> = BTreeMap::new();
     for (listener, bindings) in gateway.listeners.iter().zip(bindings(snapshot, &gateway)) {
@@ -138,7 +137,8 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
             max_request_headers_kb: _,
         } = listener;
         let tls = server_tls(snapshot, tls, &gateway);
-        let (blocked_by, tls) = (tls.as_ref().err().copied(), tls.unwrap_or_default());
+        let blocked_by = tls.as_ref().err().copied();
+        let tls = tls.unwrap_or_default();
         let (host_names, traffic, blocked_by) = if !listener.is_http() {
             let route = tcp.iter().find(|it| is_bound(snapshot, &it.parents, Some(name)));
             let route = route.and_then(|it| it.entry.decode::<TcpRoute>());
@@ -159,7 +159,9 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
                 Some(hostname.clone()).filter(|name| !matches!(name.as_str(), "" | "*"));
             (Vec::from_iter(host_names), requests(snapshot, bindings), blocked_by)
         };
-        let (name, port, headers_kb_max) = (name.clone(), *port, headers_kb_max(listener));
+        let name = name.clone();
+        let port = *port;
+        let headers_kb_max = headers_kb_max(listener);
         listeners.push(GatewayListener {
             name,
             port,
@@ -235,7 +237,8 @@ struct Binding {
 /// Returns the HTTP routes of each listener. One that needs too much memory closes its hosts, because
 /// its requests could match other routes.
 fn bindings(snapshot: &Snapshot<'_>, gateway: &ApiGateway) -> Vec<Vec<Binding>> {
-    let (routes, mut pairs) = (http_routes(snapshot), Vec::new());
+    let routes = http_routes(snapshot);
+    let mut pairs = Vec::new();
     for (at, listener) in gateway.listeners.iter().enumerate().filter(|(_, it)| it.is_http()) {
         for route in
             routes.iter().filter(|it| is_bound(snapshot, &it.parents, Some(&listener.name)))
@@ -245,7 +248,8 @@ fn bindings(snapshot: &Snapshot<'_>, gateway: &ApiGateway) -> Vec<Vec<Binding>> 
         }
     }
     let compute = |(_, listener, route): &(usize, &ApiListener, &Route<'_>)| {
-        let (mut rules, mut providers) = (Vec::new(), BTreeSet::new());
+        let mut rules = Vec::new();
+        let mut providers = BTreeSet::new();
         let Some(decoded) = route.entry.decode::<HttpRoute>() else {
             return Binding::closed(listener, route);
         };
@@ -360,7 +364,8 @@ fn envoy_routes(
         &filters,
         &services.iter().map(|service| &service.tls).collect::<Vec<_>>(),
     );
-    let (claims, everything) = (claims(tokens), [RuleMatch::default()]);
+    let claims = claims(tokens);
+    let everything = [RuleMatch::default()];
     let mut all = Vec::new();
     for condition in
         Some(&*rule.matches).filter(|matches| !matches.is_empty()).unwrap_or(&everything)
@@ -397,7 +402,8 @@ fn envoy_routes(
 /// Returns the route that keeps other spellings of a protected request away from more general
 /// routes.
 fn other_spellings(http: &HttpMatch) -> Option<Rule> {
-    let (mut rank, path) = (rank(http), PathRule::of(http));
+    let mut rank = rank(http);
+    let path = PathRule::of(http);
     // It follows the routes of its rule, which take the usual spelling.
     rank.5 = true;
     let path_regex = match (path, path.other_spellings()) {
@@ -460,7 +466,8 @@ fn shares<'e>(services: &'e [HttpService]) -> Vec<Share<'e>> {
     if services.len() <= 1 {
         return vec![Share { service: services.first(), bound: None }];
     }
-    let (total, mut sum) = (services.iter().map(weight).sum::<f64>(), 0.0);
+    let total = services.iter().map(weight).sum::<f64>();
+    let mut sum = 0.0;
     let share = |service: &'e HttpService| {
         sum += weight(service);
         let bound = Some((sum / total * 1e6).round() as u32);
@@ -625,7 +632,8 @@ fn service_routes(
     destination: &RouteDestination,
 ) -> Option<Vec<Json>> {
     let mut all = routes::routes_of(snapshot.chain_of(&service.name)?)?;
-    let (of_rule, mut of_service) = (routes::route(http, destination, json!({})), json!({}));
+    let of_rule = routes::route(http, destination, json!({}));
+    let mut of_service = json!({});
     let changes = header_changes(&service.filters, &service.response_filters);
     routes::add_header_changes(&mut of_service, &changes);
     for route in &mut all {

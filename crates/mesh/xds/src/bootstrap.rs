@@ -208,7 +208,8 @@ impl Bootstrap {
     }
 
     fn static_resources(&self, settings: &Settings) -> Result<Json, BootstrapError> {
-        let (mut clusters, mut listeners) = (vec![self.agent_cluster()], Vec::new());
+        let mut clusters = vec![self.agent_cluster()];
+        let mut listeners = Vec::new();
         let bind = |name: &str, given: &Option<String>| {
             let invalid = |given| {
                 BootstrapError::new(name, format!("{given:?} is not of the form IP:port or :port"))
@@ -265,8 +266,9 @@ impl Bootstrap {
             let mut validation = json!({"trusted_ca": {"inline_string": roots}});
             if let Some(domain) = &self.agent_trust_domain {
                 let own = |name: &String| {
-                    let (trust_domain, datacenter, name) =
-                        (domain.clone(), self.datacenter.clone(), name.clone());
+                    let trust_domain = domain.clone();
+                    let datacenter = self.datacenter.clone();
+                    let name = name.clone();
                     json!({"exact": connect_ca::Identity::Agent { trust_domain, datacenter, name }.uri()})
                 };
                 let client = self
@@ -515,8 +517,9 @@ mod tests {
     #[test]
     fn another_agent_cannot_pose_as_that_of_the_proxy() {
         let text = |text: &str| Some(text.to_owned());
-        let (agent_ca, agent_trust_domain, agent_node) =
-            (text("roots"), text("a.consul"), text("n1"));
+        let agent_ca = text("roots");
+        let agent_trust_domain = text("a.consul");
+        let agent_node = text("n1");
         let cluster =
             Bootstrap { agent_ca, agent_trust_domain, agent_node, ..bootstrap(json!({})) }
                 .agent_cluster()

@@ -38,7 +38,8 @@ pub(crate) fn target_name(chain: &DiscoveryChain, target: &ChainTarget) -> Strin
 /// Two upstreams can lead to one service, and the service `v1.api` has the name of the subset `v1`
 /// of `api`. The upstream for a service keeps the usual names, whatever leads there too.
 pub(crate) fn separate(upstreams: &mut [Upstream]) {
-    let (mut owners, mut conflicts) = (BTreeMap::new(), BTreeSet::new());
+    let mut owners = BTreeMap::new();
+    let mut conflicts = BTreeSet::new();
     for of_own_service in [true, false] {
         for (at, upstream) in upstreams.iter().enumerate() {
             let Some(chain) = &upstream.chain else { continue };

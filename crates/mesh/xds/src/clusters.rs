@@ -263,8 +263,9 @@ struct TargetInputs {
 
 impl TargetInputs {
     fn new(snapshot: &Snapshot<'_>, target: &ChainTarget, has_failover: bool) -> Self {
-        let (service, datacenter, filter) =
-            (&target.service, &target.datacenter, &target.subset.filter);
+        let service = &target.service;
+        let datacenter = &target.datacenter;
+        let filter = &target.subset.filter;
         let gateways = gateways(snapshot, &target.mesh_gateway.mode, datacenter);
         let instances = (gateways.is_none() || has_failover)
             .then(|| InputKey::instances(service, datacenter, filter));
@@ -283,8 +284,8 @@ impl TargetInputs {
     /// Returns the healthy instances of the target, or the mesh gateways in front of them.
     fn endpoints<'s>(self, snapshot: &'s Snapshot<'_>, target: &ChainTarget) -> Vec<Endpoint<'s>> {
         let read = |key: Option<&InputKey>| snapshot.inputs.known_instances(key?);
-        let (is_remote, only_passing) =
-            (target.datacenter != snapshot.proxy.datacenter, target.subset.only_passing);
+        let is_remote = target.datacenter != snapshot.proxy.datacenter;
+        let only_passing = target.subset.only_passing;
         let is_down_outside = read(self.outside.as_ref())
             .is_some_and(|all| healthy(all, is_remote, only_passing).is_empty());
         let known = read(self.instances.as_ref());
@@ -343,7 +344,8 @@ fn query_target<'s>(
     snapshot: &'s Snapshot<'_>,
     upstream: &'s Upstream,
 ) -> Option<TargetCluster<'s>> {
-    let (name, result) = (query_cluster(upstream)?, query_result(snapshot, upstream));
+    let name = query_cluster(upstream)?;
+    let result = query_result(snapshot, upstream);
     let (service, datacenter) = result.map_or(("", ""), |it| (&it.service, &it.datacenter));
     let datacenter = if datacenter.is_empty() { &snapshot.proxy.datacenter } else { datacenter };
     let identities = result.iter().flat_map(|it| &it.identities).map(String::as_str);

@@ -21,8 +21,8 @@ impl<'a> Snapshot<'a> {
     /// Reads the inputs. Missing ones are omitted and never make anything reachable.
     #[must_use]
     pub fn new(proxy: &'a Proxy, inputs: &'a Inputs) -> Self {
-        let (defaults, mut global) =
-            (inputs.entry(&InputKey::ServiceDefaults), inputs.entry(&InputKey::ProxyDefaults));
+        let defaults = inputs.entry(&InputKey::ServiceDefaults);
+        let mut global = inputs.entry(&InputKey::ProxyDefaults);
         protections::retain_extensions_of(proxy, &mut global);
         charge_upstream_defaults(proxy, &defaults);
         let settings = merge_central_config(&proxy.service.proxy, &defaults, &global);
@@ -233,7 +233,8 @@ impl<'s> Wanted<'s> {
                 Bind::Socket { path: path.to_owned(), mode }
             }
         };
-        let (name, datacenter) = (upstream.destination_name.as_str(), upstream.datacenter.as_str());
+        let name = upstream.destination_name.as_str();
+        let datacenter = upstream.datacenter.as_str();
         let location = match (upstream.destination_peer.as_str(), datacenter) {
             ("", "") => String::new(),
             ("", datacenter) => format!("?dc={datacenter}"),

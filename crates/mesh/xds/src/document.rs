@@ -222,7 +222,8 @@ impl Instance {
         let has = |status: Status| row.checks.iter().any(|check| check.status == status);
         let address =
             |is_remote| row.address(is_remote).map(|(host, port)| (host.as_str().to_owned(), port));
-        let (is_warning, weights) = (has(Status::Warning), row.service.weights);
+        let is_warning = has(Status::Warning);
+        let weights = row.service.weights;
         Self {
             local: address(false),
             remote: address(true),
@@ -258,7 +259,8 @@ fn for_each<T: DeserializeOwned>(json: &[u8], mut take: impl FnMut(T, &[u8])) ->
 }
 
 fn instances(json: &[u8]) -> Option<Content> {
-    let (mut all, mut meta) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut meta = None;
     for_each(json, |row: CheckServiceNode, _| {
         if all.is_empty() {
             meta.clone_from(&row.service.connect.peer_meta);
@@ -299,7 +301,8 @@ fn names(json: &[u8]) -> Option<Content> {
 
 /// Of `service-defaults`, only the names of the services that callers can dial directly are kept.
 fn entries(kind: EntryKind, json: &[u8]) -> Option<Content> {
-    let (mut all, mut dialed_directly) = (Vec::new(), BTreeSet::new());
+    let mut all = Vec::new();
+    let mut dialed_directly = BTreeSet::new();
     for_each(json, |entry: ConfigEntry, own| match entry.get::<ServiceDefaults>() {
         Some(it) if it.transparent_proxy.dialed_directly => {
             dialed_directly.insert(entry.name.to_lowercase());
@@ -325,7 +328,8 @@ mod tests {
             let row = CheckServiceNode { node: Arc::default(), service, checks: Vec::new().into() };
             Document::new(key, model::to_json(&[row]).unwrap().into())
         };
-        let (key, long) = (InputKey::instances("db", "dc1", ""), "a".repeat(10_000));
+        let key = InputKey::instances("db", "dc1", "");
+        let long = "a".repeat(10_000);
         assert_eq!(document(&key, 80, &long), document(&key, 80, "b"));
         assert_ne!(document(&key, 80, "b"), document(&key, 81, "b"));
         assert!(document(&key, 80, &long).bytes() < 500);

@@ -87,7 +87,8 @@ impl Destination {
 
     /// Returns the `Config` of an upstream with these settings.
     pub(crate) fn config(&self) -> FreeForm {
-        let (mut config, mut limits) = (FreeForm::default(), self.limits.clone());
+        let mut config = FreeForm::default();
+        let mut limits = self.limits.clone();
         let check = limits.passive_health_check.take();
         config.set("limits", model::to_value(&limits));
         config.set("passive_health_check", model::to_value(&check));
@@ -159,7 +160,8 @@ pub(crate) fn bind_addresses(
     snapshot: &Snapshot<'_>,
     port: Option<i64>,
 ) -> BTreeSet<(String, i64)> {
-    let (config, mut all) = (&snapshot.config, Vec::new());
+    let config = &snapshot.config;
+    let mut all = Vec::new();
     if !config.envoy_gateway_no_default_bind {
         all.push((snapshot.bind_host(), 0));
     }

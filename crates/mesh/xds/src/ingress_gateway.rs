@@ -72,7 +72,8 @@ pub(crate) fn destinations(snapshot: &Snapshot<'_>) -> Vec<Destination> {
 }
 
 pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
-    let (entry, links) = (gateway::entry::<IngressGateway>(snapshot), links(snapshot));
+    let entry = gateway::entry::<IngressGateway>(snapshot);
+    let links = links(snapshot);
     let mut hosts_of = virtual_hosts(snapshot, &entry, &links);
     let mut all = Vec::new();
     for settings in &entry.listeners {
@@ -159,7 +160,8 @@ fn listener(
         certificates: vec![it],
         parameters: tls_parameters(&blocks.each_ref().map(parameters_of)),
     });
-    let (name, host_names) = (port.to_string(), Vec::new());
+    let name = port.to_string();
+    let host_names = Vec::new();
     Some(GatewayListener { name, port, host_names, tls, traffic, headers_kb_max: None, blocked_by })
 }
 
@@ -207,7 +209,8 @@ pub(crate) fn host_names(snapshot: &Snapshot<'_>) -> Vec<String> {
     {
         return Vec::new();
     }
-    let (datacenter, domain) = (&snapshot.proxy.datacenter, &snapshot.proxy.dns_domain);
+    let datacenter = &snapshot.proxy.datacenter;
+    let domain = &snapshot.proxy.dns_domain;
     let mut names = vec![format!("*.ingress.{domain}"), format!("*.ingress.{datacenter}.{domain}")];
     let hosts =
         links(snapshot).into_iter().flat_map(|link| link.hosts).filter(|host| host != WILDCARD);

@@ -64,7 +64,8 @@ impl Policy {
             };
             *required = intention.jwt.take().as_ref().and_then(jwt::permission);
         }
-        let (callers, decided_by_service) = (BTreeMap::new(), Vec::new());
+        let callers = BTreeMap::new();
+        let decided_by_service = Vec::new();
         let mut policy = Self {
             callers,
             others,
@@ -188,8 +189,8 @@ impl Policy {
             decisions.push((false, PathRule::Pattern(&traversal()).permission()));
         }
         for Permission { action, http, jwt } in permissions {
-            let (allows, http) =
-                (*action == IntentionAction::Allow, &http.clone().unwrap_or_default());
+            let allows = *action == IntentionAction::Allow;
+            let http = &http.clone().unwrap_or_default();
             match jwt.as_ref().and_then(jwt::permission).filter(|_| allows) {
                 // Without the token, no later permission allows these requests.
                 Some(token) => {
@@ -488,8 +489,8 @@ mod tests {
                 {"header": {"name": ":method", "string_match": {"exact": "HEAD"}}},
             ]}},
         ]}});
-        let (admin, traversal) =
-            (request(&decode(&json!({"PathPrefix": "/admin"})).unwrap(), false), traversal());
+        let admin = request(&decode(&json!({"PathPrefix": "/admin"})).unwrap(), false);
+        let traversal = traversal();
         let denied = [PathRule::Pattern(&traversal).permission(), admin];
         let expected =
             json!({"and_rules": {"rules": [root, {"not_rule": {"or_rules": {"rules": denied}}}]}});
@@ -543,7 +544,8 @@ mod tests {
             "authenticated" => compares(&rule["principal_name"], text(request, ":caller")),
             "metadata" | "sourced_metadata" => request[":token"] == true,
             "header" => {
-                let (name, inverts) = (text(rule, "name"), rule["invert_match"] == true);
+                let name = text(rule, "name");
+                let inverts = rule["invert_match"] == true;
                 assert!(!name.is_empty(), "{rule}");
                 match (request[name].as_str(), rule.get("string_match")) {
                     (Some(value), Some(matcher)) => compares(matcher, value) != inverts,
@@ -712,7 +714,8 @@ mod tests {
     #[test]
     fn only_the_filter_for_connections_has_the_prefix_that_envoy_requires() {
         for is_http in [false, true] {
-            let (name, policy) = (filter_name(is_http).to_owned(), Policy::closed());
+            let name = filter_name(is_http).to_owned();
+            let policy = Policy::closed();
             let document = IntentionFilter { name, policy, dry_run: None, is_http }.document("x");
             assert_eq!(document["typed_config"]["stat_prefix"].is_null(), is_http);
         }

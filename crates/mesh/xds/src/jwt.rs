@@ -126,7 +126,8 @@ fn provider(name: &str, entry: JwtProvider) -> Option<Json> {
     } = entry;
     let Forwarding { header_name, pad_forward_payload_header } = forwarding.unwrap_or_default();
     let TokenCache { size } = cache_config.unwrap_or_default();
-    let (skew, size) = (u32::try_from(clock_skew_seconds).ok()?, u32::try_from(size).ok()?);
+    let skew = u32::try_from(clock_skew_seconds).ok()?;
+    let size = u32::try_from(size).ok()?;
     let mut provider = json!({
         "issuer": issuer,
         "audiences": audiences,
@@ -210,8 +211,8 @@ fn keys_cluster(keys: RemoteKeys, name: &str) -> Option<Json> {
     let KeysTls { trusted_ca, ca_certificate_provider_instance: _ } =
         tls_certificates.unwrap_or_default();
     let (scheme, rest) = keys.uri.split_once("://")?;
-    let (is_tls, authority) =
-        (!scheme.eq_ignore_ascii_case("http"), rest.split(['/', '?']).next()?);
+    let is_tls = !scheme.eq_ignore_ascii_case("http");
+    let authority = rest.split(['/', '?']).next()?;
     let (host, port) = match authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
         Some((host, port)) => (host, port.parse().ok()?),
         None => (authority, if is_tls { 443 } else { 80 }),

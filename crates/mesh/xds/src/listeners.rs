@@ -236,7 +236,8 @@ fn balanced(mut listener: Json, balance: Option<Balance>) -> Json {
 
 /// Returns the local listener of an upstream; `None` if it has no address or cannot be called.
 fn outbound(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Json> {
-    let (bind, filters) = (upstream.bind.as_ref()?, upstream_filters(snapshot, upstream)?);
+    let bind = upstream.bind.as_ref()?;
+    let filters = upstream_filters(snapshot, upstream)?;
     if let Some(own) = &upstream.config.envoy_listener_json {
         return Some(meter::copy(&own.0));
     }

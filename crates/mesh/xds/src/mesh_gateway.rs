@@ -160,8 +160,8 @@ pub(crate) fn chains<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, Json>> {
         return Vec::new();
     }
     let chain = move |datacenter: &String| {
-        let (suffix, is_local) =
-            (suffix(snapshot, datacenter), *datacenter == snapshot.proxy.datacenter);
+        let suffix = suffix(snapshot, datacenter);
+        let is_local = *datacenter == snapshot.proxy.datacenter;
         let mut all = Vec::from_iter(filters::connection_limit(&snapshot.settings));
         let message = "envoy.extensions.filters.network.sni_cluster.v3.SniCluster";
         all.extend(is_local.then(|| extension("sni_cluster", message, json!({}))));
@@ -200,7 +200,8 @@ pub(crate) fn chains<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, Json>> {
 pub(crate) fn targets<'s>(snapshot: &'s Snapshot<'_>, render: Render) -> Vec<Part<'s, Json>> {
     let remote =
         move |name: String, metrics_name: Option<String>, endpoints: Option<Vec<Endpoint<'s>>>| {
-            let (resolver, options) = (Resolver::default(), keepalive(&snapshot.config));
+            let resolver = Resolver::default();
+            let options = keepalive(&snapshot.config);
             let target = TargetCluster {
                 metrics_name,
                 options,

@@ -175,16 +175,19 @@ pub(crate) fn each<'i, I, T>(
     let space = space(part).min((outer.live_max - outer.live) / 2);
     let allowance_max = outer.live_max - outer.live - space;
     let mut results: Vec<Option<T>> = items.iter().map(|_| None).collect();
-    let (mut sizes, mut total) = (BinaryHeap::new(), 0);
+    let mut sizes = BinaryHeap::new();
+    let mut total = 0;
     let mut waiting = Vec::from_iter(0..items.len());
-    let (mut allowance, mut last_work) = (ATTEMPT_BYTES_FIRST.min(allowance_max), usize::MAX);
+    let mut allowance = ATTEMPT_BYTES_FIRST.min(allowance_max);
+    let mut last_work = usize::MAX;
     loop {
         waiting.retain(|at| {
             let work = METER.get().work;
             if work > last_work {
                 return true;
             }
-            let (live_max, work_max) = (outer.live + allowance, work + WORK_FACTOR * allowance);
+            let live_max = outer.live + allowance;
+            let work_max = work + WORK_FACTOR * allowance;
             let meter = Meter { live_max, work, work_max, may_omit: false, ..outer };
             let Ok(result) = attempt(meter, || compute(&items[*at])) else { return true };
             let size = bytes(&result);
@@ -277,7 +280,9 @@ pub(crate) fn sizes(values: &[Json]) -> usize {
 /// Returns the memory of what a JSON text is decoded into, in bytes. Punctuation in strings does not
 /// count.
 pub(crate) fn decoded_size(json: &[u8]) -> usize {
-    let (mut bytes, mut is_text, mut is_escaped) = (json.len(), false, false);
+    let mut bytes = json.len();
+    let mut is_text = false;
+    let mut is_escaped = false;
     for byte in json {
         match byte {
             _ if is_escaped => is_escaped = false,

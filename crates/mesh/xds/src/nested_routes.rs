@@ -17,7 +17,8 @@ pub(crate) fn nest(route: &mut Json, outer: &Json) {
     // pattern, and the outer path decides what callers can reach.
     let keeps_outer = matches!(path(outer), PathRule::Pattern(_)) || path(route) == PathRule::Any;
     let other: &Json = if keeps_outer { &*route } else { outer };
-    let (condition, rewrite) = (path_header(other), pattern_rewrite(other));
+    let condition = path_header(other);
+    let rewrite = pattern_rewrite(other);
     if keeps_outer && let Some(own) = route["match"].as_object_mut() {
         for field in PATH_FIELDS {
             own.remove(field);

@@ -80,7 +80,8 @@ impl Snapshot<'_> {
             Kind::Cluster | Kind::Endpoints => clusters::with_unknown_endpoints(self),
             Kind::Secret | Kind::Filter | Kind::Listener | Kind::Routes => BTreeSet::new(),
         };
-        let (mut resources, mut errors) = (Vec::new(), Vec::new());
+        let mut resources = Vec::new();
+        let mut errors = Vec::new();
         for (name, resource) in distinct(all.into_iter()) {
             match resource {
                 Ok(resource) => {
@@ -196,8 +197,10 @@ mod tests {
 
     #[test]
     fn rejected_roots_of_a_peer_admit_nobody_without_local_roots() {
-        let (proxy, inputs) = (proxy(ServiceKind::ConnectProxy), Inputs::default());
-        let (snapshot, name) = (Snapshot::new(&proxy, &inputs), "peer/east/roots");
+        let proxy = proxy(ServiceKind::ConnectProxy);
+        let inputs = Inputs::default();
+        let snapshot = Snapshot::new(&proxy, &inputs);
+        let name = "peer/east/roots";
         let secret = secrets::trusting_nobody(&snapshot, name);
         // Without roots, only the digest makes Envoy verify certificates.
         let digests = &secret["validation_context"]["verify_certificate_hash"];
@@ -208,8 +211,8 @@ mod tests {
 
     #[test]
     fn a_terminating_gateway_uses_the_default_protocol_unless_a_service_has_one() {
-        let (proxy, mut inputs) =
-            (proxy(model::ServiceKind::TerminatingGateway), Inputs::default());
+        let proxy = proxy(model::ServiceKind::TerminatingGateway);
+        let mut inputs = Inputs::default();
         let mut filter_after = |key, document: Json| {
             inputs.set_json(key, &document);
             Snapshot::new(&proxy, &inputs).documents(Kind::Filter).remove(0).0
@@ -239,7 +242,8 @@ mod tests {
         for (document, denied) in
             [(None, "*"), (Some(r#"{"api": 7}"#), "*"), (Some(r#"{"api": []}"#), "")]
         {
-            let (proxy, mut inputs) = (proxy(model::ServiceKind::ConnectProxy), Inputs::default());
+            let proxy = proxy(model::ServiceKind::ConnectProxy);
+            let mut inputs = Inputs::default();
             let known = |json: &'static str| {
                 Value::Known(Document::new(&InputKey::Intentions, json.into()))
             };

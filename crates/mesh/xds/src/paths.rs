@@ -37,7 +37,8 @@ pub(crate) fn query_spellings(
         let spelling = |it| if it == ' ' { r"(?:\+|%20)".to_owned() } else { any_spelling(it) };
         unescaped(&text.replace('+', " ")).chars().map(spelling).collect()
     };
-    let (name, end) = (spelled(name), format!("(?:[&;]{REST})?"));
+    let name = spelled(name);
+    let end = format!("(?:[&;]{REST})?");
     let found = match (exact.as_str(), regex.as_str()) {
         ("", "") => format!("{name}(?:[=&;]{REST})?"),
         // An escaped value can mean anything.

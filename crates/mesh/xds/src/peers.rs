@@ -234,7 +234,8 @@ mod tests {
             port: 8443,
             ..NodeService::default()
         };
-        let (datacenter, dns_domain) = ("dc1".to_owned(), "consul".to_owned());
+        let datacenter = "dc1".to_owned();
+        let dns_domain = "consul".to_owned();
         let proxy = Proxy {
             service: Arc::new(service),
             datacenter,

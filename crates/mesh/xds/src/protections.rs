@@ -198,7 +198,8 @@ mod tests {
             let entry = json!({"TLS": gateway, "Listeners": [{"Name": "a", "Port": 80, "Protocol": "http", "TLS": own}]});
             rendered(ServiceKind::ApiGateway, &[(key.clone(), entry)], Kind::Listener) != "[]"
         };
-        let (none, sds) = (Json::Null, json!({"SDS": {"CertResource": "a"}}));
+        let none = Json::Null;
+        let sds = json!({"SDS": {"CertResource": "a"}});
         assert!(listens(&none, &none));
         assert!(!listens(&sds, &none) && !listens(&none, &sds));
         assert!(

@@ -38,8 +38,10 @@ pub(crate) fn routes_of(chain: &DiscoveryChain) -> Option<Vec<Json>> {
         return Some(vec![json!({"match": {"prefix": "/"}, "route": action(chain, start)?})]);
     };
     let defined = |ChainRoute { definition, next_node }: &ChainRoute| {
-        let (http, destination) = (definition.http().cloned(), definition.destination.clone());
-        let (http, destination) = (http.unwrap_or_default(), destination.unwrap_or_default());
+        let http = definition.http().cloned();
+        let destination = definition.destination.clone();
+        let http = http.unwrap_or_default();
+        let destination = destination.unwrap_or_default();
         let found = route(&http, &destination, action(chain, chain.nodes.get(next_node)?)?);
         Some(rewrite_guard(&http, &destination).into_iter().chain([found]))
     };

@@ -92,7 +92,8 @@ pub(crate) fn for_retry(secret: &Resource, attempt: u64) -> Option<Resource> {
 /// roots, and then rejects each renewed certificate that it uses together with them.
 pub(crate) fn trusting_nobody(snapshot: &Snapshot<'_>, name: &str) -> Json {
     // Envoy needs roots wherever it compares names. No certificate has this digest.
-    let (roots, digests) = (own_roots(snapshot), vec!["0".repeat(64)]);
+    let roots = own_roots(snapshot);
+    let digests = vec!["0".repeat(64)];
     let context =
         json!({"trusted_ca": {"inline_string": roots}, "verify_certificate_hash": digests});
     json!({"name": name, "validation_context": context})

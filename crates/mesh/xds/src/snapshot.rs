@@ -147,7 +147,8 @@ impl Snapshot<'_> {
 
     /// Returns the URI in the certificates of a service.
     pub(crate) fn uri(&self, service: &str, datacenter: &str) -> String {
-        let (trust_domain, datacenter) = (self.trust_domain.clone(), datacenter.to_owned());
+        let trust_domain = self.trust_domain.clone();
+        let datacenter = datacenter.to_owned();
         Identity::Service { trust_domain, datacenter, name: service.to_owned() }.uri()
     }
 

@@ -47,8 +47,9 @@ fn services<'s, T>(
     let names = links.iter().map(|it| (it.service.name.to_lowercase(), it.service.name.clone()));
     let names: Rc<BTreeMap<String, String>> = Rc::new(names.collect());
     let part = |link: GatewayLink| {
-        let (name, names, compute) =
-            (link.service.name.clone(), Rc::clone(&names), compute.clone());
+        let name = link.service.name.clone();
+        let names = Rc::clone(&names);
+        let compute = compute.clone();
         Part::new(&name, move || {
             let name = link.service.name.to_lowercase();
             let is_subset = name.match_indices('.').any(|(at, _)| {
@@ -178,11 +179,10 @@ struct Outside<'s> {
 impl<'s> Outside<'s> {
     fn new(snapshot: &'s Snapshot<'s>, link: &'s GatewayLink) -> Self {
         let key = |kind| entry_key(kind, &link.service.name);
-        let (inputs, of_gateway) = (snapshot.inputs, &snapshot.settings.proxy);
-        let (defaults, global) = (
-            inputs.entry(&key(EntryKind::ServiceDefaults)),
-            inputs.entry(&InputKey::ProxyDefaults),
-        );
+        let inputs = snapshot.inputs;
+        let of_gateway = &snapshot.settings.proxy;
+        let defaults = inputs.entry(&key(EntryKind::ServiceDefaults));
+        let global = inputs.entry(&InputKey::ProxyDefaults);
         let own = ProxySettings {
             envoy_extensions: of_gateway.envoy_extensions.clone(),
             ..ProxySettings::default()
@@ -202,10 +202,8 @@ impl<'s> Outside<'s> {
         if !settings.rate_limits.is_set() {
             settings.rate_limits = snapshot.settings.rate_limits.clone();
         }
-        let (config, resolver) = (
-            ProxyConfig::read(&settings).config,
-            Resolver(inputs.entry(&key(EntryKind::ServiceResolver))),
-        );
+        let config = ProxyConfig::read(&settings).config;
+        let resolver = Resolver(inputs.entry(&key(EntryKind::ServiceResolver)));
         Self { snapshot, link, settings, config, resolver }
     }
 
@@ -214,8 +212,8 @@ impl<'s> Outside<'s> {
     }
 
     fn instances(&self, filter: &str) -> InputKey {
-        let (service, datacenter) =
-            (self.service().to_owned(), self.snapshot.proxy.datacenter.clone());
+        let service = self.service().to_owned();
+        let datacenter = self.snapshot.proxy.datacenter.clone();
         meter::charge(service.len());
         InputKey::InstancesOutside { service, datacenter, filter: filter.to_owned() }
     }
@@ -267,7 +265,8 @@ impl<'s> Outside<'s> {
     /// the gateway.
     fn chain(&self, subset: &str, callers: Callers<'_>, entry: &TerminatingGateway) -> Json {
         let Self { snapshot, settings, config, resolver, link: _ } = self;
-        let (service, name) = (self.service(), self.server_name(subset));
+        let service = self.service();
+        let name = self.server_name(subset);
         let named = |name: &str| entry.services.iter().find(|it| same_name(it.name.as_str(), name));
         let keeps_host = named(service)
             .or_else(|| named(WILDCARD))
@@ -279,7 +278,8 @@ impl<'s> Outside<'s> {
             // It only applies to instances with a host name.
             "auto_host_rewrite": !keeps_host,
         });
-        let (intentions, filter_name) = (self.intentions(), self.filter_name(callers));
+        let intentions = self.intentions();
+        let filter_name = self.filter_name(callers);
         let inbound = Inbound { snapshot, service, settings, config, intentions, filter_name };
         let statistics =
             format!("upstream.{service}.default.default.{}", snapshot.proxy.datacenter);

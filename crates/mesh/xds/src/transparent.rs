@@ -221,10 +221,10 @@ pub(crate) fn clusters<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, Json>> {
         json!({"name": name, "type": "ORIGINAL_DST", "lb_policy": "CLUSTER_PROVIDED", "connect_timeout": timeout})
     };
     let direct = move |service: &str| {
-        let (mut found, datacenter) =
-            (cluster(&direct_cluster(snapshot, service)), &snapshot.proxy.datacenter);
-        let (name, uri) =
-            (snapshot.server_name("", service, datacenter), snapshot.uri(service, datacenter));
+        let mut found = cluster(&direct_cluster(snapshot, service));
+        let datacenter = &snapshot.proxy.datacenter;
+        let name = snapshot.server_name("", service, datacenter);
+        let uri = snapshot.uri(service, datacenter);
         found["transport_socket"] = outbound_tls(&snapshot.mesh, &name, &[uri]);
         found["circuit_breakers"] =
             snapshot.upstream(service).map(|it| targets::limits(&it.config.limits)).into();

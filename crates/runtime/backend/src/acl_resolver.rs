@@ -131,7 +131,8 @@ impl AclResolver {
     /// Creates a resolver for an agent without ACLs, which allows everything.
     #[must_use]
     pub fn off(backend: Backend) -> Self {
-        let (default, down_policy) = (Policy::Allow, DownPolicy::Allow);
+        let default = Policy::Allow;
+        let down_policy = DownPolicy::Allow;
         let settings =
             ResolverSettings { enabled: false, default, down_policy, ttl: Duration::ZERO };
         Self::new(settings, NodeName::default(), Arc::default(), backend)
@@ -195,7 +196,8 @@ impl AclResolver {
                 if inner.settings.down_policy == DownPolicy::AsyncCache
                     && cached.fetched_at.elapsed() < inner.settings.ttl * 2 =>
             {
-                let (this, token) = (self.clone(), token.clone());
+                let this = self.clone();
+                let token = token.clone();
                 tokio::spawn(async move { this.fetch(&token).await });
                 cached.permissions?.into_caller()
             }

@@ -60,7 +60,8 @@ impl Signed {
     pub fn new(mut issued: IssuedCertificate, key: String) -> Result<Self, RequestError> {
         let time = |text: &str| humantime::parse_rfc3339(text).map_err(|error| unreadable(&error));
         issued.private_key_pem = key;
-        let (begins, ends) = (time(&issued.valid_after)?, time(&issued.valid_before)?);
+        let begins = time(&issued.valid_after)?;
+        let ends = time(&issued.valid_before)?;
         let life = ends.duration_since(begins).unwrap_or_default();
         let renew_at = begins + life.mul_f64(RENEW_AFTER + RENEW_SPREAD * rand::random::<f64>());
         Ok(Self { issued, ends, renew_at })

@@ -357,7 +357,8 @@ impl Follower {
     async fn run(self) {
         // Index of the cached result, and the time at which it arrived.
         let mut held: Option<(u64, Instant)> = None;
-        let (mut is_current, mut failures) = (false, 0);
+        let mut is_current = false;
+        let mut failures = 0;
         let mut paced_until = Instant::now();
         loop {
             let response = tokio::select! {
@@ -410,8 +411,8 @@ impl Follower {
     ) -> Result<(ReadMeta, CachedBody), RequestError> {
         let stale = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let Some(held) = held else { return self.fetch(stale).await };
-        let (min_index, max_stale_ms) =
-            (if is_current { held } else { 0 }, Some(STALE_MAX.as_millis() as u64));
+        let min_index = if is_current { held } else { 0 };
+        let max_stale_ms = Some(STALE_MAX.as_millis() as u64);
         match self.fetch(ReadOptions { min_index, max_stale_ms, ..stale }).await? {
             (meta, _) if meta.index < held => {}
             response => return Ok(response),
@@ -574,7 +575,8 @@ mod tests {
             Vec::from_iter((0..5).filter(|at| (bits >> at) & 1 == 1).map(|at| all[at].clone()))
         };
         for bits in 0..1024 {
-            let (old, new) = (some(bits), some(bits >> 5));
+            let old = some(bits);
+            let new = some(bits >> 5);
             let [before, after] = [&old, &new].map(|rows| server::cost::weight(rows) as usize);
             assert_eq!(bytes_after(&old, before, &new), after);
         }
@@ -583,7 +585,8 @@ mod tests {
     #[test]
     fn a_result_that_does_not_fit_is_not_kept() {
         let (sender, seen) = watch::channel(None);
-        let (backend, started) = (Backend::new(Arc::new(SilentServer)), Instant::now());
+        let backend = Backend::new(Arc::new(SilentServer));
+        let started = Instant::now();
         let (used, bytes) = Default::default();
         let follower = Follower { backend, key: key("a"), sender, used, bytes, started };
         for (length, fits) in [(bytes_max(), true), (bytes_max(), true), (bytes_max() + 1, false)] {

@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn failures_are_reported_at_once_and_then_as_summaries() {
-        let (failures, start) = (Failures::new(), Instant::now());
+        let failures = Failures::new();
+        let start = Instant::now();
         let reported = [0, 1, 9, 10, 11].map(|at| failures.add(start + Duration::from_secs(at)));
         assert_eq!(reported, [Some(1), None, None, Some(3), None]);
     }

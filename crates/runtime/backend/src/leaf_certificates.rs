@@ -231,7 +231,9 @@ struct Renewer {
 
 impl Renewer {
     async fn run(self) {
-        let (mut held, mut roots_index, mut failures) = (None, 0, 0);
+        let mut held = None;
+        let mut roots_index = 0;
+        let mut failures = 0;
         while !self.is_idle() {
             match self.step(&mut held, roots_index).await {
                 Ok(index) => (roots_index, failures) = (index, 0),
@@ -364,7 +366,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_renewal_is_due_when_the_clock_jumps_past_it() {
-        let (hours, wake) = (AtomicU64::new(0), Notify::new());
+        let hours = AtomicU64::new(0);
+        let wake = Notify::new();
         let at = |hours| SystemTime::UNIX_EPOCH + Duration::from_secs(hours * 3600);
         let mut renewal =
             Box::pin(sleep_until(at(48), || at(hours.load(Ordering::Relaxed)), &wake));

@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn repeated_queries_of_the_same_caller_hit_the_cache_until_it_expires() {
-        let (cache, token) = (QueryCache::default(), Token::new("secret"));
+        let cache = QueryCache::default();
+        let token = Token::new("secret");
         cache.insert("dc1", &token, &query(1, 0), execution(0));
         assert!(
             cache.find("dc1", &token, &query(2, 0), None, None).is_some(),
@@ -157,7 +158,9 @@ mod tests {
 
     #[test]
     fn a_result_needs_a_token_that_was_checked_recently() {
-        let (cache, token, wanted) = (QueryCache::default(), Token::new("secret"), query(1, 0));
+        let cache = QueryCache::default();
+        let token = Token::new("secret");
+        let wanted = query(1, 0);
         let ttl = Duration::from_secs(3);
         let old = Execution {
             at: Instant::now().checked_sub(ttl).expect("the machine ran that long"),
@@ -175,7 +178,8 @@ mod tests {
 
     #[test]
     fn the_cache_size_is_limited() {
-        let (cache, token) = (QueryCache::default(), Token::default());
+        let cache = QueryCache::default();
+        let token = Token::default();
         cache.insert("", &token, &query(0, 1), execution(BYTES_MAX / 2));
         assert!(cache.find("", &token, &query(0, 1), None, None).is_some());
         cache.insert("", &token, &query(0, 2), execution(BYTES_MAX / 2 + 1));

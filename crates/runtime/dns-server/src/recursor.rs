@@ -271,9 +271,11 @@ mod tests {
         let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let servers = vec![silent.local_addr().unwrap()];
         let recursors = Recursors::with_limit(servers, Duration::from_secs(600), 4);
-        let (mut waiting, mut outcomes) = (Vec::new(), Vec::new());
+        let mut waiting = Vec::new();
+        let mut outcomes = Vec::new();
         for (name, client) in (0..).zip([1, 1, 1, 2, 2, 3]) {
-            let (recursors, client) = (&recursors, Some(IpAddr::from([10, 0, 0, client])));
+            let recursors = &recursors;
+            let client = Some(IpAddr::from([10, 0, 0, client]));
             let packet = [name; HEADER_BYTES];
             let mut request =
                 Box::pin(async move { recursors.resolve(&packet, Transport::Udp, client).await });

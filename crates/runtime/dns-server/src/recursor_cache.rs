@@ -137,7 +137,8 @@ impl Ttls {
         for _ in 0..counts.queries {
             Query::read(&mut decoder).ok()?;
         }
-        let (mut fields, mut negative) = (Vec::new(), None);
+        let mut fields = Vec::new();
+        let mut negative = None;
         for _ in (0..counts.answers).chain(0..counts.authorities).chain(0..counts.additionals) {
             let mut after_name = decoder.clone(decoder.index().try_into().ok()?);
             Name::read(&mut after_name).ok()?;
@@ -204,11 +205,13 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_requests_share_one_response_until_it_expires() {
-        let (cache, asked) = (RecursorCache::default(), AtomicUsize::new(0));
+        let cache = RecursorCache::default();
+        let asked = AtomicUsize::new(0);
         let started = Instant::now();
         let send_request = |id: u16, seconds: u64| {
             let request = message(id, &[], None);
-            let (cache, asked) = (&cache, &asked);
+            let cache = &cache;
+            let asked = &asked;
             async move {
                 let now = started + Duration::from_secs(seconds);
                 cache
@@ -232,7 +235,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_flood_of_names_does_not_exceed_the_cache_limit() {
-        let (cache, now) = (RecursorCache::default(), Instant::now());
+        let cache = RecursorCache::default();
+        let now = Instant::now();
         for number in 0..RECURSOR_RESPONSES_MAX as u32 * 2 {
             let request = [&[0, 1][..], &number.to_be_bytes()].concat();
             let answer = cache

@@ -338,7 +338,8 @@ impl DnsServer {
             return if prefers_nearest { of_nearest() } else { draft(&rows) };
         }
         // No budget would count the rows during the wait.
-        let (near, all) = (of_nearest(), draft(&rows));
+        let near = of_nearest();
+        let all = draft(&rows);
         drop(rows);
         if prefers_nearest.await { near } else { all }
     }
@@ -405,7 +406,8 @@ impl DnsServer {
         datacenter: &str,
         wanted: ExecuteQuery,
     ) -> Result<Arc<QueryExecution>, Failure> {
-        let (cache, token) = (&self.memory.query_cache, self.tokens.dns());
+        let cache = &self.memory.query_cache;
+        let token = self.tokens.dns();
         let Freshness { uses_cache, cache_age_max, token_ttl, .. } = self.freshness;
         let cached = || {
             uses_cache
@@ -527,7 +529,8 @@ impl DnsServer {
 
     /// Returns a cached result, or `None` if there is none that is recent enough.
     async fn cached(&self, datacenter: &str, query: &Query) -> Option<Result<Rows, Failure>> {
-        let (datacenter, token) = (datacenter.to_owned(), self.tokens.dns().secret().to_owned());
+        let datacenter = datacenter.to_owned();
+        let token = self.tokens.dns().secret().to_owned();
         let key = Key {
             datacenter,
             token,

@@ -83,17 +83,21 @@ mod tests {
 
     #[test]
     fn records_are_cached_while_their_rows_exist_and_within_the_limit() {
-        let (cache, settings) = (ShuffleCache::default(), DnsSettings::default());
+        let cache = ShuffleCache::default();
+        let settings = DnsSettings::default();
         let lookup = |question: &Question, rows: &Arc<Rows>| {
-            let (client, transport) = (None, Transport::Udp);
+            let client = None;
+            let transport = Transport::Udp;
             cache.of(
                 Context { question, settings: &settings, client, transport, unix_seconds: 0 },
                 "",
                 rows,
             )
         };
-        let (first, second) = (rows(2), rows(3));
-        let (_other, _another) = (Arc::clone(&first), Arc::clone(&second));
+        let first = rows(2);
+        let second = rows(3);
+        let _other = Arc::clone(&first);
+        let _another = Arc::clone(&second);
         let web = lookup(&asked("web.service.consul"), &first);
         assert!(Arc::ptr_eq(&web, &lookup(&asked("WEB.service.consul"), &first)));
         assert_eq!((web.len(), lookup(&asked("web.service.consul"), &second).len()), (2, 3));
@@ -105,9 +109,11 @@ mod tests {
 
     #[test]
     fn the_metadata_of_a_node_counts_once_for_each_name() {
-        let (cache, settings) = (ShuffleCache::default(), DnsSettings::default());
+        let cache = ShuffleCache::default();
+        let settings = DnsSettings::default();
         let meta = (0..1000).map(|number| (number.to_string(), "v".repeat(1000))).collect();
-        let (node, address) = ("n".into(), "10.0.0.1".to_owned());
+        let node = "n".into();
+        let address = "10.0.0.1".to_owned();
         let node = Arc::new(Node { node, address, meta: Some(meta), ..Node::default() });
         let row = |port| CheckServiceNode {
             node: Arc::clone(&node),
@@ -121,7 +127,8 @@ mod tests {
                 record_type: RecordType::Srv,
                 ..asked(&format!("t{number}.web.service.consul"))
             };
-            let (client, transport) = (None, Transport::Udp);
+            let client = None;
+            let transport = Transport::Udp;
             let context =
                 Context { question, settings: &settings, client, transport, unix_seconds: 0 };
             Arc::downgrade(&cache.of(context, "", &rows))

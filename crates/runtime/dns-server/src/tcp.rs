@@ -26,7 +26,8 @@ pub(super) async fn serve(server: Arc<Current>, listener: TcpListener, stop: Can
         let accept = Callers::Clients.accept("DNS", || listener.accept());
         let Some((stream, client)) = stop.run_until_cancelled(accept).await else { return };
         let Some(permit) = limiter.take(client.ip()) else { continue };
-        let (server, stop) = (Arc::clone(&server), stop.clone());
+        let server = Arc::clone(&server);
+        let stop = stop.clone();
         tokio::spawn(async move {
             let _held = (slot, permit);
             stop.run_until_cancelled(Box::pin(serve_connection(&server, stream, client.ip())))

@@ -69,7 +69,9 @@ pub(super) fn serve(
     let mut threads = JoinSet::new();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     for _ in 0..(cores / 2).clamp(1, UDP_THREADS_MAX) {
-        let (server, socket, stop) = (Arc::clone(server), Arc::clone(&socket), stop.clone());
+        let server = Arc::clone(server);
+        let socket = Arc::clone(&socket);
+        let stop = stop.clone();
         threads.spawn_blocking(move || respond(&server, &socket, &stop));
     }
     let closing = Closing(socket);
@@ -100,7 +102,8 @@ fn handle_batch(
     stop: &CancellationToken,
     requests: Vec<Packet>,
 ) {
-    let (mut responses, received_at) = (Vec::with_capacity(requests.len()), Instant::now());
+    let mut responses = Vec::with_capacity(requests.len());
+    let received_at = Instant::now();
     for Packet { bytes, route } in requests {
         let server = Arc::clone(server);
         let mut answer = Box::pin(async move {
@@ -111,7 +114,8 @@ fn handle_batch(
         if let Some(done) = AssertUnwindSafe(answer.as_mut()).catch_unwind().now_or_never() {
             responses.extend(done.unwrap_or_default());
         } else if let Ok(permit) = Arc::clone(&socket.waiting).try_acquire_owned() {
-            let (socket, stop) = (Arc::clone(socket), stop.clone());
+            let socket = Arc::clone(socket);
+            let stop = stop.clone();
             tokio::spawn(async move {
                 let _permit = permit;
                 let response = stop.run_until_cancelled(answer).await.flatten();
@@ -182,8 +186,8 @@ mod tests {
                 client
             };
             let clients = Vec::from_iter((0..40).map(request));
-            let (mut inbox, mut packets) =
-                (Inbox::new(UDP_BATCH_MAX, UDP_REQUEST_BYTES_MAX), Vec::new());
+            let mut inbox = Inbox::new(UDP_BATCH_MAX, UDP_REQUEST_BYTES_MAX);
+            let mut packets = Vec::new();
             while packets.len() < clients.len() {
                 packets.extend(inbox.receive(&listener.udp).unwrap());
             }

@@ -139,7 +139,9 @@ pub async fn logout(call: &Call<'_>) -> HttpResult {
 /// `GET /v1/acl/explain`: the rule that decides about an access.
 pub async fn explain(call: &Call<'_>) -> HttpResult {
     let text = |key: &str| call.query.text(key).to_owned();
-    let (resource, name, level) = (text("resource"), text("name"), text("access"));
+    let resource = text("resource");
+    let name = text("name");
+    let level = text("access");
     query(call, AclQuery::Explain { resource, name, level }).await
 }
 
@@ -164,7 +166,8 @@ pub async fn preview_template(call: &mut Call<'_>) -> HttpResult {
             Failure::bad_request(format!("Bad request: templated policy decoding failed: {error}"))
         })?),
     };
-    let (template_name, datacenters) = (suffix(call), Vec::new());
+    let template_name = suffix(call);
+    let datacenters = Vec::new();
     let policy = TemplatedPolicy { template_name, template_variables: variables, datacenters };
     query(call, AclQuery::TemplatePreview { policy }).await
 }
@@ -361,7 +364,8 @@ pub async fn list(call: &Call<'_>, object: AclObject) -> HttpResult {
     let text = |key: &str| call.query.text(key).to_owned();
     let request = match object {
         AclObject::Token => {
-            let (policy, role) = (text("policy"), text("role"));
+            let policy = text("policy");
+            let role = text("role");
             AclQuery::Tokens {
                 policy,
                 role,

@@ -46,8 +46,8 @@ impl ConnectionMemory {
     fn assign(head: &Parts, watches_lock: bool, flow: impl FnOnce() -> Flow) {
         let Some(this) = head.extensions.get::<Arc<Self>>() else { return };
         if watches_lock || !this.is_assigned.load(Ordering::Relaxed) {
-            let (flow, class) =
-                (flow(), if watches_lock { Class::LockWatch } else { Class::Connection });
+            let flow = flow();
+            let class = if watches_lock { Class::LockWatch } else { Class::Connection };
             if flow.is_verified() && this.reservation.reassign(&flow, class) {
                 this.is_assigned.store(true, Ordering::Relaxed);
             }
@@ -137,8 +137,9 @@ pub(crate) async fn admit<'a, 'c: 'a>(
     call: &mut Call<'c>,
     head: &'a Parts,
 ) -> Result<Option<Watch<'a>>, Failure> {
-    let (is_read, is_system, body) =
-        (head.method == Method::GET, is_system(head), call.small_body_bytes());
+    let is_read = head.method == Method::GET;
+    let is_system = is_system(head);
+    let body = call.small_body_bytes();
     let blocks = is_blocking(call, head);
     if is_read && !blocks && body == 0 && head.version != Version::HTTP_2 {
         // A client agent forwards reads without resolving their tokens. The connection would then
@@ -183,7 +184,8 @@ pub(crate) async fn shed(watch: Option<&Watch<'_>>) -> Failure {
         if let Some((resolver, token, source)) = unverified {
             tokio::time::sleep(IDENTIFY_DELAY).await;
             Box::pin(resolver.identify(token)).await;
-            let (account, is_system) = (resolver.account(token, *source), is_system(head));
+            let account = resolver.account(token, *source);
+            let is_system = is_system(head);
             memory.reassign(account.flow(), Class::of_request(account.flow(), is_system, true));
             ConnectionMemory::assign(head, is_system, || account.flow().clone());
         }
@@ -237,7 +239,8 @@ impl Call<'_> {
     ) -> Result<(Reservation, Account), Failure> {
         // A stream keeps its account, and can grow far beyond the cap for unverified callers.
         Box::pin(self.state.acl_resolver.identify(&self.token())).await;
-        let (account, bytes) = (self.account(), REQUEST_OVERHEAD_BYTES + self.head_bytes + bytes);
+        let account = self.account();
+        let bytes = REQUEST_OVERHEAD_BYTES + self.head_bytes + bytes;
         Ok((account.reserve(Class::Stream, bytes).await?, account))
     }
 

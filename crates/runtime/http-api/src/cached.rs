@@ -69,7 +69,8 @@ impl Call<'_> {
         };
         let wanted = options.consistency;
         let wait = server::blocking::wait_time(options.wait_ms, rand::random());
-        let (cache, backend) = (&self.state.cache, &self.state.backend);
+        let cache = &self.state.cache;
+        let backend = &self.state.backend;
         let found = cache.get(backend, &key, options.min_index, Instant::now() + wait).await;
         let found = found.map_err(|error| Failure::from(error).with_read_headers())?;
         let Some((held, is_hit)) = found else {
@@ -114,7 +115,8 @@ impl Call<'_> {
             return Ok(None);
         }
         let max_age = control.max_age.filter(|age| !age.is_zero());
-        let (datacenter, token) = (self.query.text("dc"), self.token());
+        let datacenter = self.query.text("dc");
+        let token = self.token();
         let acls = self.state.acl_resolver.settings();
         Ok(self.state.query_cache.find(
             datacenter,

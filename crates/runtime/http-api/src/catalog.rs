@@ -68,7 +68,8 @@ pub async fn datacenters(call: &mut Call<'_>) -> HttpResult {
 /// Returns all nodes.
 pub async fn nodes(call: &mut Call<'_>) -> HttpResult {
     let options = call.read_options()?;
-    let (near, meta) = (call.near(), call.node_meta());
+    let near = call.near();
+    let meta = call.node_meta();
     call.catalog_read(options, Query::Nodes { near, meta }).await
 }
 
@@ -84,7 +85,9 @@ pub async fn service(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
-    let (tags, near, meta) = (call.tags(), call.near(), call.node_meta());
+    let tags = call.tags();
+    let near = call.near();
+    let meta = call.node_meta();
     call.cached_read(options, Query::ServiceNodes { service, tags, near, meta }).await
 }
 
@@ -93,7 +96,8 @@ pub async fn connect(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
-    let (near, meta) = (call.near(), call.node_meta());
+    let near = call.near();
+    let meta = call.node_meta();
     call.cached_read(options, Query::MeshNodes { service, near, meta }).await
 }
 

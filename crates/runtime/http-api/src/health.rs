@@ -14,7 +14,9 @@ pub async fn service(call: &mut Call<'_>) -> HttpResult {
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
     let passing = passing(call)?;
-    let (tags, near, meta) = (call.tags(), call.near(), call.node_meta());
+    let tags = call.tags();
+    let near = call.near();
+    let meta = call.node_meta();
     let query = Query::ServiceHealth { service, tags, passing, near, meta };
     if call.query.has("stream") {
         return Box::pin(stream::health(call, query)).await;
@@ -37,7 +39,8 @@ pub async fn services(call: &mut Call<'_>) -> HttpResult {
 /// Returns the last runs of the checks that the cluster runs.
 pub async fn runs(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let (service, node) = (call.query.text("service").into(), call.query.text("node").into());
+    let service = call.query.text("service").into();
+    let node = call.query.text("node").into();
     match call
         .cluster(Cluster::Agentless(Box::new(agentless::Request::Runs { service, node })))
         .await?
@@ -66,7 +69,8 @@ pub async fn connect(call: &mut Call<'_>) -> HttpResult {
     // An empty response would look like a service without instances.
     call.caller().await?.require(Resource::Service, &*service, Level::Read)?;
     let passing = passing(call)?;
-    let (near, meta) = (call.near(), call.node_meta());
+    let near = call.near();
+    let meta = call.node_meta();
     call.cached_read(options, Query::MeshHealth { service, passing, near, meta }).await
 }
 
@@ -78,7 +82,8 @@ pub async fn ingress(call: &mut Call<'_>) -> HttpResult {
     // An empty response would look like a service without instances.
     call.caller().await?.require(Resource::Service, &*service, Level::Read)?;
     let passing = passing(call)?;
-    let (near, meta) = (call.near(), call.node_meta());
+    let near = call.near();
+    let meta = call.node_meta();
     call.cached_read(options, Query::IngressHealth { service, passing, near, meta }).await
 }
 
@@ -95,7 +100,8 @@ pub async fn checks(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
-    let (near, meta) = (call.near(), call.node_meta());
+    let near = call.near();
+    let meta = call.node_meta();
     call.catalog_read(options, Query::ServiceChecks { service, near, meta }).await
 }
 
@@ -104,6 +110,7 @@ pub async fn state(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let state = call.name("Missing check state")?.into_owned();
-    let (near, meta) = (call.near(), call.node_meta());
+    let near = call.near();
+    let meta = call.node_meta();
     call.catalog_read(options, Query::ChecksInState { state, near, meta }).await
 }

@@ -20,9 +20,10 @@ pub fn describe() -> Json {
             Json::Null
         })
     };
-    let (memory, processors) = (known("memory", memory()), known("cpu", processors()));
-    let (host, disk) =
-        (known("host", host().map_err(|error| error.to_string())), known("disk", disk("/")));
+    let memory = known("memory", memory());
+    let processors = known("cpu", processors());
+    let host = known("host", host().map_err(|error| error.to_string()));
+    let disk = known("disk", disk("/"));
     let errors = if errors.is_empty() { Json::Null } else { json!(errors) };
     json!({
         "Memory": memory,

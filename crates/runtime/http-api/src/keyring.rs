@@ -110,7 +110,8 @@ async fn all_pools(
     relay_factor: u8,
     local_only: bool,
 ) -> Result<Vec<KeyReport>, Failure> {
-    let (context, own) = (&call.state.agent, &call.state.datacenter);
+    let context = &call.state.agent;
+    let own = &call.state.datacenter;
     // Each pool is a datacenter, and whether its WAN pool is meant.
     let mut pools = vec![(own.clone(), false)];
     if !local_only {

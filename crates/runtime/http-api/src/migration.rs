@@ -106,7 +106,8 @@ pub(crate) async fn forward(call: &mut Call<'_>, head: &Parts) -> Result<Option<
         "/v1/session/create" => with_node(&call.forwarding.body, &call.state.node_name),
         _ => call.forwarding.body.clone(),
     };
-    let (method, path) = (head.method.to_string(), head.uri.path().to_owned());
+    let method = head.method.to_string();
+    let path = head.uri.path().to_owned();
     let request = Forwarded {
         method,
         path,

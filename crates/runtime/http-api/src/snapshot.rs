@@ -21,7 +21,9 @@ pub async fn save(call: &mut Call<'_>) -> HttpResult {
     let pull = Pull { transfer, token: call.token(), elsewhere: remote_target(call, &server) };
     let first = backend.pull(&server, pull.clone()).await?;
     let pieces = stream::unfold(Some(first), move |piece| {
-        let (backend, server, pull) = (backend.clone(), server.clone(), pull.clone());
+        let backend = backend.clone();
+        let server = server.clone();
+        let pull = pull.clone();
         async move {
             let Some(Piece::Bytes(bytes)) = piece else { return None };
             // If an error ends the body without its last chunk, the client detects that it is

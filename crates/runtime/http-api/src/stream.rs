@@ -46,15 +46,18 @@ const NOTHING_NEW: &[u8] = b": nothing new\n\n";
 
 /// Streams the changes of the keys with a prefix.
 pub async fn keys(call: &Call<'_>, prefix: Key) -> HttpResult {
-    let (source, resume) = (StreamSource::new(call)?, resume_index(call)?);
+    let source = StreamSource::new(call)?;
+    let resume = resume_index(call)?;
     let memory = call.admit_stream(0).await?;
     Ok(reply(start(memory, move |frames| watch_keys(source, frames, prefix, resume))))
 }
 
 /// Streams the changes in the result of a health query.
 pub async fn health(call: &Call<'_>, query: Query) -> HttpResult {
-    let (source, resume) = (StreamSource::new(call)?, resume_index(call)?);
-    let (query, memory) = (call.of_peer(query), call.admit_stream(0).await?);
+    let source = StreamSource::new(call)?;
+    let resume = resume_index(call)?;
+    let query = call.of_peer(query);
+    let memory = call.admit_stream(0).await?;
     Ok(reply(start(memory, move |frames| watch_health(source, frames, query, resume))))
 }
 
@@ -445,7 +448,8 @@ async fn watch_keys(
 
 impl KeyStream {
     async fn read(&self, min_index: u64) -> Result<KeyPage, End> {
-        let (prefix, from) = (self.prefix.clone(), Some(self.from.clone()));
+        let prefix = self.prefix.clone();
+        let from = Some(self.from.clone());
         let query = Query::KvSince { prefix, since: self.deleted, from };
         let (meta, Rows::KvSince(mut changes), permit) =
             self.source.next(&self.frames, query, min_index).await?
@@ -517,7 +521,8 @@ impl KeyStream {
         let is_empty = changes.entries.is_empty() && changes.deleted.is_empty();
         let events = self.events(changes).await?;
         let unsent = &events[self.send_events(&events, &next, &permit).await?..];
-        let (is_cut, is_last) = (!unsent.is_empty(), next == KvPosition::after(index));
+        let is_cut = !unsent.is_empty();
+        let is_last = next == KvPosition::after(index);
         let deletion = unsent.iter().find(|event| event.entry().is_none());
         self.deleted = deletion.map_or(index, |event| event.index().saturating_sub(1));
         self.from = unsent.iter().find_map(KeyEvent::entry).map_or(next, KvPosition::of);
@@ -656,11 +661,15 @@ async fn watch_health(
     query: Query,
     resume: u64,
 ) -> Result<(), End> {
-    let (mut known, mut memory) = (KnownInstances::new(), Reservation::default());
-    let (mut index, mut seen, mut resume) = (0, resume, Some(resume));
+    let mut known = KnownInstances::new();
+    let mut memory = Reservation::default();
+    let mut index = 0;
+    let mut seen = resume;
+    let mut resume = Some(resume);
     // True if the leader has confirmed that the state is older than the last result.
     let mut is_replaced = false;
-    let (mut start, mut awaited) = (0, None);
+    let mut start = 0;
+    let mut awaited = None;
     loop {
         let (permit, bytes_max) = awaited.take().unzip();
         let (meta, rows) = source.read(query.clone(), index).await?;
@@ -695,7 +704,8 @@ async fn watch_health(
         let bytes_max = bytes_max.unwrap_or(frames.queue().weight_max());
         let mut next_start = start;
         let batch = Batch::of(&mut known, &rows, &mut next_start, bytes_max);
-        let (bytes, pause) = (batch.bytes, STREAM_PAUSE_PER_ROW * rows.len() as u32);
+        let bytes = batch.bytes;
+        let pause = STREAM_PAUSE_PER_ROW * rows.len() as u32;
         drop(rows);
         let Some(permit) = permit.or_else(|| frames.try_permit(bytes)) else {
             drop(batch);
@@ -753,7 +763,9 @@ impl Batch {
         bytes_max: usize,
     ) -> Self {
         known.values_mut().for_each(|it| it.is_seen = false);
-        let (mut changed, mut bytes, mut name) = (Vec::new(), 0, InstanceName::default());
+        let mut changed = Vec::new();
+        let mut bytes = 0;
+        let mut name = InstanceName::default();
         let skipped = std::mem::take(start);
         for (number, row) in rows.iter().enumerate().cycle().skip(skipped).take(rows.len()) {
             row.service.service.as_str().clone_into(&mut name.0);

@@ -546,7 +546,8 @@ impl LocalAgent {
         }) else {
             return Ok(false);
         };
-        let (gone, gone_checks) = (id.clone(), checks.clone());
+        let gone = id.clone();
+        let gone_checks = checks.clone();
         self.on_disk(move |store| {
             store.remove_service(&gone)?;
             gone_checks.iter().try_for_each(|check| store.remove_check(check))
@@ -574,7 +575,8 @@ impl LocalAgent {
         spec: &StandaloneCheckSpec,
         author: &Author,
     ) -> Result<(), LocalError> {
-        let (node, source) = (&self.settings.node.node, author.source);
+        let node = &self.settings.node.node;
+        let source = author.source;
         // Report errors of the check itself before errors of its service.
         let id = build_standalone_check(node, spec, None)?.check.check_id;
         let _alone = self.mutations.lock([id.as_str(), spec.service_id.as_str()]).await;
@@ -609,7 +611,8 @@ impl LocalAgent {
         })
         .await?;
         let now = Instant::now();
-        let (id, check_spec) = (built.check.check_id.clone(), built.spec.clone());
+        let id = built.check.check_id.clone();
+        let check_spec = built.spec.clone();
         self.change_as(author, |registry| registry.put_check(built, token.clone(), source, now));
         self.start_check(&id, &check_spec, &token, source, now);
         self.notify();

@@ -173,7 +173,8 @@ pub(crate) fn update(local: &LocalAgent, aliases: &[&Alias]) {
         alias.evaluate(exists, targets.flatten().map(|check| &**check))
     };
     let with_aliases: BTreeSet<_> = current.iter().map(|(check, ..)| &check.service_id).collect();
-    let (mut has_worsened, mut recovering) = (false, Vec::new());
+    let mut has_worsened = false;
+    let mut recovering = Vec::new();
     for (check, exists, alias) in &current {
         let outcome = evaluate(alias, *exists);
         has_worsened |= outcome.status > status_of(check);

@@ -139,7 +139,9 @@ impl Runner {
         output_max: usize,
     ) -> RunningCheck {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed);
-        let (local, context, id) = (self.local.clone(), Arc::clone(&self.context), id.clone());
+        let local = self.local.clone();
+        let context = Arc::clone(&self.context);
+        let id = id.clone();
         let flap_half_life = self.flap_half_life;
         let may_be_exposed = matches!(action, Action::Http(_) | Action::Grpc(_));
         let start = *self.start.lock();
@@ -230,7 +232,8 @@ impl Runner {
             local.set_result(&alias.id, Status::Critical, &text);
             return None;
         };
-        let (generation, id) = (self.generation.fetch_add(1, Ordering::Relaxed), alias.id.clone());
+        let generation = self.generation.fetch_add(1, Ordering::Relaxed);
+        let id = alias.id.clone();
         let report = move |local: &LocalAgent, outcome: &Outcome| {
             local.runner.report(&id, generation, outcome);
         };

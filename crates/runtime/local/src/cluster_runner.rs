@@ -46,7 +46,8 @@ pub fn run_with<F: Future<Output = JobResult> + Send + 'static>(
     execute: impl Fn(Job) -> F + Send + 'static,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut running, mut serial) = (JoinSet::new(), 0);
+        let mut running = JoinSet::new();
+        let mut serial = 0;
         loop {
             let started = Instant::now();
             let results = std::iter::from_fn(|| running.try_join_next()).flatten().collect();
@@ -66,8 +67,10 @@ pub fn run_with<F: Future<Output = JobResult> + Send + 'static>(
 }
 
 async fn run_job(Job { id, probe, timeout_ms }: Job, dialer: Arc<CheckTls>) -> JobResult {
-    let (started, host) = (Instant::now(), agentless::definition::host_of(&probe));
-    let (action, timeout) = (probe.into(), Duration::from_millis(timeout_ms));
+    let started = Instant::now();
+    let host = agentless::definition::host_of(&probe);
+    let action = probe.into();
+    let timeout = Duration::from_millis(timeout_ms);
     let run = run_restricted(&action, &dialer, timeout);
     let outcome = client::lookup::with_place(&host, run).await.flatten();
     let status_line = outcome.as_ref().and_then(|it| it.output.split(" Output: ").next());

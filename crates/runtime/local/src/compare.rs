@@ -631,7 +631,8 @@ mod tests {
     fn a_delayed_output_is_no_difference() {
         let mut registry = registry();
         let catalog = Some(catalog_of(&registry));
-        let (id, now) = (CheckId::from("service:web"), Instant::now());
+        let id = CheckId::from("service:web");
+        let now = Instant::now();
         let delay = OutputDelay::After(Duration::from_secs(60));
         registry.set_result(&id, Status::Critical, "new", delay, now);
         assert!(compare(&registry, &node(), &catalog).checks.is_empty());

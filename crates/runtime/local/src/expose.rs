@@ -115,8 +115,9 @@ mod tests {
 
     #[test]
     fn checks_behind_a_proxy_get_ports_while_it_exposes_them() {
-        let (mut exposed, ports, web) =
-            (Exposed::default(), 21_500..=21_501, ("web".into(), "web".into()));
+        let mut exposed = Exposed::default();
+        let ports = 21_500..=21_501;
+        let web = ("web".into(), "web".into());
         assert_eq!(exposed.route(&web, &"a".into(), &ports), None);
         exposed.put(&proxy("p", "web", true));
         assert_eq!(exposed.route(&web, &"a".into(), &ports), Some(("10.0.0.9", 21_500)));

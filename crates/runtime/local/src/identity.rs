@@ -169,7 +169,8 @@ mod tests {
 
     #[test]
     fn without_a_data_directory_the_node_id_is_random() {
-        let (one, other) = (load_node_id(None, None), load_node_id(None, None));
+        let one = load_node_id(None, None);
+        let other = load_node_id(None, None);
         assert_ne!(one.expect("new"), other.expect("new"));
     }
 

@@ -178,7 +178,8 @@ impl LocalAgent {
     /// gone. A script check only starts if it is still allowed.
     fn restore_check(&self, stored: StoredCheck) {
         let StoredCheck { mut check, spec, token, source } = stored;
-        let (id, now) = (check.check_id.clone(), Instant::now());
+        let id = check.check_id.clone();
+        let now = Instant::now();
         check.status = Status::Critical.into();
         // The agent may have a new name, and the catalog refuses checks of another node.
         check.node.clone_from(&self.node().node);

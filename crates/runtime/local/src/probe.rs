@@ -232,7 +232,8 @@ impl CheckSpec {
             return Err(InvalidCheck::LargeHeaders);
         }
         let action = self.action();
-        let (runs, is_alias) = (action.is_some(), self.is_alias());
+        let runs = action.is_some();
+        let is_alias = self.is_alias();
         if self.interval.0 > 0 && self.ttl.0 > 0 {
             return Err(InvalidCheck::IntervalAndTtl);
         }

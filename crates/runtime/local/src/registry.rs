@@ -372,7 +372,8 @@ mod tests {
 
     #[test]
     fn a_changed_output_is_delayed_and_a_changed_status_is_not() {
-        let (id, now) = (CheckId::from("c"), Instant::now());
+        let id = CheckId::from("c");
+        let now = Instant::now();
         let mut registry = registry_with(ttl_check("c", "passing", ""), now);
         registry.checks.get_mut(&id).expect("just added").in_sync = true;
         let delay = OutputDelay::After(Duration::from_secs(100));
@@ -419,7 +420,8 @@ mod tests {
 
     #[test]
     fn a_check_registered_again_keeps_its_status() {
-        let (id, now) = (CheckId::from("c"), Instant::now());
+        let id = CheckId::from("c");
+        let now = Instant::now();
         let mut registry = registry_with(ttl_check("c", "critical", ""), now);
         registry.set_result(&id, Status::Warning, "hot", OutputDelay::None, now);
         registry.put_check(ttl_check("c", "passing", ""), Token::default(), Source::Remote, now);

@@ -75,7 +75,8 @@ impl Sharing {
         spec: &ServiceSpec,
         sender: Sender,
     ) -> Result<Option<SharedRegistration>, LocalError> {
-        let (address, is_own) = (sender.address_of(spec), sender.is_own);
+        let address = sender.address_of(spec);
+        let is_own = sender.is_own;
         if spec.sidecar().is_some() {
             return Ok(None);
         }
@@ -194,7 +195,8 @@ impl Sharing {
         call: ServerCall,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (mut delay, mut changes) = (MOVE_INTERVAL, local.watch());
+            let mut delay = MOVE_INTERVAL;
+            let mut changes = local.watch();
             loop {
                 tokio::time::sleep(delay).await;
                 changes.borrow_and_update();

@@ -42,7 +42,8 @@ pub fn run(
         local.runner.first_results().await;
         let mut rng = SmallRng::from_os_rng();
         let mut failures: u32 = 0;
-        let (mut next_full, mut distrusted) = (Instant::now(), None);
+        let mut next_full = Instant::now();
+        let mut distrusted = None;
         loop {
             let change = *changes.borrow_and_update();
             let full = next_full <= Instant::now();

@@ -26,7 +26,8 @@ pub struct Plan {
 pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, SourceError> {
     let source = describe(agent).await?;
     let mut plan = Plan::default();
-    let (version, datacenter) = (&source.config.version, &source.config.datacenter);
+    let version = &source.config.version;
+    let datacenter = &source.config.datacenter;
     plan.summary.push(format!("Consul {version}, datacenter {datacenter}"));
     let members = agent.members(false).await?;
     plan.check_members(&members);

@@ -335,7 +335,8 @@ async fn receive(
     account: &Account,
 ) -> Result<Result<Reply, ForwardError>, Error> {
     let size_max = SizeLimits::get().response_bytes_max;
-    let (mut body, mut permit) = (Vec::new(), None);
+    let mut body = Vec::new();
+    let mut permit = None;
     while let Some(chunk) = response.chunk().await? {
         let size = body.len() + chunk.len();
         if size > size_max {

@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn a_server_stays_in_its_first_cluster() {
-        let (own, first) = (OwnCluster::default(), ClusterId::random());
+        let own = OwnCluster::default();
+        let first = ClusterId::random();
         assert!(
             own.check(ClusterId::random()).is_ok()
                 && own.join(first).is_ok()

@@ -68,7 +68,9 @@ pub fn get_entry(mut bytes: Bytes) -> Result<Entry, CodecError> {
     if bytes.len() < ENTRY_HEADER_BYTES {
         return Err(CodecError::Short);
     }
-    let (term, index, kind) = (bytes.get_u64_le(), bytes.get_u64_le(), bytes.get_u8());
+    let term = bytes.get_u64_le();
+    let index = bytes.get_u64_le();
+    let kind = bytes.get_u8();
     let payload = match kind {
         0 => EntryPayload::Blank,
         1 => EntryPayload::Normal(Command(bytes)),

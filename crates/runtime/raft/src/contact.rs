@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn an_older_commit_does_not_confirm_the_state() {
-        let (contact, applied) = (Contact::default(), Some(log_id(2, 66)));
+        let contact = Contact::default();
+        let applied = Some(log_id(2, 66));
         contact.note_progress(log_id(3, 70), Instant::now(), applied);
         contact.note_progress(log_id(2, 66), Instant::now(), applied);
         assert_eq!(contact.state_age(applied), UNKNOWN_AGE);
@@ -180,7 +181,8 @@ mod tests {
 
     #[test]
     fn requests_that_waited_during_a_stall_are_as_old_as_the_stall() {
-        let (contact, start) = (Contact::default(), Instant::now());
+        let contact = Contact::default();
+        let start = Instant::now();
         let at = |milliseconds| start + Duration::from_millis(milliseconds);
         contact.expect_wake_up(start, Some(at(100)));
         assert_eq!(contact.arrival(at(110)), at(110));
@@ -192,7 +194,9 @@ mod tests {
 
     #[test]
     fn heartbeats_do_not_refresh_a_state_that_lacks_entries() {
-        let (contact, now, hour) = (Contact::default(), Instant::now(), Duration::from_secs(3600));
+        let contact = Contact::default();
+        let now = Instant::now();
+        let hour = Duration::from_secs(3600);
         let at = |index| log_id(1, index);
         assert_eq!(contact.state_age(Some(at(5))), UNKNOWN_AGE);
         contact.note_progress(at(5), now - hour, Some(at(5)));

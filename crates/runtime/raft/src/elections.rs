@@ -114,7 +114,8 @@ impl ElectionTimer {
         } else if self.vote.is_some_and(|last| last.leader_id.term < vote.leader_id.term) {
             self.attempts = self.attempts.saturating_add(1);
         }
-        let (is_new_vote, is_new_contact) = (self.vote != Some(vote), self.contact != contact);
+        let is_new_vote = self.vote != Some(vote);
+        let is_new_contact = self.contact != contact;
         if is_new_vote {
             self.heard = None;
         } else if let Some((before, contact)) = self.heard.zip(contact) {
@@ -164,7 +165,8 @@ mod tests {
 
     impl Follower {
         fn new() -> Self {
-            let (now, vote) = (Instant::now(), Vote::new_committed(1, PeerId::from(1)));
+            let now = Instant::now();
+            let vote = Vote::new_committed(1, PeerId::from(1));
             let seen = Observation {
                 now,
                 late: Duration::ZERO,

@@ -112,7 +112,8 @@ impl Inbound {
         network: &Network,
         leadership: Leadership,
     ) -> Self {
-        let (cluster, contact) = (network.cluster.clone(), network.contact.clone());
+        let cluster = network.cluster.clone();
+        let contact = network.contact.clone();
         let applied = raft.metrics().borrow_watched().last_applied.next_index();
         let catch_up = Arc::new(CatchUp::new(log.clone(), cluster.get().map(|_| applied)));
         Self {
@@ -222,9 +223,11 @@ impl Inbound {
             Ok(request) => request,
             Err(error) => return refuse(&error),
         };
-        let (started, is_heartbeat) = (Instant::now(), request.entries.is_empty());
+        let started = Instant::now();
+        let is_heartbeat = request.entries.is_empty();
         let arrived = self.contact.arrival(started.into());
-        let (vote, committed) = (request.vote, request.leader_commit);
+        let vote = request.vote;
+        let committed = request.leader_commit;
         if self.log.is_full() {
             let stored = self.raft.server_metrics().borrow_watched().vote;
             if vote >= stored {

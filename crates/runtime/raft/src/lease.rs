@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn holds_while_the_last_contact_with_a_majority_is_recent() {
-        let (lease, now) = (Lease::new(TIME), Instant::now());
+        let lease = Lease::new(TIME);
+        let now = Instant::now();
         assert!(lease.holds(&leader(3, 3, Some(now)), Consistency::Default));
         assert!(!lease.holds(&leader(3, 3, None), Consistency::Default), "nobody was heard yet");
         assert!(

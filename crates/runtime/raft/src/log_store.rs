@@ -185,7 +185,8 @@ impl LogStore {
 
     /// Returns the index of the newest entry that is not within the last `bytes` of the log.
     pub(crate) fn last_beyond(&self, bytes: u64) -> Option<u64> {
-        let (log, mut sum) = (self.memory.lock(), 0);
+        let log = self.memory.lock();
+        let mut sum = 0;
         let mut is_beyond = |size: u64| {
             sum += size;
             sum > bytes
@@ -204,7 +205,8 @@ impl LogStore {
     /// # Errors
     /// Returns an error if its files cannot be written for another reason.
     pub fn open(mut log: VerifiedLog) -> Result<Self, WalError> {
-        let (dir, space) = (log.dir.clone(), Arc::new(Space::default()));
+        let dir = log.dir.clone();
+        let space = Arc::new(Space::default());
         space.set_may_wait(true);
         let writer = space.unless_full(Writer::open(&mut log))?;
         let found = &mut log.found;
@@ -369,7 +371,9 @@ impl LogStore {
         let start = start.max(memory.positions_first);
         let end = end.min(memory.last.next_index());
         let tail_first = memory.tail_first();
-        let (mut cold, mut warm, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut cold = Vec::new();
+        let mut warm = Vec::new();
+        let mut bytes = 0;
         for index in start..end {
             if bytes >= bytes_max {
                 break;
@@ -488,7 +492,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let (started, entries) = (Instant::now(), entries.into_iter().collect::<Vec<Entry>>());
+        let started = Instant::now();
+        let entries = entries.into_iter().collect::<Vec<Entry>>();
         {
             let mut memory = self.memory.lock();
             for entry in &entries {
@@ -584,7 +589,8 @@ impl StartingWriter {
     /// Runs as a task of a simulated server. It cannot block its thread, so it waits for space
     /// before each batch.
     async fn run_in_simulation(mut self) -> Result<(), WalError> {
-        let (space, dir) = (self.space.clone(), self.log.dir.clone());
+        let space = self.space.clone();
+        let dir = self.log.dir.clone();
         let mut log_writer = loop {
             if let Some(writer) = self.writer.take() {
                 break self.with_writer(writer);
@@ -624,7 +630,8 @@ impl LogWriter {
         let mut group_commit = GroupCommit::default();
         while let Some(job) = self.queue.blocking_recv() {
             group_commit.gather(|| self.memory.lock().unwritten());
-            let (begun, before) = (Instant::now(), self.memory.lock().written());
+            let begun = Instant::now();
+            let before = self.memory.lock().written();
             if self.write_batch(job).is_break() {
                 return;
             }

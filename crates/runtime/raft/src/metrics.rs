@@ -79,7 +79,8 @@ pub(super) fn stored(entries: usize, started: Instant) {
 /// Records the response of a follower. Consul 1.8 has the follower's ID in the metric name, later
 /// versions in a label.
 pub(super) fn replicated(peer: PeerId, entries: usize, started: Instant) {
-    let (took, peer) = (started.elapsed(), peer.to_string());
+    let took = started.elapsed();
+    let peer = peer.to_string();
     let name = if entries == 0 {
         "raft.replication.heartbeat"
     } else {

@@ -296,7 +296,8 @@ impl Client {
             |error: std::io::Error| StreamingError::Unreachable(Unreachable::new(&error));
         let length = data.length().map_err(unreadable)?;
         let transfer = rand::random();
-        let (mut offset, mut progress) = (0, None);
+        let mut offset = 0;
+        let mut progress = None;
         loop {
             let source = data.clone();
             let bytes = blocking::run_blocking(move || source.read_at(offset, PIECE_BYTES)).await;

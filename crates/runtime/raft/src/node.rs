@@ -169,7 +169,8 @@ impl RaftNode {
             let reader = store.reader();
             let status_poll = PeerStatusPoll::new(settings.level, pool.clone());
             let machine = StateMachine::new(store, snapshots.clone(), status_poll.clone());
-            let (staging, replay_ms) = (machine.staging.clone(), machine.replay_ms.clone());
+            let staging = machine.staging.clone();
+            let replay_ms = machine.replay_ms.clone();
             let cluster = OwnCluster::default();
             let contact = Arc::<Contact>::default();
             let network = Network::new(pool, directory.clone(), cluster.clone(), contact.clone());

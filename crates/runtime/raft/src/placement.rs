@@ -65,7 +65,8 @@ fn blocks_others(
     responses: &[Option<Status>],
     is_sending_snapshot: bool,
 ) -> bool {
-    let (members, committed) = (&metrics.membership_config, metrics.local_committed);
+    let members = &metrics.membership_config;
+    let committed = metrics.local_committed;
     let is_other_voter = |id: &PeerId| *id != metrics.id && members.voter_ids().any(|it| it == *id);
     // A new leader would start the transfer of a snapshot again.
     let others: Vec<&Status> = (members.nodes().zip(responses))
@@ -102,9 +103,14 @@ impl RaftNode {
 
     /// Polls the status of the members regularly. Never returns.
     pub(crate) async fn place_leader(&self) {
-        let (own, mut polls, mut retry) = (self.settings.id, 0, Instant::now());
-        let (mut position, mut blocked, mut backoff) = (None, 0, STATUS_POLL_INTERVAL);
-        let (mut unasked, mut leaderless) = (0, 0);
+        let own = self.settings.id;
+        let mut polls = 0;
+        let mut retry = Instant::now();
+        let mut position = None;
+        let mut blocked = 0;
+        let mut backoff = STATUS_POLL_INTERVAL;
+        let mut unasked = 0;
+        let mut leaderless = 0;
         loop {
             let next = Instant::now() + STATUS_POLL_INTERVAL;
             let metrics = self.metrics();
@@ -175,7 +181,8 @@ mod tests {
     #[test]
     fn the_leader_of_another_cluster_does_not_count() {
         let other = serde_json::from_value(Uuid::max().to_string().into()).expect("an ID");
-        let (own, link) = (ClusterId::default(), Link::Connected(other));
+        let own = ClusterId::default();
+        let link = Link::Connected(other);
         assert_eq!(link_within(Some(own), link), Link::None);
         assert_eq!(link_within(Some(other), link), link);
     }

@@ -39,7 +39,8 @@ impl RaftNode {
         if let Some((leader, address)) = &state.leader
             && self.ask(leader).await.is_some()
         {
-            let (server, connection_kind) = (leader.parse().ok(), ConnectionKind::Requests);
+            let server = leader.parse().ok();
+            let connection_kind = ConnectionKind::Requests;
             let target = Target { address: *address, server, connection_kind };
             if self.status_poll.pool.check(target, state.route != Route::Direct).await.is_some() {
                 return Route::Direct;

@@ -80,7 +80,8 @@ impl SnapshotData {
             io::BufReader::with_capacity(256 * 1024, Cursor { data: self.clone(), offset: 0 });
         let mut head = [0; 16];
         reader.read_exact(&mut head)?;
-        let (length, checksum) = (u32_at(&head, 8) as usize, u32_at(&head, 12));
+        let length = u32_at(&head, 8) as usize;
+        let checksum = u32_at(&head, 12);
         if head[..8] != MAGIC || length > META_BYTES_MAX {
             return Err(invalid("it is not a snapshot of Concord"));
         }
@@ -101,7 +102,8 @@ impl SnapshotData {
         // The CRC-32 of any data that ends with its own CRC-32.
         const RESIDUE: u32 = 0x2144_DF1C;
         let (meta, mut state) = self.open()?;
-        let (mut hasher, mut buffer) = (crc32fast::Hasher::new(), vec![0; 256 * 1024]);
+        let mut hasher = crc32fast::Hasher::new();
+        let mut buffer = vec![0; 256 * 1024];
         while let count @ 1.. = state.read(&mut buffer)? {
             hasher.update(&buffer[..count]);
         }

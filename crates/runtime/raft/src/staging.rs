@@ -75,7 +75,8 @@ impl Staging {
             };
             file.write_all_at(bytes, offset)?;
             *current = (Arc::downgrade(&file), offset + bytes.len() as u64);
-            let (length, checksum) = (bytes.len(), crc32fast::hash(bytes));
+            let length = bytes.len();
+            let checksum = crc32fast::hash(bytes);
             Ok(FileChunk { staging: Arc::clone(self), file, offset, length, checksum })
         };
         match write() {

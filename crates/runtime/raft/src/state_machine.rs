@@ -132,14 +132,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut responses = Vec::new();
         let mut more = true;
         while more {
-            let (mut count, mut has_restored) = (0, false);
+            let mut count = 0;
+            let mut has_restored = false;
             more = false;
             while let Some(item) = entries.next().await {
                 let (entry, responder) = item?;
                 let index = entry.log_id.index;
                 let outcome = match entry.payload {
                     EntryPayload::Normal(Command(bytes)) => {
-                        let (started, noun) = (Instant::now(), state::Command::noun(&bytes));
+                        let started = Instant::now();
+                        let noun = state::Command::noun(&bytes);
                         has_restored = state::Command::is_restore(&bytes)
                             && state::Command::takes_long(&bytes);
                         let outcome = self.apply_command(index, bytes).await?;
@@ -240,8 +242,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         };
         let started = Instant::now();
         let (meta, snapshot) = loop {
-            let (meta, state, snapshots) =
-                (self.meta.clone(), state.clone(), self.snapshots.clone());
+            let meta = self.meta.clone();
+            let state = state.clone();
+            let snapshots = self.snapshots.clone();
             let built = blocking::run_blocking(move || {
                 let written = Instant::now();
                 let built = snapshots.build(&meta, &state);

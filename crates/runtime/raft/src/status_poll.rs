@@ -163,7 +163,8 @@ impl RaftNode {
         }
         let responses: FuturesUnordered<_> =
             after.iter().map(|id| self.keeps_up(*id, metrics.last_log_index)).collect();
-        let (voters, needed) = (after.len(), after.len() / 2 + 1);
+        let voters = after.len();
+        let needed = after.len() / 2 + 1;
         let found = responses.filter(|it| std::future::ready(*it)).take(needed).count().await;
         if found == needed {
             return Ok(());

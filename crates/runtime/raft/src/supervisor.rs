@@ -69,7 +69,8 @@ impl RaftNode {
     pub(crate) fn start_supervisor(&self, publisher: Publisher) {
         let node = self.clone();
         tokio::spawn(async move {
-            let (timeouts, now) = (Timeouts::new(node.settings.multiplier), Instant::now());
+            let timeouts = Timeouts::new(node.settings.multiplier);
+            let now = Instant::now();
             let supervisor = Supervisor {
                 node: &node,
                 publisher: &publisher,
@@ -167,7 +168,8 @@ impl Supervisor<'_> {
         if !sample.is_leader {
             return;
         }
-        let (contact, vote) = (&self.node.contact, sample.vote);
+        let contact = &self.node.contact;
+        let vote = sample.vote;
         if contact.leader().is_none_or(|known| known.vote != vote) {
             // The election is the first confirmation.
             contact.confirm(Confirmation { vote, until: now, is_established: false });
@@ -247,7 +249,8 @@ impl Supervisor<'_> {
         if !sample.is_leader || sample.is_idle() {
             return;
         }
-        let (node, raft) = (self.node, self.node.raft.clone());
+        let node = self.node;
+        let raft = self.node.raft.clone();
         // The first acknowledgment needs a write on this server, and then one on a follower.
         let is_new = sample.applied.is_none_or(|it| it.leader_id.term < sample.vote.leader_id.term);
         let first_writes = if is_new { 2 * WRITE_TIME_MAX } else { Duration::ZERO };

@@ -199,7 +199,8 @@ impl<H: Handler> Incoming<'_, H> {
         fill(&mut self.reader, &mut self.buffer, 4 + HEADER_BYTES + limits::HEAD_BYTES).await?;
         // The length and the kind precede the method.
         let mut head = &self.buffer[5..];
-        let (method, call) = (head.get_u8(), head.get_u64_le());
+        let method = head.get_u8();
+        let call = head.get_u64_le();
         let rejection = if self.is_authenticated(head) {
             None
         } else {
@@ -251,7 +252,8 @@ fn count(payload: Bytes, memory: &Reservation) -> Result<Bytes, Overloaded> {
 /// Returns the frame for a response, which keeps the memory of its call. If there is none for the
 /// response, the caller repeats a read.
 fn reply(request: &Frame, Reply { payload, memory }: Reply) -> Frame {
-    let (method, call) = (request.method, request.call);
+    let method = request.method;
+    let call = request.call;
     let (kind, payload) = match count(payload, &memory) {
         Ok(payload) => (Kind::Reply, payload),
         Err(_) if !message::is_write(method, &request.payload) => (Kind::Refused, Bytes::new()),
@@ -324,7 +326,9 @@ impl Running {
     }
 
     async fn begin<H: Handler>(&self, handler: &H, client: &Client, frame: Frame) {
-        let (kind, method, call) = (client.kind, frame.method, frame.call);
+        let kind = client.kind;
+        let method = frame.method;
+        let call = frame.call;
         let Ok(permit) = self.permits.clone().try_acquire_owned() else {
             return self.send(refusal(method, call)).await;
         };
@@ -336,7 +340,8 @@ impl Running {
         }
         let request = frame.clone();
         let response = client.context(&frame.payload).scope(response);
-        let (replies, on_list) = (self.replies.clone(), self.tasks.clone());
+        let replies = self.replies.clone();
+        let on_list = self.tasks.clone();
         // The lock is held until the task is in the list. Otherwise a short task could try to
         // remove itself before it is added.
         let mut list = self.tasks.lock();
@@ -381,7 +386,8 @@ pub(crate) async fn serve_until_drained<H: Handler>(
 ) {
     let Wire { reader, writer } = wire;
     let (replies, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
-    let (closed, draining) = (closed.child_token(), draining.child_token());
+    let closed = closed.child_token();
+    let draining = draining.child_token();
     let _close = closed.clone().drop_guard();
     tokio::spawn(write_frames(writer, queue, closed.clone()));
     let permits = Arc::new(Semaphore::new(limits::CALLS_PER_CONNECTION_MAX));
@@ -405,7 +411,9 @@ async fn receive_calls<H: Handler>(
     running: &Running,
     draining: &CancellationToken,
 ) {
-    let (client, handler, peer) = (incoming.client, incoming.handler, incoming.client.peer);
+    let client = incoming.client;
+    let handler = incoming.handler;
+    let peer = incoming.client.peer;
     loop {
         // One read can bring thousands of frames.
         tokio::task::consume_budget().await;
@@ -457,7 +465,8 @@ mod tests {
         {
             let request =
                 Request { datacenter: String::new(), token: model::Token::default(), action };
-            let (method, payload) = (message::Method::Request as u8, message::encode(&request));
+            let method = message::Method::Request as u8;
+            let payload = message::encode(&request);
             let call = Frame { kind: Kind::Call, method, call: 1, payload };
             let payload = Bytes::from(vec![0; MESSAGE_FREE_BYTES + 1]);
             let account = budget::AdmissionController::isolated(0).account(budget::Flow::default());

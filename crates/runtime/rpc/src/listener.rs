@@ -157,7 +157,8 @@ impl Listener {
         handler: impl Handler,
     ) -> io::Result<Self> {
         let address = listener.local_addr()?;
-        let (closed, drain) = (CancellationToken::new(), Drain::default());
+        let closed = CancellationToken::new();
+        let drain = Drain::default();
         let shared = Arc::new(Shared {
             handler,
             server,

@@ -155,7 +155,8 @@ impl ConnectionPool {
         let takes_tls = self.take_tls.lock().contains(&target.address);
         let opened = match self.tls.dial(takes_tls, self.datacenter.as_deref()) {
             Ok(dial) => {
-                let (connection_kind, server) = (target.connection_kind, target.server);
+                let connection_kind = target.connection_kind;
+                let server = target.server;
                 let hello = HandshakeRequest {
                     connection_kind,
                     server,

@@ -44,7 +44,8 @@ impl Router {
     #[must_use]
     pub fn new(datacenter: impl Into<String>, pool: ConnectionPool, directory: Directory) -> Self {
         let selection = Selection::new(pool.clone(), directory.clone());
-        let (hold, rates) = (limits::HOLD_TIMEOUT, Arc::default());
+        let hold = limits::HOLD_TIMEOUT;
+        let rates = Arc::default();
         Self { datacenter: datacenter.into(), pool, directory, selection, hold, rates }
     }
 
@@ -78,7 +79,8 @@ impl Router {
         let payload = message::encode_request(&request);
         let is_blocking = message::is_blocking(&request);
         let mut hold = Hold::new(self.hold, &request);
-        let (mut failed, mut rounds) = (Vec::new(), 0);
+        let mut failed = Vec::new();
+        let mut rounds = 0;
         loop {
             let Some(server) = self.selection.choose(&failed) else {
                 if failed.is_empty() {
@@ -88,7 +90,8 @@ impl Router {
                 back_off(&mut rounds, hold.end()).await;
                 continue;
             };
-            let (target, start) = (target(&server, ConnectionKind::Requests), Instant::now());
+            let target = target(&server, ConnectionKind::Requests);
+            let start = Instant::now();
             let reply = tokio::select! {
                 biased;
                 reply = self.pool.call(target, Method::Request as u8, payload.clone(), limit) => reply,

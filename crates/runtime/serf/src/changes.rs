@@ -72,11 +72,15 @@ mod tests {
     #[test]
     fn differences_are_the_added_changed_and_removed_members() {
         let [a, b, c, other_c, d, e] = ["a", "b", "c", "c", "d", "e"].map(|name| {
-            let (name, addr, tags) = (name.into(), ([10, 0, 0, 1], 1).into(), Tags::default());
-            let (status, versions) = (Status::Alive, Versions::OURS);
+            let name = name.into();
+            let addr = ([10, 0, 0, 1], 1).into();
+            let tags = Tags::default();
+            let status = Status::Alive;
+            let versions = Versions::OURS;
             Arc::new(Member { name, addr, tags, status, versions, incarnation: 0 })
         });
-        let (before, after) = ([a, c, d.clone()], [b, other_c, d, e]);
+        let before = [a, c, d.clone()];
+        let after = [b, other_c, d, e];
         let name = |member: Option<&Member>| member.map_or("-", |it| &it.name).to_owned();
         let found = differences(&before, &after).map(|(old, new)| name(old) + &name(new));
         assert_eq!(found.collect::<Vec<_>>(), ["a-", "-b", "cc", "-e"]);

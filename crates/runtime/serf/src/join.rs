@@ -132,7 +132,9 @@ async fn contact(
     resolver: &Resolver,
     entries: &[String],
 ) -> (usize, usize, Vec<String>) {
-    let (mut contacted, mut itself, mut failures) = (0, 0, Vec::new());
+    let mut contacted = 0;
+    let mut itself = 0;
+    let mut failures = Vec::new();
     for entry in entries {
         match resolver.resolve(entry).await {
             Ok(addresses) => {
@@ -223,7 +225,8 @@ pub async fn retry_join(
         if settings.tries_max > 0 && tries >= settings.tries_max {
             return Err(JoinExhausted(rendered));
         }
-        let (is_alone, retry_in_ms) = (failures.is_empty(), wait.as_millis() as u64);
+        let is_alone = failures.is_empty();
+        let retry_in_ms = wait.as_millis() as u64;
         if !is_alone {
             tracing::warn!(target: "agent::join", tries, retry_in_ms, error = rendered, "Join failed, will retry");
         } else if !was_alone {

@@ -107,7 +107,8 @@ fn sum_up(responses: &QueryResponses) -> KeyReport {
             report.messages.insert(node.clone(), message);
         }
     }
-    let (asked, answered) = (report.num_nodes, responses.responses.len());
+    let asked = report.num_nodes;
+    let answered = responses.responses.len();
     if failures > 0 {
         report.error = Some(format!("{failures}/{asked} nodes reported failure"));
     } else if answered != asked {

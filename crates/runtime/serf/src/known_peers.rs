@@ -84,7 +84,8 @@ async fn write(shared: &PoolState, path: &Path, members: Arc<Vec<Arc<Member>>>, 
     if is_here && members.len() < 2 {
         return;
     }
-    let (path, members) = (path.to_owned(), if is_here { members } else { Arc::default() });
+    let path = path.to_owned();
+    let members = if is_here { members } else { Arc::default() };
     let written = tokio::task::spawn_blocking(move || write_now(&path, &members)).await;
     if let Ok(Err((path, error))) = written {
         tracing::warn!(path = %path.display(), %error, "cannot write known peers");

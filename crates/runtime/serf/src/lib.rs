@@ -228,7 +228,8 @@ impl Pool {
     pub async fn join(&self, addrs: &[SocketAddr]) -> (usize, Vec<(SocketAddr, String)>) {
         let attempts: Vec<_> =
             addrs.iter().map(|addr| (*addr, self.0.shared.join(*addr))).collect();
-        let (mut contacted, mut errors) = (0, Vec::new());
+        let mut contacted = 0;
+        let mut errors = Vec::new();
         for (addr, attempt) in attempts {
             let result = tokio::select! {
                 result = attempt => result.ok(),

@@ -192,7 +192,8 @@ impl PoolState {
         inner.core.on_timer(now);
         self.settle(&mut inner);
         let next = inner.core.next_deadline().map(|at| self.origin + at.as_duration());
-        let (tally, outbox) = (inner.core.take_tally(), std::mem::take(&mut inner.outbox));
+        let tally = inner.core.take_tally();
+        let outbox = std::mem::take(&mut inner.outbox);
         drop(inner);
         if is_due {
             metrics::round(started);

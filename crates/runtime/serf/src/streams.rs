@@ -32,8 +32,8 @@ const DISCARDED_BYTES_MAX: u64 = 1024 * 1024;
 const READ_BYTES: usize = 8 * 1024;
 pub(super) async fn accept(shared: Arc<PoolState>, tcp: TcpListener) {
     let mut tasks = JoinSet::new();
-    let (open, memory) =
-        (PendingConnections::new(STREAMS), AdmissionController::isolated(FRAME_BYTES_MAX));
+    let open = PendingConnections::new(STREAMS);
+    let memory = AdmissionController::isolated(FRAME_BYTES_MAX);
     loop {
         let (stream, from) = tokio::select! {
             Some(_) = tasks.join_next() => continue,
@@ -44,11 +44,9 @@ pub(super) async fn accept(shared: Arc<PoolState>, tcp: TcpListener) {
             continue;
         }
         metrics::TCP_ACCEPT.count();
-        let (shared, pending, reservation) = (
-            shared.clone(),
-            open.admit(from.ip()),
-            memory.account(Flow::unverified(Some(from.ip()))).open(Class::Request),
-        );
+        let shared = shared.clone();
+        let pending = open.admit(from.ip());
+        let reservation = memory.account(Flow::unverified(Some(from.ip()))).open(Class::Request);
         tasks.spawn(async move {
             tokio::select! {
                 served = serve(&shared, stream, from, reservation) => if let Err(error) = served {

@@ -30,7 +30,8 @@ struct BenchServer {
 async fn start(dir: &std::path::Path) -> Result<BenchServer> {
     let socket = TcpListener::bind("127.0.0.1:0").await?;
     let address = socket.local_addr()?;
-    let (id, pool) = (Uuid::new_v4(), ConnectionPool::new());
+    let id = Uuid::new_v4();
+    let pool = ConnectionPool::new();
     let directory = Directory::new(pool.clone(), None);
     let settings =
         RaftSettings::new(id, id.to_string().into(), address, Some(dir.join(id.to_string())));

@@ -53,7 +53,8 @@ impl Server {
             return Attempt::Retry;
         }
         let new_id = || Uuid::new_v4().to_string();
-        let (reset_index, datacenter) = (self.reset_index(write), self.datacenter.as_str());
+        let reset_index = self.reset_index(write);
+        let datacenter = self.datacenter.as_str();
         let context = acl::Context { now: now(), new_id: &new_id, reset_index, datacenter };
         let prepared = match write {
             AclWrite::Login(login) => {

@@ -89,7 +89,8 @@ impl AutoConfigServer {
 
 /// Returns the settings of this server that its agents must share.
 fn settings(config: &Config) -> SharedSettings {
-    let (acl, gossip) = (&config.acl, &config.gossip_encryption);
+    let acl = &config.acl;
+    let gossip = &config.gossip_encryption;
     SharedSettings {
         datacenter: config.datacenter.clone(),
         primary_datacenter: config.primary_datacenter.clone(),

@@ -67,10 +67,9 @@ impl Server {
                 Ok(AutoConfigResponse::Certificate(certificate(response?)?))
             }
             AutoConfigRequest::Configuration { datacenter, node, segment, jwt, request } => {
-                let (ours, name) = (
-                    self.datacenter(),
-                    AgentName::new(&node, &segment).map_err(|error| denied(error.message))?,
-                );
+                let ours = self.datacenter();
+                let name =
+                    AgentName::new(&node, &segment).map_err(|error| denied(error.message))?;
                 if datacenter != ours {
                     return Err(RequestError::failed(format!(
                         "invalid datacenter {datacenter:?} - agent auto configuration cannot target a remote datacenter"

@@ -55,7 +55,8 @@ impl Server {
                     return Err(busy());
                 }
                 let names = request.permitted_names(ca, &signing)?;
-                let (ca, index) = (Arc::clone(ca), signing.index);
+                let ca = Arc::clone(ca);
+                let index = signing.index;
                 // It would keep all rows that are replaced while Vault responds.
                 drop(view);
                 request.issued(vault.sign(&ca, csr, &names).await.map_err(vault_failure)?, index)

@@ -214,7 +214,8 @@ impl Datacenters {
         tls: Arc<AgentTls>,
         hold: Duration,
     ) -> Self {
-        let (remotes, wan) = (Mutex::default(), OnceLock::new());
+        let remotes = Mutex::default();
+        let wan = OnceLock::new();
         Self {
             datacenter: datacenter.into(),
             node,
@@ -341,7 +342,8 @@ impl Datacenters {
     #[must_use]
     pub fn coordinates(&self) -> Option<Vec<DatacenterCoordinates>> {
         let wan = self.wan.get()?;
-        let (members, own) = (wan.members(), wan.local().name.clone());
+        let members = wan.members();
+        let own = wan.local().name.clone();
         let coordinate = |member: &Arc<::gossip::Member>| {
             let known = if member.name == own {
                 Some(wan.coordinate())
@@ -391,10 +393,13 @@ impl Datacenters {
     ) -> Result<Response, RequestError> {
         telemetry::count("rpc.cross-dc", &[("datacenter", request.datacenter.as_str())]);
         let remote = self.remote(&request.datacenter)?;
-        let (payload, limit) = (message::encode_request(request), message::time_limit(request));
+        let payload = message::encode_request(request);
+        let limit = message::time_limit(request);
         let may_repeat = message::is_read(request);
-        let (mut hold, mut has_lost) = (Hold::new(self.hold, request), false);
-        let (mut tried, mut reasons) = (Vec::new(), BTreeMap::new());
+        let mut hold = Hold::new(self.hold, request);
+        let mut has_lost = false;
+        let mut tried = Vec::new();
+        let mut reasons = BTreeMap::new();
         loop {
             let Some(server) = remote.choose(&tried) else {
                 if hold.is_over() || !remote.responded_within(self.hold) {
@@ -499,7 +504,9 @@ impl Datacenters {
         remote: &RemoteDatacenter,
         reasons: &BTreeMap<ServerId, String>,
     ) -> RequestError {
-        let (node, own, other) = (&self.node, &self.datacenter, &remote.datacenter);
+        let node = &self.node;
+        let own = &self.datacenter;
+        let other = &remote.datacenter;
         let reasons = remote.reasons(reasons);
         let text = format!(
             "No path to datacenter {other}: server {node} of {own} reaches none of its servers: {reasons}"

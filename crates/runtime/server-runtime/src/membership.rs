@@ -62,8 +62,9 @@ impl MembershipManager {
     /// none.
     #[must_use]
     pub fn new(local: Arc<Server>, expect: u32, rules: Rules) -> Self {
-        let (raft, directory, pool) =
-            (local.raft().clone(), local.directory().clone(), local.pool().clone());
+        let raft = local.raft().clone();
+        let directory = local.directory().clone();
+        let pool = local.pool().clone();
         Self { local, raft, directory, pool, expect, rules, has_found_cluster: Once::new() }
     }
 
@@ -367,7 +368,8 @@ fn election_obstacle(members: &[Member], servers: &[KnownServer]) -> String {
         |id: &ServerId| servers.iter().any(|it| it.id == *id && it.status == MemberStatus::Alive);
     let down = voters.iter().filter(|voter| !is_alive(&voter.id));
     let down = Vec::from_iter(down.map(|voter| format!("{} ({})", voter.name, voter.address)));
-    let (count, quorum) = (voters.len(), voters.len() / 2 + 1);
+    let count = voters.len();
+    let quorum = voters.len() / 2 + 1;
     let advice = if count - down.len() < quorum {
         format!("start or reconnect {}", down.join(", "))
     } else {

@@ -53,7 +53,8 @@ impl Server {
         if !self.guard.settings().enabled || primary.is_none_or(|primary| primary.copies_tokens) {
             return false;
         }
-        let (view, secret) = (self.raft.reader().load(), or_anonymous(token));
+        let view = self.raft.reader().load();
+        let secret = or_anonymous(token);
         !secret.is_of_server() && view.acl_token_by_secret(&secret).is_none()
     }
 

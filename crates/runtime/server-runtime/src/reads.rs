@@ -212,7 +212,8 @@ impl Server {
             // Fault that the simulation must detect.
             sleep(Duration::from_millis(options.wait_ms)).await;
         }
-        let (reader, requester) = (self.raft.reader(), self.requester(token));
+        let reader = self.raft.reader();
+        let requester = self.requester(token);
         let options = self.with_limited_wait(token, options);
         let reading =
             blocking::read(reader, &self.shared, requester, &options, query.clone(), random, sleep)

@@ -42,8 +42,8 @@ impl Replicator {
     /// Creates the status from the configuration.
     #[must_use]
     pub fn of(config: &Config) -> Self {
-        let (is_secondary, copies_tokens) =
-            (config.primary_datacenter != config.datacenter, config.acl.token_replication);
+        let is_secondary = config.primary_datacenter != config.datacenter;
+        let copies_tokens = config.acl.token_replication;
         let has_acls = is_secondary && config.acl.enabled;
         let from_primary = [
             (has_acls, ReplicatedKind::Policies),
@@ -118,7 +118,8 @@ impl Replicator {
     #[must_use]
     pub fn states(&self) -> Vec<ReplicationProgress> {
         let states = self.states.lock();
-        let (time, started) = (now().0, self.started.load(Ordering::Relaxed));
+        let time = now().0;
+        let started = self.started.load(Ordering::Relaxed);
         let lag = |state: &ReplicationProgress| {
             let since =
                 Duration::from_nanos(time.saturating_sub(state.last_success.0.max(started)));

@@ -44,7 +44,8 @@ impl RouteHealth {
         let average = self.round_trip.map_or(round_trip, |average| {
             average.mul_f64(1.0 - NEWEST_WEIGHT) + round_trip.mul_f64(NEWEST_WEIGHT)
         });
-        let (round_trip, last_contact) = (Some(average), Some(now));
+        let round_trip = Some(average);
+        let last_contact = Some(now);
         *self = Self { is_suspect: self.is_suspect, round_trip, last_contact, ..Self::default() };
     }
 

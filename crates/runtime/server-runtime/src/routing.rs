@@ -142,7 +142,8 @@ impl Server {
         if let Some(response) = self.handle_on_any_server(request).await {
             return response;
         }
-        let (mut hold, mut known) = (Hold::new(self.hold, request), None);
+        let mut hold = Hold::new(self.hold, request);
+        let mut known = None;
         // The caller of a stale read takes the lack of an error to mean that its result is current.
         let is_stale =
             matches!(&request.action, Action::Read(it, _) if it.consistency == Consistency::Stale);
@@ -259,7 +260,8 @@ impl Server {
         is_for_primary: bool,
     ) -> Result<Response, RequestError> {
         if let Some(primary) = self.replicator.primary.as_ref().filter(|_| is_for_primary) {
-            let (own, other) = (&self.datacenter, &primary.datacenter);
+            let own = &self.datacenter;
+            let other = &primary.datacenter;
             let text = format!(
                 "{own} is not the primary datacenter, but {other} is: set the same primary_datacenter on all agents"
             );
@@ -331,7 +333,8 @@ impl Server {
             server: Uuid::parse_str(leader).ok(),
             connection_kind: ConnectionKind::Requests,
         };
-        let (limit, may_repeat) = (message::time_limit(request), message::is_read(request));
+        let limit = message::time_limit(request);
+        let may_repeat = message::is_read(request);
         let span = Span::part("rpc", Kind::Client);
         let payload =
             span.run(async { message::with_context(&encode_for_leader(request, encoded)) }).await;

@@ -191,7 +191,8 @@ async fn respond(server: &Server, method: Method, payload: &Bytes) -> Result<Rep
             return Ok(Reply { memory, ..failure(unreadable(error)) });
         }
     };
-    let (class, bytes) = (classify(&request, &account), bytes + REQUEST_OVERHEAD_BYTES);
+    let class = classify(&request, &account);
+    let bytes = bytes + REQUEST_OVERHEAD_BYTES;
     let endpoint = request_log::endpoint(&request.action);
     // The first server counts a request, and not also the leader.
     let metered = (!matches!(method, Method::Forwarded | Method::Relayed)).then(|| {
@@ -218,7 +219,8 @@ async fn respond(server: &Server, method: Method, payload: &Bytes) -> Result<Rep
     };
     // A traced payload ends with the caller's span, which must not reach the leader.
     let encoded = trace.is_none().then_some(payload);
-    let (span, is_read) = (Span::of_call(trace, "rpc"), message::is_read(&request));
+    let span = Span::of_call(trace, "rpc");
+    let is_read = message::is_read(&request);
     let response = {
         let work = std::pin::pin!(async {
             match method {

@@ -47,7 +47,8 @@ impl SessionClocks {
     /// Creates empty timers. `ttl_min` is the minimum TTL of a session.
     #[must_use]
     pub fn new(ttl_min: Duration) -> Self {
-        let (timers, locks) = (SessionTimers::default(), LockClock::new());
+        let timers = SessionTimers::default();
+        let locks = LockClock::new();
         Self { timers, locks, started: Instant::now(), ttl_min, earlier: Notify::new() }
     }
 

@@ -29,7 +29,8 @@ impl Server {
     /// use for it, or does not respond.
     pub async fn report_checks(&self, report: Report) -> Option<Work> {
         let is_needed = {
-            let (view, settings) = (self.raft.reader().load(), &self.schedule.settings);
+            let view = self.raft.reader().load();
+            let settings = &self.schedule.settings;
             view.level() >= Level::BASELINE
                 && (settings.runs_external_checks || view.shared_check_count() > 0)
         };

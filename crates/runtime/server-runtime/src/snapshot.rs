@@ -57,7 +57,8 @@ impl Server {
     async fn relay<C: ChunkCall>(&self, call: &mut C) -> Option<Result<C::Response, RequestError>> {
         let RemoteTarget { datacenter, mut server } = call.elsewhere().take()?;
         if !datacenter.is_empty() && datacenter != self.datacenter() {
-            let (payload, limit) = (message::encode(call), call.timeout());
+            let payload = message::encode(call);
+            let limit = call.timeout();
             let sent =
                 self.datacenters().call_server(&datacenter, &server, C::METHOD, payload, limit);
             return Some(sent.await.and_then(|response| decode(&response)));
@@ -128,7 +129,8 @@ async fn restore(
     if raft.is_in_memory() && opened.state.size() + 2 * size > space {
         return Err(no_space());
     }
-    let (id, index) = (opened.meta.id, opened.state.index());
+    let id = opened.meta.id;
+    let index = opened.state.index();
     tracing::info!(target: "agent::server", id, index, size, "restoring a snapshot");
     let state = opened.state.with_bootstrap(raft.reader().load().acl_bootstrap_index());
     raft.restore(state, size, Arc::downgrade(&thread)).await?;

@@ -51,7 +51,8 @@ impl PrefixFilter {
     /// with neither sign.
     #[must_use]
     pub fn parse(rules: &[String], default: bool) -> (Self, Vec<String>) {
-        let (mut good, mut bad) = (Vec::new(), Vec::new());
+        let mut good = Vec::new();
+        let mut bad = Vec::new();
         for rule in rules {
             match (rule.strip_prefix('+'), rule.strip_prefix('-')) {
                 (Some(prefix), _) => good.push((prefix.to_owned(), true)),

@@ -15,8 +15,8 @@ pub fn collect_process(gauges: &mut Vec<Gauge>) {
         system.process(pid)
     });
     if let Some(process) = process {
-        let (resident_bytes, virtual_bytes) =
-            (process.memory() as f64, process.virtual_memory() as f64);
+        let resident_bytes = process.memory() as f64;
+        let virtual_bytes = process.virtual_memory() as f64;
         gauges.push(Gauge::new("runtime.alloc_bytes", resident_bytes));
         gauges.push(Gauge::new("runtime.sys_bytes", virtual_bytes));
         gauges.push(Gauge::new("process.resident_memory_bytes", resident_bytes));

@@ -64,7 +64,8 @@ type Queue = mpsc::Sender<Arc<Event>>;
 impl Sender {
     pub(super) fn send(&self, series: &Series, value: f64) {
         let Some(queues) = self.0.get() else { return };
-        let (name, labels) = (series.name.clone(), series.labels.clone());
+        let name = series.name.clone();
+        let labels = series.labels.clone();
         let event = Arc::new(Event { kind: series.kind, name, labels, value });
         for queue in queues.lock().iter() {
             // The queue is full because the sink is slow: drop the value.

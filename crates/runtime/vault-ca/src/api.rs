@@ -130,7 +130,8 @@ impl Vault {
         if lease.as_ref().is_some_and(|lease| Instant::now() < lease.renew_at) {
             return Ok(());
         }
-        let (lookup, renew) = ("auth/token/lookup-self", "auth/token/renew-self");
+        let lookup = "auth/token/lookup-self";
+        let renew = "auth/token/renew-self";
         let info: Secret<TokenInfo> =
             parse(lookup, &self.send(token, namespace, lookup, Sent::Nothing).await?)?;
         let mut seconds = 0;
@@ -227,8 +228,8 @@ impl Vault {
             headers.extend((!value.is_empty()).then_some((HeaderName::from_static(name), value)));
         }
         let Access { address, tls, .. } = &self.settings.access;
-        let (url, credential) =
-            (format!("{address}/v1/{path}"), fetch::Credential::Headers(&headers));
+        let url = format!("{address}/v1/{path}");
+        let credential = fetch::Credential::Headers(&headers);
         let exchange = Box::pin(fetch::exchange(
             &url,
             Authorities::Files(tls),

@@ -159,7 +159,8 @@ impl Vault {
 
     /// Returns the root certificate in PEM format. Vault creates one if the mount has none.
     pub(crate) async fn root(&self, trust_domain: &str) -> Result<String, VaultError> {
-        let (mount, ttl) = (&self.settings.root, self.settings.common.root_ttl);
+        let mount = &self.settings.root;
+        let ttl = self.settings.common.root_ttl;
         if let Some(pem) = self.mounted(mount, ttl).await? {
             return Ok(pem);
         }
@@ -181,7 +182,8 @@ impl Vault {
     /// # Errors
     /// If a request fails.
     pub async fn new_intermediate(&self, trust_domain: &str) -> Result<String, VaultError> {
-        let (mount, ttl) = (&self.settings.intermediate, self.settings.common.intermediate_ttl);
+        let mount = &self.settings.intermediate;
+        let ttl = self.settings.common.intermediate_ttl;
         self.mounted(mount, ttl).await?;
         let key = self.new_key(Subject::new("int", trust_domain, ttl));
         Ok(self.write::<Request>(mount, "intermediate/generate/internal", &key).await?.csr)
@@ -208,8 +210,8 @@ impl Vault {
     /// # Errors
     /// If a request fails.
     pub async fn set_intermediate(&self, certificate: &str) -> Result<(), VaultError> {
-        let (mount, given) =
-            (&self.settings.intermediate, Certificate { certificate: certificate.to_owned() });
+        let mount = &self.settings.intermediate;
+        let given = Certificate { certificate: certificate.to_owned() };
         let imported: Option<Imported> =
             self.write(mount, "intermediate/set-signed", &given).await?;
         // Newer versions keep the previous issuer as their default.

@@ -299,7 +299,8 @@ impl Drop for InputQuery {
 impl InputQuery {
     /// Stores each new document. Never ends.
     async fn run(mut self, account: Account) {
-        let (mut last, mut failures) = (Last::default(), 0);
+        let mut last = Last::default();
+        let mut failures = 0;
         loop {
             // Many large results would otherwise occupy all threads that serve requests.
             let read = if last.is_large {
@@ -400,7 +401,9 @@ impl InputQuery {
 
     /// Returns the document once its index is above the last one, or after a while, and its index.
     async fn read(&self, last: &mut Last) -> Result<(Found, u64), RequestError> {
-        let (shared, index, deadline) = (&self.shared, last.index, Instant::now() + WAIT);
+        let shared = &self.shared;
+        let index = last.index;
+        let deadline = Instant::now() + WAIT;
         let Some((datacenter, query, filter)) = self.query() else {
             return match &self.source.key {
                 InputKey::PreparedQuery { name, datacenter } => {
@@ -496,8 +499,10 @@ impl InputQuery {
                 Some((String::new(), mesh_health(service), String::new()))
             }
             InputKey::InstancesOutside { service, datacenter, filter } => {
-                let (service, tags) = (service.as_str().into(), Vec::new());
-                let (near, meta) = (Default::default(), Default::default());
+                let service = service.as_str().into();
+                let tags = Vec::new();
+                let near = Default::default();
+                let meta = Default::default();
                 Some((
                     datacenter.clone(),
                     Query::ServiceHealth { service, tags, passing: false, near, meta },
@@ -639,11 +644,13 @@ mod tests {
     async fn other_tasks_run_while_a_change_reaches_many_streams() {
         const INPUTS: usize = 20;
         const STREAMS: usize = 500;
-        let (inputs, woken) = (Arc::new(FollowedInputs::default()), Arc::new(AtomicUsize::new(0)));
+        let inputs = Arc::new(FollowedInputs::default());
+        let woken = Arc::new(AtomicUsize::new(0));
         for _ in 0..INPUTS {
             let streams: Vec<Arc<Notify>> = (0..STREAMS).map(|_| Arc::default()).collect();
             for stream in &streams {
-                let (stream, woken) = (Arc::clone(stream), Arc::clone(&woken));
+                let stream = Arc::clone(stream);
+                let woken = Arc::clone(&woken);
                 tokio::spawn(async move {
                     stream.notified().await;
                     woken.fetch_add(1, Ordering::Relaxed);
@@ -653,7 +660,8 @@ mod tests {
             tokio::spawn(async move { inputs.wake(&streams).await });
         }
         let heartbeat = tokio::spawn(async move {
-            let (mut seen, mut largest_step) = (0, 0);
+            let mut seen = 0;
+            let mut largest_step = 0;
             while seen < INPUTS * STREAMS {
                 tokio::task::yield_now().await;
                 let now = woken.load(Ordering::Relaxed);

@@ -132,7 +132,9 @@ fn decode(message: Bytes) -> Result<DeltaDiscoveryRequest, Status> {
     const NODE: u32 = 1;
     let unreadable =
         |error| Status::new(Code::InvalidArgument, format!("unreadable request: {error}"));
-    let (mut rest, mut fields, mut node_bytes) = (&message[..], 0, 0);
+    let mut rest = &message[..];
+    let mut fields = 0;
+    let mut node_bytes = 0;
     while !rest.is_empty() {
         let before = rest.len();
         let (number, wire_type) = decode_key(&mut rest).map_err(unreadable)?;

@@ -40,7 +40,8 @@ impl Inbox {
         mut stream: RecvStream,
         account: impl Fn() -> Account + Send + 'static,
     ) -> Self {
-        let (queue, window) = (Arc::new(Queue::default()), stream.flow_control().clone());
+        let queue = Arc::new(Queue::default());
+        let window = stream.flow_control().clone();
         let filled = Arc::clone(&queue);
         let task = tokio::spawn(async move {
             let mut end: Result<(), Status> = Ok(());

@@ -134,7 +134,8 @@ impl XdsContext {
                 format!("service {:?} is neither a sidecar proxy nor a gateway", &*service.id);
             return Err(Status::new(Code::Unimplemented, text));
         }
-        let (datacenter, dns_domain) = (self.datacenter.clone(), self.dns_domain.clone());
+        let datacenter = self.datacenter.clone();
+        let dns_domain = self.dns_domain.clone();
         Ok(Proxy {
             service,
             datacenter,

@@ -74,7 +74,8 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let Listeners { sockets, unix_sockets, tls_sockets, tls, mut accepted } = listeners;
-    let (connections, streams) = (Semaphore::new(CONNECTIONS_MAX), Semaphore::new(STREAMS_MAX));
+    let connections = Semaphore::new(CONNECTIONS_MAX);
+    let streams = Semaphore::new(STREAMS_MAX);
     let port = Arc::new(Port {
         shared,
         pending_connections: PendingConnections::new(SizeLimits::get().grpc_pending),
@@ -119,7 +120,8 @@ async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>
     while let Some((stream, peer)) = port.stop.run_until_cancelled(next()).await {
         // Options of a socket that is closed already do not matter.
         let _ = rpc::connection::tune(&stream);
-        let (pending, port) = (port.pending_connections.admit(peer.ip()), Arc::clone(&port));
+        let pending = port.pending_connections.admit(peer.ip());
+        let port = Arc::clone(&port);
         let Some(tls) = tls.clone() else {
             spawn_connection(guarded(&port, stream, peer.ip()), pending, port);
             continue;
@@ -190,7 +192,8 @@ async fn serve_connection(
         .max_header_list_size(HEADER_BYTES_MAX);
     // Anything but HTTP/2 ends here.
     let Ok(mut connection) = builder.handshake(stream).await else { return };
-    let (mut streams, mut started) = (JoinSet::<Option<Reservation>>::new(), 0);
+    let mut streams = JoinSet::<Option<Reservation>>::new();
+    let mut started = 0;
     // The memory of an ended stream stays, for the buffers of the connection.
     let mut memory: Option<Reservation> = None;
     loop {
@@ -245,7 +248,8 @@ fn serve_stream(
         token(&head.headers).unwrap_or_else(|| shared.acl_resolver.tokens().default_token());
     let source = Source::direct(Some(pending.address()));
     let inbox = {
-        let (shared, token) = (Arc::clone(&shared), token.clone());
+        let shared = Arc::clone(&shared);
+        let token = token.clone();
         Inbox::open(body, move || shared.acl_resolver.account(&token, source))
     };
     // Boxed, so that the stream does not keep the headers.

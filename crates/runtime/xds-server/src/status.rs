@@ -48,7 +48,8 @@ impl Connected {
         version: String,
     ) -> (Self, mpsc::Receiver<ConfigRequest>) {
         let (views, receiver) = mpsc::channel(1);
-        let (proxy, service) = (proxy.to_owned(), service.to_owned());
+        let proxy = proxy.to_owned();
+        let service = service.to_owned();
         let mut streams = proxies.lock();
         let id = streams.last_key_value().map_or(0, |(id, _)| id + 1);
         streams.insert(id, Entry { proxy, service, version, rejections: Vec::new(), views });

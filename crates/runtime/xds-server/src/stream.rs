@@ -214,7 +214,8 @@ impl CountedSession {
             rejections.map_err(|error| Status::new(Code::ResourceExhausted, error.to_string()))?;
         self.reserve()?;
         for (kind, name, rejection) in rejections {
-            let (kind, reason) = (kind.name(), &rejection.reason);
+            let kind = kind.name();
+            let reason = &rejection.reason;
             tracing::error!(target: "agent::xds", %proxy, kind, name, reason, "a proxy rejected a part of its configuration");
         }
         Ok(())
@@ -278,7 +279,8 @@ impl Stream {
     fn take_changes(&mut self, changes: Vec<Change>) {
         self.must_follow |= !self.is_complete;
         for (key, value) in changes {
-            let (kinds, has_others) = (affected(&key), leads_to_others(&key));
+            let kinds = affected(&key);
+            let has_others = leads_to_others(&key);
             // A destination or the whole proxy may be closed for an input without memory.
             let concerns_all = value == Value::TooLarge || self.inputs.is_too_large(&key);
             if self.inputs.set(key, value) {
@@ -417,7 +419,8 @@ impl Stream {
 
     /// Returns the responses that are due, and false if further ones need a higher limit.
     fn responses(&mut self, limit: Limit) -> (Vec<DeltaDiscoveryResponse>, bool) {
-        let (proxy, log) = (&*self.proxy.service.id, &mut self.log);
+        let proxy = &*self.proxy.service.id;
+        let log = &mut self.log;
         let read = || {
             let snapshot =
                 (!self.is_too_large).then(|| Snapshot::new(&self.proxy, &self.inputs))?;

@@ -283,7 +283,8 @@ impl AdmissionController {
         let limit = self.limit();
         let mut ledger = self.0.ledger.lock();
         ledger.limit = limit;
-        let (result, shed) = (change(&mut ledger), std::mem::take(&mut ledger.shed));
+        let result = change(&mut ledger);
+        let shed = std::mem::take(&mut ledger.shed);
         drop(ledger);
         for entry in shed {
             entry.signal.inspect(|signal| signal.notify_one());
@@ -445,7 +446,8 @@ impl Reservation {
     async fn retry(&self, class: Class, bytes: usize) {
         let Some((AdmissionController(shared), _)) = &self.0 else { return };
         let Ok(_permit) = shared.waiters.try_acquire() else { return };
-        let (started, mut backoff) = (Instant::now(), MEMORY_RETRY);
+        let started = Instant::now();
+        let mut backoff = MEMORY_RETRY;
         while started.elapsed() < MEMORY_WAIT {
             sleep(backoff).await;
             if self.attempt(bytes).is_ok() {

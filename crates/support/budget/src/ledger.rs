@@ -282,7 +282,9 @@ impl<T: Clone> Ledger<T> {
 
     /// Selects the partition for the new size of a removed entry, and sheds others for it.
     fn admit(&mut self, entry: &Entry<T>, bytes: usize) -> Option<Partition> {
-        let (flow, class, added) = (&entry.flow, entry.class, bytes - entry.bytes);
+        let flow = &entry.flow;
+        let class = entry.class;
+        let added = bytes - entry.bytes;
         // One large request does not make its caller heavy.
         let is_preferred = class.is_preferred() && flow.is_verified();
         let weight = if is_preferred { entry.bytes } else { bytes };
@@ -325,7 +327,8 @@ impl<T: Clone> Ledger<T> {
 
     /// Sheds `added` bytes of a flow's own principal, for an entry of `bytes`. Returns whether it did.
     fn replace_own(&mut self, flow: &Flow, class: Class, bytes: usize, added: usize) -> bool {
-        let (main, key) = (Partition::Main as usize, Key::Principal(flow.principal.clone()));
+        let main = Partition::Main as usize;
+        let key = Key::Principal(flow.principal.clone());
         self.used(Partition::Main) + self.releasing + bytes <= self.limit
             && self.bulk_load(class, bytes) <= self.threshold(Partition::Main, SHORT)
             && self.partitions[main]
@@ -391,7 +394,8 @@ impl<T: Clone> Ledger<T> {
         bytes: usize,
         weight: usize,
     ) -> bool {
-        let (total, limit) = (self.used(partition) + bytes, self.threshold(partition, WHOLE));
+        let total = self.used(partition) + bytes;
+        let limit = self.threshold(partition, WHOLE);
         let total = if partition == Partition::Main {
             total.max(self.bulk_load(class, bytes))
         } else {
@@ -423,7 +427,8 @@ impl<T: Clone> Ledger<T> {
         if is_within(for_everybody) && !exceeds_cap(UNVERIFIED_CAP) {
             return true;
         }
-        let (root, floor) = (&self.partitions[partition as usize], limit / LIGHT_PART);
+        let root = &self.partitions[partition as usize];
+        let floor = limit / LIGHT_PART;
         let [principal, observed, claimed] = &path(flow);
         let is_light_principal = if flow.is_verified() {
             root.is_light(principal, weight, floor)

@@ -103,9 +103,11 @@ impl PendingConnections {
         }
         open.last_number += 1;
         open.total += 1;
-        let (number, signals) = (open.last_number, Signals::default());
+        let number = open.last_number;
+        let signals = Signals::default();
         open.by_address.entry(address).or_default().insert(number, signals.clone());
-        let (all, deadline) = (Arc::clone(self), Instant::now().checked_add(self.limits.time));
+        let all = Arc::clone(self);
+        let deadline = Instant::now().checked_add(self.limits.time);
         PendingConnection { all, address, number, deadline, signals }
     }
 }
@@ -167,7 +169,8 @@ mod tests {
             time: Duration::from_secs(60),
         });
         let from = |last: u8| all.admit([10, 0, 0, last].into());
-        let (honest, authenticated) = (from(1), from(2));
+        let honest = from(1);
+        let authenticated = from(2);
         authenticated.authenticate();
         let flood: Vec<PendingConnection> = (0..100).map(|number| from(2 + number % 2)).collect();
         assert!(
@@ -189,7 +192,8 @@ mod tests {
             total: 5,
             time: Duration::ZERO,
         });
-        let (late, early) = (all.admit([10, 0, 0, 1].into()), all.admit([10, 0, 0, 1].into()));
+        let late = all.admit([10, 0, 0, 1].into());
+        let early = all.admit([10, 0, 0, 1].into());
         early.authenticate();
         tokio::select! {
             biased;

@@ -201,7 +201,8 @@ impl FairQueue {
         if weight <= self.exempt {
             return Some(Permit(None));
         }
-        let (weight, mut state) = (weight.min(self.weight_max), self.state.lock());
+        let weight = weight.min(self.weight_max);
+        let mut state = self.state.lock();
         state.free = state.free.checked_sub(weight).filter(|_| state.waiting.members.is_empty())?;
         Some(self.permit(weight, None))
     }

@@ -86,9 +86,10 @@ impl Account {
     }
 
     fn register(&self, bytes: &Bytes, pins: bool) -> Result<RevocableResponse, Overloaded> {
-        let (key, responses) =
-            ((bytes.len(), bytes.as_ptr().addr()), &self.controller.0.responses.0);
-        let (mut memory, mut table) = (Reservation::default(), responses.lock());
+        let key = (bytes.len(), bytes.as_ptr().addr());
+        let responses = &self.controller.0.responses.0;
+        let mut memory = Reservation::default();
+        let mut table = responses.lock();
         if !table.entries.contains_key(&key) {
             // The reservation may revoke other responses, which needs the lock.
             drop(table);

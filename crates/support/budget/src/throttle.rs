@@ -113,7 +113,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_busy_caller_waits_for_its_permit() {
         let bucket = Bucket::new(1);
-        let (first, before) = (bucket.permit().await, Instant::now());
+        let first = bucket.permit().await;
+        let before = Instant::now();
         assert!(is_ready(bucket.permit()));
         tokio::time::sleep(BUSY_BURST).await;
         drop(first);

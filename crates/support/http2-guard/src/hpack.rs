@@ -237,7 +237,8 @@ mod tests {
     #[test]
     fn each_pair_of_bytes_survives_huffman_coding() {
         for pair in (0..=u16::MAX).map(u16::to_be_bytes) {
-            let (mut coded, mut block) = (Vec::new(), Vec::new());
+            let mut coded = Vec::new();
+            let mut block = Vec::new();
             httlib_huffman::encode(&pair, &mut coded).unwrap();
             put_string(&mut block, &coded);
             block[0] |= 0x80;

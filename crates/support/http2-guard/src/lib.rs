@@ -150,7 +150,8 @@ struct Frames {
 
 impl Frames {
     fn new(guard: Guard) -> Self {
-        let (table, unchanged) = (hpack::Table::default(), PREFACE.len());
+        let table = hpack::Table::default();
+        let unchanged = PREFACE.len();
         Self {
             guard,
             table,
@@ -193,7 +194,8 @@ impl Frames {
 fn frames_of(first: FrameHead, mut block: &[u8]) -> Bytes {
     let count = block.len().div_ceil(PAYLOAD_BYTES_MAX).max(1);
     let mut output = Vec::with_capacity(block.len() + count * FRAME_HEAD_BYTES);
-    let (mut kind, mut flags) = (TYPE_HEADERS, first.flags & FLAG_END_STREAM);
+    let mut kind = TYPE_HEADERS;
+    let mut flags = first.flags & FLAG_END_STREAM;
     for _ in 0..count {
         let (payload, rest) = block.split_at(block.len().min(PAYLOAD_BYTES_MAX));
         if rest.is_empty() {

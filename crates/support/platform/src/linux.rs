@@ -69,7 +69,8 @@ pub fn default_interface() -> Option<String> {
     let table = fs::read_to_string("/proc/net/route").ok()?;
     let mut routes = table.lines().skip(1).map(|line| line.split_whitespace());
     routes.find_map(|mut fields| {
-        let (name, destination) = (fields.next()?, fields.next()?);
+        let name = fields.next()?;
+        let destination = fields.next()?;
         (destination == "00000000").then(|| name.to_owned())
     })
 }
@@ -133,7 +134,8 @@ pub fn send_from(
             _ => cmsg_space!(libc::in6_pktinfo),
         });
         let mut headers = MultiHeaders::preallocate(packets.len(), space);
-        let (socket, flags) = (socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
+        let socket = socket.as_raw_fd();
+        let flags = MsgFlags::MSG_DONTWAIT;
         Ok(sendmmsg(socket, &mut headers, &parts, &clients, control, flags)?.count())
     })
 }

@@ -111,7 +111,8 @@ impl Inbox {
     /// Waits up to half a second for a packet. The result can be empty.
     pub fn receive(&mut self, socket: &UdpSocket) -> nix::Result<Vec<Packet>> {
         poll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLIN)], RECEIVE_MILLIS_MAX)?;
-        let (mut parts, flags) = ([IoSliceMut::new(&mut self.buffer)], MsgFlags::MSG_DONTWAIT);
+        let mut parts = [IoSliceMut::new(&mut self.buffer)];
+        let flags = MsgFlags::MSG_DONTWAIT;
         match recvmsg(socket.as_raw_fd(), &mut parts, Some(&mut self.control), flags) {
             Err(Errno::EAGAIN) => Ok(Vec::new()),
             message => Ok(Vec::from_iter(packet_of(&message?))),
@@ -129,7 +130,8 @@ pub fn send_from(
     packets: &[Packet],
 ) -> nix::Result<usize> {
     let Some(Packet { bytes, route }) = packets.first() else { return Ok(0) };
-    let (parts, client) = ([IoSlice::new(bytes)], SockaddrStorage::from(route.client));
+    let parts = [IoSlice::new(bytes)];
+    let client = SockaddrStorage::from(route.client);
     with_source(source, |control| {
         sendmsg(socket.as_raw_fd(), &parts, control, MsgFlags::MSG_DONTWAIT, Some(&client))
     })?;

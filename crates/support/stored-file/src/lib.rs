@@ -140,7 +140,8 @@ pub enum Durability {
 /// # Errors
 /// Returns an error if the file cannot be written. It then has the old or the new content.
 pub fn replace(path: &Path, content: &[u8], durability: Durability) -> Result<(), FileError> {
-    let (beside, syncs) = (with_suffix(path, TEMPORARY), durability == Durability::Synced);
+    let beside = with_suffix(path, TEMPORARY);
+    let syncs = durability == Durability::Synced;
     let mut file = create_private(&beside).map_err(FileError::new("create", &beside))?;
     file.write_all(content)
         .and_then(|()| if syncs { file.sync_all() } else { Ok(()) })

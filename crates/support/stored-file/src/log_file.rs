@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn lines_go_to_the_path_or_else_to_the_previous_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, moved) = (dir.path().join("log"), dir.path().join("log.1"));
+        let path = dir.path().join("log");
+        let moved = dir.path().join("log.1");
         let mut log = LogFile::open(&path, 0o600).unwrap();
         fs::rename(&path, &moved).unwrap();
         fs::create_dir(&path).unwrap();

@@ -8,7 +8,8 @@ use crate::secrets::subject;
 
 /// Returns the `Certificate` of the agents of a component.
 pub fn request(input: &Input<'_>, component: &str) -> Value {
-    let (names, tls) = (&input.names, &input.spec().tls);
+    let names = &input.names;
+    let tls = &input.spec().tls;
     let subject = subject(names, input.cluster, component);
     let all = std::iter::once(&subject.name).chain(&subject.others);
     let (addresses, dns): (Vec<&String>, Vec<&String>) =

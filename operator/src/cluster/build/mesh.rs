@@ -64,7 +64,8 @@ fn container(
 /// Returns the container that enters the network namespaces of pods. It reads nothing from the
 /// network.
 fn helper(input: &Input<'_>) -> Container {
-    let (names, mesh) = (&input.names, &input.spec().mesh);
+    let names = &input.names;
+    let mesh = &input.spec().mesh;
     let cluster = format!("-cluster={}/{}", names.namespace, names.cluster);
     let plugins = PLUGINS.map(|(name, path)| format!("-{name}-dir={path}"));
     let mut arguments = vec!["-helper", "-node-address=$(NODE_ADDRESS)"];
@@ -98,7 +99,8 @@ fn helper(input: &Input<'_>) -> Container {
 
 /// Returns the container without privileges, which handles the connections.
 fn proxy(input: &Input<'_>) -> Container {
-    let (names, spec) = (&input.names, input.spec());
+    let names = &input.names;
+    let spec = input.spec();
     let metrics = format!("-metrics-addr=0.0.0.0:{METRICS_PORT}");
     let login =
         [format!("-login-method={METHOD}"), format!("-bearer-token-file={CREDENTIALS}/{LOGIN}")];

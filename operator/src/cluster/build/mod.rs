@@ -67,7 +67,8 @@ pub fn build(input: &Input<'_>) -> Objects {
 /// Builds the client agents, the node proxies and the token of Prometheus from `consumers`, and the
 /// other objects from `input`.
 fn build_from(input: &Input<'_>, consumers: &Input<'_>) -> Objects {
-    let (names, spec) = (&input.names, input.spec());
+    let names = &input.names;
+    let spec = input.spec();
     let mut objects = Objects::default();
     let is_seeding = input.plan_state.seeding.is_some();
     let public = |service| services::closed_if(is_seeding, service);

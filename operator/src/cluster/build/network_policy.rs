@@ -19,7 +19,8 @@ use super::pods::peering_selector;
 
 /// Returns the policy.
 pub fn agents(input: &Input<'_>) -> NetworkPolicy {
-    let (names, spec) = (&input.names, input.spec());
+    let names = &input.names;
+    let spec = input.spec();
     let own = LabelSelector {
         match_expressions: Some(vec![LabelSelectorRequirement {
             key: "app.kubernetes.io/component".into(),
@@ -71,7 +72,8 @@ pub fn peers(input: &Input<'_>) -> NetworkPolicy {
 
 /// Returns the callers of the API; `None` for all.
 fn clients(input: &Input<'_>) -> Option<Vec<NetworkPolicyPeer>> {
-    let (names, spec) = (&input.names, input.spec());
+    let names = &input.names;
+    let spec = input.spec();
     let mut all: Vec<_> = spec.network_policy.clients.as_ref()?.iter().map(peer).collect();
     all.push(program(&names.namespace, "concord-backup"));
     all.push(pods(None, Some(names.selector())));

@@ -47,7 +47,8 @@ const STARTUP_SECONDS: i32 = 1800;
 
 /// Returns the pod template of the servers, without the user's changes.
 pub fn server(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
-    let (names, spec) = (&input.names, input.spec());
+    let names = &input.names;
+    let spec = input.spec();
     let resources = spec.server.resources.or(&Server::default_resources());
     let mut container = agent(input, resources, "metadata.name", mount("data", DATA_DIR));
     if spec.advertises_nodes() {
@@ -98,7 +99,8 @@ pub fn peering_selector(names: &Names) -> Labels {
 /// Returns the pod template of the client agents, without the user's changes. Each agent uses the
 /// name of its Kubernetes node as its node name in the catalog.
 pub fn client(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
-    let (names, spec) = (&input.names, input.spec());
+    let names = &input.names;
+    let spec = input.spec();
     let is_on_node = match spec.client.data {
         ClientData::Auto => input.allows_host_path,
         ClientData::EmptyDir => false,
@@ -317,7 +319,8 @@ fn agent(
 
 /// Returns the pod of an agent. `data` is `None` if a claim provides that volume.
 fn pod(input: &Input<'_>, component: &str, mut agent: Container, data: Option<Volume>) -> PodSpec {
-    let (names, spec) = (&input.names, input.spec());
+    let names = &input.names;
+    let spec = input.spec();
     let settings = ConfigMapProjection {
         name: format!("{}-{component}", names.cluster),
         ..Default::default()

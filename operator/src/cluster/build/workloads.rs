@@ -23,7 +23,8 @@ use super::{config, pods};
 /// before a majority runs. Only the operator deletes pods to replace them, because the order
 /// matters for the quorum.
 pub fn servers(input: &Input<'_>) -> Value {
-    let (names, spec) = (&input.names, input.spec());
+    let names = &input.names;
+    let spec = input.spec();
     let replicas = if spec.hibernate { 0 } else { input.plan_state.size_or(spec.server.replicas) };
     let mut set = StatefulSetSpec {
         service_name: Some(names.server()),
@@ -69,7 +70,8 @@ fn data_claim(names: &Names, storage: &Storage) -> PersistentVolumeClaim {
 
 /// Returns the DaemonSet of the client agents.
 pub fn clients(input: &Input<'_>) -> Value {
-    let (names, spec) = (&input.names, input.spec());
+    let names = &input.names;
+    let spec = input.spec();
     let update = RollingUpdateDaemonSet {
         max_surge: None,
         max_unavailable: some(&spec.client.update_max_unavailable),
@@ -111,7 +113,8 @@ pub fn with_changes(workload: &impl Serialize, changes: &PodTemplate) -> Value {
 /// Creates the disruption budget. Servers that are not ready do not count, so they never block
 /// draining a node.
 pub fn disruption_budget(input: &Input<'_>) -> PodDisruptionBudget {
-    let (names, spec) = (&input.names, input.spec());
+    let names = &input.names;
+    let spec = input.spec();
     let size = input.plan_state.size_or(spec.server.replicas).min(spec.server.replicas);
     let unavailable = spec.disruption.max_unavailable.min((size - 1) / 2).max(1);
     PodDisruptionBudget {

@@ -155,7 +155,8 @@ pub fn recovery(inputs: &PlanInputs<'_>) -> RaftRecovery {
 /// wait for another number of servers, or a backup tool has started them with the settings of the
 /// old cluster.
 fn start_over(inputs: &PlanInputs<'_>) -> Option<Step> {
-    let (desired, state) = (inputs.desired, inputs.plan_state);
+    let desired = inputs.desired;
+    let state = inputs.plan_state;
     let waits = inputs.observed.pods.iter().any(|pod| pod.address.is_none());
     let is_resized = !state.bootstrapped && state.size != desired.replicas && waits;
     let is_stuck = desired.stays_empty

@@ -95,7 +95,8 @@ fn majority_without(inputs: &PlanInputs<'_>, pod: &str) -> bool {
 /// cannot affect the quorum. Servers are removed one at a time, in descending order, as a
 /// StatefulSet requires.
 pub fn resize(inputs: &PlanInputs<'_>) -> Option<Step> {
-    let (size, desired) = (inputs.plan_state.size, inputs.desired.replicas);
+    let size = inputs.plan_state.size;
+    let desired = inputs.desired.replicas;
     if size > desired {
         return Some(shrink(inputs, &inputs.name(size - 1)));
     }

@@ -14,7 +14,8 @@ const RESTORE: &str = "Restore";
 
 /// Returns the state of a new cluster if the servers must form one now.
 pub fn begin(inputs: &PlanInputs<'_>) -> Option<PlanState> {
-    let (observed, state) = (inputs.observed, inputs.plan_state);
+    let observed = inputs.observed;
+    let state = inputs.plan_state;
     // While a volume may return with its data, the cluster must still count as the old one.
     let is_confirmed = awaits_restore(inputs) && observed.claims.iter().all(|claim| !claim.lost);
     let is_blank = inputs.all_pods(ServerPod::is_empty);
@@ -30,7 +31,8 @@ pub fn begin(inputs: &PlanInputs<'_>) -> Option<PlanState> {
 
 /// Returns whether a restore waits for a cluster whose servers have all lost their data.
 fn awaits_restore(inputs: &PlanInputs<'_>) -> bool {
-    let (observed, state) = (inputs.observed, inputs.plan_state);
+    let observed = inputs.observed;
+    let state = inputs.plan_state;
     inputs.desired.has_restore
         && is_lost(observed, &state.voters, state.size)
         && !has_survivors(observed, &state.voters)

@@ -110,7 +110,8 @@ impl World {
             match &mut self.pods[ordinal] {
                 None if ordinal < size => {
                     disk.get_or_insert(Disk { id: None, lost: false });
-                    let (revision, created) = (self.revision, self.now);
+                    let revision = self.revision;
+                    let created = self.now;
                     self.pods[ordinal] = Some(Pod {
                         revision,
                         created,
@@ -351,7 +352,8 @@ fn run(events: &[(Event, usize)]) {
         window_open: true,
         ..PlanSpec::default()
     };
-    let (mut plan_state, mut outage) = (PlanState::default(), 0);
+    let mut plan_state = PlanState::default();
+    let mut outage = 0;
     let mut reconcile_once = |world: &mut World, desired: &PlanSpec| {
         world.reconcile_once();
         let observed = world.observed();

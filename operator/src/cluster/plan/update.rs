@@ -80,7 +80,8 @@ pub fn broken<'a>(inputs: &PlanInputs<'a>) -> Option<&'a ServerPod> {
 /// may be the cause. Servers that still answer stale reads are only restarted if they confirm the outage:
 /// the operator may just be unable to reach the leader.
 pub fn without_leader(inputs: &PlanInputs<'_>) -> Option<Step> {
-    let (pods, outdated) = (&inputs.observed.pods, outdated(inputs));
+    let pods = &inputs.observed.pods;
+    let outdated = outdated(inputs);
     if pods.iter().all(|pod| !pod.ready && pod.own_view != Some(OwnView::Led) || pod.terminating) {
         return outdated.first().map(|pod| restart(pod));
     }
@@ -118,7 +119,8 @@ pub fn without_leader(inputs: &PlanInputs<'_>) -> Option<Step> {
 /// Returns the first server for a new template if all work, but none has answered the operator for
 /// long. The old template may block the requests. No second one follows without a leader's report.
 fn hiding<'a>(inputs: &PlanInputs<'_>, outdated: &[&'a ServerPod]) -> Option<&'a ServerPod> {
-    let (desired, pods) = (inputs.desired, &inputs.observed.pods);
+    let desired = inputs.desired;
+    let pods = &inputs.observed.pods;
     let works = |pod: &ServerPod| {
         pod.own_view == Some(OwnView::Led)
             && pod.ready_since.is_some_and(|since| inputs.now - since >= HIDDEN_SECONDS)

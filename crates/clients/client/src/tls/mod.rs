@@ -222,7 +222,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         let errors = |contents: &str| {
             std::fs::write(&file, contents).expect("written");
-            let (certificates, key) = (read_certificates(file.path()), read_key(file.path()));
+            let certificates = read_certificates(file.path());
+            let key = read_key(file.path());
             [certificates.unwrap_err().to_string(), key.unwrap_err().to_string()]
         };
         assert_eq!(errors("-----BEGIN secret\n"), errors("-----BEGIN other-----\n"));

@@ -244,7 +244,8 @@ pub(super) async fn addresses(pods: &KubernetesPods) -> Result<Vec<String>, Kube
     } else {
         of_file(Path::new(&pods.kubeconfig))?
     };
-    let (mut found, mut more) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut more = String::new();
     for _ in 0..PAGES_MAX {
         let path = path(pods, &more);
         let response = tokio::time::timeout(TIMEOUT, send_query(&api, &path)).await;
@@ -303,7 +304,8 @@ fn read(path: &Path) -> Result<Vec<u8>, KubernetesError> {
 /// Returns the API access of the service account of this agent's pod.
 fn in_cluster() -> Result<Api, KubernetesError> {
     let setting = |name| std::env::var(name).map_err(|_| KubernetesError::NotInPod(name));
-    let (host, port) = (setting("KUBERNETES_SERVICE_HOST")?, setting("KUBERNETES_SERVICE_PORT")?);
+    let host = setting("KUBERNETES_SERVICE_HOST")?;
+    let port = setting("KUBERNETES_SERVICE_PORT")?;
     let host = if host.contains(':') { format!("[{host}]") } else { host };
     let account = PathBuf::from(ACCOUNT);
     let token = String::from_utf8_lossy(&read(&account.join("token"))?).trim().to_owned();

@@ -132,7 +132,8 @@ impl Run<'_> {
         variables: Vec<(&String, Value)>,
         body: &[Node],
     ) -> Result<(), TemplateError> {
-        let (outer, outer_dot) = (self.variables.len(), std::mem::replace(&mut self.dot, dot));
+        let outer = self.variables.len();
+        let outer_dot = std::mem::replace(&mut self.dot, dot);
         let named = variables.into_iter().filter(|(name, _)| !name.is_empty());
         self.variables.extend(named.map(|(name, value)| (name.clone(), value)));
         self.nodes(body)?;

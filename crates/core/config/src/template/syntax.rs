@@ -53,11 +53,14 @@ enum Piece<'a> {
 /// Splits a text at `{{` and `}}`. `{{- ` and ` -}}` trim adjacent white space; comments are
 /// omitted.
 fn pieces(text: &str) -> Result<Vec<Piece<'_>>, TemplateError> {
-    let (mut pieces, mut rest, mut trims) = (Vec::new(), text, false);
+    let mut pieces = Vec::new();
+    let mut rest = text;
+    let mut trims = false;
     while let Some((before, after)) = rest.split_once("{{") {
         let not_closed = || TemplateError::NotClosed(text.to_owned());
         let end = end_of_action(after).ok_or_else(not_closed)?;
-        let (action, next) = (&after[..end], &after[end + 2..]);
+        let action = &after[..end];
+        let next = &after[end + 2..];
         let before = if trims { before.trim_start() } else { before };
         let inner = action.strip_prefix('-').filter(|inner| inner.starts_with(char::is_whitespace));
         pieces.push(Piece::Text(if inner.is_some() { before.trim_end() } else { before }));
@@ -76,7 +79,8 @@ fn pieces(text: &str) -> Result<Vec<Piece<'_>>, TemplateError> {
 
 /// Returns the position of the `}}` that closes an action, ignoring quoted ones.
 fn end_of_action(text: &str) -> Option<usize> {
-    let (mut quote, mut is_escaped) = (None, false);
+    let mut quote = None;
+    let mut is_escaped = false;
     for (at, letter) in text.char_indices() {
         match quote {
             Some('"') if letter == '\\' && !is_escaped => {
@@ -176,7 +180,8 @@ impl<'a> Parser<'a> {
             "with" => Node::With { variable: variables.trim().to_owned(), value, body, otherwise },
             _ => {
                 let (number, element) = variables.split_once(',').unwrap_or(("", variables));
-                let (number, element) = (number.trim().to_owned(), element.trim().to_owned());
+                let number = number.trim().to_owned();
+                let element = element.trim().to_owned();
                 Node::Range { number, element, list: value, body, otherwise }
             }
         })

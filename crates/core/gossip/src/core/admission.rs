@@ -118,7 +118,8 @@ impl GossipCore {
             return true;
         }
         if !self.allows(alive.addr.ip()) {
-            let (node, ip) = (&alive.node, alive.addr.ip());
+            let node = &alive.node;
+            let ip = alive.addr.ip();
             self.note_refusal(
                 ProblemKind::Membership,
                 alive.addr,

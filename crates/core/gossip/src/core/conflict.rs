@@ -46,7 +46,8 @@ impl GossipCore {
                 Ok(SerfMessage::ConflictResponse { addr, .. }) => Some(addr),
                 _ => None,
             });
-        let (mut all, mut ours) = (0, 0);
+        let mut all = 0;
+        let mut ours = 0;
         for addr in votes {
             all += 1;
             ours += usize::from(addr == here);

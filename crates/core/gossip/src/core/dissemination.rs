@@ -35,7 +35,8 @@ impl GossipCore {
         if self.queues_empty() {
             return;
         }
-        let (now, to_dead) = (self.now, self.timing.gossip_to_dead);
+        let now = self.now;
+        let to_dead = self.timing.gossip_to_dead;
         let me = self.name.clone();
         let targets = self.random_peers(self.timing.gossip_nodes, |peer| {
             peer.name != me

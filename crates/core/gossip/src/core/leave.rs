@@ -52,7 +52,8 @@ impl GossipCore {
 
     /// Completes commands whose broadcasts were sent.
     pub(super) fn check_waits(&mut self) {
-        let (now, alone) = (self.now, !self.has_live_peers());
+        let now = self.now;
+        let alone = !self.has_live_peers();
         let queue = &self.queues.intents;
         let over = |id, deadline| alone || now >= deadline || !queue.contains(id);
         let (done, waiting): (Vec<_>, Vec<_>) =
@@ -81,7 +82,8 @@ impl GossipCore {
     /// Leaves the SWIM layer after the leave intent was sent: broadcasts a `dead` message about
     /// this node, from this node.
     fn leave_swim(&mut self, alone: bool) {
-        let (incarnation, name) = (self.me().incarnation, self.name.clone());
+        let incarnation = self.me().incarnation;
+        let name = self.name.clone();
         let dead = FailureReport { incarnation, node: name.to_string(), from: name.to_string() };
         let bytes = Message::Dead(dead).encode();
         let now = self.now;
@@ -149,7 +151,8 @@ impl GossipCore {
 
     /// Removes dead members from the SWIM layer. The Serf layer still keeps them.
     pub(super) fn forget_dead(&mut self) {
-        let (now, keep) = (self.now, self.timing.gossip_to_dead);
+        let now = self.now;
+        let keep = self.timing.gossip_to_dead;
         let mut forgot = false;
         for peer in self.peers.values_mut() {
             let dead = matches!(peer.swim, Swim::Dead | Swim::Left);

@@ -43,7 +43,8 @@ impl GossipCore {
 
     /// Returns whether to accept a new `alive` message about another node.
     fn accepts(&mut self, alive: &Alive, tags: &Tags) -> bool {
-        let (now, reclaim) = (self.now, self.timing.dead_reclaim);
+        let now = self.now;
+        let reclaim = self.timing.dead_reclaim;
         let Some(peer) = self.peers.get(alive.node.as_str()) else {
             return self.peers.len() < MEMBERS_MAX && alive.incarnation <= INCARNATION_JUMP_MAX;
         };
@@ -75,7 +76,8 @@ impl GossipCore {
             .peers
             .entry(name.clone())
             .or_insert_with(|| Peer::new(name.clone(), alive.addr, now));
-        let (was, unlisted) = (peer.swim, peer.swim == Swim::Gone);
+        let was = peer.swim;
+        let unlisted = peer.swim == Swim::Gone;
         let changed =
             peer.addr != alive.addr || peer.tags != *tags || peer.versions != alive.versions;
         peer.suspicion = None;
@@ -232,9 +234,10 @@ impl GossipCore {
             let wanted = (self.timing.suspicion_mult as usize).saturating_sub(2);
             let wanted = if members.saturating_sub(2) < wanted { 0 } else { wanted };
             let min = self.timing.suspicion_min(members);
-            let (max, lag) =
-                (min * self.timing.suspicion_max_mult, self.lag.of(LAG_STEPS_SUSPICION));
-            let (min, max) = (min + lag, max + lag);
+            let max = min * self.timing.suspicion_max_mult;
+            let lag = self.lag.of(LAG_STEPS_SUSPICION);
+            let min = min + lag;
+            let max = max + lag;
             peer.incarnation = suspect.incarnation;
             peer.suspicion = Some(Box::new(Suspicion::new(now, &suspect.from, wanted, min, max)));
             peer.set_swim(Swim::Suspect, now);
@@ -250,7 +253,8 @@ impl GossipCore {
         if peer.suspicion.as_ref().is_none_or(|suspicion| suspicion.deadline() > self.now) {
             return;
         }
-        let (incarnation, from) = (peer.incarnation, self.name.to_string());
+        let incarnation = peer.incarnation;
+        let from = self.name.to_string();
         self.on_dead(&FailureReport { incarnation, node: name.to_string(), from });
     }
 

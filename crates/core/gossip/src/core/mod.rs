@@ -454,7 +454,8 @@ impl GossipCore {
     /// Adds these members as alive and long known. Simulations use this for pools that are too
     /// large to join node by node.
     pub fn acquaint(&mut self, members: &[Arc<Member>]) {
-        let (now, me) = (self.now, self.name.clone());
+        let now = self.now;
+        let me = self.name.clone();
         let others = members.iter().filter(|member| member.name != me);
         let others = others
             .map(|member| (member.name.clone(), Peer::known(member.clone(), Swim::Alive, now)));

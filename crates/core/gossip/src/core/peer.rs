@@ -65,7 +65,9 @@ impl DerefMut for Peer {
 impl Peer {
     /// Creates a node that has not been seen alive yet.
     pub(super) fn new(name: Arc<str>, addr: SocketAddr, now: Time) -> Peer {
-        let (tags, status, versions) = (Tags::default(), Status::Failed, Versions::OURS);
+        let tags = Tags::default();
+        let status = Status::Failed;
+        let versions = Versions::OURS;
         let member = Member { name, addr, tags, status, versions, incarnation: 0 };
         Peer::known(Arc::new(member), Swim::Gone, now)
     }

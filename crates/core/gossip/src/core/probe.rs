@@ -38,7 +38,9 @@ impl GossipCore {
 
     fn start_probe(&mut self, name: Arc<str>) {
         let Some(peer) = self.peers.get(&name) else { return };
-        let (to, swim, incarnation) = (peer.addr, peer.swim, peer.incarnation);
+        let to = peer.addr;
+        let swim = peer.swim;
+        let incarnation = peer.incarnation;
         let seq = self.next_sequence();
         let end = self.now
             + self.awareness.scale(self.timing.probe_interval)
@@ -117,7 +119,8 @@ impl GossipCore {
             return self.note_blocked_udp(&probe.name, peer.addr);
         }
         tracing::info!(member = ?probe.name, peer = %peer.addr, "suspecting a member, because it has not answered a probe");
-        let (incarnation, from) = (peer.incarnation, self.name.to_string());
+        let incarnation = peer.incarnation;
+        let from = self.name.to_string();
         self.on_suspect(&FailureReport { incarnation, node: probe.name.to_string(), from });
     }
 

@@ -74,7 +74,8 @@ impl GossipCore {
         }
         let response = SerfMessage::QueryResponse(response);
         self.send_serf(query.addr, &response);
-        let (me, requester) = (self.name.clone(), query.addr);
+        let me = self.name.clone();
+        let requester = query.addr;
         let count = usize::from(query.relay_factor.min(RELAY_FACTOR_MAX));
         let helpers =
             self.random_peers(count, |p| p.swim.is_up() && p.name != me && p.addr != requester);
@@ -114,7 +115,8 @@ impl GossipCore {
 /// regular expression.
 fn tag_filter(body: &[u8]) -> Option<(String, String)> {
     let mut r = Reader::new(body);
-    let (mut tag, mut wanted) = (String::new(), String::new());
+    let mut tag = String::new();
+    let mut wanted = String::new();
     for _ in 0..r.map().ok()? {
         match r.raw().ok()? {
             b"Tag" => tag = r.text().ok()?,

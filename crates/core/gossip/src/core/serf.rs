@@ -227,7 +227,8 @@ mod tests {
 
     #[test]
     fn a_restarted_member_stays_alive_if_a_peer_has_only_its_join_intent() {
-        let (mut late, alive) = (node("late", 1), node("restarted", 2).me().alive());
+        let mut late = node("late", 1);
+        let alive = node("restarted", 2).me().alive();
         let intent = |ltime| Intent { ltime, node: "restarted".to_owned(), prune: false };
         late.on_alive(&alive);
         late.on_leave_intent(&intent(5));

@@ -187,7 +187,8 @@ impl GossipCore {
         let (own, others): (Vec<_>, Vec<_>) =
             state.nodes.iter().partition(|it| *it.alive.node == *self.name);
         for report in others.into_iter().chain(own) {
-            let (incarnation, node) = (report.alive.incarnation, report.alive.node.clone());
+            let incarnation = report.alive.incarnation;
+            let node = report.alive.node.clone();
             if *node == *self.name && report.alive.addr != self.me().addr {
                 self.announce_address();
             }

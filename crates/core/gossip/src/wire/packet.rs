@@ -105,7 +105,8 @@ pub fn encode_compound(parts: &[impl AsRef<[u8]>]) -> Vec<u8> {
 /// Decompresses the body of a compressed message, up to `max` bytes.
 pub fn inflate(body: &[u8], max: usize) -> Result<Vec<u8>, WireError> {
     let mut reader = Reader::new(body);
-    let (mut algorithm, mut packed) = (0, &[][..]);
+    let mut algorithm = 0;
+    let mut packed = &[][..];
     for _ in 0..reader.map()? {
         match reader.raw()? {
             b"Algo" => algorithm = reader.unsigned()?,

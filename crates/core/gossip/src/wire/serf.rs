@@ -318,9 +318,17 @@ fn decode_event(r: &mut Reader<'_>, ltime: LTime) -> Result<UserEvent, WireError
 
 fn decode_query(r: &mut Reader<'_>) -> Result<Query, WireError> {
     bounded(r.rest().len(), PEER_QUERY_BYTES_MAX, "query")?;
-    let (mut ltime, mut id, mut ip, mut port, mut source) = (0, 0, &[][..], 0, String::new());
-    let (mut filters, mut flags, mut relay_factor) = (Vec::new(), 0, 0);
-    let (mut timeout_ns, mut name, mut payload) = (0, String::new(), Vec::new());
+    let mut ltime = 0;
+    let mut id = 0;
+    let mut ip = &[][..];
+    let mut port = 0;
+    let mut source = String::new();
+    let mut filters = Vec::new();
+    let mut flags = 0;
+    let mut relay_factor = 0;
+    let mut timeout_ns = 0;
+    let mut name = String::new();
+    let mut payload = Vec::new();
     for _ in 0..r.map()? {
         match r.raw()? {
             b"LTime" => ltime = r.unsigned()?,
@@ -365,7 +373,9 @@ fn decode_response(r: &mut Reader<'_>) -> Result<QueryResponse, WireError> {
 
 /// Decodes an address and a name, from a member record or a relay's `net.UDPAddr`.
 fn decode_address(r: &mut Reader<'_>) -> Result<(SocketAddr, String), WireError> {
-    let (mut ip, mut port, mut name) = (&[][..], 0, String::new());
+    let mut ip = &[][..];
+    let mut port = 0;
+    let mut name = String::new();
     for _ in 0..r.map()? {
         match r.raw()? {
             b"Addr" | b"IP" => ip = r.raw()?,
@@ -389,8 +399,10 @@ fn decode_key(r: &mut Reader<'_>) -> Result<Vec<u8>, WireError> {
 }
 
 fn decode_key_response(r: &mut Reader<'_>) -> Result<SerfMessage, WireError> {
-    let (mut result, mut message, mut keys, mut primary) =
-        (false, String::new(), Vec::new(), String::new());
+    let mut result = false;
+    let mut message = String::new();
+    let mut keys = Vec::new();
+    let mut primary = String::new();
     for _ in 0..r.map()? {
         match r.raw()? {
             b"Result" => result = r.boolean()?,
@@ -408,7 +420,8 @@ fn decode_key_response(r: &mut Reader<'_>) -> Result<SerfMessage, WireError> {
 }
 
 fn decode_relay(r: &mut Reader<'_>) -> Result<SerfMessage, WireError> {
-    let (mut to, mut name) = (None, String::new());
+    let mut to = None;
+    let mut name = String::new();
     for _ in 0..r.map()? {
         match r.raw()? {
             b"DestAddr" => to = Some(decode_address(r)?.0),
@@ -450,7 +463,8 @@ fn decode_state(r: &mut Reader<'_>) -> Result<State, WireError> {
 
 /// Decodes the events of one Lamport time, which may follow after the events.
 fn decode_slot(r: &mut Reader<'_>, events: &mut Vec<UserEvent>) -> Result<(), WireError> {
-    let (mut ltime, first) = (0, events.len());
+    let mut ltime = 0;
+    let first = events.len();
     for _ in 0..r.map()? {
         match r.raw()? {
             b"LTime" => ltime = r.unsigned()?,

@@ -229,7 +229,11 @@ fn decode_ping(r: &mut Reader<'_>) -> Result<Ping, WireError> {
 }
 
 fn decode_indirect(r: &mut Reader<'_>) -> Result<IndirectPing, WireError> {
-    let (mut seq, mut ip, mut port, mut node, mut nack) = (0, &[][..], 0, String::new(), false);
+    let mut seq = 0;
+    let mut ip = &[][..];
+    let mut port = 0;
+    let mut node = String::new();
+    let mut nack = false;
     for _ in 0..r.map()? {
         match r.raw()? {
             b"SeqNo" => seq = r.u32()?,
@@ -281,8 +285,13 @@ fn decode_failure_report(r: &mut Reader<'_>) -> Result<FailureReport, WireError>
 
 /// Decodes a node of an `alive` message or of a push/pull. Also returns the raw push/pull state.
 pub(super) fn decode_node(r: &mut Reader<'_>) -> Result<(Alive, u64), WireError> {
-    let (mut incarnation, mut node, mut ip, mut port) = (0, String::new(), &[][..], 0);
-    let (mut meta, mut vsn, mut state) = (&[][..], &[][..], 0);
+    let mut incarnation = 0;
+    let mut node = String::new();
+    let mut ip = &[][..];
+    let mut port = 0;
+    let mut meta = &[][..];
+    let mut vsn = &[][..];
+    let mut state = 0;
     for _ in 0..r.map()? {
         match r.raw()? {
             b"Incarnation" => incarnation = r.u32()?,

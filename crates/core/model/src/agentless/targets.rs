@@ -43,7 +43,8 @@ impl TargetRules {
     pub fn is_local(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         let is_exception = |it: &RangeInclusive<IpAddr>| {
-            let (first, last) = (*it.start(), *it.end());
+            let first = *it.start();
+            let last = *it.end();
             it.contains(&ip)
                 && is_local_address(first)
                 && is_local_address(last)
@@ -116,7 +117,8 @@ mod tests {
 
     #[test]
     fn the_smallest_network_decides() {
-        let (all, inner) = (range("0.0.0.0", "255.255.255.255"), range("10.0.0.0", "10.0.0.255"));
+        let all = range("0.0.0.0", "255.255.255.255");
+        let inner = range("10.0.0.0", "10.0.0.255");
         let rules = TargetRules {
             allowed: vec![
                 range("10.0.0.0", "10.255.255.255"),

@@ -258,8 +258,8 @@ mod tests {
             created_at: "2020-01-02T03:04:05Z".to_owned(),
             ..Intention::default()
         };
-        let (any, web) =
-            (intention("", "*"), intention("55555555-2222-3333-4444-555555555555", "web"));
+        let any = intention("", "*");
+        let web = intention("55555555-2222-3333-4444-555555555555", "web");
         let mut entry = web.new_entry();
         entry.set_sources(vec![any.source(), web.source()]);
         let json = serde_json::to_string(&entry.fields()).expect("JSON");

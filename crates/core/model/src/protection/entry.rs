@@ -147,7 +147,8 @@ fn rate_refusal(limits: &InstanceLimits) -> Option<String> {
 /// Returns the warning for an entry that is stored although a part of it is not supported.
 #[must_use]
 pub fn entry_warning(entry: &ConfigEntry) -> Option<String> {
-    let (kind, name) = (entry.kind(), &entry.name);
+    let kind = entry.kind();
+    let name = &entry.name;
     let extensions = match &entry.body {
         EntryBody::ServiceDefaults(defaults) => defaults.envoy_extensions.as_slice(),
         EntryBody::ProxyDefaults(defaults) => &defaults.envoy_extensions,
@@ -201,13 +202,12 @@ fn find(value: &Json, names: &[&str], is_wanted: fn(&Json) -> bool) -> Option<St
 
 /// Returns the error for a value that proxies would reject.
 fn mesh_refusal(mesh: &Mesh) -> Option<String> {
-    let (incoming, outgoing, normalization) =
-        (mesh.incoming_tls(), mesh.outgoing_tls(), mesh.normalization());
+    let incoming = mesh.incoming_tls();
+    let outgoing = mesh.outgoing_tls();
+    let normalization = mesh.normalization();
     let given = |action: String| Vec::from_iter(Some(action).filter(|action| !action.is_empty()));
-    let (slashes, underscores) = (
-        normalization.path_with_escaped_slashes_action,
-        normalization.headers_with_underscores_action,
-    );
+    let slashes = normalization.path_with_escaped_slashes_action;
+    let underscores = normalization.headers_with_underscores_action;
     let choices: [(&str, Vec<String>, &[&str]); 6] = [
         ("TLS.Incoming.CipherSuites", incoming.cipher_suites, &CIPHER_SUITES),
         ("TLS.Outgoing.CipherSuites", outgoing.cipher_suites, &CIPHER_SUITES),

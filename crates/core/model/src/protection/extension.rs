@@ -74,10 +74,12 @@ impl Extension {
         // `support` lists the versions.
         let EnvoyExtension { name, required, arguments, consul_version: _, envoy_version: _ } =
             given;
-        let (name, is_required, arguments) = (name.as_str(), *required, &**arguments);
+        let name = name.as_str();
+        let is_required = *required;
+        let arguments = &**arguments;
         let text = |name: &str| Some(setting(arguments, name)).filter(super::is_set);
-        let (listener, proxy_type) =
-            (text("Listener").or_else(|| text("ListenerType")), text("ProxyType"));
+        let listener = text("Listener").or_else(|| text("ListenerType"));
+        let proxy_type = text("ProxyType");
         let direction = match (listener.as_ref().map(Json::as_str), name) {
             (Some(Some("inbound")), _)
             | (None, "builtin/http/localratelimit" | "builtin/ext-authz") => {

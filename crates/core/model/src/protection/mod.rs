@@ -302,7 +302,8 @@ mod tests {
             (extension("builtin/lua", false, json!({"Skript": "x"})), [true; 4]),
         ] {
             let blocks = |(program, is_http)| {
-                let (proxy, service) = (decode(&settings).unwrap(), decode(&settings).unwrap());
+                let proxy = decode(&settings).unwrap();
+                let service = decode(&settings).unwrap();
                 let settings = &crate::merge_central_config(
                     &proxy,
                     &service,

@@ -124,7 +124,8 @@ impl Unsupported {
 pub(super) fn ignored(entry: &ConfigEntry) -> impl Iterator<Item = &'static Unsupported> {
     let mut fields = entry.fields();
     fields.shift_remove("Meta");
-    let (kind, fields) = (entry.kind(), Json::Object(fields));
+    let kind = entry.kind();
+    let fields = Json::Object(fields);
     let rows = UNSUPPORTED.iter().filter(move |row| row.kind == kind && row.handling == Ignored);
     rows.filter(move |row| has(&fields, &row.path.split('.').collect::<Vec<_>>()))
 }

@@ -48,7 +48,8 @@ impl CompiledRules {
         source: impl IntoIterator<Item = &'a String>,
         compile: impl FnOnce() -> Result<Compiled, RequestError>,
     ) -> Result<Arc<Compiled>, RequestError> {
-        let (mut digest, mut length) = (model::digest::sha256_context(), 0);
+        let mut digest = model::digest::sha256_context();
+        let mut length = 0;
         for part in source {
             digest.update(&part.len().to_le_bytes());
             digest.update(part.as_bytes());

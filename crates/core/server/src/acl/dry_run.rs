@@ -42,13 +42,17 @@ pub fn effect(
     command: &AclCommand,
 ) -> Result<Json, RequestError> {
     let changed = view.after(&Command::Acl(command.clone()).encode());
-    let (mut groups, mut positions) = (Vec::<AccessChanges>::new(), BTreeMap::new());
-    let (names, mut steps, mut bytes) = (LazyCell::new(|| names(view)), 0, 0);
+    let mut groups = Vec::<AccessChanges>::new();
+    let mut positions = BTreeMap::new();
+    let names = LazyCell::new(|| names(view));
+    let mut steps = 0;
+    let mut bytes = 0;
     let accessors: BTreeSet<&String> =
         view.acl_tokens().chain(changed.acl_tokens()).map(|token| &token.accessor_id).collect();
     for accessor in accessors {
         DRY_RUN_WORK.check("the dry run", steps)?;
-        let (old, new) = (view.acl_token(accessor), changed.acl_token(accessor));
+        let old = view.acl_token(accessor);
+        let new = changed.acl_token(accessor);
         let of =
             |view: &View, token: Option<&AclToken>| Policies::of(view, token, &settings.datacenter);
         let (before, after) = match (
@@ -125,11 +129,13 @@ impl Comparison {
         if let Some(services) = names.get(&Resource::Service).cloned() {
             names.insert(Resource::Intention, services);
         }
-        let (mut rows, mut more) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut more = 0;
         for (resource, name) in
             names.iter().flat_map(|(resource, names)| names.iter().map(|name| (*resource, name)))
         {
-            let (old, new) = (access(&before, resource, name), access(&after, resource, name));
+            let old = access(&before, resource, name);
+            let new = access(&after, resource, name);
             if old == new {
                 continue;
             }

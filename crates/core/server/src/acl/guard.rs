@@ -634,7 +634,8 @@ mod tests {
     #[test]
     fn a_result_from_before_a_remote_update_does_not_enter_the_cache() {
         let guard = Guard::new(AclSettings { enabled: true, ..AclSettings::off() });
-        let (view, secret) = (state::Store::new().reader().view(), Token::new("remote"));
+        let view = state::Store::new().reader().view();
+        let secret = Token::new("remote");
         let index = view.index_of(Source::Tables(TABLES));
         let before = guard.cache.read().remote_updates;
         guard.insert_remote_token(&secret, Some(Arc::default()), Timestamp::default());

@@ -29,7 +29,8 @@ pub(super) fn check(
     is_local: bool,
 ) -> Result<(), RequestError> {
     for policy in policies.iter_mut() {
-        let (name, variable) = (&policy.template_name, policy.variable());
+        let name = &policy.template_name;
+        let variable = policy.variable();
         let wrong = |reason: &str| {
             RequestError::failed(format!(
                 "validation error for templated policy {name:?}: {reason}"

@@ -449,8 +449,8 @@ fn put_policy(
         if let Some(builtin) =
             builtin.filter(|_| given.rules != old.rules || !given.datacenters.is_empty())
         {
-            let (what, name) =
-                (if given.rules == old.rules { "Datacenters" } else { "Rules" }, builtin.name);
+            let what = if given.rules == old.rules { "Datacenters" } else { "Rules" };
+            let name = builtin.name;
             return Err(RequestError::failed(format!(
                 "Changing the {what} for the builtin {name} policy is not permitted"
             )));

@@ -69,7 +69,9 @@ pub(super) fn render<'a>(
         is_filtered |= !is_seen;
         is_seen
     };
-    let (mut rows, mut repetition, mut length) = (Vec::new(), Repetition::default(), 0);
+    let mut rows = Vec::new();
+    let mut repetition = Repetition::default();
+    let mut length = 0;
     for instance in instances.filter(is_seen).filter(|it| wanted.wants(it)) {
         let json = instance.json();
         // A cached row is not much larger than its instance.

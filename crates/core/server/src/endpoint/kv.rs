@@ -53,7 +53,8 @@ pub(super) fn changes(
     let mut all = std::mem::take(&mut changes.entries);
     // They are already sorted by key.
     all.sort_by_key(|entry| entry.modify_index);
-    let (mut bytes, mut next) = (0, KvPosition::after(changes.index));
+    let mut bytes = 0;
+    let mut next = KvPosition::after(changes.index);
     for entry in all
         .into_iter()
         .skip_while(|entry| KvPosition::of(entry) < *from)

@@ -403,7 +403,8 @@ pub(crate) fn render(
     page: &Page,
     shared: &ResultCache,
 ) -> Result<QueryResult, RequestError> {
-    let (datacenter, max) = (shared.datacenter(), shared.result_bytes_max);
+    let datacenter = shared.datacenter();
+    let max = shared.result_bytes_max;
     acl::table::check_query(caller, query)?;
     let document = match query {
         Query::Acl(query) => acl::query::list(view, caller, query, max)?,

@@ -45,7 +45,8 @@ pub(super) fn prepare(
     operations: &[TxnOp],
     context: &WriteContext<'_>,
 ) -> Result<Vec<TxnOp>, TxnResponse> {
-    let (mut prepared, mut positions) = (Vec::with_capacity(operations.len()), Vec::new());
+    let mut prepared = Vec::with_capacity(operations.len());
+    let mut positions = Vec::new();
     let mut refused = TxnResponse::default();
     for (op_index, operation) in operations.iter().enumerate() {
         match check::txn_keys(caller, operation)

@@ -38,8 +38,8 @@ pub(super) fn evaluate(
             None => Ok(Document::Value(None)),
         },
         UiQuery::GatewayServices { gateway, domain } => {
-            let (links, zone) =
-                (view.gateway_links(gateway)?, format!("ingress.{datacenter}.{domain}."));
+            let links = view.gateway_links(gateway)?;
+            let zone = format!("ingress.{datacenter}.{domain}.");
             Document::encode(bytes_max, &gateway_services(view, caller, &links, &zone))
         }
         UiQuery::ServiceHealth(None) => {

@@ -68,7 +68,8 @@ impl FailureLimiter {
             self.turned.pop_front();
         }
         let positions: HashMap<NodeName, usize> = self.waiting.drain(..).zip(0..).collect();
-        let (mut turns, mut free) = (Vec::new(), Vec::new());
+        let mut turns = Vec::new();
+        let mut free = Vec::new();
         for write in writes {
             match turning(view, &write) {
                 Some(node) => {

@@ -50,7 +50,8 @@ mod tests {
             restarts.excuse(&mut members, Duration::from_secs(now));
             members[0].status == MemberStatus::Leaving.number()
         };
-        let (failed, endless) = (MemberStatus::Failed, u64::MAX.to_string());
+        let failed = MemberStatus::Failed;
+        let endless = u64::MAX.to_string();
         assert!(!excuses(failed, "", 0));
         assert!(excuses(failed, "30", 0) && excuses(failed, "30", 29));
         assert!(!excuses(failed, "30", 30) && !excuses(failed, "30", 31));

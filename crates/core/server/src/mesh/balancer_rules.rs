@@ -45,7 +45,8 @@ pub(super) fn check_load_balancer(balancer: &LoadBalancer) -> Result<(), Request
 }
 
 fn check_hash_policy(hash: &HashPolicy) -> Result<(), RequestError> {
-    let (field, value) = (hash.field.map_or("", HashField::as_str), &hash.field_value);
+    let field = hash.field.map_or("", HashField::as_str);
+    let value = &hash.field_value;
     if hash.source_ip && !field.is_empty() {
         return Err(failure!(
             "a single hash policy cannot hash both a source address and a \"{field}\""

@@ -418,7 +418,8 @@ impl Compiler<'_> {
             }
             let definition = entry.subsets.get(&target.subset);
             if !target.subset.is_empty() && definition.is_none() {
-                let (service, subset) = (&target.service, &target.subset);
+                let service = &target.service;
+                let subset = &target.subset;
                 return Err(failure!(
                     "service \"{service}\" does not have a subset named \"{subset}\""
                 ));

@@ -86,7 +86,8 @@ fn certificate_name(target: &Target, trust_domain: &str) -> String {
 }
 
 fn target(target: Target, trust_domain: &str) -> ChainTarget {
-    let (id, name) = (target.id(), certificate_name(&target, trust_domain));
+    let id = target.id();
+    let name = certificate_name(&target, trust_domain);
     let Target {
         service,
         subset,

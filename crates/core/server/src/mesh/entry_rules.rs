@@ -118,7 +118,8 @@ fn check_resolver(own_name: &str, resolver: &ServiceResolver) -> Result<(), Requ
                 "Bad Failover[\"{subset}\"] one of Service, ServiceSubset, Namespace, or Datacenters is required"
             ));
         }
-        let (service, wanted) = (target.service.as_str(), target.service_subset.as_str());
+        let service = target.service.as_str();
+        let wanted = target.service_subset.as_str();
         if (service.is_empty() || service == own_name) && !is_subset(wanted) {
             return Err(failure!(
                 "Bad Failover[\"{subset}\"].ServiceSubset \"{wanted}\" is not a valid subset of \"{service}\""
@@ -224,7 +225,8 @@ fn check_splitter(own_name: &str, splitter: &ServiceSplitter) -> Result<(), Requ
     for split in splits {
         let service = split.service.as_str();
         let service = if service.is_empty() { own_name } else { service };
-        let (subset, namespace) = (split.service_subset.as_str(), split.namespace.as_str());
+        let subset = split.service_subset.as_str();
+        let namespace = split.namespace.as_str();
         if !seen.insert((service, subset, namespace)) {
             return Err(failure!(
                 "split destination occurs more than once: service=\"{service}\", subset=\"{subset}\", \
@@ -315,7 +317,8 @@ pub(super) fn count_set(flag: bool, texts: &[&String]) -> usize {
 fn check_ingress(gateway: &IngressGateway) -> Result<(), RequestError> {
     let mut ports = BTreeSet::new();
     for listener in &gateway.listeners {
-        let (port, protocol) = (listener.port, &listener.protocol);
+        let port = listener.port;
+        let protocol = &listener.protocol;
         if !ports.insert(port) {
             return Err(failure!("port {port} declared on two listeners"));
         }
@@ -355,7 +358,8 @@ fn check_ingress_service(
     protocol: &Open<Protocol>,
     is_http: bool,
 ) -> Result<(), RequestError> {
-    let (is_wild, has_hosts) = (service.name == WILDCARD, !service.hosts.is_empty());
+    let is_wild = service.name == WILDCARD;
+    let has_hosts = !service.hosts.is_empty();
     if service.name.is_empty() {
         return Err(failure!("Service name cannot be blank (listener on port {port})"));
     }
@@ -414,7 +418,9 @@ fn check_terminating(gateway: &TerminatingGateway) -> Result<(), RequestError> {
             return Err(failure!("Service name cannot be blank."));
         }
         // TLS requires either all files, only a CA file, or none.
-        let (ca, cert, key) = (&service.ca_file, &service.cert_file, &service.key_file);
+        let ca = &service.ca_file;
+        let cert = &service.cert_file;
+        let key = &service.key_file;
         if (!cert.is_empty() || !key.is_empty())
             && (ca.is_empty() || cert.is_empty() || key.is_empty())
         {

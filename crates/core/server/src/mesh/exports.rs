@@ -153,7 +153,8 @@ pub(super) fn filtered(
         unit: "bytes in memory",
         fix: "export to fewer peers, or read the config entry",
     };
-    let (mut total, mut ordinary) = (0, None);
+    let mut total = 0;
+    let mut ordinary = None;
     let mut count = |name: &str| {
         total += EXPORTED_PAIR_BYTES + name.len();
         limit.check("the list of exported services", total)

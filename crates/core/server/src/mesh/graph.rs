@@ -195,7 +195,8 @@ fn affected_chains<'a>(entries: &'a Entries<'_>, changed: Option<&'a str>) -> BT
             sources.entry(target.to_lowercase()).or_default().push(&entry.name);
         }
     }
-    let (mut found, mut pending) = (BTreeSet::new(), vec![changed]);
+    let mut found = BTreeSet::new();
+    let mut pending = vec![changed];
     while let Some(name) = pending.pop() {
         let sources = sources.remove(&name.to_lowercase()).into_iter().flatten();
         pending.extend(sources.filter(|source| found.insert(*source)));
@@ -231,7 +232,8 @@ fn check_listener(
 /// Checks that services whose intentions have permissions do not lose their protocol with requests.
 fn check_permissions_keep_requests(entries: &Entries<'_>) -> Result<(), RequestError> {
     for intentions in entries.view.config_entries_of(EntryKind::ServiceIntentions) {
-        let (name, protocol) = (&intentions.name, entries.protocol(&intentions.name));
+        let name = &intentions.name;
+        let protocol = entries.protocol(&intentions.name);
         let has_permissions =
             intentions.sources().iter().any(|source| !source.permissions.is_empty());
         if has_permissions && !protocol.is_http() && entries.view.protocol_of(name).is_http() {

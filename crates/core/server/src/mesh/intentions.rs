@@ -86,7 +86,9 @@ impl List {
         intentions: impl Iterator<Item = Intention>,
     ) -> Result<Self, RequestError> {
         let limit = Limit { max: (bytes_max as u64).saturating_mul(2), ..RESPONSE };
-        let (mut found, mut bytes, mut turn) = (Vec::new(), 0, None);
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        let mut turn = None;
         for intention in intentions {
             bytes += weight(&intention);
             limit.check("the list of intentions", bytes)?;
@@ -136,7 +138,8 @@ pub(super) fn matching(
 
 /// Returns whether a service may connect to another one.
 pub(super) fn check(view: &View, caller: &Caller, check: &IntentionCheck) -> IntentionVerdict {
-    let (source, destination) = (&check.source, &check.destination);
+    let source = &check.source;
+    let destination = &check.destination;
     let mut candidates = matching(view, IntentionSide::Destination, &destination.0, &destination.1);
     candidates.retain(|intention| !intention.dry_run);
     match Intention::effective(candidates)

@@ -7,8 +7,8 @@ use state::View;
 /// group has no members.
 pub(crate) fn members(view: &View, group: &str) -> Vec<String> {
     let Some(group) = view.entry::<SamenessGroup>(group) else { return Vec::new() };
-    let (members, includes_local) =
-        (group.members.iter().map(|member| member.peer.clone()), group.include_local);
+    let members = group.members.iter().map(|member| member.peer.clone());
+    let includes_local = group.include_local;
     let local = includes_local.then(String::new);
     local.into_iter().chain(members.filter(|peer| !includes_local || !peer.is_empty())).collect()
 }

@@ -46,7 +46,8 @@ pub fn admit(peering: &Peering, call: &PeerCall) -> Admission {
 fn matches(known: &Token, given: &Token) -> bool {
     let digest =
         |token: &Token| ring::digest::digest(&ring::digest::SHA256, token.secret().as_bytes());
-    let (known_digest, given_digest) = (digest(known), digest(given));
+    let known_digest = digest(known);
+    let given_digest = digest(given);
     let pairs = known_digest.as_ref().iter().zip(given_digest.as_ref());
     let difference = pairs.fold(0, |difference, (one, other)| difference | (one ^ other));
     !known.secret().is_empty() && std::hint::black_box(difference) == 0

@@ -65,7 +65,8 @@ impl Listed {
 impl Listing {
     fn new(view: &View, peer: &str) -> Self {
         let tables = &[Table::ConfigEntries, Table::ServiceNames, Table::MeshCa, Table::Peerings];
-        let (mut watches, gateways) = (view.watches(Source::Tables(tables)), mesh_gateways(view));
+        let mut watches = view.watches(Source::Tables(tables));
+        let gateways = mesh_gateways(view);
         for gateway in &gateways {
             watches.extend(view.watches(Source::Service(gateway)));
         }
@@ -152,9 +153,11 @@ impl ExportSession {
             self.known.remove(name);
             self.take_sent(name);
         }
-        let (peer, datacenter) = (self.peer.clone(), self.datacenter.clone());
+        let peer = self.peer.clone();
+        let datacenter = self.datacenter.clone();
         let exporter = Exporter::new(view, &peer, &datacenter, &listing.gateways);
-        let (mut rows, mut used) = (0, 0);
+        let mut rows = 0;
+        let mut used = 0;
         for (name, listed) in &mut listing.services {
             let protocol = || mesh::protocol(view, name);
             let version =

@@ -97,7 +97,8 @@ fn follow_servers(peering: &mut Peering, reported: &[String]) -> bool {
 #[must_use]
 pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) -> Import {
     let Exports { services, mut deltas, mut removed, roots, server_addresses, .. } = exports;
-    let (mut result, mut peering) = (Import::default(), peering.clone());
+    let mut result = Import::default();
+    let mut peering = peering.clone();
     let mut is_changed = follow_servers(&mut peering, &server_addresses);
     if !roots.is_empty() && roots != peering.peer_ca_pems {
         let changed = Peering { peer_ca_pems: roots, ..peering.clone() };
@@ -126,8 +127,9 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
     let mut free = (quota.0 / PEER_QUOTA_PART)
         .saturating_sub(used)
         .min(quota.0.saturating_sub(view.size().saturating_sub(freed)));
-    let (domains, mut seen, mut accepted) =
-        (Domains::of(view, &peering), BTreeSet::new(), Vec::new());
+    let domains = Domains::of(view, &peering);
+    let mut seen = BTreeSet::new();
+    let mut accepted = Vec::new();
     for mut service in services {
         let name = service.service.to_lowercase();
         let has_space = names.contains(&name) || names.len() < EXPORTED_SERVICES_MAX;
@@ -195,7 +197,8 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
 /// Validates a delta, and returns the bytes by which its service grows. Returns `None` unless
 /// all of it can be stored: the rules for anything else need the whole service.
 fn growth_by(delta: &mut ServiceDelta, domains: &Domains<'_>) -> Option<u64> {
-    let (view, peer) = (domains.view, &domains.peering.name);
+    let view = domains.view;
+    let peer = &domains.peering.name;
     let ServiceDelta { added, instances, mesh_instances, base: _ } = &mut *delta;
     let stored = view.imported_service(peer, &added.service)?;
     let is_valid = added.service == stored.service.service

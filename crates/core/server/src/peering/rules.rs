@@ -301,7 +301,8 @@ mod tests {
 
     #[test]
     fn a_peering_is_established_with_a_token_of_the_other_cluster() {
-        let (mut one, mut other) = (store(), store());
+        let mut one = store();
+        let mut other = store();
         let token = token_for(&mut one, "west", 1).expect("a token");
         assert_eq!(
             (token.server_name.as_str(), token.peer_id.as_str()),

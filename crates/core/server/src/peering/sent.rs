@@ -100,7 +100,8 @@ fn advance(
         _ => middle.get(&new_key(at)).copied(),
     };
     let mut positions = Positions { old_length: old.len(), ..Positions::default() };
-    let (mut added, mut next) = (Vec::new(), 0);
+    let mut added = Vec::new();
+    let mut next = 0;
     for (at, &(instance, form)) in current.iter().enumerate() {
         let mut fits = |part: u64| {
             parts.whole += part;

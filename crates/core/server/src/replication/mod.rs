@@ -82,7 +82,9 @@ impl ReplicatedKind {
         after: u64,
         from: Option<&Key>,
     ) -> Result<(Vec<DeletedNames>, Option<Key>), RequestError> {
-        let (first, mut pages, mut bytes) = (from.cloned().unwrap_or_default(), Vec::new(), 0);
+        let first = from.cloned().unwrap_or_default();
+        let mut pages = Vec::new();
+        let mut bytes = 0;
         let mut is_full = |key: &Key| {
             let is_full = from.is_some() && bytes >= KEY_PAGE_BYTES;
             bytes += DELETED_NAME_BYTES + key.len();
@@ -192,7 +194,8 @@ pub(crate) fn answer(
         }
     };
     let is_all = is_all && cursor.is_none();
-    let (next, deletions) = (next.unwrap_or_default(), cursor.unwrap_or_default());
+    let next = next.unwrap_or_default();
+    let deletions = cursor.unwrap_or_default();
     Ok(SourceChanges { written, gone, progress, is_all, next, deletions })
 }
 

@@ -143,7 +143,8 @@ impl ReplicatedObject {
     }
 
     fn without_indexes(&self) -> Self {
-        let (create_index, modify_index) = (0, 0);
+        let create_index = 0;
+        let modify_index = 0;
         match self {
             Self::Policy(row) => Self::Policy(Arc::new(AclPolicy {
                 create_index,

@@ -78,14 +78,18 @@ fn key_steps(
     });
     let set = written.iter().filter_map(|row| match row {
         ReplicatedObject::Entry(entry) => {
-            let (key, value, flags) = (entry.key.clone(), entry.value.clone(), entry.flags);
+            let key = entry.key.clone();
+            let value = entry.value.clone();
+            let flags = entry.flags;
             Some(KvChange { key, value, flags, time, ..KvChange::default() })
         }
         _ => None,
     });
     let value = Blob::new(serde_json::to_vec(&progress).expect("numbers are JSON"));
     let marked = KvChange { key: mark.clone(), value, time, ..KvChange::default() };
-    let (mut steps, mut step, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut step = Vec::new();
+    let mut bytes = 0;
     for change in deleted.chain(set).chain([marked]) {
         bytes += OPERATION_BYTES + change.key.len() + change.value.0.len();
         step.push(TxnOp::Kv(change));

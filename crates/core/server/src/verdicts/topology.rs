@@ -120,7 +120,8 @@ impl Builder<'_> {
             let is_own = same_name(source, self.service);
             for to in settings.upstreams.iter().filter(|it| it.destination_type != "prepared_query")
             {
-                let (name, peer) = (&to.destination_name, &to.destination_peer);
+                let name = &to.destination_name;
+                let peer = &to.destination_peer;
                 let datacenter = self.remote(&to.datacenter);
                 if is_own {
                     self.upstreams.add(name, datacenter, peer, ConnectionOrigin::Upstream);
@@ -207,7 +208,8 @@ impl Builder<'_> {
             }
             Ok::<_, RequestError>(all)
         };
-        let (callers, upstreams) = (evaluate(callers, true)?, evaluate(upstreams, false)?);
+        let callers = evaluate(callers, true)?;
+        let upstreams = evaluate(upstreams, false)?;
         Ok(Topology { health: health_of(service), callers, upstreams, omitted })
     }
 }

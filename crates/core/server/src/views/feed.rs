@@ -114,7 +114,8 @@ impl Feed {
         let is_logged = |step: &Step| step.from.index > 0 && step.bytes <= FEED_STEP_BYTES_MAX;
         for key in std::mem::take(&mut self.pending) {
             self.key_bytes -= key_bytes(&key);
-            let (before, row) = (self.remove(&key), self.add(listing, &key)?);
+            let before = self.remove(&key);
+            let row = self.add(listing, &key)?;
             if self.size > size_max {
                 return Ok(false);
             }
@@ -168,8 +169,8 @@ impl Feed {
             return Ok(None);
         }
         let data = listing.encode(stored)?.into_boxed_slice();
-        let (hash, size) =
-            (hash(key, &data), VIEW_ROW_BYTES + key.len() + listing.size(stored, &data));
+        let hash = hash(key, &data);
+        let size = VIEW_ROW_BYTES + key.len() + listing.size(stored, &data);
         self.rows.insert(key.clone(), (hash, size));
         self.key_bytes += key_bytes(key);
         self.size += size;

@@ -103,11 +103,13 @@ impl Feeds {
         if key_bytes(key) > KEY_BYTES_MAX || !view.row_set(listing.source).exceeds(1) {
             return None;
         }
-        let (mut slots, own_bytes) = (self.slots.lock(), FEED_BYTES + key_bytes(key));
+        let mut slots = self.slots.lock();
+        let own_bytes = FEED_BYTES + key_bytes(key);
         if slots.len() >= FEEDS_MAX || self.bytes() + own_bytes > self.bytes_max / 8 * 7 {
             return None;
         }
-        let (feed, total) = (Some(Feed::default()), Arc::clone(&self.bytes));
+        let feed = Some(Feed::default());
+        let total = Arc::clone(&self.bytes);
         let create =
             || Arc::new(Mutex::new(FeedSlot { feed, idle: 0, own_bytes, counted: 0, total }));
         Some(Arc::clone(slots.entry(Arc::new(key.clone())).or_insert_with(create)))
@@ -115,7 +117,8 @@ impl Feeds {
 
     /// Makes a feed equal to the result in a state. After an error, the ordinary evaluation reports it.
     fn advance(&self, slot: &mut FeedSlot, view: &View, key: &FeedKey, listing: &Listing<'_>) {
-        let (source, index) = (key.source(), view.index_of(key.source()).max(1));
+        let source = key.source();
+        let index = view.index_of(key.source()).max(1);
         if slot.feed.is_some() {
             slot.idle = 0;
         }
@@ -157,7 +160,8 @@ impl Feeds {
             (Some(StoredRow::Kv(entry)), Query::KvList { .. }) => view.fencing_token(entry),
             _ => 0,
         };
-        let (draft, is_filtered) = (feed.update(held), feed.is_filtered());
+        let draft = feed.update(held);
+        let is_filtered = feed.is_filtered();
         drop(slot);
         let body = Body::Rows(Rows::Delta(Box::new(draft.finish(listing)?)));
         Ok(Some(QueryResult { body, fencing_token, is_filtered }))

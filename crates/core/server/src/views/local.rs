@@ -92,8 +92,8 @@ impl LocalView {
         let mut version = Version { index: delta.version.index, ..self.version };
         let mut decoded = Vec::new();
         for (key, row) in changes {
-            let (old, new) =
-                (self.rows.get(&key).map(|it| it.hash), row.as_ref().map(|it| it.hash));
+            let old = self.rows.get(&key).map(|it| it.hash);
+            let new = row.as_ref().map(|it| it.hash);
             if old != new {
                 old.into_iter().for_each(|hash| version.remove(hash));
                 new.into_iter().for_each(|hash| version.add(hash));
@@ -135,7 +135,8 @@ impl LocalView {
     }
 
     fn join(&self) -> Body {
-        let (mut json, mut instances) = (vec![b'['], Vec::new());
+        let mut json = vec![b'['];
+        let mut instances = Vec::new();
         for row in self.rows.values() {
             match &row.data {
                 Data::Health(instance) => instances.push(instance.clone()),

@@ -102,7 +102,9 @@ pub(crate) fn apply_copy(draft: &mut Draft, index: u64, copy: &KvCopy) -> Result
     }
     for entry in &originals {
         let key = Key::new([to.as_bytes(), &entry.key[from.len()..]].concat());
-        let (value, flags, time) = (entry.value.clone(), entry.flags, *time);
+        let value = entry.value.clone();
+        let flags = entry.flags;
+        let time = *time;
         let copied =
             draft.written(index, KvChange { key, value, flags, time, ..KvChange::default() });
         draft.put_entry(index, KvEntry { expire_time: entry.expire_time, ..copied });

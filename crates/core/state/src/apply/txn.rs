@@ -73,7 +73,8 @@ pub(crate) fn apply_operation(draft: &mut Draft, index: u64, operation: TxnOp) -
 }
 
 fn change_key(draft: &mut Draft, index: u64, change: KvChange) -> Results {
-    let (verb, key) = (change.verb, change.key.clone());
+    let verb = change.verb;
+    let key = change.key.clone();
     if verb == KvVerb::Lock && !change.session.is_empty() && change.session.len() != UUID_LENGTH {
         return Err(Rejection::Invalid(
             "failed session lookup: index error: UUID must be 36 characters".to_owned(),
@@ -180,7 +181,8 @@ fn change_service(
 }
 
 fn change_check(draft: &mut Draft, index: u64, verb: ObjectVerb, check: HealthCheck) -> Results {
-    let (node, id) = (check.node.clone(), check.check_id.clone());
+    let node = check.node.clone();
+    let id = check.check_id.clone();
     let current = draft.tables.check(&node, &id).map(|check| check.modify_index);
     if !verb_matches(verb, current, check.modify_index) {
         return Err(stale(

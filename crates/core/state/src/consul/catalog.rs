@@ -10,7 +10,8 @@ use crate::tables::Draft;
 
 pub(super) fn register(draft: &mut Draft, record: &Value) -> io::Result<()> {
     let node = record.get("Node").text();
-    let (service, check) = (record.get("Service"), record.get("Check"));
+    let service = record.get("Service");
+    let check = record.get("Check");
     if draft.tables.node(&node).is_none() {
         draft.insert_node(Arc::new(Node {
             id: record.get("ID").text().into(),

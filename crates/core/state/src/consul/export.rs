@@ -221,7 +221,8 @@ pub(crate) fn write(
     }
     write_acl(tables, &mut put)?;
     for entry in tables.kv.iter() {
-        let (key, value) = (Value::Bytes(entry.key.to_vec()), Value::Bytes(entry.value.0.to_vec()));
+        let key = Value::Bytes(entry.key.to_vec());
+        let value = Value::Bytes(entry.value.0.to_vec());
         let numbers = map([
             ("LockIndex", Value::Uint(entry.lock_index)),
             ("Flags", Value::Uint(entry.flags)),

@@ -29,7 +29,8 @@ pub(super) fn entry(draft: &mut Draft, record: &Value) -> io::Result<()> {
     if !entry.session.is_empty() {
         // Consul does not store when the lock was acquired. The modify index is not earlier than
         // that.
-        let (session, token) = (entry.session.clone(), entry.modify_index);
+        let session = entry.session.clone();
+        let token = entry.modify_index;
         draft.hold(HeldLock { key: entry.key.clone(), session, token });
     }
     draft.insert_entry(entry);
@@ -37,14 +38,16 @@ pub(super) fn entry(draft: &mut Draft, record: &Value) -> io::Result<()> {
 }
 
 pub(super) fn tombstone(draft: &mut Draft, record: &Value) {
-    let (key, index) = (record.get("Key").bytes(), record.get("ModifyIndex").number());
+    let key = record.get("Key").bytes();
+    let index = record.get("ModifyIndex").number();
     draft.tables.tombstones.insert(key, index, &mut draft.changes);
 }
 
 /// Converts an index. Consul calls the index of a service `service.NAME`. All other names are the
 /// same. Since version 1.13, the index names of the local catalog can have a prefix.
 pub(super) fn index(draft: &mut Draft, record: &Value) {
-    let (name, index) = (record.get("Key").text(), record.get("Value").number());
+    let name = record.get("Key").text();
+    let index = record.get("Value").number();
     let name = name.strip_prefix("peer.~:").unwrap_or(&name);
     let key = name.strip_prefix("service.").map_or_else(|| key([name]), service_key);
     let index = index.max(draft.tables.indexes.get(&key).copied().unwrap_or(0));

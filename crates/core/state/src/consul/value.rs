@@ -288,8 +288,8 @@ impl Value {
 
     /// Returns a timestamp in Go's binary format, in UTC.
     pub(crate) fn of_time(time: Timestamp) -> Self {
-        let (seconds, nanos) =
-            (time.0 / 1_000_000_000 + YEAR_1_TO_1970_SECONDS, (time.0 % 1_000_000_000) as u32);
+        let seconds = time.0 / 1_000_000_000 + YEAR_1_TO_1970_SECONDS;
+        let nanos = (time.0 % 1_000_000_000) as u32;
         Self::Bytes(
             [&[1][..], &seconds.to_be_bytes(), &nanos.to_be_bytes(), &[0xff, 0xff]].concat(),
         )

@@ -183,8 +183,10 @@ impl<'a> Catalog<'a> {
     }
 
     pub(super) fn put_node(&mut self, cost: &mut Cost, node: &Node) -> Result<(), Excess> {
-        let (tables, name) = (self.tables, key([&node.node]));
-        let (new, old) = (node.size(), tables.nodes.size_of(&name));
+        let tables = self.tables;
+        let name = key([&node.node]);
+        let new = node.size();
+        let old = tables.nodes.size_of(&name);
         check_row(node, tables.nodes.get(&name).filter(|_| new <= old), check_node_limits)?;
         // A node with a known ID replaces the holder of that ID, which may be one of this command.
         self.has_deleted |= !node.id.is_empty()
@@ -215,7 +217,8 @@ impl<'a> Catalog<'a> {
             let address = ServiceAddress { address, port: given.port };
             service.to_mut().tagged_addresses.insert(VIRTUAL_ADDRESS_TAG.to_owned(), address);
         }
-        let (new, old) = (size::of_service(node, &service), stored.map_or(0, |it| it.size()));
+        let new = size::of_service(node, &service);
+        let old = stored.map_or(0, |it| it.size());
         if new > old {
             NAME.check("the node name", node.len())?;
         }
@@ -228,8 +231,8 @@ impl<'a> Catalog<'a> {
         cost.put(new, old, self.need)?;
         let added = self.nodes.entry(key([node])).or_default();
         // The operation can fail, so checks may also get the previous name and tags.
-        let (before, after) =
-            (added.inherited(tables, node, &given.id), Inherited::of(&given.service, &given.tags));
+        let before = added.inherited(tables, node, &given.id);
+        let after = Inherited::of(&given.service, &given.tags);
         *before =
             Inherited { name: before.name.max(after.name), tags: before.tags.max(after.tags) };
         if stored.is_none() {
@@ -242,7 +245,9 @@ impl<'a> Catalog<'a> {
     }
 
     pub(super) fn put_check(&mut self, cost: &mut Cost, check: &HealthCheck) -> Result<(), Excess> {
-        let (tables, node, service) = (self.tables, &check.node, &check.service_id);
+        let tables = self.tables;
+        let node = &check.node;
+        let service = &check.service_id;
         let stored = tables.check(node, &check.check_id);
         let added = self.nodes.entry(key([node])).or_default();
         let own = Inherited::of(&check.service_name, &check.service_tags);
@@ -251,8 +256,8 @@ impl<'a> Catalog<'a> {
         // The last check does not count, so that a single one can always change.
         COPIED.check("the size of the names and tags that these checks repeat", self.copied)?;
         self.copied += name + tags + node.len() as u64;
-        let (mut new, old) =
-            (check.size() - own.name - own.tags + name + tags, stored.map_or(0, |it| it.size()));
+        let mut new = check.size() - own.name - own.tags + name + tags;
+        let old = stored.map_or(0, |it| it.size());
         let is_in_place = stored.is_some_and(|it| it.service_id == *service);
         // Without space, a stored check keeps its tags and gets a part of the output.
         if let Some(stored) = stored.filter(|_| is_in_place && !self.has_deleted) {
@@ -301,7 +306,8 @@ impl<'a> Catalog<'a> {
 
     /// Returns the steps for changing the checks of a node that follow a session.
     pub(super) fn steps_of_followers(&mut self, node: &str) -> u64 {
-        let (tables, prefix) = (self.tables, key([node]));
+        let tables = self.tables;
+        let prefix = key([node]);
         let mut owners = std::collections::BTreeSet::new();
         let mut steps = 0;
         for check in tables.session_followers.prefix(&prefix) {

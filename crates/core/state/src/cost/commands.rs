@@ -59,7 +59,8 @@ impl Cost {
             }
             Command::PutIntention(intention) => cost.intention(tables, intention),
             Command::AssignVirtualIps(change) => {
-                let (service, manual) = (change.service.clone(), change.addresses.clone());
+                let service = change.service.clone();
+                let manual = change.addresses.clone();
                 let new = VirtualIps { service, allocated: None, manual }.size();
                 let old = tables.virtual_ips.size_of(&key([&change.service]));
                 cost.put_object((&change.service, OBJECT), new, old, None)
@@ -118,8 +119,11 @@ impl Cost {
 
     /// Returns the cost of a transaction on a state.
     pub(crate) fn of_txn(tables: &Tables, operations: &[TxnOp]) -> Result<Self, Excess> {
-        let (mut cost, mut catalog, mut keys) = (Self::default(), Catalog::new(tables), 0);
-        let (mut has_deleted, mut deletions) = (false, Deletions::default());
+        let mut cost = Self::default();
+        let mut catalog = Catalog::new(tables);
+        let mut keys = 0;
+        let mut has_deleted = false;
+        let mut deletions = Deletions::default();
         let reads = operations
             .iter()
             .filter_map(|it| if let TxnOp::Read(read) = it { Some(read) } else { None });
@@ -221,7 +225,8 @@ impl Cost {
             })
             .collect();
         prefixes.sort_unstable();
-        let (mut enclosing, mut overlap) = (Vec::<&[u8]>::new(), 0_usize);
+        let mut enclosing = Vec::<&[u8]>::new();
+        let mut overlap = 0_usize;
         for prefix in prefixes {
             while enclosing.last().is_some_and(|it| !prefix.starts_with(it)) {
                 enclosing.pop();
@@ -311,7 +316,8 @@ impl Cost {
     }
 
     fn intention(&mut self, tables: &Tables, intention: &Intention) -> Result<(), Excess> {
-        let (source, name) = (intention.source(), &intention.destination_name);
+        let source = intention.source();
+        let name = &intention.destination_name;
         let stored = tables.config_entry(EntryKind::ServiceIntentions, name);
         let old = stored.map_or(0, |entry| entry.size());
         let mut sources = stored.iter().flat_map(|entry| entry.sources());

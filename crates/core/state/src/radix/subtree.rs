@@ -16,7 +16,8 @@ type Cursor<'a, T> = (&'a [u8], &'a Node<T>);
 impl<T> Tree<T> {
     /// Returns the values under a prefix, without copying them.
     pub(crate) fn subtree(&self, prefix: &[u8]) -> Subtree<T> {
-        let (mut node, mut rest) = (&self.root, prefix);
+        let mut node = &self.root;
+        let mut rest = prefix;
         while !node.edge.starts_with(rest) {
             let below = rest.strip_prefix(&*node.edge);
             let Some(next) = below.and_then(|rest| Some((node.kid(*rest.first()?)?, rest))) else {

@@ -131,7 +131,8 @@ impl Draft {
 
     /// Removes the name of a policy, unless another policy has taken it.
     fn free_policy_name(&mut self, old: &AclPolicy) {
-        let (name, acl) = (key([&old.name]), &mut self.tables.acl);
+        let name = key([&old.name]);
+        let acl = &mut self.tables.acl;
         if acl.policy_names.get(&name).is_some_and(|owner| owner.id == old.id) {
             acl.policy_names.remove(&name, &mut self.changes);
         }
@@ -139,7 +140,8 @@ impl Draft {
 
     /// See [`Draft::free_policy_name`].
     fn free_role_name(&mut self, old: &AclRole) {
-        let (name, acl) = (key([&old.name]), &mut self.tables.acl);
+        let name = key([&old.name]);
+        let acl = &mut self.tables.acl;
         if acl.role_names.get(&name).is_some_and(|owner| owner.id == old.id) {
             acl.role_names.remove(&name, &mut self.changes);
         }

@@ -91,8 +91,10 @@ impl Draft {
 
     /// Adds a check to its trees. Instances and indexes do not change.
     pub(crate) fn insert_check(&mut self, check: &Arc<HealthCheck>) {
-        let (node, id) = (&check.node, &check.check_id);
-        let (tables, changes) = (&mut self.tables, &mut self.changes);
+        let node = &check.node;
+        let id = &check.check_id;
+        let tables = &mut self.tables;
+        let changes = &mut self.changes;
         tables.checks.insert(&key([node, id]), Arc::clone(check), changes);
         tables.attached_checks.insert(
             &key([node, &check.service_id, id]),
@@ -127,8 +129,10 @@ impl Draft {
 
     /// Removes a check from the trees whose keys depend on its content.
     fn displace_check(&mut self, check: &HealthCheck) {
-        let (node, id) = (&check.node, &check.check_id);
-        let (tables, changes) = (&mut self.tables, &mut self.changes);
+        let node = &check.node;
+        let id = &check.check_id;
+        let tables = &mut self.tables;
+        let changes = &mut self.changes;
         tables.session_followers.remove(&key([node, id]), changes);
         tables.attached_checks.remove(&key([node, &check.service_id, id]), changes);
         tables.status_checks.remove(&key([check.status.as_str(), node, id]), changes);

@@ -110,13 +110,15 @@ impl Draft {
 
     /// Removes an intention from its entry, and the entry if it was the last one.
     fn delete_source(&mut self, index: u64, intention: &Intention) {
-        let (kind, destination) = (EntryKind::ServiceIntentions, &intention.destination_name);
+        let kind = EntryKind::ServiceIntentions;
+        let destination = &intention.destination_name;
         let Some(mut entry) =
             self.tables.config_entry(kind, destination).map(|entry| ConfigEntry::clone(entry))
         else {
             return;
         };
-        let (gone, mut sources) = (intention.source(), entry.sources().to_vec());
+        let gone = intention.source();
+        let mut sources = entry.sources().to_vec();
         let before = sources.len();
         sources.retain(|source| !source.is_same_service(&gone));
         if sources.is_empty() {

@@ -127,7 +127,8 @@ impl Draft {
     /// is not stored, because it was never visible.
     pub(crate) fn remember(&mut self, index: u64, entry: &Arc<KvEntry>) {
         if self.tables.history.limits.is_on() && entry.modify_index < index {
-            let (time, from) = (entry.modify_time, entry.modify_index);
+            let time = entry.modify_time;
+            let from = entry.modify_index;
             let version =
                 KvVersion { index: from, until: index, time, entry: Some(Arc::clone(entry)) };
             self.insert_version(index, &entry.key, version);

@@ -165,8 +165,9 @@ impl Draft {
 
     /// Like [`Self::scratch_copy`], for published tables.
     pub(crate) fn trial(tables: &Tables) -> Self {
-        let (changes, graveyard, ledger) =
-            (Changes::ignored(), BTreeSet::new(), HistoryIndex::default());
+        let changes = Changes::ignored();
+        let graveyard = BTreeSet::new();
+        let ledger = HistoryIndex::default();
         Self {
             tables: tables.clone(),
             changes,

@@ -100,9 +100,10 @@ impl Draft {
         let Some(node) = self.tables.node(node).cloned() else { return };
         let checks = self.checks_of(&node.node, &service.id);
         let instance = Arc::new(Instance::new(node, service, checks));
-        let (node, service) = (&instance.node.node, &instance.service);
-        let (by_node, by_name) =
-            (key([node, &service.id]), key([&service.service, node, &service.id]));
+        let node = &instance.node.node;
+        let service = &instance.service;
+        let by_node = key([node, &service.id]);
+        let by_name = key([&service.service, node, &service.id]);
         self.tables.services.insert(&by_node, Arc::clone(&instance), &mut self.changes);
         if is_shared_node(node) {
             let by_id = key([&service.id, node]);

@@ -53,8 +53,10 @@ impl Draft {
 
     /// Adds a session to its trees. Indexes do not change.
     pub(crate) fn insert_session(&mut self, session: &Arc<Session>) {
-        let (node, id) = (&session.node, &session.id);
-        let (tables, changes) = (&mut self.tables, &mut self.changes);
+        let node = &session.node;
+        let id = &session.id;
+        let tables = &mut self.tables;
+        let changes = &mut self.changes;
         tables.sessions.insert(&key([id]), Arc::clone(session), changes);
         tables.node_sessions.insert(&key([node, id]), Arc::clone(session), changes);
         for check in session.bound_checks() {
@@ -133,7 +135,8 @@ impl Draft {
                 if level >= Level::BASELINE && check.status == status && check.output == output {
                     continue;
                 }
-                let (status, output) = (status.into(), output.clone());
+                let status = status.into();
+                let output = output.clone();
                 let changed = HealthCheck { status, output, ..HealthCheck::clone(&check) };
                 if level >= Level::BASELINE {
                     // No cost counts this change, so it copies nothing from the service.

@@ -151,7 +151,8 @@ impl Draft {
 
     /// Removes a shared node whose last registration has ended.
     pub(crate) fn prune_shared_node(&mut self, index: u64, node: &str) {
-        let (tables, prefix) = (&self.tables, key([node]));
+        let tables = &self.tables;
+        let prefix = key([node]);
         if tables.level >= Level::BASELINE
             && is_shared_node(node)
             && tables.node(node).is_some_and(|it| !it.address.is_empty())

@@ -106,7 +106,8 @@ fn compare<T>(sides: [&Vec<Subtree<Arc<T>>>; 2], visit: &mut impl FnMut(Vec<u8>)
 fn sorted_runs<'a>(list: impl Iterator<Item = &'a Arc<Instance>>) -> Vec<Subtree<Arc<Instance>>> {
     let keyed = Vec::from_iter(list.map(|it| (key([&it.node.node, &it.service.id]), it)));
     let runs = keyed.chunk_by(|a, b| a.0 < b.0).map(|run| {
-        let (mut tree, mut changes) = (Tree::default(), Changes::ignored());
+        let mut tree = Tree::default();
+        let mut changes = Changes::ignored();
         for (key, instance) in run {
             tree.insert(key, Arc::clone(instance), &mut changes);
         }
@@ -119,7 +120,8 @@ impl View {
     /// Returns the rows of a source. Only the time for imported ones depends on their number.
     #[must_use]
     pub fn row_set(&self, source: RowSource<'_>) -> RowSet {
-        let (tables, mut set) = (&self.tables, RowSet::default());
+        let tables = &self.tables;
+        let mut set = RowSet::default();
         let service = |name: &str| tables.instances.subtree(&key([name]));
         let gateways = |kind, name| self.gateways_to(kind, name).into_iter().map(|it| service(&it));
         let imported = |peer, name| self.imported_service(peer, name).into_iter();

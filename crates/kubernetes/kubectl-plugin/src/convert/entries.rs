@@ -47,7 +47,9 @@ pub(super) fn convert(resource: &Value, cluster: &str, conversion: &mut Conversi
         Ok(parsed) => parsed,
         Err(error) => return conversion.report_unsupported(input, error, Impact::Security),
     };
-    let (kind, name, fields) = (parsed.entry.kind(), &parsed.entry.name, &parsed.entry.body);
+    let kind = parsed.entry.kind();
+    let name = &parsed.entry.name;
+    let fields = &parsed.entry.body;
     if let Some(refusal) =
         parsed.refusal().or_else(|| model::protection::entry_refusal(&parsed.entry))
     {

@@ -86,7 +86,8 @@ fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> 
         let pairs = arguments.split(';').filter_map(|pair| pair.split_once('='));
         pairs.into_iter().find(|(key, _)| *key == name).map(|(_, value)| value).unwrap_or_default()
     };
-    let (uid, settings) = (argument("K8S_POD_UID"), &input.settings);
+    let uid = argument("K8S_POD_UID");
+    let settings = &input.settings;
     if is_uid(uid) && settings.includes(argument("K8S_POD_NAMESPACE"), argument("K8S_POD_NAME")) {
         let wrong = |error| {
             (INVALID_ENVIRONMENT, format!("cannot open the network namespace {namespace}: {error}"))
@@ -108,8 +109,10 @@ fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> 
 /// while no proxy runs, unless there has been none for a long time and plain connections are
 /// allowed.
 fn wait_for_proxy(settings: &PluginConfig, pod: &str, namespace: OwnedFd) -> io::Result<()> {
-    let (start, socket) = (Instant::now(), Path::new(&settings.socket));
-    let (namespace, mut reason) = ([namespace], None);
+    let start = Instant::now();
+    let socket = Path::new(&settings.socket);
+    let namespace = [namespace];
+    let mut reason = None;
     loop {
         let left = PLUGIN_TIMEOUT.saturating_sub(start.elapsed()).max(Duration::from_secs(1));
         let response = dial(socket, left).and_then(|connection| {

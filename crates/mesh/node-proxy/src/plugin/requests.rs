@@ -101,7 +101,8 @@ fn accept(listener: OwnedFd) -> mpsc::Receiver<Request> {
             let Some(network) = networks.pop() else { continue };
             // The plugin of an older version only sends the UID.
             let (uid, namespace) = text.split_once(' ').unwrap_or((&text, ""));
-            let (uid, namespace) = (uid.to_owned(), namespace.to_owned());
+            let uid = uid.to_owned();
+            let namespace = namespace.to_owned();
             if sender.blocking_send(Request { uid, namespace, network, connection }).is_err() {
                 return;
             }

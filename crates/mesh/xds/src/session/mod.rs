@@ -454,7 +454,8 @@ impl Subscription {
         // Envoy stops at the first invalid secret, so foreign ones go last and one at a time.
         let goes_alone = |it: &Resource| kind == Kind::Secret && is_foreign_secret(&it.name);
         current.sort_by_cached_key(goes_alone);
-        let (mut changed, mut has_more) = (Vec::new(), false);
+        let mut changed = Vec::new();
+        let mut has_more = false;
         for resource in current {
             if !self.wants(&resource.name) {
                 continue;

@@ -83,8 +83,8 @@ pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let body = call.take_body().await?;
     let mut body = lenient::Node::parse(&body)?;
-    let (service_id, token) =
-        (decode::take(&mut body, "ServiceID")?, decode::take(&mut body, "Token")?);
+    let service_id = decode::take(&mut body, "ServiceID")?;
+    let token = decode::take(&mut body, "Token")?;
     let mut spec =
         StandaloneCheckSpec { service_id, token, check: decode::read_definition(&body)? };
     if spec.token.secret().is_empty() {

@@ -20,7 +20,8 @@ use crate::reply::{Failure, HttpResult, Reply};
 /// `GET /v1/agent/self`. Clients read the names of the node and the datacenter here, so the rule
 /// `registration` also grants it, without the configuration.
 pub async fn self_view(call: &Call<'_>) -> HttpResult {
-    let (caller, node) = (call.caller().await?, call.state.acl_resolver.node().as_str());
+    let caller = call.caller().await?;
+    let node = call.state.acl_resolver.node().as_str();
     let registers = server::acl::registration::is_granted(&caller)
         && caller.allows(Resource::Node, node, Level::Read);
     let debug_config = match caller.require(Resource::Agent, node, Level::Read) {

@@ -52,7 +52,8 @@ pub async fn metrics_stream(call: &Call<'_>) -> HttpResult {
 
 /// Waits until the token of a stream can no longer read this agent.
 fn revoked(call: &Call<'_>) -> impl Future<Output = ()> + use<> {
-    let (resolver, token) = (call.state.acl_resolver.clone(), call.token());
+    let resolver = call.state.acl_resolver.clone();
+    let token = call.token();
     async move {
         loop {
             tokio::time::sleep(REAUTHORIZE_INTERVAL).await;

@@ -279,7 +279,8 @@ pub async fn register_service(
     let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
     let Some(mut shared) = sharing.service(spec, sender(call))? else { return Ok(false) };
     shared.replaces_checks = replaces_checks;
-    let (id, address) = (shared.service.id.clone(), shared.service.address.clone());
+    let id = shared.service.id.clone();
+    let address = shared.service.address.clone();
     let local = &call.state.agent.local;
     let (has_copy, is_in_maintenance) = local.with_registry(|registry| {
         let has_copy = registry.services().get(&id).is_some_and(|it| {
@@ -427,7 +428,8 @@ pub async fn checks(call: &Call<'_>) -> Result<Vec<(Relation, Arc<HealthCheck>)>
         |meta| Query::ChecksInState { state: "any".to_owned(), near: NodeName::default(), meta };
     let Some(Rows::Checks(mut rows)) = read(call, query).await? else { return Ok(Vec::new()) };
     let Origin { caller, selected, .. } = origin(call);
-    let (own, chosen) = (node_for(&caller), (!selected.is_empty()).then(|| node_for(&selected)));
+    let own = node_for(&caller);
+    let chosen = (!selected.is_empty()).then(|| node_for(&selected));
     rows.retain(|it| {
         is_shared_node(&it.node) && chosen.as_ref().is_none_or(|node| it.node == *node)
     });

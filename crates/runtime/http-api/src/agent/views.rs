@@ -86,8 +86,9 @@ mod tests {
 
     #[test]
     fn the_worst_check_counts_and_maintenance_is_the_worst() {
-        let (good, hot, bad) =
-            (check("a", "passing"), check("b", "warning"), check("c", "critical"));
+        let good = check("a", "passing");
+        let hot = check("b", "warning");
+        let bad = check("c", "critical");
         let maintenance = check("_service_maintenance:web", "critical");
         assert_eq!(aggregate([].into_iter()), "passing");
         assert_eq!(aggregate([&good, &hot].into_iter()), "warning");

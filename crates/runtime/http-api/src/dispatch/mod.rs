@@ -152,7 +152,9 @@ async fn serve_route(
     let client = head.extensions.get::<Client>().map(|client| client.0);
     let is_discovery =
         ["/v1/catalog/", "/v1/health/"].iter().any(|family| route.pattern.starts_with(family));
-    let (headers, body, memory) = (&head.headers, Mutex::new(body), Default::default());
+    let headers = &head.headers;
+    let body = Mutex::new(body);
+    let memory = Default::default();
     let forwarding = Forwarding::new(route.pattern);
     let mut call = Call {
         state: &state,

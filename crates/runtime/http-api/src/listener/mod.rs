@@ -63,7 +63,8 @@ pub fn serve(
         });
         let trust: TrustOf = Box::new(move |uri, headers| {
             let query = Query::parse(uri.query().unwrap_or_default()).unwrap_or_default();
-            let (resolver, token) = (state.acl_resolver.clone(), token_of(&state, &query, headers));
+            let resolver = state.acl_resolver.clone();
+            let token = token_of(&state, &query, headers);
             Box::pin(async move { budgets::trust(&resolver, &token).await })
         });
         let waits = Timeouts {

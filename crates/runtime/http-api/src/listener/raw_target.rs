@@ -191,8 +191,12 @@ impl<S> Escaping<S> {
             end_delay: Mutex::new(EndDelay::None),
             has_large_head: false.into(),
         });
-        let (progress, escape, part) = (Arc::clone(&shared), Bytes::new(), Part::Method);
-        let (held, head_bytes, is_congested) = (received, 0, false);
+        let progress = Arc::clone(&shared);
+        let escape = Bytes::new();
+        let part = Part::Method;
+        let held = received;
+        let head_bytes = 0;
+        let is_congested = false;
         let connection = Self {
             stream,
             part,

@@ -79,7 +79,8 @@ pub async fn configure(call: &mut Call<'_>) -> HttpResult {
         |error| Failure::bad_request(format!("Bad request: Request decode failed: {error}"));
     let CaBody { provider, config, state, force_without_cross_signing } =
         read(&body).map_err(wrong)?;
-    let (config, state) = (Json::clone(&config), state.as_ref().map(model::to_value));
+    let config = Json::clone(&config);
+    let state = state.as_ref().map(model::to_value);
     let change = CaChange { provider, config, state, force_without_cross_signing };
     if call.write_in(call.query.text("dc"), MeshWrite::SetCa(change).into()).await? {
         return Ok(Reply::empty(StatusCode::OK));
@@ -96,7 +97,8 @@ pub async fn leaf(call: &mut Call<'_>) -> HttpResult {
         return Err(Failure::internal("URI must be either service or agent"));
     }
     let token = call.token();
-    let (resource, level) = (::acl::Resource::Service, ::acl::Level::Write);
+    let resource = ::acl::Resource::Service;
+    let level = ::acl::Level::Write;
     if !call.caller().await?.allows(resource, &service, level) {
         // The proxy of a new service asks as soon as it is allowed to.
         call.state.acl_resolver.recheck(&token).await?.require(resource, &service, level)?;
@@ -112,7 +114,8 @@ pub async fn leaf(call: &mut Call<'_>) -> HttpResult {
     }
     let options = call.read_options_of_all()?;
     let wait = server::blocking::wait_time(options.wait_ms, rand::random());
-    let (leaf_certificates, backend) = (&call.state.leaf_certificates, &call.state.backend);
+    let leaf_certificates = &call.state.leaf_certificates;
+    let backend = &call.state.backend;
     let deadline = Instant::now() + wait;
     let (leaf, is_hit) = leaf_certificates
         .get(backend, (&service, &[]), &token, options.min_index, deadline)

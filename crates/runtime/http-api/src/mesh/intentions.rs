@@ -197,7 +197,8 @@ pub async fn matching(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns whether an intention allows a connection between two services.
 pub async fn check(call: &mut Call<'_>) -> HttpResult {
-    let (source, destination) = (required(call, "source")?, required(call, "destination")?);
+    let source = required(call, "source")?;
+    let destination = required(call, "destination")?;
     let kind = call.query.text("source-type");
     if !matches!(kind, "" | "consul") {
         return Err(Failure::internal(format!("unsupported SourceType: \"{kind}\"")));

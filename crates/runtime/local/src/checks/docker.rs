@@ -202,7 +202,8 @@ mod tests {
     fn chunks_are_decoded_however_they_arrive() {
         let stream = b"\x01\0\0\0\0\0\0\x03one\x02\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\x03two";
         for step in 1..stream.len() {
-            let (mut pieces, mut tail) = (ChunkDecoder::default(), Tail::new(100));
+            let mut pieces = ChunkDecoder::default();
+            let mut tail = Tail::new(100);
             for chunk in stream.chunks(step) {
                 pieces.take(chunk, &mut tail);
             }

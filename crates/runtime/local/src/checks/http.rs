@@ -71,7 +71,8 @@ enum RequestError {
 pub async fn run(probe: &HttpProbe, tls: &CheckTls, timeout: Duration, limit: usize) -> Outcome {
     let deadline = Instant::now() + timeout;
     let fetched = timeout_at(deadline, fetch(probe, tls)).await;
-    let (method, url) = (&probe.method, without_password(&probe.url));
+    let method = &probe.method;
+    let url = without_password(&probe.url);
     match fetched.unwrap_or(Err(RequestError::Timeout)) {
         Ok(fetched) => {
             let code = fetched.response.status();

@@ -62,7 +62,8 @@ impl Tail {
     /// Returns the last bytes as text, with a note if the output was truncated.
     #[must_use]
     pub fn into_noted_text(self) -> String {
-        let (limit, total) = (self.limit, self.total);
+        let limit = self.limit;
+        let total = self.total;
         let retained = self.into_text();
         if total <= limit as u64 {
             retained

@@ -159,7 +159,9 @@ impl ResultLocation<'_> {
                 return EXIT_NOT_RUN;
             }
         };
-        let (mut number, mut written, mut is_delivered) = (0_u32, 0, true);
+        let mut number = 0_u32;
+        let mut written = 0;
+        let mut is_delivered = true;
         loop {
             let piece = match tokio::time::timeout(heartbeat, running.next()).await {
                 Ok(ProgramEvent::Ended(code)) => return code,

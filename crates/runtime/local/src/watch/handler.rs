@@ -161,8 +161,8 @@ impl Handler {
                 let mut printed = checks::script::capture(&mut command)?;
                 command.process_group(0);
                 let mut child = feed(command, change.body.clone())?;
-                let (group, mut captured) =
-                    (checks::script::Group::of(&child), checks::Tail::new(OUTPUT_MAX));
+                let group = checks::script::Group::of(&child);
+                let mut captured = checks::Tail::new(OUTPUT_MAX);
                 // Processes that the handler has started may still print.
                 let ended = async {
                     checks::script::drain(&mut printed, &mut captured).await?;

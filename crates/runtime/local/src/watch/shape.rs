@@ -111,7 +111,9 @@ pub fn list(json: &[u8], shape: fn(&Value) -> Value) -> Vec<u8> {
 
 /// Removes the indentation with which an agent in development mode answers.
 pub fn compact(json: &[u8]) -> Vec<u8> {
-    let (mut is_text, mut is_escaped, mut all) = (false, false, Vec::with_capacity(json.len() + 1));
+    let mut is_text = false;
+    let mut is_escaped = false;
+    let mut all = Vec::with_capacity(json.len() + 1);
     for byte in json {
         match byte {
             _ if is_escaped => is_escaped = false,

@@ -258,7 +258,8 @@ impl RaftFiles {
     /// folder, and returns its path. After an interruption, a second call completes the move.
     fn set_aside(&self, forgotten: &Forgotten) -> Result<PathBuf, WalError> {
         forgotten.write(self)?;
-        let (staged, target) = (Self::new(&self.dir.join(ASIDE)), self.dir.join(self.next_aside()));
+        let staged = Self::new(&self.dir.join(ASIDE));
+        let target = self.dir.join(self.next_aside());
         let paths = |files: &Self| {
             [files.log().path().to_owned(), files.snapshots(), files.durability_marker()]
         };

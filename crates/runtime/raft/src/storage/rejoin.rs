@@ -102,7 +102,8 @@ impl Forgotten {
                     return Ok(None);
                 }
                 let owner = Owner::new(own, found.membership().membership());
-                let (vote, last) = (found.vote, found.last());
+                let vote = found.vote;
+                let last = found.last();
                 (
                     Self { vote, last, folder, owner: Some(owner), ..Self::default() },
                     owner.has_peers,

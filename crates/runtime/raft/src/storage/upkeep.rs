@@ -44,8 +44,8 @@ impl RaftNode {
         let mut metrics = self.raft.server_metrics();
         let mut recorded = None;
         loop {
-            let (id, members) =
-                (*self.raft.node_id(), metrics.borrow_and_update().membership_config.clone());
+            let id = *self.raft.node_id();
+            let members = metrics.borrow_and_update().membership_config.clone();
             let owner = Owner::new(id.0, members.membership());
             if members.voter_ids().next().is_some() && recorded.replace(owner) != Some(owner) {
                 self.log.set_owner(owner).await;
@@ -60,7 +60,8 @@ impl RaftNode {
     /// log becomes idle, writes the committed position, up to which a restarted server has data
     /// without a leader.
     async fn sync_marker(&self, files: &RaftFiles) {
-        let (mut synced, mut flushed) = (None, None);
+        let mut synced = None;
+        let mut flushed = None;
         loop {
             sleep(DISK_INTERVAL).await;
             let metrics = self.metrics();

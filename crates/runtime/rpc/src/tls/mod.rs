@@ -96,8 +96,8 @@ impl AgentTls {
         let seen = Mutex::new(stamps(settings));
         let given = RuntimeCertificates::default();
         let current = ArcSwap::from_pointee(build::all(&role, settings, &given)?);
-        let (settings, given) =
-            (ArcSwap::from_pointee(settings.clone()), ArcSwap::from_pointee(given));
+        let settings = ArcSwap::from_pointee(settings.clone());
+        let given = ArcSwap::from_pointee(given);
         Ok(Arc::new(Self {
             role,
             settings,
@@ -111,10 +111,10 @@ impl AgentTls {
     /// Returns a configuration without TLS.
     #[must_use]
     pub fn off() -> Arc<Self> {
-        let (settings, current) =
-            (ArcSwap::from_pointee(Tls::default()), ArcSwap::from_pointee(Current::default()));
-        let (role, given) =
-            (Role::default(), ArcSwap::from_pointee(RuntimeCertificates::default()));
+        let settings = ArcSwap::from_pointee(Tls::default());
+        let current = ArcSwap::from_pointee(Current::default());
+        let role = Role::default();
+        let given = ArcSwap::from_pointee(RuntimeCertificates::default());
         Arc::new(Self {
             role,
             settings,

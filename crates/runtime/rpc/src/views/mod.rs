@@ -133,7 +133,8 @@ impl Views {
 
     /// Sends a request. If its token no longer exists, all views of that token are dropped.
     async fn send(&self, request: Request) -> Result<Response, RequestError> {
-        let (token, datacenter) = (request.token.clone(), self.datacenter_of(&request));
+        let token = request.token.clone();
+        let datacenter = self.datacenter_of(&request);
         let is_proof = can_prove_revocation(&request.action);
         let response = self.router.call(request).await.inspect_err(|error| {
             if is_proof
@@ -176,7 +177,8 @@ impl Views {
         mut options: ReadOptions,
         take: fn(&mut Contents) -> T,
     ) -> Result<(ReadMeta, T), RequestError> {
-        let (key, mut needs_summary) = (&*view.key, false);
+        let key = &*view.key;
+        let mut needs_summary = false;
         for attempts_left in (0..VIEW_ATTEMPTS_MAX).rev() {
             let mut held = Box::new(view.contents.lock().held(needs_summary));
             if attempts_left == 0 {
@@ -228,7 +230,8 @@ impl Views {
     ) -> std::convert::Infallible {
         // The checks say nothing about other datacenters.
         if index > 0 && view.key.datacenter.is_empty() {
-            let (start, mut checks) = (Instant::now(), self.router.selection.passed_checks());
+            let start = Instant::now();
+            let mut checks = self.router.selection.passed_checks();
             while checks.changed().await.is_ok() {
                 // A server that passes can lag by this much.
                 let age = checks.borrow().elapsed() + LAG_MAX;
@@ -321,7 +324,8 @@ impl Views {
         if std::mem::replace(&mut view.usage.lock().is_catching_up, true) {
             return;
         }
-        let (this, view) = (self.clone(), Arc::clone(view));
+        let this = self.clone();
+        let view = Arc::clone(view);
         tokio::spawn(async move {
             // After a failure, the view ages and the next read tries again.
             drop(view.removed.run_until_cancelled(this.refresh(&view, options, |_| ())).await);
@@ -364,7 +368,8 @@ impl Views {
         if std::mem::replace(&mut view.usage.lock().is_followed, true) {
             return;
         }
-        let (this, view) = (self.clone(), Arc::clone(view));
+        let this = self.clone();
+        let view = Arc::clone(view);
         tokio::spawn(async move {
             let context = RequestContext { is_background: true, ..RequestContext::default() };
             view.removed.run_until_cancelled(context.scope(this.follow(&view))).await;

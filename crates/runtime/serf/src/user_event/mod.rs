@@ -220,7 +220,8 @@ mod tests {
 
     #[test]
     fn the_steps_of_filters_are_limited_without_hiding_small_services() {
-        let (large, small) = (vec!["ab".repeat(5000); 100], ["c".to_owned()]);
+        let large = vec!["ab".repeat(5000); 100];
+        let small = ["c".to_owned()];
         let filter = filters("", ".", "a(?:[ab]{1000}){10}c|^c");
         assert_eq!(filter.accept("n1", [("a", &large[..])]), Err(TooExpensive));
         assert_eq!(filter.accept("n1", [("a", &large[..]), ("b", &small[..])]), Ok(true));

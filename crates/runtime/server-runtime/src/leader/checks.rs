@@ -45,8 +45,11 @@ async fn certain_term(server: &Server) -> Option<u64> {
 }
 
 async fn keep_time(server: &Server) {
-    let (schedule, reader) = (&server.schedule, server.raft.reader());
-    let (mut compared, mut next_comparison, mut known) = (None, Instant::now(), Notices::default());
+    let schedule = &server.schedule;
+    let reader = server.raft.reader();
+    let mut compared = None;
+    let mut next_comparison = Instant::now();
+    let mut known = Notices::default();
     loop {
         sleep(TICK).await;
         let Some(term) = certain_term(server).await else { continue };

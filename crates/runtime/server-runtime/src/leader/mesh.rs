@@ -26,7 +26,8 @@ pub(super) async fn maintain_ca(context: &LeaderContext) {
     }
     let command = {
         let view = context.raft.reader().view();
-        let (given, now) = (Json::Object(context.mesh.ca_config.clone()), SystemTime::now());
+        let given = Json::Object(context.mesh.ca_config.clone());
+        let now = SystemTime::now();
         // Other tasks wait for the primary datacenter and for Vault.
         let initialized = if context.local.replicator().is_from_primary()
             || context.mesh.ca_provider == CaProvider::Vault
@@ -61,7 +62,8 @@ pub(super) async fn maintain_ca(context: &LeaderContext) {
 pub(super) async fn follow_primary(context: &LeaderContext) {
     let primary = context.local.replicator().primary.as_ref().filter(|_| context.mesh.enabled);
     let Some(primary) = primary else { return std::future::pending().await };
-    let (mut index, mut is_failing) = (0, false);
+    let mut index = 0;
+    let mut is_failing = false;
     loop {
         match Box::pin(adopt_roots(context, &primary.datacenter, index)).await {
             Ok(next) => (index, is_failing) = (next, false),
@@ -105,10 +107,8 @@ async fn adopt_roots(
     let roots: PrimaryRoots = serde_json::from_slice(&json).map_err(|_| unexpected())?;
     let authority = &context.local.authority;
     let _changing = authority.changing.lock().await;
-    let (stored, given) = (
-        context.raft.reader().load().mesh_ca().cloned(),
-        Json::Object(context.mesh.ca_config.clone()),
-    );
+    let stored = context.raft.reader().load().mesh_ca().cloned();
+    let given = Json::Object(context.mesh.ca_config.clone());
     let vault = match &stored {
         Some(ca) => authority.vault_of(ca)?,
         None => (context.mesh.ca_provider == CaProvider::Vault)
@@ -176,7 +176,8 @@ pub(super) async fn write_entries(context: &LeaderContext) {
         }
         let write = MeshWrite::PutEntry { entry: entry.clone(), cas: Some(0) };
         if let Err(error) = propose(context, write.into()).await {
-            let (kind, name) = (entry.kind().as_str(), &entry.name);
+            let kind = entry.kind().as_str();
+            let name = &entry.name;
             tracing::error!(
                 target: "agent::config_entries", %error, kind, name,
                 "failed to write a configured config entry"
@@ -189,7 +190,9 @@ pub(super) async fn write_entries(context: &LeaderContext) {
 pub(super) async fn note_entries(context: &LeaderContext) {
     let entries = context.entries.borrow().clone();
     for entry in &entries {
-        let (view, kind, name) = (context.raft.reader().view(), entry.kind(), &entry.name);
+        let view = context.raft.reader().view();
+        let kind = entry.kind();
+        let name = &entry.name;
         if view.config_entry(kind, name).is_none() || view.was_entry_configured(kind, name) {
             continue;
         }

@@ -72,7 +72,8 @@ pub(super) async fn maintain_peerings(context: &Arc<LeaderContext>) {
             .collect();
         links.retain(|key, _| wanted.contains_key(key));
         for (key, peering) in wanted {
-            let (context, peering) = (Arc::clone(context), Arc::clone(peering));
+            let context = Arc::clone(context);
+            let peering = Arc::clone(peering);
             links.entry(key).or_insert_with(|| {
                 AbortOnDropHandle::new(tokio::spawn(maintain_link(context, peering)))
             });
@@ -105,7 +106,8 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
     let mut is_lost = false;
     loop {
         let Some(peering) = current(&context, &peering.id) else { return };
-        let (name, before) = (&peering.name, last_contact);
+        let name = &peering.name;
+        let before = last_contact;
         let ended = match dial::connect(context.local.account_of_peer(&peering.id), &peering).await
         {
             Ok(connection) => replicate(&context, &peering, &connection, &mut last_contact).await,

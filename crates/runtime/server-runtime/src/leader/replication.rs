@@ -91,7 +91,8 @@ async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String
             Err(error) => {
                 context.local.replicator().failed(copy, &error.message);
                 if logged.as_ref() != Some(&error.kind) {
-                    let (name, source) = (copy.0.name(), &copy.1);
+                    let name = copy.0.name();
+                    let source = &copy.1;
                     tracing::warn!(
                         target: "agent::replication", name, source, %error,
                         "replication from another datacenter failed, will retry"

@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn an_unknown_node_is_deregistered_after_the_grace_period() {
-        let (mut nodes, grace) = (UnknownNodes::default(), UNKNOWN_NODE_GRACE.as_secs());
+        let mut nodes = UnknownNodes::default();
+        let grace = UNKNOWN_NODE_GRACE.as_secs();
         assert_eq!(pass(&mut nodes, &[], 0), (false, Some(UNKNOWN_NODE_GRACE)));
         assert_eq!(pass(&mut nodes, &[], grace - 1), (false, Some(UNKNOWN_NODE_GRACE)));
         assert_eq!(pass(&mut nodes, &[], grace), (true, None));

@@ -34,7 +34,8 @@ pub(super) async fn maintain(context: &LeaderContext) {
             "connect.ca_provider only applies to a new cluster; change the provider with `consul connect ca set-config`"
         );
     }
-    let (mut compare_at, mut failures) = (Instant::now(), 0);
+    let mut compare_at = Instant::now();
+    let mut failures = 0;
     loop {
         match Box::pin(step(context, &mut compare_at)).await {
             Ok(()) => failures = 0,
@@ -48,8 +49,8 @@ pub(super) async fn maintain(context: &LeaderContext) {
 }
 
 async fn step(context: &LeaderContext, compare_at: &mut Instant) -> Result<(), RequestError> {
-    let (authority, is_primary) =
-        (&context.local.authority, !context.local.replicator().is_from_primary());
+    let authority = &context.local.authority;
+    let is_primary = !context.local.replicator().is_from_primary();
     let _changing = authority.changing.lock().await;
     if is_primary && context.mesh.ca_provider == CaProvider::Vault {
         let given = Json::Object(context.mesh.ca_config.clone());

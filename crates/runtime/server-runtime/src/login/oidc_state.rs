@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn a_state_requires_the_shared_secret() {
-        let (secret, other) = (Token::new("a"), Token::new("b"));
+        let secret = Token::new("a");
+        let other = Token::new("b");
         let begun = PendingLogin { id: "1".to_owned(), until: 7, ..PendingLogin::default() };
         let state = seal(&secret, &begun).expect("a state");
         assert_eq!(open(&secret, &state), Some(begun.clone()));

@@ -94,8 +94,8 @@ impl Server {
         self.migrator.progress.lock().is_refused =
             opened.as_ref().is_err_and(migration::SourceError::is_about_data);
         let opened = opened.map_err(|error| RequestError::failed(error.to_string()))?;
-        let (source_index, left_out) =
-            (opened.state.index(), migration::left_out(&opened.inventory));
+        let source_index = opened.state.index();
+        let left_out = migration::left_out(&opened.inventory);
         let view = self.raft.reader().view();
         let state::Migration { version, source_index: copied, .. } =
             view.migration().unwrap_or_default();
@@ -167,7 +167,8 @@ impl Server {
             .await
             .and_then(|_| self.check_ready(order.is_partial))
             .map_err(unchanged)?;
-        let (started, pause_max) = (Instant::now(), order.pause_max.min(SWITCH_PAUSE_MAX));
+        let started = Instant::now();
+        let pause_max = order.pause_max.min(SWITCH_PAUSE_MAX);
         let prepare = async {
             let hold = self.migrator.hold.write().await;
             let source_index = self.catch_up().await?;

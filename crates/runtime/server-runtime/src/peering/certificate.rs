@@ -87,8 +87,8 @@ impl Certificate {
 }
 
 async fn create(server: &Server, ca: &MeshCa) -> Result<ServerCertificate, RequestError> {
-    let (name, now) =
-        (model::peering_server_name(server.datacenter(), &ca.trust_domain()), SystemTime::now());
+    let name = model::peering_server_name(server.datacenter(), &ca.trust_domain());
+    let now = SystemTime::now();
     let Some(vault) = server.authority.vault_of(ca)? else {
         return Ok(server_certificate(ca, &name, rand::random(), now)?);
     };

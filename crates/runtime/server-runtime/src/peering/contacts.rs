@@ -108,7 +108,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_messages_of_a_peer_only_wait_for_each_other() {
-        let (contacts, mut held) = (PeerContacts::default(), Vec::new());
+        let contacts = PeerContacts::default();
+        let mut held = Vec::new();
         for _ in 0..MESSAGES_AT_ONCE_MAX {
             held.push(contacts.permit("east").await);
         }

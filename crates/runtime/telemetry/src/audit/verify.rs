@@ -113,7 +113,8 @@ fn check(path: &Path, before: &mut Option<Link>) -> Result<Option<Checked>, Stri
         let fields: Value = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
         if let Some(before) = before {
             if link.sequence != before.sequence + 1 {
-                let (is, wanted) = (link.sequence, before.sequence + 1);
+                let is = link.sequence;
+                let wanted = before.sequence + 1;
                 return Err(wrong(format!("event {wanted} is missing: found {is}")));
             }
             if fields["prev"] != Value::String(before.hash.clone()) {

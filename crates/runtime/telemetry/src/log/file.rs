@@ -68,7 +68,8 @@ impl RotatingFile {
     }
 
     fn is_due(&self, more: u64, now: SystemTime) -> bool {
-        let (bytes_max, age_max) = (self.settings.bytes_max, self.settings.age_max);
+        let bytes_max = self.settings.bytes_max;
+        let age_max = self.settings.age_max;
         let age = now.duration_since(self.since).unwrap_or_default();
         let too_big = bytes_max > 0 && self.bytes + more > bytes_max;
         self.bytes > 0 && (too_big || (!age_max.is_zero() && age >= age_max))

@@ -153,7 +153,8 @@ mod tests {
 
     #[test]
     fn a_library_repeats_a_warning_once_a_minute() {
-        let (mut limiter, start) = (RepeatLimiter::default(), Instant::now());
+        let mut limiter = RepeatLimiter::default();
+        let start = Instant::now();
         let mut admits = |target, line, seconds| {
             limiter.admits((target, Some(line)), start + Duration::from_secs(seconds))
         };

@@ -31,7 +31,8 @@ impl Output {
     pub(super) fn new(verbosity: Verbosity, settings: LogSettings) -> io::Result<Self> {
         let LogSettings { json, file, syslog, .. } = settings;
         let lines = write_to(Sinks { out: io::stdout(), json, file, syslog })?;
-        let (verbosity, repeats) = (Mutex::new(verbosity), Mutex::default());
+        let verbosity = Mutex::new(verbosity);
+        let repeats = Mutex::default();
         Ok(Self {
             verbosity,
             repeats,
@@ -84,7 +85,8 @@ pub(super) struct Events(pub(super) Arc<Output>);
 
 impl<S: Subscriber> Layer<S> for Events {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let (target, level) = (event.metadata().target(), event.metadata().level());
+        let target = event.metadata().target();
+        let level = event.metadata().level();
         if *level <= Level::WARN && !self.0.admits_again((target, event.metadata().line())) {
             return;
         }

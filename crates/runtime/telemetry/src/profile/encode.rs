@@ -83,8 +83,8 @@ impl Strings {
 
 /// Encodes a profile.
 pub fn profile(contents: &Contents) -> Vec<u8> {
-    let (mut profile, mut strings) =
-        (Message::default(), Strings(HashMap::from([(String::new(), 0)])));
+    let mut profile = Message::default();
+    let mut strings = Strings(HashMap::from([(String::new(), 0)]));
     for value in contents.values {
         profile.bytes(1, &strings.value_type(*value));
     }

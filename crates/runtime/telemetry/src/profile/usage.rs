@@ -38,7 +38,8 @@ pub fn memory() -> io::Result<BTreeMap<String, u64>> {
 }
 
 pub(super) fn parse_memory(smaps: &str) -> BTreeMap<String, u64> {
-    let (mut resident, mut mapping) = (BTreeMap::new(), "");
+    let mut resident = BTreeMap::new();
+    let mut mapping = "";
     for line in smaps.lines() {
         let mut words = line.split_whitespace();
         match words.next() {

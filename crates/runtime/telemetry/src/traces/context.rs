@@ -31,12 +31,15 @@ impl Parent {
             let is_hex = part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
             (part.len() == count && is_hex).then_some(part)
         };
-        let (version, trace, span, flags) = (digits(2)?, digits(32)?, digits(16)?, digits(2)?);
+        let version = digits(2)?;
+        let trace = digits(32)?;
+        let span = digits(16)?;
+        let flags = digits(2)?;
         if version == "ff" || (version == "00" && parts.next().is_some()) {
             return None;
         }
-        let (trace, span) =
-            (u128::from_str_radix(trace, 16).ok()?, u64::from_str_radix(span, 16).ok()?);
+        let trace = u128::from_str_radix(trace, 16).ok()?;
+        let span = u64::from_str_radix(span, 16).ok()?;
         if trace == 0 || span == 0 {
             return None;
         }

@@ -104,7 +104,8 @@ impl Span {
     }
 
     fn begin(trace: u128, parent: Option<u64>, name: Cow<'static, str>, kind: Kind) -> Self {
-        let (trace, span) = (trace.into(), rand::random::<u64>().max(1).into());
+        let trace = trace.into();
+        let span = rand::random::<u64>().max(1).into();
         let now = SystemTime::now();
         Self(Some(Box::new(SpanData {
             span_context: SpanContext::new(
@@ -209,8 +210,10 @@ mod tests {
             .await;
         drop(request);
         assert_eq!(current(), None);
-        let (part, whole) = (exporter.0.recv().await.unwrap(), exporter.0.recv().await.unwrap());
-        let (of_part, of_whole) = (context_of(&part), context_of(&whole));
+        let part = exporter.0.recv().await.unwrap();
+        let whole = exporter.0.recv().await.unwrap();
+        let of_part = context_of(&part);
+        let of_whole = context_of(&whole);
         assert_eq!((of_whole.trace, whole.parent_span_id), (7, 8.into()));
         assert_eq!(whole.span_kind, Kind::Server);
         assert_eq!((of_part.trace, part.parent_span_id), (7, of_whole.span.into()));

@@ -40,7 +40,8 @@ pub fn interpolate(
     let mut out = String::new();
     let mut rest = text;
     while let Some(at) = rest.find("${") {
-        let (before, after) = (&rest[..at], &rest[at + 2..]);
+        let before = &rest[..at];
+        let after = &rest[at + 2..];
         if let Some(literal) = before.strip_suffix('$') {
             out.push_str(literal);
             out.push_str("${");

@@ -311,7 +311,8 @@ fn oidc_method(config: &JwtConfig) -> Result<Method, RequestError> {
 }
 
 fn kubernetes_method(config: KubernetesConfig) -> Result<Method, RequestError> {
-    let (ca, token) = (&config.ca, config.service_account.secret());
+    let ca = &config.ca;
+    let token = config.service_account.secret();
     if config.host.is_empty() {
         return Err(invalid("Config.Host is required"));
     }

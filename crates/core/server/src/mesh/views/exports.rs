@@ -177,8 +177,8 @@ impl<'a> Exporter<'a> {
         rows_max: usize,
     ) -> Selection<'a> {
         let mesh_instances = self.mesh_rows(service, rows_max);
-        let (trust_domain, datacenter) =
-            (self.trust_domain.to_lowercase(), self.datacenter.to_owned());
+        let trust_domain = self.trust_domain.to_lowercase();
+        let datacenter = self.datacenter.to_owned();
         let meta = PeerMeta {
             server_names: vec![PeerMeta::server_name(service, self.peer, &trust_domain)],
             uris: vec![
@@ -198,7 +198,8 @@ impl<'a> Exporter<'a> {
 }
 
 fn row(instance: &Instance) -> CheckServiceNode {
-    let (node, mut service) = (Arc::clone(&instance.node), Arc::clone(&instance.service));
+    let node = Arc::clone(&instance.node);
+    let mut service = Arc::clone(&instance.service);
     // The other settings of a proxy can have credentials, and name services that are not exported.
     if !model::is_default(&service.proxy) {
         let destination_service_name = service.proxy.destination_service_name.clone();

@@ -55,8 +55,9 @@ fn condition(
     reason: Reason,
     message: impl Into<String>,
 ) -> Condition {
-    let (kind, status, reason) =
-        (format!("{kind:?}"), format!("{status:?}"), format!("{reason:?}"));
+    let kind = format!("{kind:?}");
+    let status = format!("{status:?}");
+    let reason = format!("{reason:?}");
     Condition { kind, status, reason, message: message.into(), ..Condition::default() }
 }
 
@@ -149,7 +150,8 @@ fn of_gateway(
     gateway: &ApiGateway,
 ) -> Vec<Condition> {
     let view = statuses.view;
-    let (mut first, mut others) = (accepted(entry), Vec::new());
+    let mut first = accepted(entry);
+    let mut others = Vec::new();
     for listener in &gateway.listeners {
         let is_missing = |it: &&Reference| {
             it.certificate_kind().and_then(|kind| view.config_entry(kind, &it.name)).is_none()

@@ -44,7 +44,8 @@ impl Unread {
 impl Backlog {
     /// Creates an empty backlog that counts for this account.
     pub(super) fn new(account: Account) -> Self {
-        let (frames, slots) = (Vec::new(), Vec::new());
+        let frames = Vec::new();
+        let slots = Vec::new();
         Self(Arc::new(Mutex::new(Unread { frames, bodies: 0, account, slots })))
     }
 

@@ -64,7 +64,8 @@ impl Server {
         }
         // Each request holds a receiver, and changes the value when it starts.
         let activity = watch::Sender::new(());
-        let (server, requests) = (Arc::clone(self), activity.clone());
+        let server = Arc::clone(self);
+        let requests = activity.clone();
         let refusals = Arc::new(Semaphore::new(HTTP2_REFUSALS_MAX));
         let flooded = CancellationToken::new();
         let backlog = Backlog::new(self.unverified(peer));
@@ -77,7 +78,8 @@ impl Server {
         });
         let service = service_fn(move |mut request: Request<Incoming>| {
             ConnectionMemory::attach(memory, &mut request);
-            let (server, active) = (Arc::clone(&server), requests.subscribe());
+            let server = Arc::clone(&server);
+            let active = requests.subscribe();
             requests.send_replace(());
             let shared = Arc::clone(&shared);
             let arrival = server.receive(request, &shared, requests.receiver_count());
