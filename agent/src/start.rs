@@ -508,8 +508,9 @@ async fn start_registrations(
     )
     .await?;
     tasks.spawn(local.clone().run());
-    tasks.spawn(local::sync::follow_restores(local.clone(), pool.clone()));
-    tasks.spawn(local::sync::run(local.clone(), call, Box::new(move || pool.member_count())));
+    let cluster_size = Box::new(move || pool.member_count());
+    tasks.spawn(local::sync::follow_restores(local.clone(), lan.events(), cluster_size.clone()));
+    tasks.spawn(local::sync::run(local.clone(), call, cluster_size));
     Ok(local)
 }
 

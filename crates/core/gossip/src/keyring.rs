@@ -197,8 +197,9 @@ impl Keyring {
         sealed
     }
 
-    /// Decrypts with the first key that matches.
-    pub(crate) fn open(&self, head: &[u8], sealed: &[u8]) -> Result<Vec<u8>, WireError> {
+    /// Decrypts with the first key that matches. `head` is the header of a stream frame, and empty
+    /// for a datagram.
+    pub fn open(&self, head: &[u8], sealed: &[u8]) -> Result<Vec<u8>, WireError> {
         Self::open_with(&self.keys, head, sealed)
     }
 

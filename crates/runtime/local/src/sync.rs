@@ -10,10 +10,11 @@ use futures::future::BoxFuture;
 use model::Token;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use serf::{Pool, PoolEvent, user_event};
+use serf::{PoolEvent, user_event};
 use server::request::{
     Action, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response, Rows,
 };
+use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::compare::{Dump, Push, Settled};
@@ -88,8 +89,11 @@ pub fn run(
 
 /// Starts a full comparison after each restore, until the returned future is dropped. Otherwise, the
 /// catalog would have the old services of this node until the next regular comparison.
-pub fn follow_restores(local: Arc<LocalAgent>, lan: Pool) -> BoxFuture<'static, ()> {
-    let mut events = lan.events();
+pub fn follow_restores(
+    local: Arc<LocalAgent>,
+    mut events: Receiver<PoolEvent>,
+    cluster_size: ClusterSize,
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
             match events.recv().await {
@@ -97,7 +101,7 @@ pub fn follow_restores(local: Arc<LocalAgent>, lan: Pool) -> BoxFuture<'static, 
                 Ok(_) | Err(RecvError::Lagged(_)) => continue,
                 Err(RecvError::Closed) => return,
             }
-            let position = lan.member_count() as f64 * rand::random::<f64>();
+            let position = cluster_size() as f64 * rand::random::<f64>();
             tokio::time::sleep(RESTORE_SPREAD.mul_f64(position)).await;
             // This comparison covers the announcements so far.
             events = events.resubscribe();

@@ -36,13 +36,24 @@ pub fn to_model(known: &crate::Coordinate) -> Coordinate {
 
 /// Sends updates until the task is canceled.
 pub async fn run(backend: Backend, lan: Pool, node: NodeName, tokens: Arc<Tokens>) {
+    send_updates(backend, node, tokens, || lan.member_count(), || own(&lan)).await;
+}
+
+/// Like [`run`], with functions that return the size of the pool and the coordinate.
+pub async fn send_updates(
+    backend: Backend,
+    node: NodeName,
+    tokens: Arc<Tokens>,
+    member_count: impl Fn() -> usize,
+    coordinate: impl Fn() -> Coordinate,
+) {
     loop {
-        let wait = interval(lan.member_count());
+        let wait = interval(member_count());
         // Add jitter, so that agents started at the same time do not send at the same time.
         let spread = wait.mul_f64(rand::rng().random());
         tokio::time::sleep(wait + spread).await;
         let coordinate =
-            NodeCoordinate { node: node.clone(), segment: String::new(), coord: own(&lan) };
+            NodeCoordinate { node: node.clone(), segment: String::new(), coord: coordinate() };
         let action = Action::Write(Write::Coordinate(coordinate));
         let request = Request { datacenter: String::new(), token: tokens.agent(), action };
         if let Err(error) = backend.call(request).await {
