@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::flow::{Class, Flow};
 use crate::ledger::Ledger;
 use crate::limits::{
-    CAPPED_PART, LIMIT_PER_WAITER, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MEMORY_RETRY,
-    MEMORY_RETRY_MAX, MEMORY_WAIT, QUEUE_WAIT, WARNING_INTERVAL, WORKING_PART,
+    AGENT_CONNECTION_BYTES, AGENT_CONNECTIONS_PART, CAPPED_PART, LIMIT_PER_WAITER,
+    MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MEMORY_RETRY, MEMORY_RETRY_MAX, MEMORY_WAIT,
+    QUEUE_WAIT, WARNING_INTERVAL, WORKING_PART,
 };
 use crate::meter::{Endpoint, Meter, Rejection};
 use crate::queue::{FairQueue, Permit, Queue};
@@ -27,7 +28,8 @@ pub struct AdmissionSettings {
     pub agent: String,
     /// Memory that the process can use, in bytes.
     pub memory_bytes: u64,
-    /// Limit for all reservations, in bytes. `None` is two thirds of the memory, minus the state.
+    /// Limit for all reservations, in bytes. `None` is two thirds of the memory, minus the state
+    /// and the connections of client agents.
     pub limit_bytes: Option<usize>,
     /// Number of processor cores.
     pub cores: usize,
@@ -102,6 +104,8 @@ pub(crate) struct Shared {
     /// the estimates alone decide.
     measured_limit: AtomicUsize,
     state_bytes: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
+    /// Number of [`AgentConnection`] guards.
+    agent_connections: AtomicUsize,
     ledger: Mutex<Ledger<Signal>>,
     /// Bounds the requests that wait for memory, because they already use some.
     waiters: Semaphore,
@@ -131,6 +135,7 @@ impl AdmissionController {
             limit,
             state_bytes: OnceLock::new(),
             measured_limit: AtomicUsize::new(usize::MAX),
+            agent_connections: AtomicUsize::new(0),
             ledger: Mutex::default(),
             waiters: Semaphore::new(limit / LIMIT_PER_WAITER),
             queues: Queue::ALL.map(|queue| queue.build(memory, settings.cores)),
@@ -157,6 +162,29 @@ impl AdmissionController {
         if self.0.settings.limit_bytes.is_none() {
             self.0.state_bytes.get_or_init(|| Box::new(bytes));
         }
+    }
+
+    /// Returns the number of connections of client agents that the memory of a server allows.
+    #[must_use]
+    pub fn agent_connections_max(&self) -> usize {
+        let memory = self.0.settings.memory_bytes.max(MEMORY_BYTES_MIN);
+        usize::try_from(memory).unwrap_or(usize::MAX)
+            / AGENT_CONNECTIONS_PART
+            / AGENT_CONNECTION_BYTES
+    }
+
+    /// Counts the connection of a client agent. It carries the locks of many callers and must not be
+    /// shed, so it belongs to no flow, and lowers the default limit as the state does.
+    #[must_use]
+    pub fn count_agent_connection(&self) -> AgentConnection {
+        self.0.agent_connections.fetch_add(1, Ordering::Relaxed);
+        AgentConnection(self.clone())
+    }
+
+    /// Returns the number of open connections of client agents.
+    #[must_use]
+    pub fn agent_connections(&self) -> usize {
+        self.0.agent_connections.load(Ordering::Relaxed)
     }
 
     /// Corrects the estimates with the measured memory of the process, in bytes. Pressure then begins
@@ -273,9 +301,11 @@ impl AdmissionController {
     }
 
     pub(crate) fn limit(&self) -> usize {
+        let connections = self.agent_connections() * AGENT_CONNECTION_BYTES;
+        let fixed = self.0.state_bytes.get().map_or(0, |bytes| bytes().saturating_add(connections));
         // A quota that is too large for the memory must not stop all requests.
-        let state = self.0.state_bytes.get().map_or(0, |bytes| bytes()).min(self.0.limit / 2);
-        (self.0.limit - state).min(self.0.measured_limit.load(Ordering::Relaxed))
+        (self.0.limit - fixed.min(self.0.limit / 2))
+            .min(self.0.measured_limit.load(Ordering::Relaxed))
     }
 
     /// Changes the ledger, and notifies the holders of what it has shed.
@@ -291,6 +321,15 @@ impl AdmissionController {
             self.report(&entry.flow, entry.class.name(), "shed");
         }
         result
+    }
+}
+
+/// Connection of a client agent, which counts until it is dropped.
+pub struct AgentConnection(AdmissionController);
+
+impl Drop for AgentConnection {
+    fn drop(&mut self) {
+        self.0.0.agent_connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -16,6 +16,8 @@
 //! Unverified callers get 8/16 of the limit, and their light sources 9/16: an attacker can make a
 //! connection use almost twice its estimate.
 
+use std::cell::OnceCell;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -76,6 +78,9 @@ struct Node {
     bytes: usize,
     sheddable_bytes: usize,
     children: BTreeMap<Key, Node>,
+    /// Index of the children, heaviest first. Each agent of a cluster can be a child, so decisions
+    /// must not scan them. Only decisions under pressure need the index, and the first one builds it.
+    by_weight: OnceCell<BTreeSet<(Reverse<usize>, Key)>>,
     /// Entries of a leaf that can be shed, in that order.
     sheddable: BTreeSet<(Class, u64)>,
 }
@@ -86,7 +91,10 @@ impl Node {
         self.sheddable_bytes += sheddable.map_or(0, |_| bytes);
         match path {
             [key, rest @ ..] => {
-                self.children.entry(key.clone()).or_default().add(rest, bytes, sheddable);
+                let child = self.children.entry(key.clone()).or_default();
+                let before = child.bytes;
+                child.add(rest, bytes, sheddable);
+                self.reindex(key, before, before + bytes);
             }
             [] => self.sheddable.extend(sheddable),
         }
@@ -98,13 +106,30 @@ impl Node {
         if let [key, rest @ ..] = path
             && let Some(child) = self.children.get_mut(key)
         {
+            let before = child.bytes;
             child.subtract(rest, bytes, sheddable);
             if child.bytes == 0 {
                 self.children.remove(key);
             }
+            self.reindex(key, before, before - bytes);
         } else if let Some(entry) = sheddable {
             self.sheddable.remove(&entry);
         }
+    }
+
+    /// Updates the index after the bytes of a child have changed.
+    fn reindex(&mut self, key: &Key, before: usize, after: usize) {
+        if let Some(index) = self.by_weight.get_mut() {
+            index.remove(&(Reverse(before), key.clone()));
+            index.extend((after > 0).then(|| (Reverse(after), key.clone())));
+        }
+    }
+
+    fn heaviest_first(&self) -> impl Iterator<Item = (&Key, &Self)> {
+        let index = self.by_weight.get_or_init(|| {
+            self.children.iter().map(|(key, child)| (Reverse(child.bytes), key.clone())).collect()
+        });
+        index.iter().filter_map(|(_, key)| self.children.get_key_value(key))
     }
 
     fn bytes_of(&self, key: &Key) -> usize {
@@ -112,39 +137,37 @@ impl Node {
     }
 
     fn heaviest(&self) -> Option<(&Key, &Self)> {
-        self.children.iter().max_by_key(|(_, child)| child.bytes)
+        self.heaviest_first().next()
     }
 
     /// Returns whether a child is still light with further bytes.
     fn is_light(&self, key: &Key, bytes: usize, floor: usize) -> bool {
         let own = self.bytes_of(key) + bytes;
-        own <= floor || self.children.values().any(|other| other.bytes / 2 >= own)
+        own <= floor || self.heaviest().is_some_and(|(_, other)| other.bytes / 2 >= own)
     }
 
-    /// Returns the first entry to shed below the heaviest child that meets a condition. A child
-    /// does not pay for a much heavier one that has nothing to shed.
+    /// Returns the first entry to shed below the heaviest child that has at least `bytes_min` and is
+    /// not `exempt`. A child does not pay for a much heavier one that has nothing to shed.
     fn victim_among(
         &self,
         kept_locks: usize,
-        is_eligible: impl Fn(&Key, &Self) -> bool,
+        bytes_min: usize,
+        exempt: Option<&Key>,
     ) -> Option<u64> {
-        let least = self.heaviest()?.1.bytes / 2;
-        let mut best: Option<(usize, u64)> = None;
-        for (key, child) in &self.children {
-            if child.sheddable_bytes > 0
-                && child.bytes >= best.map_or(least, |(bytes, _)| bytes + 1)
-                && is_eligible(key, child)
-            {
-                best = child.victim(kept_locks).map(|id| (child.bytes, id)).or(best);
-            }
+        if self.sheddable_bytes == 0 {
+            return None;
         }
-        best.map(|(_, id)| id)
+        let bytes_min = bytes_min.max(self.heaviest()?.1.bytes / 2);
+        self.heaviest_first()
+            .take_while(|(_, child)| child.bytes >= bytes_min)
+            .filter(|(key, _)| Some(*key) != exempt)
+            .find_map(|(_, child)| child.victim(kept_locks))
     }
 
     /// Returns the first entry to shed. Each flow keeps its oldest `kept_locks` watches of locks.
     fn victim(&self, kept_locks: usize) -> Option<u64> {
         match self.sheddable.first() {
-            None => self.victim_among(kept_locks, |_, _| true),
+            None => self.victim_among(kept_locks, 0, None),
             Some((Class::LockWatch, _)) if self.sheddable.len() <= kept_locks => None,
             // The oldest watches most likely belong to held locks.
             Some((Class::LockWatch, _)) => self.sheddable.last().map(|(_, id)| *id),
@@ -156,7 +179,7 @@ impl Node {
     fn heavier_victim(&self, path: &[Key], bytes: usize, kept_locks: usize) -> Option<u64> {
         let (key, rest) = path.split_first()?;
         let own = self.bytes_of(key) + bytes;
-        self.victim_among(kept_locks, |other, child| *other != UNVERIFIED && child.bytes >= 2 * own)
+        self.victim_among(kept_locks, 2 * own, Some(&UNVERIFIED))
             .or_else(|| self.children.get(key)?.heavier_victim(rest, bytes, kept_locks))
     }
 }

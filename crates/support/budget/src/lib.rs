@@ -31,8 +31,8 @@ pub mod threads;
 mod throttle;
 
 pub use controller::{
-    Account, AdmissionController, AdmissionSettings, MemoryUsage, Overloaded, Reservation,
-    WriteGuard, attach,
+    Account, AdmissionController, AdmissionSettings, AgentConnection, MemoryUsage, Overloaded,
+    Reservation, WriteGuard, attach,
 };
 pub use flow::{Class, Flow, Principal, RequestContext, Source, Trust};
 pub use pending::{PendingConnection, PendingConnections, PendingLimits};

@@ -49,6 +49,12 @@ pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
 /// unsent responses can take. It is for the program, its caches, and requests while they are executed.
 pub const WORKING_PART: usize = 3;
 
+/// Memory of a client agent's connection to a server, with TLS and its socket, in bytes.
+pub const AGENT_CONNECTION_BYTES: usize = 32 << 10;
+
+/// Divisor of the memory that gives the budget for these connections: 8,192 for each GiB.
+pub const AGENT_CONNECTIONS_PART: usize = 4;
+
 /// Divisor of the memory that gives the capacity of each queue that counts bytes.
 pub const REQUESTS_PART: usize = 16;
 

@@ -305,3 +305,27 @@ async fn a_timeout_leaves_the_queue() {
     drop(held);
     assert!(!queue.is_in_use());
 }
+
+#[test]
+fn a_large_server_admits_100_000_agents_and_counts_their_memory() {
+    let settings = AdmissionSettings { memory_bytes: 16 << 30, ..AdmissionSettings::default() };
+    let all = AdmissionController::new(settings);
+    all.count_state(|| 0);
+    assert_eq!(all.agent_connections_max(), 131_072);
+    let before = all.usage().limit;
+    let connections = Vec::from_iter((0..100_000).map(|_| all.count_agent_connection()));
+    assert_eq!(before - all.usage().limit, 100_000 * limits::AGENT_CONNECTION_BYTES);
+    drop(connections);
+    assert_eq!(all.usage().limit, before);
+}
+
+#[test]
+fn agents_that_share_a_token_renew_their_sessions_when_their_watches_fill_the_memory() {
+    const AGENTS: u32 = 20_000;
+    let limit_bytes = Some(AGENTS as usize * ITEM);
+    let all =
+        AdmissionController::new(AdmissionSettings { limit_bytes, ..AdmissionSettings::default() });
+    let _watches = fill(&all, Class::Watch, |number| flow("agents", number));
+    assert!(all.is_under_pressure());
+    assert!((0..AGENTS).all(|number| admits(&all, flow("agents", number), Class::System)));
+}
