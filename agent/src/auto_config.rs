@@ -41,6 +41,8 @@ const ROTATION_SPREAD: Duration = Duration::from_secs(5);
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which a running agent compares its settings with the settings of the servers.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
+/// Time that each member adds to that interval, because each comparison costs a TLS handshake.
+const COMPARE_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(100);
 /// File with the result of a request with a JWT, because the JWT may only be valid once.
 const FILE: &str = "auto-config.json";
 /// Common DNS name of all agents.
@@ -361,12 +363,18 @@ fn answers_to(auto_config: &AutoConfigSettings) -> (Vec<String>, Vec<std::net::I
 }
 
 /// Logs an error regularly while the servers have other settings than this agent has started with.
-pub async fn compare_settings(config: Arc<Config>, tls: Arc<AgentTls>, used: SharedSettings) {
+pub async fn compare_settings(
+    config: Arc<Config>,
+    tls: Arc<AgentTls>,
+    used: SharedSettings,
+    lan: Pool,
+) {
     let auto_config = &config.auto_config;
     let token = Token::default();
     let client = AutoConfigClient { config: &config, auto_config, tls: &tls, token };
     loop {
-        sleep(COMPARE_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
+        let interval = COMPARE_INTERVAL + COMPARE_INTERVAL_PER_MEMBER * lan.member_count() as u32;
+        sleep(interval.mul_f64(rand::random_range(0.5..1.5))).await;
         if let Some((server, current)) = client.current_settings(&used).await
             && current != used
         {
@@ -406,7 +414,7 @@ pub async fn renew_certificate(
                 if due.is_zero() {
                     tracing::warn!(target: "agent::introduction", %error, "failed to renew the certificate of this agent, will retry");
                 }
-                sleep(backoff).await;
+                sleep(backend::retry::with_jitter(backoff)).await;
                 backoff = (backoff * 2).min(RETRY_MAX);
                 let has_ended =
                     issued.signed().is_ok_and(|signed| signed.ends <= SystemTime::now());

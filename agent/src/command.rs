@@ -26,8 +26,9 @@ const CLIENT_WORKERS_MAX: usize = 2;
 const STACK_BYTES: usize = 8 << 20;
 /// Maximum number of worker threads of a server, enough for the disk and network of one machine.
 const SERVER_WORKERS_MAX: usize = 4;
-/// Number of open files to which a lower soft limit is raised, if the hard limit allows it.
-const OPEN_FILES: u64 = 65_536;
+/// Number of open files to which a lower soft limit is raised, if the hard limit allows it. Some
+/// containers allow a billion, which stalls scripts that close each possible descriptor.
+const OPEN_FILES: u64 = 1 << 20;
 
 /// Runs `consul agent` until it is stopped. `file` is a configuration file that exists only in
 /// memory.

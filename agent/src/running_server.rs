@@ -160,12 +160,19 @@ impl RunningServer {
             gauges.push(Gauge::new("cluster_checks.runners", runners as f64));
         });
         let bind = SocketAddr::new(config.bind_addr, config.ports.server);
+        let controller = connections.admission().clone();
         let admission = Admission {
+            controller: controller.clone(),
             tls: tls.clone(),
             per_address_max: config.limits.rpc_max_conns_per_client as usize,
             handshake_timeout: config.tls.internal_rpc.handshake_timeout,
         };
         let listener = Listener::start(bind, id, admission, RpcHandler(local.clone())).await?;
+        let connections_max = listener.connections_max();
+        telemetry::collect(move |gauges| {
+            gauges.push(Gauge::new("rpc.connections", controller.agent_connections() as f64));
+            gauges.push(Gauge::new("rpc.connections_max", connections_max as f64));
+        });
         let peer_listener = PeerListener::start(peer_sockets, &local, tls, proxies)?;
         let entries = watch::Sender::new(config.connect.bootstrap_entries.clone());
         Ok(Self { raft, local, listener, peer_listener, is_repairing, entries })

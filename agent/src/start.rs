@@ -145,10 +145,8 @@ pub(crate) async fn start(
     metrics::trace(&config, &tasks)?;
     let tokens = Arc::new(tokens(&config)?);
     let connections = connection_pool(&config, &tls);
-    let directory = Directory::new(
-        connections.clone(),
-        config.data_dir.as_ref().map(|dir| dir.join("servers.json")),
-    );
+    let addresses = config.data_dir.as_ref().map(|dir| dir.join("servers.json"));
+    let directory = Directory::new(connections.clone(), addresses);
     // A server must accept RPC requests before gossip announces it.
     let server = if config.server {
         let network = ServerNetwork {
@@ -165,17 +163,17 @@ pub(crate) async fn start(
         Some(server) => server.backend(),
         None => remote_backend(&config, connections.clone(), &directory, &rates),
     };
+    let received = issued.as_ref().and_then(|issued| issued.settings.clone());
     follow_authority(&config, &tasks, &tls, &backend, &tokens, issued)?;
     let lan = serf_pools::start_lan(&config, &id).await.inspect(|lan| watch_name(&tasks, lan))?;
-    let wan = serf_pools::start_wan(
-        &config,
-        &id,
-        server.as_ref().is_some_and(RunningServer::is_repairing),
-    )
-    .await?;
+    let is_repairing = server.as_ref().is_some_and(RunningServer::is_repairing);
+    let wan = serf_pools::start_wan(&config, &id, is_repairing).await?;
     if let Some((wan, server)) = wan.as_ref().zip(server.as_ref()) {
         serf_pools::flood(&tasks, &lan, wan, &config.datacenter);
         server.follow_datacenters(&tasks, wan);
+    }
+    if let Some(used) = received {
+        tasks.spawn(auto_config::compare_settings(config.clone(), tls.clone(), used, lan.clone()));
     }
     let heard = lan.events();
     follow_servers(&tasks, &lan, &directory, &config.datacenter);
@@ -288,9 +286,6 @@ fn follow_authority(
     let backend = backend.clone();
     if let Some(issued) = issued {
         tls.give(issued.given()?).context("the certificate issued by the servers")?;
-        if let Some(used) = issued.settings.clone() {
-            tasks.spawn(auto_config::compare_settings(config.clone(), tls.clone(), used));
-        }
         tasks.spawn(auto_config::renew_certificate(
             config.clone(),
             tls,

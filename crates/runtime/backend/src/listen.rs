@@ -19,7 +19,7 @@ use crate::failures::Failures;
 
 /// Maximum number of connections that wait to be accepted. The kernel lowers it to
 /// `net.core.somaxconn`, which Consul also uses.
-const BACKLOG: i32 = 65_535;
+pub const BACKLOG: i32 = 65_535;
 
 /// Number of file descriptors that connections of clients leave free; at most a quarter of all.
 const RESERVED_FILES: u64 = 256;
@@ -55,6 +55,15 @@ impl Callers {
         Err(io::Error::other(format!(
             "nearly all of the {limit} file descriptors are in use: raise the limit of open files"
         )))
+    }
+
+    /// Returns the number of file descriptors that these callers may use.
+    ///
+    /// # Errors
+    /// Fails if the system does not report the limit of open files.
+    pub fn files_max(self) -> io::Result<usize> {
+        let (limit, _) = getrlimit(Resource::RLIMIT_NOFILE)?;
+        Ok(usize::try_from(self.usable_files(limit)).unwrap_or(usize::MAX))
     }
 
     fn usable_files(self, limit: u64) -> u64 {

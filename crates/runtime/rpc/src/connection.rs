@@ -25,7 +25,7 @@ use super::frame::{
 };
 use super::wire::{Reader, Wire, Writer};
 use super::{decoded_size, limits};
-use crate::tls::{Dial, reason};
+use crate::tls::{Dial, Refusal, reason};
 
 /// Reason why a call received no response.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -193,7 +193,7 @@ impl Connection {
             Ok(HandshakeResponse::WrongVersion) => {
                 Err(not_sent("it uses another version of the protocol".to_owned()))
             }
-            Ok(HandshakeResponse::Full) => Err(not_sent("it has too many connections".to_owned())),
+            Ok(HandshakeResponse::Full) => Err(not_sent(Refusal::Overloaded.to_string())),
             Ok(HandshakeResponse::WantsTls) => {
                 Err(not_sent("it only accepts TLS; set verify_outgoing and ca_file".to_owned()))
             }
@@ -236,6 +236,11 @@ impl Connection {
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.shared.closed.is_cancelled()
+    }
+
+    /// Returns whether another clone exists, such as the clone of a pending call.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.frames.strong_count() > 1
     }
 
     /// Closes the connection. All pending calls fail with [`CallError::Lost`].
@@ -310,7 +315,7 @@ pub(super) async fn write_frames(
     mut queue: mpsc::Receiver<Frame>,
     closed: CancellationToken,
 ) {
-    let mut buffer = BytesMut::with_capacity(8 * 1024);
+    let mut buffer = BytesMut::new();
     loop {
         let frame = tokio::select! {
             frame = queue.recv() => frame,
@@ -338,8 +343,8 @@ pub(super) async fn write_frames(
             break;
         }
         buffer.clear();
-        if buffer.capacity() > 2 * limits::WRITE_BATCH_BYTES {
-            buffer = BytesMut::with_capacity(8 * 1024);
+        if buffer.capacity() > limits::IDLE_BUFFER_BYTES && queue.is_empty() {
+            buffer = BytesMut::new();
         }
     }
     closed.cancel();
@@ -366,7 +371,12 @@ pub(super) async fn read_frame(
 ) -> Result<Option<Frame>, ReadError> {
     loop {
         if let Some(frame) = Frame::decode(buffer, max)? {
-            if frame.payload.len() > limits::WRITE_BATCH_BYTES {
+            let kept_max = if buffer.is_empty() {
+                limits::IDLE_BUFFER_BYTES
+            } else {
+                limits::WRITE_BATCH_BYTES
+            };
+            if frame.payload.len() > kept_max {
                 // An idle connection would otherwise keep the memory of its largest frame.
                 *buffer = BytesMut::from(&buffer[..]);
             }
@@ -374,7 +384,7 @@ pub(super) async fn read_frame(
         }
         // The buffer grows with the received data, by a factor of two at most, and not with the
         // length that the peer announces.
-        buffer.reserve(buffer.len().clamp(4 * 1024, limits::READ_BYTES_MAX));
+        buffer.reserve(buffer.len().clamp(limits::IDLE_BUFFER_BYTES, limits::READ_BYTES_MAX));
         let count = if buffer.is_empty() {
             match reader.read_buf(buffer).await {
                 // A killed process does not send the `close_notify` that TLS requires. Between

@@ -20,6 +20,8 @@ pub mod message;
 pub mod pool;
 pub mod router;
 mod selection;
+#[cfg(test)]
+mod tests;
 pub mod tls;
 pub mod transfer;
 pub mod views;

@@ -1,5 +1,6 @@
 //! Limits of the RPC layer.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use budget::PendingLimits;
@@ -15,13 +16,33 @@ pub const FRAME_TO_CLIENT_MAX: usize = 512 * 1024 * 1024;
 /// enclosing structures. It bounds the recursion of the decoder.
 pub const NESTING_MAX: usize = 160;
 
-/// Maximum number of connections to a server.
-pub const CONNECTIONS_MAX: usize = 8192;
+/// Divisor of a server's open files that gives the part that client agents leave to other servers
+/// and other ports.
+pub const SPARE_FILES_PART: usize = 8;
+
+/// Number of TLS handshakes of client agents that begin before a server polls its other sockets again.
+pub const HANDSHAKES_PER_POLL: usize = 4;
+
+/// Time for which such a handshake waits to begin. The rest of [`HANDSHAKE_TIMEOUT`] must suffice
+/// to complete it.
+pub const HANDSHAKE_QUEUE_WAIT: Duration = Duration::from_secs(2);
+
+/// Time after its last call at which a client agent closes a connection, except to its current server.
+pub const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(10);
+
+/// Divisor of the duration of an outage that gives a client agent's backoff before it connects again.
+pub const RECONNECT_BACKOFF_PART: u32 = 8;
+
+/// Maximum of that backoff. It is below [`HOLD_TIMEOUT`], so each request causes an attempt.
+pub const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(4);
+
+/// Range of the random delay after which a client agent returns to its preferred server.
+pub const REBALANCE_DELAY: Range<Duration> = Duration::from_secs(20)..Duration::from_secs(140);
 
 /// Maximum number of connections to a server from one address (`limits.rpc_max_conns_per_client`).
 pub const CONNECTIONS_PER_ADDRESS_MAX: usize = 100;
 
-/// Maximum number of connections from other servers, in addition to [`CONNECTIONS_MAX`].
+/// Maximum number of connections from other servers, in addition to the limit for client agents.
 pub const SERVER_CONNECTIONS_MAX: usize = 1024;
 
 /// Maximum number of these connections from one address. A server needs up to six.
@@ -84,6 +105,9 @@ pub const WRITE_QUEUE_FRAMES: usize = 256;
 /// Maximum size of a combined write, in bytes. No budget counts this buffer of each connection.
 pub const WRITE_BATCH_BYTES: usize = 32 * 1024;
 
+/// Capacity that each buffer of an idle connection keeps, in bytes.
+pub const IDLE_BUFFER_BYTES: usize = 4 * 1024;
+
 /// Maximum spare capacity that one read of a frame asks for, in bytes.
 pub const READ_BYTES_MAX: usize = 1 << 20;
 
@@ -117,7 +141,8 @@ pub const HOLD_TIMEOUT: Duration = Duration::from_secs(7);
 /// Delay between retries while waiting for a leader.
 pub const HOLD_RETRY: Duration = Duration::from_millis(20);
 
-/// Maximum to which that delay doubles on a client agent whose servers do not respond.
+/// Maximum to which that delay doubles on a client agent whose servers do not respond, and for a
+/// blocking query on a follower whose leader does not.
 pub const HOLD_RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// Interval of health checks of servers in other datacenters.

@@ -2,17 +2,23 @@
 //! passes calls to a [`Handler`].
 //!
 //! Peers are untrusted. The handshake has a timeout, and the number of connections is limited.
-//! Other servers have a separate limit, so that client agents cannot keep them out.
+//! Other servers have a separate limit, so that client agents cannot keep them out. The limit for
+//! client agents follows the memory and the open files of the process.
+//!
+//! After an outage, all agents connect at once. If their TLS handshakes ran concurrently, they would
+//! delay all requests, time out together, and begin again. They therefore begin a few at a time, and
+//! one that has waited too long is refused before it costs a signature. Other servers skip that queue.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use backend::connection_limit::{ConnectionLimiter, ConnectionPermit};
-use backend::listen::Callers;
-use budget::PendingConnections;
+use backend::failures::Failures;
+use backend::listen::{BACKLOG, Callers};
 use budget::threads::Protocol;
+use budget::{AdmissionController, Class, PendingConnections};
 use telemetry::Counter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -30,7 +36,7 @@ use super::frame::{
 };
 use super::limits;
 use super::wire::Wire;
-use crate::tls::AgentTls;
+use crate::tls::{AgentTls, refuse_overloaded};
 
 /// Accepted connections.
 static ACCEPTED: Counter = Counter::new("rpc.accept_conn");
@@ -40,6 +46,7 @@ static RAFT: Counter = Counter::new("rpc.raft_handoff");
 /// Running listener. Dropping it stops accepting connections and closes the existing ones.
 pub struct Listener {
     address: SocketAddr,
+    connections_max: usize,
     closed: CancellationToken,
     drain: Drain,
 }
@@ -66,12 +73,53 @@ pub struct Admission {
     pub per_address_max: usize,
     /// Timeout for the TLS and RPC handshakes.
     pub handshake_timeout: Duration,
+    /// Admission controller of the server, which counts the connections of client agents.
+    pub controller: AdmissionController,
 }
 
 impl Default for Admission {
     fn default() -> Self {
         let per_address_max = limits::CONNECTIONS_PER_ADDRESS_MAX;
-        Self { tls: AgentTls::off(), per_address_max, handshake_timeout: limits::HANDSHAKE_TIMEOUT }
+        Self {
+            tls: AgentTls::off(),
+            per_address_max,
+            handshake_timeout: limits::HANDSHAKE_TIMEOUT,
+            controller: AdmissionController::default(),
+        }
+    }
+}
+
+/// Limit because of which a connection is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum Limit {
+    #[error("too many connections from this address; raise limits.rpc_max_conns_per_client")]
+    Address,
+    #[error("too many connections for the memory of this server; add memory or servers")]
+    Memory,
+    #[error("too many connections for the limit of open files; raise it (LimitNOFILE, ulimit -n)")]
+    OpenFiles,
+    #[error(
+        "too many connections wait for a TLS handshake; agents retry, so add cores only if this persists"
+    )]
+    Handshakes,
+}
+
+impl Limit {
+    /// Returns the number of connections of client agents that a server accepts, and what limits it.
+    fn of_server(controller: &AdmissionController, files: usize) -> (usize, Self) {
+        let by_files = files - files / limits::SPARE_FILES_PART;
+        let by_memory = controller.agent_connections_max();
+        if by_files < by_memory { (by_files, Self::OpenFiles) } else { (by_memory, Self::Memory) }
+    }
+
+    /// Returns the reason in the metric `admission.rejected`.
+    fn label(self) -> &'static str {
+        match self {
+            Self::Address => "rpc_max_conns_per_client",
+            Self::Memory => "memory",
+            Self::OpenFiles => "open_files",
+            Self::Handshakes => "handshakes",
+        }
     }
 }
 
@@ -79,17 +127,24 @@ struct Shared<H> {
     handler: H,
     server: Uuid,
     admission: Admission,
-    refusals: Arc<Semaphore>,
+    refusals: Semaphore,
     closed: CancellationToken,
     drain: Drain,
     clients: Capacity,
     servers: Capacity,
+    /// Handshakes beyond the limit for client agents, from the addresses of servers.
     server_handshakes: Arc<PendingConnections>,
+    /// The same from other addresses, which a server has after it has moved.
+    unknown_handshakes: Arc<PendingConnections>,
+    handshake_queue: Semaphore,
+    refused: Failures,
+    interrupted: Failures,
 }
 
 /// Limits on a group of connections.
 struct Capacity {
     total: Arc<Semaphore>,
+    total_limit: Limit,
     by_address: Arc<ConnectionLimiter>,
 }
 
@@ -97,15 +152,17 @@ struct Capacity {
 type Permit = (OwnedSemaphorePermit, ConnectionPermit);
 
 impl Capacity {
-    fn new(per_address_max: usize, total_max: usize) -> Self {
+    fn new(per_address_max: usize, total_max: usize, total_limit: Limit) -> Self {
         Self {
+            total_limit,
             total: Arc::new(Semaphore::new(total_max)),
             by_address: ConnectionLimiter::new(per_address_max),
         }
     }
 
-    fn take(&self, address: IpAddr) -> Option<Permit> {
-        Some((self.total.clone().try_acquire_owned().ok()?, self.by_address.take(address)?))
+    fn take(&self, address: IpAddr) -> Result<Permit, Limit> {
+        let of_address = self.by_address.take(address).ok_or(Limit::Address)?;
+        Ok((self.total.clone().try_acquire_owned().map_err(|_| self.total_limit)?, of_address))
     }
 }
 
@@ -114,6 +171,34 @@ impl<H: Handler> Shared<H> {
     /// its address.
     fn can_be_server(&self, address: IpAddr) -> bool {
         self.admission.tls.verifies_servers() || self.handler.has_server_at(address)
+    }
+
+    /// Waits until a handshake may begin. The permit is not held while the peer responds, so slow
+    /// peers cannot block the queue.
+    async fn queue_handshake(&self, address: IpAddr) -> Result<(), Limit> {
+        if self.admission.tls.serves_rpc() && !self.handler.has_server_at(address) {
+            let permit = timeout(limits::HANDSHAKE_QUEUE_WAIT, self.handshake_queue.acquire());
+            let _permit = permit.await.map_err(|_| Limit::Handshakes)?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Counts a refusal, and logs a summary.
+    fn report(&self, peer: SocketAddr, limit: Limit) {
+        let labels = [("class", Class::Connection.name()), ("reason", limit.label())];
+        telemetry::count("admission.rejected", &labels);
+        if let Some(refused) = self.refused.add(Instant::now()) {
+            let open = self.admission.controller.agent_connections();
+            tracing::warn!(%peer, refused, open, "refused a server RPC connection: {limit}");
+        }
+    }
+
+    /// Rejects a connection before its handshake.
+    async fn refuse(&self, stream: TcpStream, peer: SocketAddr, limit: Limit) -> io::Result<()> {
+        self.report(peer, limit);
+        let Ok(_permit) = self.refusals.try_acquire() else { return Ok(()) };
+        timeout(limits::CLOSE_TIMEOUT, Box::pin(refuse_overloaded(stream))).await.unwrap_or(Ok(()))
     }
 }
 
@@ -149,7 +234,7 @@ impl Listener {
     /// Like [`Listener::start`], but uses an existing socket.
     ///
     /// # Errors
-    /// Returns an error if the socket has no local address.
+    /// Returns an error if the system refuses to describe or configure the socket.
     pub fn run(
         listener: TcpListener,
         server: Uuid,
@@ -157,24 +242,33 @@ impl Listener {
         handler: impl Handler,
     ) -> io::Result<Self> {
         let address = listener.local_addr()?;
+        // With the default of 128, returning agents would displace the connections of Raft.
+        socket2::SockRef::from(&listener).listen(BACKLOG)?;
+        let (connections_max, limit) =
+            Limit::of_server(&admission.controller, Callers::Clients.files_max()?);
         let closed = CancellationToken::new();
         let drain = Drain::default();
         let shared = Arc::new(Shared {
             handler,
             server,
-            refusals: Arc::new(Semaphore::new(limits::REFUSALS_MAX)),
+            refusals: Semaphore::new(limits::REFUSALS_MAX),
             closed: closed.clone(),
             drain: drain.clone(),
-            clients: Capacity::new(admission.per_address_max, limits::CONNECTIONS_MAX),
+            clients: Capacity::new(admission.per_address_max, connections_max, limit),
             servers: Capacity::new(
                 limits::SERVER_CONNECTIONS_PER_ADDRESS_MAX,
                 limits::SERVER_CONNECTIONS_MAX,
+                limit,
             ),
             server_handshakes: PendingConnections::new(limits::SERVER_HANDSHAKES),
+            unknown_handshakes: PendingConnections::new(limits::SERVER_HANDSHAKES),
+            handshake_queue: Semaphore::new(limits::HANDSHAKES_PER_POLL),
+            refused: Failures::new(),
+            interrupted: Failures::new(),
             admission,
         });
         tokio::spawn(accept(listener, shared));
-        Ok(Self { address, closed, drain })
+        Ok(Self { address, connections_max, closed, drain })
     }
 
     /// Refuses further requests, and waits up to [`limits::DRAIN_TIMEOUT`] for the writes in
@@ -185,6 +279,12 @@ impl Listener {
         if timeout(limits::DRAIN_TIMEOUT, self.drain.connections.wait()).await.is_err() {
             tracing::warn!("timed out waiting for the writes of other agents to finish");
         }
+    }
+
+    /// Returns the maximum number of connections of client agents.
+    #[must_use]
+    pub fn connections_max(&self) -> usize {
+        self.connections_max
     }
 
     /// Returns the address of the listener.
@@ -213,16 +313,20 @@ async fn serve<H: Handler>(
 ) -> io::Result<()> {
     tune(&stream)?;
     let permit = shared.clients.take(peer.ip());
-    if permit.is_none() && !shared.can_be_server(peer.ip()) {
-        warn_of_limit(peer);
-        return refuse(stream, &shared).await;
-    }
-    let pending = permit.is_none().then(|| shared.server_handshakes.admit(peer.ip()));
-    let dismissed = async move {
-        match pending {
-            Some(pending) => pending.dismissed().await,
-            None => std::future::pending().await,
+    let pending = match permit.as_ref().err().copied() {
+        None => None,
+        Some(limit) if shared.handler.has_server_at(peer.ip()) => {
+            Some((shared.server_handshakes.admit(peer.ip()), limit))
         }
+        Some(limit) if shared.admission.tls.verifies_servers() => {
+            Some((shared.unknown_handshakes.admit(peer.ip()), limit))
+        }
+        Some(limit) => return shared.refuse(stream, peer, limit).await,
+    };
+    let dismissed = async move {
+        let Some((pending, limit)) = pending else { return std::future::pending::<Limit>().await };
+        pending.dismissed().await;
+        limit
     };
     // Boxed, so that the connection does not hold the memory of the handshake state.
     let met = timeout(
@@ -231,8 +335,8 @@ async fn serve<H: Handler>(
     );
     let met = tokio::select! {
         met = met => met.map_err(|_| io::Error::other("timed out waiting for the greeting"))??,
-        () = dismissed => {
-            warn_of_limit(peer);
+        limit = dismissed => {
+            shared.report(peer, limit);
             return Ok(());
         }
         () = shared.closed.cancelled() => return Ok(()),
@@ -251,8 +355,15 @@ async fn serve<H: Handler>(
         });
         return Ok(());
     }
-    let calls =
-        serve_until_drained(wire, &client, &shared.handler, &shared.closed, &shared.drain.started);
+    let _counted =
+        (!client.is_server).then(|| shared.admission.controller.count_agent_connection());
+    let calls = Box::pin(serve_until_drained(
+        wire,
+        &client,
+        &shared.handler,
+        &shared.closed,
+        &shared.drain.started,
+    ));
     if client.kind == ConnectionKind::AutoConfig {
         timeout(limits::AUTO_CONFIG_TIME_MAX, calls).await?;
     } else {
@@ -262,45 +373,30 @@ async fn serve<H: Handler>(
     Ok(())
 }
 
-fn warn_of_limit(peer: SocketAddr) {
-    tracing::warn!(%peer, "refused a server RPC connection: too many connections");
-}
-
-/// Rejects a plain-text connection because there are too many. TLS connections are closed without a
-/// response.
-async fn refuse<H>(mut stream: TcpStream, shared: &Shared<H>) -> io::Result<()> {
-    let Ok(_permit) = shared.refusals.clone().try_acquire_owned() else { return Ok(()) };
-    let tell = async {
-        let mut handshake = [0; HANDSHAKE_REQUEST_BYTES];
-        // Closing the socket with unread data would reset the connection and discard the response.
-        stream.read_exact(&mut handshake).await?;
-        if handshake[0] == PROTOCOL_BYTE {
-            stream.write_all(&HandshakeResponse::Full.encode()).await?;
-        }
-        io::Result::Ok(())
-    };
-    timeout(limits::CLOSE_TIMEOUT, tell).await.unwrap_or(Ok(()))
-}
-
 /// Handles the TLS and RPC handshakes. `permit` is the permit for a client agent, if there was one.
 /// Returns `None` if the connection is rejected.
 async fn handshake<H: Handler>(
     stream: TcpStream,
     peer: SocketAddr,
-    permit: Option<Permit>,
+    permit: Result<Permit, Limit>,
     shared: &Shared<H>,
 ) -> io::Result<Option<Accepted>> {
     if matches!(stream.peek(&mut [0]).await, Ok(0) | Err(_)) {
         // TCP health check that only tests whether the port is open.
         return Ok(None);
     }
+    if let Err(limit) = shared.queue_handshake(peer.ip()).await {
+        return shared.refuse(stream, peer, limit).await.map(|()| None);
+    }
     let (mut wire, caller) = match shared.admission.tls.accept_rpc(stream, peer).await {
         Ok(accepted) => accepted,
         Err(cause) => {
             if cause.is_misconfiguration() {
                 shared.admission.tls.refusals().note(peer.ip(), &cause.to_string());
+                tracing::error!(%peer, %cause, "refused a server RPC connection");
+            } else if let Some(refused) = shared.interrupted.add(Instant::now()) {
+                tracing::error!(%peer, %cause, refused, "refused a server RPC connection");
             }
-            tracing::error!(%peer, %cause, "refused a server RPC connection");
             return Ok(None);
         }
     };
@@ -368,17 +464,32 @@ fn admit<H: Handler>(
     request: HandshakeRequest,
     peer: SocketAddr,
     may_serve: bool,
-    permit: Option<Permit>,
+    permit: Result<Permit, Limit>,
     shared: &Shared<H>,
 ) -> Option<(Client, Permit)> {
     let kind = request.connection_kind;
     let is_server = (request.is_from_server || kind.is_of_raft())
         && may_serve
         && shared.can_be_server(peer.ip());
-    let Some(permit) = is_server.then(|| shared.servers.take(peer.ip())).flatten().or(permit)
-    else {
-        warn_of_limit(peer);
-        return None;
-    };
+    let permit = if is_server { shared.servers.take(peer.ip()).or(permit) } else { permit };
+    let permit = permit.inspect_err(|limit| shared.report(peer, *limit)).ok()?;
     Some((Client { kind, may_serve, peer, is_server }, permit))
+}
+
+#[cfg(test)]
+mod tests {
+    use budget::AdmissionSettings;
+
+    use super::*;
+
+    #[test]
+    fn the_limit_follows_the_memory_and_the_open_files() {
+        let limit = |memory_bytes, files| {
+            let settings = AdmissionSettings { memory_bytes, ..AdmissionSettings::default() };
+            Limit::of_server(&AdmissionController::new(settings), files)
+        };
+        assert_eq!(limit(1 << 30, 1 << 20), (8192, Limit::Memory));
+        assert_eq!(limit(16 << 30, 1 << 20), (131_072, Limit::Memory));
+        assert_eq!(limit(16 << 30, 8000), (7000, Limit::OpenFiles));
+    }
 }

@@ -293,15 +293,34 @@ pub fn decode_response(payload: &[u8]) -> Result<Response, RequestError> {
     }
 }
 
+/// Returns the duration of a blocking query without its jitter.
+fn wait_time(wait_ms: u64) -> Duration {
+    match wait_ms {
+        0 => WAIT_DEFAULT,
+        wait => Duration::from_millis(wait).min(WAIT_MAX),
+    }
+}
+
+/// Subtracts the time for which a blocking query has waited on another server.
+pub(crate) fn shorten_wait(request: &mut Request, waited: Duration) {
+    let wait_ms = match &mut request.action {
+        Action::Read(options, _) => &mut options.wait_ms,
+        Action::Cluster(Cluster::Migration(request)) => match &mut **request {
+            MigrationRequest::Forward(forwarded) => &mut forwarded.wait_ms,
+            _ => return,
+        },
+        Action::Cluster(_) | Action::Write(_) => return,
+    };
+    // Zero would select the default.
+    *wait_ms = (wait_time(*wait_ms).saturating_sub(waited).as_millis() as u64).max(1);
+}
+
 /// Returns the timeout for a response. For blocking queries, it includes their duration and a
 /// jitter of a sixteenth.
 #[must_use]
 pub fn time_limit(request: &Request) -> Duration {
     let blocking = |wait_ms| {
-        let wait = match wait_ms {
-            0 => WAIT_DEFAULT,
-            wait => Duration::from_millis(wait).min(WAIT_MAX),
-        };
+        let wait = wait_time(wait_ms);
         wait + wait / 16 + limits::BLOCKING_CALL_EXTRA
     };
     match &request.action {

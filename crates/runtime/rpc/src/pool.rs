@@ -1,28 +1,63 @@
 //! Pool of open connections to servers, by address and lane.
 //!
-//! Concurrent callers share a connection. Broken connections are removed. The pool only knows
-//! addresses; `directory` maps server IDs to them.
+//! Concurrent callers share a connection, and also a failed attempt to open it. Broken connections
+//! are replaced. The pool only knows addresses; `directory` maps server IDs to them.
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::retry::with_jitter;
 use budget::AdmissionController;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use server::request::Availability;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::connection::{CallError, Connection};
 use super::frame::{ConnectionKind, HandshakeRequest};
 use super::message::{self, Method};
-use crate::limits::{LARGE_PROBE_BYTES, PROBE_TIMEOUT};
+use crate::limits::{
+    CONNECTION_IDLE_MAX, LARGE_PROBE_BYTES, PROBE_TIMEOUT, RECONNECT_BACKOFF_MAX,
+    RECONNECT_BACKOFF_PART,
+};
 use crate::tls::AgentTls;
 
-type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
+/// Link to one target. It is locked while a connection is being opened.
+type Slot = Arc<tokio::sync::Mutex<Link>>;
+
+/// Result of the last attempt to connect to a target.
+#[derive(Default)]
+enum Link {
+    #[default]
+    Closed,
+    Open {
+        connection: Connection,
+        used_at: Instant,
+    },
+    /// All attempts have failed `since` a time. Calls that begin before `retry_at` get the same error.
+    Failed {
+        error: CallError,
+        since: Instant,
+        retry_at: Instant,
+    },
+}
+
+impl Link {
+    fn is_idle(&self) -> bool {
+        match self {
+            Self::Closed => true,
+            Self::Open { connection, used_at } => {
+                !connection.is_in_use() && used_at.elapsed() >= CONNECTION_IDLE_MAX
+            }
+            Self::Failed { retry_at, .. } => retry_at.elapsed() >= CONNECTION_IDLE_MAX,
+        }
+    }
+}
 
 fn no_answer(target: Target, limit: Duration) -> CallError {
     CallError::Lost(format!("the server at {} did not respond within {limit:?}", target.address))
@@ -69,6 +104,8 @@ pub struct ConnectionPool {
     transport: Option<Transport>,
     origin: Origin,
     admission: AdmissionController,
+    /// See [`Self::with_backoff`].
+    has_backoff: bool,
 }
 
 impl Default for ConnectionPool {
@@ -95,6 +132,7 @@ impl ConnectionPool {
             transport: None,
             origin: Origin::default(),
             admission: AdmissionController::default(),
+            has_backoff: false,
         }
     }
 
@@ -122,6 +160,13 @@ impl ConnectionPool {
         Self { origin, ..self }
     }
 
+    /// Limits the handshakes of a client agent, because thousands reconnect at once. A failed attempt
+    /// is followed by a backoff, and an attempt continues if its caller gives up. The owner must call
+    /// [`Self::close_idle`] regularly.
+    pub(crate) fn with_backoff(self) -> Self {
+        Self { has_backoff: true, ..self }
+    }
+
     /// Creates a pool that sends calls through a function instead of sockets, for simulated
     /// networks.
     #[must_use]
@@ -147,37 +192,69 @@ impl ConnectionPool {
     /// Returns the connection to a target, and opens it if necessary.
     async fn connection(&self, target: Target) -> Result<Connection, CallError> {
         let slot = self.with_slots(|slots| slots.entry(target).or_default().clone());
-        let mut open = slot.lock().await;
-        if let Some(connection) = open.as_ref().filter(|it| !it.is_closed()) {
-            return Ok(connection.clone());
-        }
-        *open = None;
-        let takes_tls = self.take_tls.lock().contains(&target.address);
-        let opened = match self.tls.dial(takes_tls, self.datacenter.as_deref()) {
-            Ok(dial) => {
-                let connection_kind = target.connection_kind;
-                let server = target.server;
-                let hello = HandshakeRequest {
-                    connection_kind,
-                    server,
-                    is_from_server: self.origin.is_server,
-                };
-                Connection::open(self.origin.address, target.address, hello, dial, &self.admission)
-                    .await
+        let start = Instant::now();
+        let mut link = slot.lock_owned().await;
+        let since = match &mut *link {
+            Link::Open { connection, used_at } if !connection.is_closed() => {
+                *used_at = start;
+                return Ok(connection.clone());
             }
-            Err(cause) => Err(CallError::NotSent(cause.to_string())),
+            Link::Failed { error, retry_at, .. } if start < *retry_at => return Err(error.clone()),
+            Link::Failed { since, retry_at, .. } if retry_at.elapsed() < CONNECTION_IDLE_MAX => {
+                *since
+            }
+            Link::Closed | Link::Open { .. } | Link::Failed { .. } => start,
         };
-        match opened {
-            Ok(connection) => {
-                *open = Some(connection.clone());
-                Ok(connection)
+        // Boxed, so that the future of each pending call does not include it.
+        let attempt = Box::pin(self.clone().reconnect(target, link, since));
+        if !self.has_backoff {
+            return attempt.await;
+        }
+        tokio::spawn(attempt).await.map_err(|error| CallError::NotSent(error.to_string()))?
+    }
+
+    /// Opens a connection that has been missing `since` a time, and stores the result in its link.
+    async fn reconnect(
+        self,
+        target: Target,
+        mut link: OwnedMutexGuard<Link>,
+        since: Instant,
+    ) -> Result<Connection, CallError> {
+        let opened = self.open(target).await;
+        let now = Instant::now();
+        *link = match opened.clone() {
+            Ok(connection) => Link::Open { connection, used_at: now },
+            Err(error) if self.has_backoff => {
+                let backoff = ((now - since) / RECONNECT_BACKOFF_PART).min(RECONNECT_BACKOFF_MAX);
+                Link::Failed { error, since, retry_at: now + with_jitter(backoff) }
             }
             Err(error) => {
-                // Remove the entry, so that the map only contains reachable addresses.
+                // Only the waiting calls need the error. The map must not collect former addresses.
                 self.with_slots(|slots| slots.remove(&target));
-                Err(error)
+                Link::Failed { error, since, retry_at: now }
             }
-        }
+        };
+        opened
+    }
+
+    async fn open(&self, target: Target) -> Result<Connection, CallError> {
+        let Target { address, server, connection_kind } = target;
+        let takes_tls = self.take_tls.lock().contains(&address);
+        let dial = self.tls.dial(takes_tls, self.datacenter.as_deref());
+        let dial = dial.map_err(|cause| CallError::NotSent(cause.to_string()))?;
+        let hello =
+            HandshakeRequest { connection_kind, server, is_from_server: self.origin.is_server };
+        Connection::open(self.origin.address, address, hello, dial, &self.admission).await
+    }
+
+    /// Closes the connections without a pending or recent call, except the one to `kept`.
+    pub(crate) fn close_idle(&self, kept: Option<Target>) {
+        let is_idle = |slot: &Slot| {
+            Arc::strong_count(slot) == 1 && slot.try_lock().is_ok_and(|link| link.is_idle())
+        };
+        self.with_slots(|slots| {
+            slots.retain(|target, slot| Some(*target) == kept || !is_idle(slot))
+        });
     }
 
     /// Calls a method and waits for the response. `limit` includes the time to connect.
@@ -250,14 +327,25 @@ impl ConnectionPool {
     /// that is too large for the link. Only in the first case does a large probe on another
     /// connection succeed. A link that `has_failed` before must pass that probe too.
     pub async fn check(&self, target: Target, has_failed: bool) -> Option<Availability> {
-        if !has_failed {
-            match self.ping(target, &[], PROBE_TIMEOUT).await {
-                Ok(availability) => return Some(availability),
-                Err(CallError::NotSent(_)) => return None,
-                Err(CallError::Lost(_) | CallError::Refused | CallError::TooLarge) => {}
-            }
+        if has_failed {
+            return self.ping_large(target).await.ok();
         }
-        self.ping_large(target).await.ok()
+        if self.transport.is_none() {
+            self.connection_within(target, PROBE_TIMEOUT).await.ok()?;
+        }
+        let mut small = pin!(self.ping(target, &[], 2 * PROBE_TIMEOUT));
+        match timeout(PROBE_TIMEOUT, &mut small).await {
+            Ok(Ok(availability)) => Some(availability),
+            Ok(Err(CallError::NotSent(_))) => None,
+            Ok(Err(_)) => self.ping_large(target).await.ok(),
+            // A late response still counts, because a busy server is even slower to accept connections.
+            Err(_) => tokio::select! {
+                biased;
+                Ok(availability) = small => Some(availability),
+                Ok(availability) = self.ping_large(target) => Some(availability),
+                else => None,
+            },
+        }
     }
 
     /// Returns whether large packets do not pass to or from a server that has just responded. A
@@ -326,8 +414,8 @@ impl ConnectionPool {
 fn close(slots: impl IntoIterator<Item = Slot>, reason: &str) {
     for slot in slots {
         // A locked slot is in use. Its connection fails on its own or is removed later.
-        if let Ok(mut open) = slot.try_lock()
-            && let Some(connection) = open.take()
+        if let Ok(mut link) = slot.try_lock()
+            && let Link::Open { connection, .. } = std::mem::take(&mut *link)
         {
             connection.close(reason);
         }

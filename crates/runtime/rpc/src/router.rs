@@ -43,6 +43,7 @@ impl Router {
     /// Creates a router to the servers in the directory.
     #[must_use]
     pub fn new(datacenter: impl Into<String>, pool: ConnectionPool, directory: Directory) -> Self {
+        let pool = pool.with_backoff();
         let selection = Selection::new(pool.clone(), directory.clone());
         let hold = limits::HOLD_TIMEOUT;
         let rates = Arc::default();
@@ -72,11 +73,11 @@ impl Router {
         span.end_with(response)
     }
 
-    async fn send_request(&self, request: Request) -> Result<Response, RequestError> {
+    async fn send_request(&self, mut request: Request) -> Result<Response, RequestError> {
         self.rates.before_sending()?;
         let may_repeat = message::is_read(&request);
         let limit = message::time_limit(&request);
-        let payload = message::encode_request(&request);
+        let mut payload = message::encode_request(&request);
         let is_blocking = message::is_blocking(&request);
         let mut hold = Hold::new(self.hold, &request);
         let mut failed = Vec::new();
@@ -97,6 +98,13 @@ impl Router {
                 reply = self.pool.call(target, Method::Request as u8, payload.clone(), limit) => reply,
                 () = self.failure_of(&server.id) => Err(CallError::Lost(format!("the server {} has failed", server.name))),
                 () = self.selection.watch(&server.id, is_blocking, may_repeat) => Err(CallError::Lost(format!("the server {} is cut off", server.name))),
+                () = self.selection.moved_from(&server.id), if is_blocking && may_repeat => {
+                    message::shorten_wait(&mut request, start.elapsed());
+                    payload = message::encode_request(&request);
+                    hold.renew();
+                    failed.clear();
+                    continue;
+                }
             };
             if !matches!(reply, Err(CallError::NotSent(_))) && !self.selection.is_silent(&server.id)
             {
@@ -130,7 +138,10 @@ impl Router {
                 Err(CallError::TooLarge) => return Err(too_large(may_repeat)),
                 Err(error) => error,
             };
-            tracing::error!(server = %server.name, peer = %server.address, %error, "request to a server failed");
+            // Later rounds would repeat the same error during the backoff of a connection.
+            if rounds == 0 || !matches!(error, CallError::NotSent(_)) {
+                tracing::error!(server = %server.name, peer = %server.address, %error, "request to a server failed");
+            }
             self.selection.doubt(&server.id);
             let may_try_again = error.is_not_done() || may_repeat;
             if !may_try_again || Instant::now() >= give_up {
@@ -227,7 +238,7 @@ impl RequestHandler for Router {
 async fn back_off(rounds: &mut u32, give_up: Instant) {
     let backoff = backend::retry::backoff(*rounds, limits::HOLD_RETRY, limits::HOLD_RETRY_MAX);
     *rounds += 1;
-    let end = Instant::now() + backoff.mul_f64(rand::random_range(0.5..1.0));
+    let end = Instant::now() + backend::retry::with_jitter(backoff);
     sleep_until(give_up.min(end)).await;
 }
 

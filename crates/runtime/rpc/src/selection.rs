@@ -1,18 +1,22 @@
 //! Selection of the server of a client agent.
 //!
-//! The agent selects a random server and keeps it for two to three minutes. Gossip does not show
-//! whether a server reaches the leader, or whether this agent reaches its RPC port. The agent
-//! therefore checks a server whose requests wait or fail, and avoids it while another one is better.
+//! Each agent ranks the servers in a random but stable order (rendezvous hashing), and sends all
+//! requests over one connection to the first that works. So the agents spread evenly, and none moves
+//! while the servers stay the same. When a server returns or joins, only the agents that prefer it
+//! move there, after a random delay and together with their blocking queries. Other connections close
+//! once they are idle.
+//!
+//! Gossip does not show whether a server reaches the leader, or whether this agent reaches its RPC
+//! port. The agent therefore checks a server whose requests wait or fail, and avoids it while another
+//! one is better.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use futures::future::join_all;
 use model::{MemberStatus, ServerId};
 use parking_lot::Mutex;
-use rand::Rng as _;
-use rand::seq::IndexedRandom as _;
 use server::request::Availability;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -20,7 +24,7 @@ use uuid::Uuid;
 
 use crate::directory::{Directory, KnownServer};
 use crate::frame::ConnectionKind;
-use crate::limits::{ROUTE_CHECK_INTERVAL, SERVER_CHECK_INTERVAL};
+use crate::limits::{REBALANCE_DELAY, ROUTE_CHECK_INTERVAL, SERVER_CHECK_INTERVAL};
 use crate::pool::{ConnectionPool, Target};
 
 /// Returns the destination of calls to a server.
@@ -30,8 +34,12 @@ pub(crate) fn target(server: &KnownServer, connection_kind: ConnectionKind) -> T
 
 #[derive(Default)]
 struct State {
-    /// Current server, and the time until which it is kept.
-    preferred: Option<(ServerId, Instant)>,
+    /// Server for new requests.
+    current: Option<ServerId>,
+    /// Time at which all requests move to the preferred server; `None` if they are there.
+    rebalance_at: Option<Instant>,
+    /// True if the last check found faults on all servers that were due.
+    was_faulty: bool,
     /// Servers for the next check. Each waiting request holds a clone of the value, which keeps its
     /// server here.
     watched: BTreeMap<ServerId, Arc<()>>,
@@ -45,7 +53,11 @@ struct State {
 pub(crate) struct Selection {
     pool: ConnectionPool,
     directory: Directory,
+    /// Seed of this agent's ranking of the servers.
+    seed: u64,
     state: Mutex<State>,
+    /// Destination of the last rebalancing.
+    rebalanced: watch::Sender<Option<ServerId>>,
     /// Servers that were worse than another one at the last check.
     avoided: watch::Sender<BTreeSet<ServerId>>,
     /// Requests an early check.
@@ -58,9 +70,17 @@ pub(crate) struct Selection {
 
 impl Selection {
     pub fn new(pool: ConnectionPool, directory: Directory) -> Arc<Self> {
-        let (state, avoided, urgent, is_down) = Default::default();
-        let passed = watch::Sender::new(Instant::now());
-        Arc::new(Self { pool, directory, state, avoided, urgent, is_down, passed })
+        Arc::new(Self {
+            pool,
+            directory,
+            seed: rand::random(),
+            state: Mutex::default(),
+            rebalanced: watch::Sender::default(),
+            avoided: watch::Sender::default(),
+            urgent: Arc::default(),
+            is_down: watch::Sender::default(),
+            passed: watch::Sender::new(Instant::now()),
+        })
     }
 
     fn with_state<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
@@ -76,24 +96,76 @@ impl Selection {
         servers
     }
 
+    /// Returns the candidates in the order of this agent's preference, without those that have
+    /// `failed`, and if possible without the avoided ones.
+    fn ranking(&self, failed: &[ServerId]) -> Vec<KnownServer> {
+        let mut servers = self.candidates();
+        servers.retain(|server| !failed.contains(&server.id));
+        prefer(&mut servers, |server| !self.is_avoided(&server.id));
+        servers.sort_by_key(|server| {
+            let mut hasher = DefaultHasher::new();
+            (self.seed, &server.id).hash(&mut hasher);
+            hasher.finish()
+        });
+        servers
+    }
+
     /// Returns the current server. Servers that have just failed are skipped.
-    pub fn choose(&self, failed: &[ServerId]) -> Option<KnownServer> {
-        let mut candidates = self.candidates();
-        candidates.retain(|server| !failed.contains(&server.id));
-        prefer(&mut candidates, |server| !self.is_avoided(&server.id));
-        let now = Instant::now();
-        self.with_state(|State { preferred, .. }| {
-            if let Some((id, _)) = preferred.as_ref().filter(|(_, until)| *until > now)
-                && let Some(server) = candidates.iter().find(|server| server.id == *id)
-            {
-                return Some(server.clone());
-            }
-            let mut random = rand::rng();
-            let server = candidates.choose(&mut random)?.clone();
-            let stay = Duration::from_secs(random.random_range(120..180));
-            *preferred = Some((server.id.clone(), now + stay));
+    pub fn choose(self: &Arc<Self>, failed: &[ServerId]) -> Option<KnownServer> {
+        let ranking = self.ranking(failed);
+        self.with_state(|state| {
+            let kept = ranking.iter().position(|it| Some(&it.id) == state.current.as_ref());
+            let server = ranking.into_iter().nth(kept.unwrap_or(0))?;
+            state.current = Some(server.id.clone());
+            self.start_checks(state);
             Some(server)
         })
+    }
+
+    fn start_checks(self: &Arc<Self>, state: &mut State) {
+        if !std::mem::replace(&mut state.is_checking, true) {
+            tokio::spawn(check_regularly(Arc::downgrade(self), self.urgent.clone()));
+        }
+    }
+
+    /// Returns the preferred server once requests have been elsewhere for a random delay.
+    fn due_rebalancing(&self) -> Option<KnownServer> {
+        let preferred = self.ranking(&[]).into_iter().next()?;
+        let now = Instant::now();
+        self.with_state(|State { current, watched, rebalance_at, .. }| {
+            if current.iter().chain(watched.keys()).all(|id| *id == preferred.id) {
+                *rebalance_at = None;
+                return None;
+            }
+            rebalance_at.get_or_insert_with(|| now + rand::random_range(REBALANCE_DELAY));
+            rebalance_at.take_if(|at| *at <= now).map(|_| preferred)
+        })
+    }
+
+    /// Moves all requests to a server if it works.
+    async fn rebalance(self: Arc<Self>, server: KnownServer) {
+        if self.probe(&server).await == Some(Availability::Full) {
+            tracing::debug!(server = %server.name, "moving to the preferred server");
+            self.with_state(|state| state.current = Some(server.id.clone()));
+            self.rebalanced.send_replace(Some(server.id));
+        }
+    }
+
+    /// Waits until a rebalancing moves the blocking queries away from a server.
+    pub async fn moved_from(&self, server: &ServerId) {
+        let mut rebalanced = self.rebalanced.subscribe();
+        // The sender lives as long as `self`.
+        while rebalanced.changed().await.is_ok() {
+            if rebalanced.borrow().as_ref() != Some(server) {
+                return;
+            }
+        }
+    }
+
+    fn close_idle_connections(&self) {
+        let current = self.with_state(|state| state.current.clone());
+        let current = current.and_then(|id| self.directory.server(&id));
+        self.pool.close_idle(current.map(|server| target(&server, ConnectionKind::Requests)));
     }
 
     /// Returns whether another server was better at the last check.
@@ -109,9 +181,7 @@ impl Selection {
     /// Includes a server in the next check, and in later ones while the result is held.
     fn include(self: &Arc<Self>, server: &ServerId) -> Arc<()> {
         self.with_state(|state| {
-            if !std::mem::replace(&mut state.is_checking, true) {
-                tokio::spawn(check_regularly(Arc::downgrade(self), self.urgent.clone()));
-            }
+            self.start_checks(state);
             state.watched.entry(server.clone()).or_default().clone()
         })
     }
@@ -173,13 +243,16 @@ impl Selection {
         }
     }
 
-    /// Checks the watched and the avoided servers. If one of them has a fault, it is compared with
-    /// all others.
-    async fn check(&self) {
+    /// Checks the watched and the avoided servers. If none of them works, they are compared with all
+    /// others, which costs a new connection to each.
+    async fn check(self: &Arc<Self>) {
         let mut due = self.avoided.borrow().clone();
         let start = Instant::now();
-        let in_use = self.with_state(|State { watched, silent, .. }| {
+        let in_use = self.with_state(|State { current, watched, silent, .. }| {
             due.extend(watched.keys().chain(&*silent).cloned());
+            if !due.is_empty() {
+                due.extend(current.clone());
+            }
             watched.retain(|_, holders| Arc::strong_count(holders) > 1);
             Vec::from_iter(watched.keys().cloned())
         });
@@ -196,7 +269,14 @@ impl Selection {
         if !in_use.is_empty() && in_use.iter().all(has_passed) {
             self.passed.send_replace(start);
         }
-        if has_fault {
+        let best = found.iter().max().copied().flatten();
+        let is_faulty = has_fault && best != Some(Availability::Full);
+        let was_faulty =
+            self.with_state(|state| std::mem::replace(&mut state.was_faulty, is_faulty));
+        if best == Some(Availability::Stale) && !was_faulty {
+            // During an election, no other server is better, and all agents would connect to them.
+            servers.iter().for_each(|server| self.doubt(&server.id));
+        } else if is_faulty {
             found.extend(join_all(others.iter().map(|server| self.probe(server))).await);
             servers.extend(others);
         }
@@ -235,6 +315,11 @@ async fn check_regularly(selection: Weak<Selection>, urgent: Arc<Notify>) {
         let _ = timeout(SERVER_CHECK_INTERVAL - ROUTE_CHECK_INTERVAL, urgent.notified()).await;
         let Some(selection) = selection.upgrade() else { return };
         selection.check().await;
+        selection.close_idle_connections();
+        if let Some(server) = selection.due_rebalancing() {
+            // An unreachable server must not delay the checks of the current one.
+            tokio::spawn(selection.rebalance(server));
+        }
         sleep(ROUTE_CHECK_INTERVAL).await;
     }
 }

@@ -1,6 +1,7 @@
 //! Request handling of a server: executes requests that this server can handle, forwards others to
 //! the leader, and retries them while there is no leader.
 
+use backend::retry;
 use backend::transfer::{Piece, Pull, Push, RemoteTarget};
 use backend::{Pending, RequestHandler};
 use bytes::Bytes;
@@ -169,6 +170,7 @@ impl Server {
             let route = leader.next_hop().map(|hop| (hop.clone(), leader.leader.clone()));
             if std::mem::replace(&mut known, route) != known && known.is_some() {
                 hold.renew();
+                tries = 0;
             }
             let is_overdue = is_stale
                 && matches!(tried, Attempt::Lost)
@@ -182,7 +184,14 @@ impl Server {
                     _ => self.raft.no_leader(),
                 });
             }
-            wait_for_change(&mut leadership, leader.next_hop().is_some(), tries, hold.end()).await;
+            wait_for_change(
+                &mut leadership,
+                request,
+                leader.next_hop().is_some(),
+                tries,
+                hold.end(),
+            )
+            .await;
             tries += 1;
         }
     }
@@ -388,12 +397,24 @@ fn encode_for_leader(request: &Request, encoded: Option<&Bytes>) -> Bytes {
 /// Waits for a new leader. If there is one, it may not be ready yet, so the wait is short.
 async fn wait_for_change(
     leadership: &mut Leadership,
+    request: &Request,
     has_leader: bool,
     tries: u32,
     give_up: Instant,
 ) {
     let backoff = async {
-        if has_leader { back_off(tries).await } else { tokio::time::sleep_until(give_up).await }
+        if !has_leader {
+            tokio::time::sleep_until(give_up).await;
+        } else if message::is_blocking(request) {
+            // A follower loses the watches of all its agents at once. Frequent retries would keep its
+            // cores busy during the election.
+            let backoff =
+                retry::backoff(tries.saturating_mul(2), limits::HOLD_RETRY, limits::HOLD_RETRY_MAX);
+            tokio::time::sleep_until(give_up.min(Instant::now() + retry::with_jitter(backoff)))
+                .await;
+        } else {
+            back_off(tries).await;
+        }
     };
     tokio::select! {
         () = backoff => {}

@@ -31,6 +31,7 @@ pub use expiry::Lifetime;
 pub use handshake_errors::reason;
 pub use refusal::Refusal;
 pub use rpc::Dial;
+pub(crate) use rpc::refuse_overloaded;
 
 use expiry::PresentedCertificate;
 

@@ -16,6 +16,9 @@ pub enum Refusal {
     /// The handshake has timed out.
     #[error("it took too long")]
     Timeout,
+    /// The server has reached a limit on connections or handshakes.
+    #[error("it has too many connections, in total or from this address; its log names the limit")]
+    Overloaded,
     /// The certificates or names in the configuration cannot be used.
     #[error("{0}")]
     Settings(String),
@@ -59,7 +62,7 @@ impl Refusal {
     /// Returns whether certificates or settings are the cause, and not a slow or closed connection.
     #[must_use]
     pub fn is_misconfiguration(&self) -> bool {
-        !matches!(self, Self::Interrupted(_) | Self::Timeout)
+        !matches!(self, Self::Interrupted(_) | Self::Timeout | Self::Overloaded)
     }
 }
 

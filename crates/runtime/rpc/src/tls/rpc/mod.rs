@@ -7,9 +7,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rustls::ClientConfig;
 use rustls::client::verify_server_name;
 use rustls::server::ParsedCertificate;
+use rustls::{AlertDescription, ClientConfig};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -23,6 +23,8 @@ use crate::wire::Wire;
 const TLS_BYTE: u8 = 0x16;
 /// TLS alert `access_denied`. The server sends it if it has no certificate for a handshake.
 const NO_TLS_HERE: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 49];
+/// TLS alert `internal_error`, which RFC 8446 assigns to a lack of resources.
+const OVERLOADED: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 80];
 /// Maximum number of bytes read from a rejected client.
 const UNREAD_MAX: usize = 16 * 1024;
 
@@ -40,6 +42,25 @@ async fn turn_away(mut stream: TcpStream, response: &[u8]) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Rejects a client because of a limit, in its protocol but without the cost of a handshake.
+pub(crate) async fn refuse_overloaded(stream: TcpStream) -> io::Result<()> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    if first[0] == TLS_BYTE {
+        turn_away(stream, &OVERLOADED).await
+    } else {
+        turn_away(stream, &HandshakeResponse::Full.encode()).await
+    }
+}
+
+/// Converts the error of an outgoing handshake.
+fn refusal_of_server(error: io::Error) -> Refusal {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::AlertReceived(AlertDescription::InternalError)) => Refusal::Overloaded,
+        _ => error.into(),
+    }
 }
 
 /// Encryption of an outgoing connection.
@@ -60,7 +81,8 @@ impl Dial {
         match self {
             Self::Plain => Ok(Wire::plain(stream)),
             Self::Tls(config, name) => {
-                Ok(Wire::tls(TlsConnector::from(config).connect(name, stream).await?))
+                let connected = TlsConnector::from(config).connect(name, stream).await;
+                connected.map(Wire::tls).map_err(refusal_of_server)
             }
         }
     }
@@ -186,20 +208,21 @@ impl AgentTls {
         let Some((certificate, intermediates)) = caller.chain.split_first() else {
             return Err(Refusal::NoServerCertificate(name.to_str().into_owned()));
         };
+        // `ca_file` may also contain the root of the mesh.
+        if connect_ca::Identity::is_in(certificate) {
+            return Err(Refusal::MeshCertificate);
+        }
+        if settings.verify_server_hostname {
+            ParsedCertificate::try_from(certificate)
+                .and_then(|parsed| verify_server_name(&parsed, &name))
+                .map_err(|_| Refusal::WrongName(name.to_str().into_owned()))?;
+        }
+        // The signature comes last, so that client agents do not cost a second verification.
         let authorities = self.current.load().of_servers.clone();
         let is_signed = authorities.is_some_and(|it| {
             it.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok()
         });
-        // `ca_file` may also contain the root of the mesh.
-        if !is_signed || connect_ca::Identity::is_in(certificate) {
-            return Err(Refusal::MeshCertificate);
-        }
-        if !settings.verify_server_hostname {
-            return Ok(());
-        }
-        ParsedCertificate::try_from(certificate)
-            .and_then(|parsed| verify_server_name(&parsed, &name))
-            .map_err(|_| Refusal::WrongName(name.to_str().into_owned()))
+        if is_signed { Ok(()) } else { Err(Refusal::MeshCertificate) }
     }
 }
 

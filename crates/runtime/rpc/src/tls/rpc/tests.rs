@@ -281,3 +281,13 @@ async fn with_verify_outgoing_nothing_goes_out_in_plain_text() {
     let error = dialled.await.expect("no panic").expect_err("no handshake").to_string();
     assert!(error.contains("not valid TLS"), "{error}");
 }
+
+#[tokio::test]
+async fn a_client_learns_of_an_overload_without_a_handshake() {
+    let authority = TestCa::new("the authority");
+    let dial = agent(false, authority.settings(None), false).dial(true, None).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    tokio::spawn(refuse_overloaded(listener.accept().await.unwrap().0));
+    assert_eq!(dial.wrap(stream).await.err(), Some(Refusal::Overloaded));
+}

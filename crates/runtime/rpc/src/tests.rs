@@ -1,0 +1,234 @@
+//! Tests of the load that client agents put on the servers: connections, probes and their balance.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use model::Token;
+use server::request::{Action, Availability, Query, ReadOptions, Request};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::connection::CallError;
+use crate::directory::Directory;
+use crate::directory::tests::server;
+use crate::frame::{ConnectionKind, HANDSHAKE_REQUEST_BYTES, HEADER_BYTES, HandshakeResponse};
+use crate::limits::{
+    CALL_TIMEOUT, CONNECTION_IDLE_MAX, PROBE_TIMEOUT, REBALANCE_DELAY, ROUTE_CHECK_INTERVAL,
+    SERVER_CHECK_INTERVAL,
+};
+use crate::message::{self, Method};
+use crate::pool::{ConnectionPool, Target};
+use crate::router::Router;
+
+/// Duration of the blocking queries.
+const WAIT: Duration = Duration::from_secs(600);
+
+/// Simulated server, whose port is its index in [`SERVERS`].
+#[derive(Default)]
+struct FakeServer {
+    /// `None` while the server is stopped. Each waiting query holds a receiver.
+    availability: watch::Sender<Option<Availability>>,
+    pings: usize,
+    /// Requested end of each query that has arrived.
+    deadlines: Vec<Instant>,
+}
+
+thread_local! {
+    static SERVERS: RefCell<[FakeServer; 3]> = RefCell::default();
+}
+
+fn set(index: usize, availability: Option<Availability>) {
+    SERVERS.with_borrow(|all| all[index].availability.send_replace(availability));
+}
+
+fn of_each<T>(read: fn(&FakeServer) -> T) -> [T; 3] {
+    SERVERS.with_borrow(|all| all.each_ref().map(read))
+}
+
+fn waiting_queries() -> [usize; 3] {
+    of_each(|it| it.availability.receiver_count())
+}
+
+async fn respond(index: usize, method: u8, payload: Bytes) -> Result<Bytes, CallError> {
+    let mut changes = SERVERS.with_borrow(|all| all[index].availability.subscribe());
+    let availability = changes.borrow().ok_or(CallError::NotSent("refused".to_owned()))?;
+    if method == Method::Ping as u8 {
+        SERVERS.with_borrow_mut(|all| all[index].pings += 1);
+        return Ok(message::encode(&availability));
+    }
+    if let Action::Read(options, _) = message::decode::<Request>(&payload).unwrap().action {
+        let deadline = Instant::now() + Duration::from_millis(options.wait_ms);
+        SERVERS.with_borrow_mut(|all| all[index].deadlines.push(deadline));
+    }
+    changes.wait_for(Option::is_none).await.unwrap();
+    Err(CallError::Lost("closed".to_owned()))
+}
+
+/// Starts three servers, and agents with one blocking query each.
+async fn start_agents(count: usize) -> Vec<Arc<Router>> {
+    SERVERS.take();
+    (0..3).for_each(|index| set(index, Some(Availability::Full)));
+    let pool = ConnectionPool::with_transport(|target, method, payload, _| {
+        Box::pin(respond(target.address.port().into(), method, payload))
+    });
+    let directory = Directory::new(pool.clone(), None);
+    directory.update_from_gossip(
+        (0..3).map(|it| server(&format!("s{it}"), &format!("10.0.0.1:{it}"))).collect(),
+    );
+    let routers = Vec::from_iter(
+        (0..count).map(|_| Arc::new(Router::new("dc1", pool.clone(), directory.clone()))),
+    );
+    for router in routers.iter().map(Arc::clone) {
+        let options = ReadOptions {
+            min_index: 7,
+            wait_ms: WAIT.as_millis() as u64,
+            ..ReadOptions::default()
+        };
+        let action = Action::Read(options, Query::Sessions);
+        let request = Request { datacenter: String::new(), token: Token::default(), action };
+        tokio::spawn(async move { router.call(request).await });
+    }
+    sleep(2 * ROUTE_CHECK_INTERVAL).await;
+    routers
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocking_queries_spread_evenly_again_after_a_rolling_restart() {
+    start_agents(300).await;
+    let before = waiting_queries();
+    // Seven standard deviations.
+    assert!(before.iter().all(|count| (40..160).contains(count)), "{before:?}");
+    for index in 0..3 {
+        set(index, None);
+        sleep(SERVER_CHECK_INTERVAL).await;
+        set(index, Some(Availability::Full));
+        sleep(2 * SERVER_CHECK_INTERVAL).await;
+    }
+    assert!(waiting_queries()[2] < before[2] / 2, "the agents do not return at once");
+    sleep(REBALANCE_DELAY.end + 2 * SERVER_CHECK_INTERVAL).await;
+    assert_eq!(waiting_queries(), before);
+    let sent = of_each(|it| it.deadlines.len());
+    sleep(REBALANCE_DELAY.end).await;
+    assert_eq!(of_each(|it| it.deadlines.len()), sent, "no agent moves without a cause");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_only_moves_to_a_server_that_works_and_keeps_its_deadline() {
+    start_agents(1).await;
+    let preferred = waiting_queries().iter().position(|count| *count == 1).unwrap();
+    set(preferred, None);
+    let deadline = Instant::now() + WAIT;
+    for availability in [None, Some(Availability::Full)] {
+        set(preferred, availability);
+        sleep(2 * SERVER_CHECK_INTERVAL).await;
+    }
+    for (availability, expected) in [(Availability::Stale, 0), (Availability::Full, 1)] {
+        set(preferred, Some(availability));
+        sleep(REBALANCE_DELAY.end + 3 * SERVER_CHECK_INTERVAL).await;
+        assert_eq!(waiting_queries()[preferred], expected);
+    }
+    assert_eq!(of_each(|it| it.deadlines.last().copied())[preferred], Some(deadline));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_election_causes_no_connections_to_other_servers() {
+    let routers = start_agents(1).await;
+    let selection = &routers[0].selection;
+    (0..3).for_each(|index| set(index, Some(Availability::Stale)));
+    selection.doubt(&selection.choose(&[]).unwrap().id);
+    sleep(ROUTE_CHECK_INTERVAL / 2).await;
+    assert_eq!(of_each(|it| it.pings), waiting_queries());
+    sleep(ROUTE_CHECK_INTERVAL).await;
+    assert!(!of_each(|it| it.pings).contains(&0), "a longer fault may be a partition");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_server_that_accepts_no_connections_passes_its_check() {
+    let pool = ConnectionPool::with_transport(|target, _, _, limit| {
+        Box::pin(async move {
+            if target.connection_kind != ConnectionKind::Requests {
+                return Err(CallError::NotSent("too many connections".to_owned()));
+            }
+            let response = tokio::time::timeout(limit, sleep(PROBE_TIMEOUT * 3 / 2)).await;
+            response.map(|()| Bytes::new()).map_err(|error| CallError::Lost(error.to_string()))
+        })
+    });
+    let target = crate::selection::target(&server("a", "10.0.0.1:8300"), ConnectionKind::Requests);
+    assert_eq!(pool.check(target, false).await, Some(Availability::Full));
+}
+
+async fn listen() -> (TcpListener, Target) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    (listener, Target { address, server: None, connection_kind: ConnectionKind::Requests })
+}
+
+async fn accept(listener: &TcpListener, response: HandshakeResponse) -> TcpStream {
+    let (mut stream, _) = listener.accept().await.unwrap();
+    stream.read_exact(&mut [0; HANDSHAKE_REQUEST_BYTES]).await.unwrap();
+    stream.write_all(&response.encode()).await.unwrap();
+    stream
+}
+
+/// Advances the clock. It must run otherwise, or timeouts would overtake the sockets.
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn an_idle_connection_closes_unless_it_is_kept_or_has_a_call() {
+    let (listener, target) = listen().await;
+    let pool = ConnectionPool::new().with_backoff();
+    let (mut stream, ()) =
+        tokio::join!(accept(&listener, HandshakeResponse::Accepted), pool.keep_open(target, WAIT));
+    skip(CONNECTION_IDLE_MAX).await;
+    pool.close_idle(Some(target));
+    // The second call shows that the connection has stayed in the pool during the first.
+    for _ in 0..2 {
+        let reply_late = async {
+            let mut frame = [0; 4 + HEADER_BYTES];
+            stream.read_exact(&mut frame).await.unwrap();
+            skip(CONNECTION_IDLE_MAX).await;
+            pool.close_idle(None);
+            frame[4] = crate::frame::Kind::Reply as u8;
+            stream.write_all(&frame).await.unwrap();
+        };
+        tokio::join!(pool.call(target, 0, Bytes::new(), WAIT), reply_late).0.unwrap();
+    }
+    pool.close_idle(None);
+    let end = tokio::time::timeout(CALL_TIMEOUT, stream.read_u8()).await.unwrap();
+    assert_eq!(end.unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
+}
+
+#[tokio::test]
+async fn concurrent_calls_share_a_failed_attempt_to_connect() {
+    for pool in [ConnectionPool::new(), ConnectionPool::new().with_backoff()] {
+        let (listener, target) = listen().await;
+        let attempts = AtomicUsize::new(0);
+        let refuse = async {
+            loop {
+                accept(&listener, HandshakeResponse::Full).await;
+                attempts.fetch_add(1, Ordering::Relaxed);
+            }
+        };
+        let calls = join_all((0..20).map(|_| pool.call(target, 0, Bytes::new(), CALL_TIMEOUT)));
+        let results = tokio::select! {
+            results = calls => results,
+            results = refuse => results,
+        };
+        assert!(
+            results
+                .into_iter()
+                .all(|it| it.unwrap_err().to_string().contains("too many connections"))
+        );
+        assert_eq!(attempts.load(Ordering::Relaxed), 1);
+    }
+}
