@@ -166,6 +166,9 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
         gauges.push(Gauge::new("raft.storage.full", f64::from(u8::from(raft.is_disk_full()))));
         gauges.push(Gauge::new("raft.storage.rejoining", f64::from(u8::from(raft.is_rejoining()))));
         gauges.push(Gauge::new("rpc.queries_blocking", server_runtime::queries_blocking() as f64));
+        gauges.push(Gauge::new("rpc.subscriptions", server_runtime::subscriptions() as f64));
+        gauges
+            .push(Gauge::new("rpc.subscriptions.views", server_runtime::subscribed_views() as f64));
         gauges.push(Gauge::new("raft.feature_level", f64::from(raft.level().0)));
         let comparison = raft.comparison();
         gauges.push(Gauge::new("raft.state.compared", comparison.compared as f64));

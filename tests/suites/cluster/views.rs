@@ -17,6 +17,8 @@ const READER: &str = "5ec2e700-0000-4000-8000-000000000002";
 const READER_ACCESSOR: &str = "5ec2e700-0000-4000-8000-000000000003";
 const HEALTH: &str = "health/service/web?stale";
 const KEYS: &str = "kv/app/?recurse&stale";
+const METRICS: &str =
+    r#"-hcl=telemetry { prometheus_retention_time = "1h" disable_hostname = true }"#;
 /// Maximum number of bytes that a change of one row may cost.
 const CHANGE_BYTES_MAX: u64 = 2048;
 
@@ -36,7 +38,8 @@ impl Datacenter {
         let mut cluster = Cluster { servers: Vec::new() };
         for _ in 0..servers {
             let expect = format!("-bootstrap-expect={servers}");
-            cluster.add(&Program::ours(), &[&expect, HARDENED, &tls(&authority, "server")]);
+            cluster
+                .add(&Program::ours(), &[&expect, HARDENED, METRICS, &tls(&authority, "server")]);
         }
         let mut this = Self { servers: cluster.servers, authority, policy: String::new() };
         eventually("all servers vote", LIMIT, || {
@@ -55,10 +58,11 @@ impl Datacenter {
     }
 
     fn client(&self, name: &str, settings: &str) -> Agent {
-        let arguments: [&str; 6] = [
+        let arguments: [&str; 7] = [
             &format!("-node={name}"),
             &format!("-retry-join={}", self.servers[0].address()),
             HARDENED,
+            METRICS,
             &tls(&self.authority, "client"),
             &format!("-hcl=acl {{ tokens {{ default = {READER:?} }} }}"),
             &format!("-hcl=disable_coordinates = true {settings}"),
@@ -375,4 +379,64 @@ fn discovery_survives_the_loss_of_all_servers_within_its_limits() {
     datacenter.servers[0].restart();
     datacenter.servers[0].wait_until_registered(&format!("n1?token={ROOT}"));
     expect(&datacenter, 3);
+}
+
+/// Returns the value of a metric; 0 if it does not exist yet.
+fn metric(agent: &Agent, name: &str) -> u64 {
+    let text = get(agent, "agent/metrics?format=prometheus", ROOT).expect("metrics").text();
+    let prefix = format!("consul_{name} ");
+    let value = text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse::<f64>().ok());
+    value.unwrap_or_default() as u64
+}
+
+fn wait_for_metric(agent: &Agent, name: &str, expected: u64) {
+    eventually(name, LIMIT, || {
+        let value = metric(agent, name);
+        (value == expected).then_some(()).ok_or(value.to_string())
+    });
+}
+
+#[test]
+fn one_subscription_keeps_views_current_while_no_caller_reads_them() {
+    const SUBSCRIBED: &str = "rpc_subscriptions_views";
+    let mut datacenter = Datacenter::start(1, 3);
+    let client = datacenter.client("c1", r#"performance { rpc_hold_timeout = "200ms" }"#);
+    let created = datacenter.put("acl/token", &json!({"Policies": [{"Name": "reader"}]})).json();
+    let [revoked, accessor] = ["SecretID", "AccessorID"].map(|it| created[it].as_str().unwrap());
+    let snapshot = datacenter.manage("GET", "snapshot", b"").body;
+    for (path, token) in [(HEALTH, READER), (KEYS, READER), (HEALTH, revoked)] {
+        follow(&datacenter, &client, path, token);
+    }
+    let server = &datacenter.servers[0];
+    wait_for_metric(server, SUBSCRIBED, 3);
+    assert_eq!(metric(server, "rpc_subscriptions"), 1);
+
+    let updates = |kind: &str| metric(&client, &format!("client_view_{kind}"));
+    let all_updates = || updates("differences") + updates("resets") + updates("resumes");
+    let expect_updates = |count, change: &dyn Fn()| {
+        let expected = all_updates() + count;
+        change();
+        eventually("updates of the views", LIMIT, || {
+            let found = all_updates();
+            (found >= expected).then_some(()).ok_or(format!("{found} of {expected}"))
+        });
+    };
+    expect_updates(3, &|| datacenter.write(&[2], 1));
+    assert_eq!(updates("differences"), 3);
+    expect_updates(3, &|| drop(datacenter.manage("PUT", "snapshot", &snapshot)));
+    expect_updates(3, &|| drop(datacenter.put(&datacenter.policy, &policy(&[0, 1]))));
+    datacenter.manage("DELETE", &format!("acl/token/{accessor}"), b"");
+    wait_for_metric(server, SUBSCRIBED, 2);
+    expect_updates(2, &|| datacenter.write(&[3], 0));
+
+    datacenter.servers[0].kill();
+    let text = get(&client, HEALTH, READER).expect("a response").text();
+    let rows = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|address| text.contains(address));
+    assert_eq!(rows, [false, true, true], "{text}");
+    assert_ne!(get(&client, HEALTH, revoked).expect("a response").status, 200);
+
+    datacenter.servers[0].restart();
+    datacenter.servers[0].wait_until_registered(&format!("n1?token={ROOT}"));
+    wait_for_metric(&datacenter.servers[0], SUBSCRIBED, 2);
+    expect_updates(2, &|| datacenter.write(&[3], 1));
 }

@@ -25,7 +25,7 @@ use crate::limits::{
 use crate::request::views::HeldView;
 use crate::request::{Body, ErrorKind, Form, Page, Query, ReadOptions, RequestError};
 use crate::result_cache::{QueryResult, ReadKey, ResultCache};
-use crate::views::{FeedKey, has_deltas};
+use crate::views::{FeedHold, FeedKey, has_deltas};
 
 /// Requester of a read. Its permissions are resolved again for each view, because they can change
 /// while a read waits.
@@ -166,7 +166,7 @@ where
 }
 
 /// Returns true if the subject of a query is known to be missing.
-fn has_no_rows(view: &View, query: &Query, source: Source<'_>) -> bool {
+pub(crate) fn has_no_rows(view: &View, query: &Query, source: Source<'_>) -> bool {
     match query {
         // A row that is created and deleted again changes these results.
         Query::KvHistory { .. }
@@ -192,6 +192,22 @@ pub fn read_now(
     query: Query,
 ) -> Result<Reading, RequestError> {
     Read::new(shared, requester, options, query, false)?.answer(&reader.load())
+}
+
+/// Authorizes a read with a view, and keeps its feed as a waiting read does.
+pub(crate) fn hold_feed(
+    view: &View,
+    shared: &ResultCache,
+    requester: Requester<'_>,
+    options: &ReadOptions,
+    query: Query,
+) -> Result<(Caller, FeedHold), RequestError> {
+    let caller = requester.caller(view, &query)?;
+    crate::acl::table::check_query(&caller, &query)?;
+    let read = Read::new(shared, requester, options, query, true)?;
+    let listing = read.listing(&caller);
+    let slot = listing.and_then(|(key, listing)| shared.feeds.hold(view, &key, &listing));
+    Ok((caller, FeedHold { _slot: slot }))
 }
 
 /// Read in progress.

@@ -529,6 +529,7 @@ pub fn unexpected(response: &Response) -> Failure {
         Response::Txn(_) => "a transaction",
         Response::Leader(_) => "a leader",
         Response::Availability(_) => "an availability",
+        Response::Invalidations(_) => "invalidations",
         Response::Names(_) => "names",
         Response::RaftConfiguration(_) => "a Raft configuration",
         Response::Done => "a confirmation",

@@ -244,11 +244,21 @@ pub const VIEW_ATTEMPTS_MAX: usize = 5;
 /// Time after which a view answers a stale read that no server has answered.
 pub const VIEW_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Longest delay between two background queries of a view. It doubles with each failure.
+/// Longest delay between two polls of a subscription, or two background queries of a view. It
+/// doubles with each failure.
 pub const VIEW_FOLLOW_DELAY: Duration = Duration::from_secs(1);
 
 /// Maximum of that delay after failures.
 pub const VIEW_FOLLOW_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// Duration of a background query.
+/// Maximum encoded size of a watch in a subscription, in bytes. A larger one gets its own query.
+pub const VIEW_WATCH_BYTES_MAX: usize = 1024;
+
+/// Maximum number of watches that one poll adds to a subscription.
+pub const POLL_ADDED_MAX: usize = 32;
+
+/// The same number for a poll that waits, because the server keeps such a request in memory.
+pub const WAITING_POLL_ADDED_MAX: usize = 2;
+
+/// Duration of a background query, for a view outside of the subscription.
 pub const VIEW_FOLLOW_WAIT: Duration = Duration::from_secs(120);

@@ -325,6 +325,7 @@ pub fn time_limit(request: &Request) -> Duration {
     };
     match &request.action {
         Action::Read(options, _) if options.min_index > 0 => blocking(options.wait_ms),
+        Action::Cluster(Cluster::Subscribe(poll)) if poll.waits => blocking(0),
         Action::Cluster(Cluster::Migration(request)) => match &**request {
             MigrationRequest::Forward(it) if it.min_index > 0 => blocking(it.wait_ms),
             MigrationRequest::Switch { .. } => WAIT_MAX,
@@ -339,6 +340,7 @@ pub fn time_limit(request: &Request) -> Duration {
 pub fn is_blocking(request: &Request) -> bool {
     match &request.action {
         Action::Read(options, _) => options.min_index > 0,
+        Action::Cluster(Cluster::Subscribe(_)) => true,
         Action::Cluster(Cluster::Migration(it)) => {
             matches!(&**it, MigrationRequest::Forward(it) if it.min_index > 0)
         }

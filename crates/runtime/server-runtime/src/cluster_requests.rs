@@ -45,6 +45,9 @@ impl Server {
                     )))
                 }
                 Cluster::Availability => Some(Ok(Response::Availability(self.availability()))),
+                Cluster::Subscribe(poll) => {
+                    Some(Box::pin(self.poll_subscription(&request.token, poll)).await)
+                }
                 Cluster::Report | Cluster::Callers => {
                     Some(Box::pin(self.inspect(&request.token, cluster)).await)
                 }
@@ -218,6 +221,7 @@ impl Server {
             | Cluster::Peers
             | Cluster::Report
             | Cluster::Callers
+            | Cluster::Subscribe(_)
             | Cluster::Datacenters
             | Cluster::DatacenterCoordinates
             | Cluster::Migration(_)

@@ -94,7 +94,7 @@ impl Server {
         options: &ReadOptions,
         query: &HistoryQuery,
     ) -> Result<(), RequestError> {
-        let _waiting = metrics::Waiting::new();
+        let _waiting = metrics::Counted::new(&metrics::BLOCKING);
         let wait_ms = self.with_limited_wait(token, options).wait_ms;
         let deadline = Instant::now() + wait_time(wait_ms, rand::random());
         let after = query.after.max(Some(EntryId::end_of(options.min_index)));

@@ -39,12 +39,13 @@ pub mod server;
 pub mod sessions;
 mod shared_requests;
 pub mod snapshot;
+mod subscriptions;
 mod writes;
 
 use ::server::request::RequestError;
 use raft::node::ProposeError;
 
-pub use metrics::queries_blocking;
+pub use metrics::{queries_blocking, subscribed_views, subscriptions};
 pub use rpc_handler::RpcHandler;
 
 /// Converts the error of a proposal that is not retried with another leader.

@@ -27,7 +27,9 @@ pub(super) static RENEWED: Timer = Timer::new("session.renew");
 /// Token resolutions.
 pub(super) static RESOLVED: Timer = Timer::new("acl.ResolveToken");
 
-static BLOCKING: AtomicU64 = AtomicU64::new(0);
+pub(super) static BLOCKING: AtomicU64 = AtomicU64::new(0);
+pub(super) static SUBSCRIPTIONS: AtomicU64 = AtomicU64::new(0);
+pub(super) static SUBSCRIBED_VIEWS: AtomicU64 = AtomicU64::new(0);
 
 /// Returns the number of blocking queries that are waiting on this server.
 #[must_use]
@@ -35,20 +37,31 @@ pub fn queries_blocking() -> u64 {
     BLOCKING.load(Ordering::Relaxed)
 }
 
-/// Guard that counts a blocking query until it is dropped.
-pub(super) struct Waiting(());
+/// Returns the number of client agents that have a subscription on this server.
+#[must_use]
+pub fn subscriptions() -> u64 {
+    SUBSCRIPTIONS.load(Ordering::Relaxed)
+}
 
-impl Waiting {
-    /// Adds a blocking query to the count.
-    pub(super) fn new() -> Self {
-        BLOCKING.fetch_add(1, Ordering::Relaxed);
-        Self(())
+/// Returns the number of views in these subscriptions.
+#[must_use]
+pub fn subscribed_views() -> u64 {
+    SUBSCRIBED_VIEWS.load(Ordering::Relaxed)
+}
+
+/// Guard that adds one to a gauge until it is dropped.
+pub(super) struct Counted(&'static AtomicU64);
+
+impl Counted {
+    pub(super) fn new(gauge: &'static AtomicU64) -> Self {
+        gauge.fetch_add(1, Ordering::Relaxed);
+        Self(gauge)
     }
 }
 
-impl Drop for Waiting {
+impl Drop for Counted {
     fn drop(&mut self) {
-        BLOCKING.fetch_sub(1, Ordering::Relaxed);
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -16,6 +16,10 @@ use server::{acl, endpoint};
 use super::metrics;
 use crate::server::{Attempt, Server};
 
+/// Throttle that the views of all agents share, so that a storm of reconnections or of background
+/// updates leaves threads for writes.
+pub(super) const VIEWS_THROTTLE: &str = "views";
+
 /// Returns whether a read must not run on the threads that serve other requests. A search scans all
 /// keys, whatever its caller can read.
 fn is_expensive(options: &ReadOptions, query: &Query) -> bool {
@@ -154,10 +158,12 @@ impl Server {
             )
             .await;
         }
-        if options.view.as_ref().is_some_and(|view| view.summary.is_some()) {
-            // All agents share one throttle, so that a storm of reconnections leaves threads for writes.
+        if let Some(view) = &options.view
+            && (view.summary.is_some()
+                || options.min_index == 0 && budget::RequestContext::current().is_background)
+        {
             let read = self.read_here(token, options, query, done);
-            return Box::pin(self.pool.admission().run_throttled("views", read)).await;
+            return Box::pin(self.pool.admission().run_throttled(VIEWS_THROTTLE, read)).await;
         }
         if matches!(query, Query::Mesh(MeshQuery::Chain { .. })) {
             return Box::pin(
@@ -204,7 +210,7 @@ impl Server {
     ) -> Result<Response, RequestError> {
         let random: u32 = rand::random();
         let sleep = tokio::time::sleep;
-        let _waiting = metrics::Waiting::new();
+        let _waiting = metrics::Counted::new(&metrics::BLOCKING);
         let started = Instant::now();
         if fault_injection::has(fault_injection::InjectedBug::LostWakeUp)
             && random.is_multiple_of(4)

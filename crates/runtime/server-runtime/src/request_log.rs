@@ -42,6 +42,7 @@ pub(crate) fn endpoint(action: &Action) -> Endpoint {
             }
             Cluster::Report => return Endpoint("GET", "/v1/operator/diagnosis"),
             Cluster::Callers => return Endpoint("GET", "/v1/operator/top"),
+            Cluster::Subscribe(_) => return Endpoint("RPC", "subscription of views"),
             Cluster::Agentless(_) => return Endpoint("RPC", "shared registrations"),
             Cluster::Migration(_) => return Endpoint("RPC", "migration"),
             _ => return Endpoint("RPC", "cluster operations"),

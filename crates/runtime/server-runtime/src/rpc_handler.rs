@@ -136,7 +136,12 @@ fn is_system(action: &Action) -> bool {
 }
 
 fn classify(request: &Request, account: &Account) -> Class {
-    if RequestContext::current().is_background && matches!(request.action, Action::Read(..)) {
+    let is_background = match request.action {
+        Action::Read(..) => RequestContext::current().is_background,
+        Action::Cluster(Cluster::Subscribe(_)) => true,
+        Action::Cluster(_) | Action::Write(_) => false,
+    };
+    if is_background {
         return Class::Background;
     }
     Class::of_request(account.flow(), is_system(&request.action), message::is_blocking(request))

@@ -37,6 +37,7 @@ use crate::peering::contacts::PeerContacts;
 use crate::peering::deferred::DeferredImports;
 use crate::schedule::Schedule;
 use crate::sessions::SessionClocks;
+use crate::subscriptions::Subscriptions;
 
 /// Server. HTTP, DNS and the RPC listener share it.
 pub struct Server {
@@ -47,6 +48,7 @@ pub struct Server {
     pub(super) lan: OnceLock<Pool>,
     pub(super) raft: RaftNode,
     pub(super) shared: ResultCache,
+    pub(super) subscriptions: Arc<Subscriptions>,
     pub(super) pool: ConnectionPool,
     pub(super) directory: Directory,
     pub(super) offer: Mutex<AcceptedOffer>,
@@ -185,6 +187,7 @@ impl Server {
             datacenters: Arc::new(config.datacenters.with_admission(pool.admission().clone())),
             replicator: config.replicator,
             lan: OnceLock::new(),
+            subscriptions: Subscriptions::new(raft.reader().clone()),
             raft,
             pool,
             directory,

@@ -177,6 +177,8 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
         | Cluster::Peers
         | Cluster::Datacenters
         | Cluster::DatacenterCoordinates => return Ok(()),
+        // Each view is authorized with its own token.
+        Cluster::Subscribe(_) => return Ok(()),
         Cluster::Replication { is_of_acls: true } => return Ok(()),
         Cluster::SignCertificate { request } => return mesh::check_signing(caller, request),
         Cluster::RenewSession { id } => return check::session(view, caller, id),

@@ -411,6 +411,8 @@ pub enum Cluster {
     Report,
     /// Recent callers of the receiving server, as JSON. Never forwarded.
     Callers,
+    /// Waits for changes of the views of a client agent. Any server can respond.
+    Subscribe(Box<views::SubscriptionPoll>),
     /// RPC addresses of the voters. Any server can respond.
     Peers,
     /// Raft configuration. With `stale`, any server can respond.
@@ -514,6 +516,8 @@ pub enum Response {
     Leader(String),
     /// Response to [`Cluster::Availability`].
     Availability(Availability),
+    /// Response to [`Cluster::Subscribe`].
+    Invalidations(views::Invalidations),
     /// Response to [`Cluster::Peers`] and [`Cluster::Datacenters`].
     Names(Vec<String>),
     /// Response to [`Cluster::RaftConfiguration`].

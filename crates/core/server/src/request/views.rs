@@ -1,7 +1,10 @@
 //! Messages with which a client agent updates its view of a result. See [`crate::views`].
 
 use bytes::Bytes;
+use model::Token;
 use serde::{Deserialize, Serialize};
+
+use super::{Form, Query};
 
 /// Identity of the contents of a view. It is the same on all servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,4 +81,50 @@ pub struct Delta {
     pub changes: Vec<RowChange>,
     /// Version after the update.
     pub version: Version,
+}
+
+/// Number of a [`ViewWatch`] within its subscription. An agent never reuses one.
+pub type WatchId = u64;
+
+/// Request for one notification when a view is out of date.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ViewWatch {
+    /// Token with which the view was read.
+    pub token: Token,
+    /// Query of the view.
+    pub query: Query,
+    /// Filter expression; empty for all rows.
+    pub filter: String,
+    /// Format of the view.
+    pub form: Form,
+    /// Index of the agent's result.
+    pub index: u64,
+    /// True if that result has no rows.
+    pub is_empty: bool,
+    /// Hash of the policies with which it was read.
+    pub permissions: Option<u64>,
+}
+
+/// Long poll of a subscription. It is idempotent, and valid on any server.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SubscriptionPoll {
+    /// Random identity of the subscription, which other agents cannot guess.
+    pub subscription: u128,
+    /// Watches from earlier polls that the agent still needs. The server drops all others.
+    pub kept: Vec<WatchId>,
+    /// New watches.
+    pub added: Vec<(WatchId, ViewWatch)>,
+    /// True if the server should wait until it has something to report.
+    pub waits: bool,
+}
+
+/// Response to a [`SubscriptionPoll`]. The views of all other watches of the poll are current.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invalidations {
+    /// Watches whose views the agent must read again.
+    pub changed: Vec<WatchId>,
+    /// Watches that the agent must add again, because this server does not have them.
+    pub unknown: Vec<WatchId>,
+    /// Milliseconds since the server's last contact with the leader; 0 on the leader.
+    pub last_contact_ms: u64,
 }

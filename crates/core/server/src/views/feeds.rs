@@ -65,6 +65,11 @@ impl Drop for FeedSlot {
     }
 }
 
+/// Guard that keeps the feed of a result, if it has one, so that its next change is sent as a delta.
+pub struct FeedHold {
+    pub(crate) _slot: Option<Arc<Mutex<FeedSlot>>>,
+}
+
 /// Feeds of a server.
 pub(crate) struct Feeds {
     slots: Mutex<HashMap<Arc<FeedKey>, Arc<Mutex<FeedSlot>>>>,

@@ -1,8 +1,8 @@
 //! Views: results that client agents keep, and that servers update with deltas.
 //!
 //! A read names the version of the agent's [`LocalView`]. It is authorized, routed and blocked like
-//! any other read; only its body is shorter. So servers keep nothing for a subscriber, writes do no
-//! work for them, and a slow one gets merged changes.
+//! any other read; only its body is shorter. So servers keep no queue for an agent, writes do no
+//! work for it, and a slow one gets merged changes. A [`Topic`] signals when a view needs such a read.
 //!
 //! Equal reads share a feed on the server, with the hashes of the rows and a log of recent changes.
 //! If the log lacks the agent's version, the agent sends a summary of its rows, and gets the buckets
@@ -13,9 +13,12 @@ mod feed;
 mod feeds;
 mod local;
 mod summary;
+mod topic;
 
+pub use feeds::FeedHold;
 pub(crate) use feeds::{FeedKey, Feeds};
 pub use local::LocalView;
+pub use topic::{Dependencies, Topic, is_narrow};
 
 use crate::request::{Page, Query, ReadOptions};
 

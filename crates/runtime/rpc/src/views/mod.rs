@@ -18,12 +18,19 @@
 //!   or new permissions need no special case.
 //! - A server can always send the ordinary result instead. That covers older versions, full
 //!   budgets, and queries whose rows depend on each other.
+//! - Between the reads of their callers, views share one subscription (see `subscription`), which
+//!   only names the views that need another read.
+//! - The response cache and the inputs of proxies are callers of this layer, and not part of its
+//!   table. They also run on servers, which have no views. They answer without asking a server, so
+//!   their queries must be neither delayed nor shed like the subscription.
 
+mod subscription;
 mod table;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use backend::acl_resolver::ResolverSettings;
 use backend::retry::{self, is_refusal};
@@ -40,16 +47,17 @@ use server::request::{
     Action, Body, Consistency, ErrorKind, Page, Query, ReadMeta, ReadOptions, Request,
     RequestError, Response, Rows, Write,
 };
-use server::views::has_deltas;
+use server::views::{has_deltas, is_narrow};
 use telemetry::Counter;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::limits::{
     HOLD_RETRY_MAX, LAG_MAX, VIEW_ATTEMPTS_MAX, VIEW_FOLLOW_DELAY, VIEW_FOLLOW_DELAY_MAX,
-    VIEW_FOLLOW_WAIT, VIEW_IDLE_MAX, VIEW_PATIENCE, VIEWS_FOLLOWED_MAX,
+    VIEW_FOLLOW_WAIT, VIEW_PATIENCE, VIEWS_FOLLOWED_MAX,
 };
 use crate::router::Router;
+use subscription::{Outcome, Subscription};
 use table::{CachedView, Contents, OpenView, ViewKey, ViewTable};
 
 static OFFLINE_READS: Counter = Counter::new("client.view.offline_reads");
@@ -62,26 +70,12 @@ pub struct Views {
     acl: Option<ResolverSettings>,
     table: Arc<Mutex<ViewTable>>,
     followers: Arc<Semaphore>,
+    subscription: Arc<Subscription>,
 }
 
 /// Returns whether a view may answer a read without a server.
 fn accepts_view(options: &ReadOptions) -> bool {
     options.survives_outage && options.consistency == Consistency::Stale
-}
-
-/// Returns whether a query is about one service or prefix, so that few changes concern it.
-fn is_narrow(query: &Query) -> bool {
-    match query {
-        Query::Imported { query, .. } => is_narrow(query),
-        Query::ServiceHealth { .. }
-        | Query::ServiceNodes { .. }
-        | Query::MeshHealth { .. }
-        | Query::MeshNodes { .. }
-        | Query::IngressHealth { .. }
-        | Query::KvList { .. }
-        | Query::KvKeys { .. } => true,
-        _ => false,
-    }
 }
 
 /// Returns whether `ACL not found` can only mean the caller's token. The ACL API also returns it to
@@ -94,12 +88,38 @@ fn can_prove_revocation(action: &Action) -> bool {
     }
 }
 
+/// Calls `confirm` with the maximum age of an awaited result, whenever its server passes a check.
+async fn confirm_after_checks(router: &Router, confirm: impl Fn(Duration)) {
+    let start = Instant::now();
+    let mut checks = router.selection.passed_checks();
+    while checks.changed().await.is_ok() {
+        // A server that passes can lag by this much.
+        let age = checks.borrow().elapsed() + LAG_MAX;
+        if age < start.elapsed() {
+            confirm(age);
+        }
+    }
+}
+
+/// Waits between two background requests, so that changes coalesce and agents spread their load.
+async fn back_off(failures: u32) {
+    let delay = retry::backoff(failures, VIEW_FOLLOW_DELAY, VIEW_FOLLOW_DELAY_MAX);
+    sleep(delay.mul_f64(rand::random_range(0.5..1.0))).await;
+}
+
+/// Returns the context of requests that an overloaded server sheds first.
+fn background() -> RequestContext {
+    RequestContext { is_background: true, ..RequestContext::default() }
+}
+
 impl Views {
     /// Creates the handler. `acl` is `None` if ACLs are disabled.
     #[must_use]
     pub fn new(router: Router, acl: Option<ResolverSettings>) -> Self {
         let followers = Arc::new(Semaphore::new(VIEWS_FOLLOWED_MAX));
-        Self { router: Arc::new(router), acl, table: Arc::default(), followers }
+        let router = Arc::new(router);
+        let subscription = Subscription::new(Arc::clone(&router));
+        Self { router, acl, table: Arc::default(), followers, subscription }
     }
 
     /// Returns the datacenter of a request; empty for the agent's own.
@@ -230,15 +250,8 @@ impl Views {
     ) -> std::convert::Infallible {
         // The checks say nothing about other datacenters.
         if index > 0 && view.key.datacenter.is_empty() {
-            let start = Instant::now();
-            let mut checks = self.router.selection.passed_checks();
-            while checks.changed().await.is_ok() {
-                // A server that passes can lag by this much.
-                let age = checks.borrow().elapsed() + LAG_MAX;
-                if age < start.elapsed() {
-                    view.contents.lock().confirm(index, age);
-                }
-            }
+            let confirm = |age| view.contents.lock().confirm(index, age);
+            confirm_after_checks(&self.router, confirm).await;
         }
         std::future::pending().await
     }
@@ -371,8 +384,12 @@ impl Views {
         let this = self.clone();
         let view = Arc::clone(view);
         tokio::spawn(async move {
-            let context = RequestContext { is_background: true, ..RequestContext::default() };
-            view.removed.run_until_cancelled(context.scope(this.follow(&view))).await;
+            tokio::select! {
+                biased;
+                () = view.removed.cancelled() => {}
+                () = view.expired() => {}
+                () = background().scope(this.follow(&view)) => {}
+            }
             view.usage.lock().is_followed = false;
             drop(permit);
         });
@@ -384,36 +401,61 @@ impl Views {
         contents.is_worth_following().then_some(meta.index)
     }
 
-    async fn follow(&self, view: &CachedView) {
+    /// Updates a view after each change, until that is useless or a server sheds it.
+    async fn follow(&self, view: &Arc<CachedView>) {
         let mut failures = 0;
-        while view.idle() < VIEW_IDLE_MAX {
-            let delay = retry::backoff(failures, VIEW_FOLLOW_DELAY, VIEW_FOLLOW_DELAY_MAX);
-            sleep(delay.mul_f64(rand::random_range(0.5..1.0))).await;
+        loop {
             let watched = view.watched.notified();
             if view.idle() < VIEW_FOLLOW_DELAY / 4 {
+                // Its callers keep it current.
+                back_off(0).await;
                 continue;
             }
             let Some(index) = self.index_to_follow(view) else { return };
-            let options = ReadOptions {
-                consistency: Consistency::Stale,
-                // After an outage, the index may belong to a state that no longer exists.
-                min_index: if failures == 0 { index } else { 0 },
-                wait_ms: VIEW_FOLLOW_WAIT.as_millis() as u64,
-                filter: view.key.filter.clone(),
-                form: view.key.form,
-                ..ReadOptions::default()
+            let outcome = async {
+                if failures == 0 {
+                    return self.subscription.watch(view).await;
+                }
+                back_off(failures).await;
+                Outcome::Changed
             };
-            tokio::select! {
+            let update = async {
+                let min_index = match outcome.await {
+                    Outcome::Changed => 0,
+                    Outcome::Shed => return Err(ErrorKind::Busy),
+                    Outcome::Unsupported => {
+                        back_off(0).await;
+                        index
+                    }
+                };
+                Box::pin(self.update(view, min_index)).await.map_err(|error| error.kind)
+            };
+            let updated = tokio::select! {
+                biased;
                 // The query of that caller gets the same changes.
-                () = watched => {}
-                response = self.refresh(view, options, |_| ()) => match response {
-                    Ok(_) => failures = 0,
-                    // Callers need the remaining rate or memory more. The view keeps its rows.
-                    Err(error) if error.kind == ErrorKind::Busy => return,
-                    Err(_) => failures += 1,
-                },
+                () = watched => continue,
+                updated = update => updated,
+            };
+            match updated {
+                Ok(()) => failures = 0,
+                // Callers need the remaining rate or memory more. The view keeps its rows.
+                Err(ErrorKind::Busy) => return,
+                Err(_) => failures += 1,
             }
         }
+    }
+
+    /// Updates a view for which no caller waits, once its index is above `min_index`.
+    async fn update(&self, view: &CachedView, min_index: u64) -> Result<(), RequestError> {
+        let options = ReadOptions {
+            consistency: Consistency::Stale,
+            min_index,
+            wait_ms: VIEW_FOLLOW_WAIT.as_millis() as u64,
+            filter: view.key.filter.clone(),
+            form: view.key.form,
+            ..ReadOptions::default()
+        };
+        self.refresh(view, options, |_| ()).await.map(drop)
     }
 }
 

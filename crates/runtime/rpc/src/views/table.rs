@@ -8,7 +8,7 @@ use std::time::Duration;
 use bounded_cache::{KEY_BYTES_MAX, key_bytes};
 use model::Token;
 use parking_lot::Mutex;
-use server::request::views::{Base, HeldView};
+use server::request::views::{Base, HeldView, ViewWatch};
 use server::request::{Body, Form, Query, ReadMeta, RequestError, Rows};
 use server::views::LocalView;
 use telemetry::Counter;
@@ -71,6 +71,28 @@ impl CachedView {
     pub fn idle(&self) -> Duration {
         let usage = self.usage.lock();
         if usage.callers > 0 { Duration::ZERO } else { usage.last.elapsed() }
+    }
+
+    /// Waits until no caller has read the view for [`VIEW_IDLE_MAX`].
+    pub async fn expired(&self) {
+        while self.idle() < VIEW_IDLE_MAX {
+            tokio::time::sleep(VIEW_IDLE_MAX.saturating_sub(self.idle())).await;
+        }
+    }
+
+    /// Describes the view for a subscription.
+    pub fn to_watch(&self) -> ViewWatch {
+        let contents = self.contents.lock();
+        let meta = contents.meta().unwrap_or_default();
+        ViewWatch {
+            token: self.key.token.clone(),
+            query: self.key.query.clone(),
+            filter: self.key.filter.clone(),
+            form: self.key.form,
+            index: meta.index,
+            is_empty: contents.is_empty(),
+            permissions: meta.permissions,
+        }
     }
 
     fn remove(&self) {

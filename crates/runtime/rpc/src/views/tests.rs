@@ -1,10 +1,9 @@
 //! Tests of the views of a client agent.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use model::Timestamp;
-use server::request::Form;
+use server::request::views::Invalidations;
+use server::request::{Availability, Cluster, Form};
 use tokio::sync::oneshot;
 
 use super::*;
@@ -162,4 +161,138 @@ async fn a_late_reply_does_not_replace_a_newer_view() {
     late.await.expect("a result");
     REPLY.set(None);
     assert!(matches!(read(&agent, "a", 0).await, Ok(Response::Read(meta, _)) if meta.index == 8));
+}
+
+/// Server whose results never change.
+#[derive(Default)]
+struct QuietServer {
+    watches: Vec<u64>,
+    /// Error for polls.
+    error: Option<ErrorKind>,
+    polls: usize,
+    reads: usize,
+    blocking_reads: usize,
+}
+
+thread_local! {
+    static SERVER: std::cell::RefCell<QuietServer> = std::cell::RefCell::default();
+}
+
+/// Time for which [`QuietServer`] holds a request that waits.
+const WAIT: Duration = Duration::from_secs(60);
+
+impl QuietServer {
+    /// Returns the response, and whether it waits.
+    fn respond(&mut self, request: Request) -> (Result<Response, RequestError>, bool) {
+        match request.action {
+            Action::Cluster(Cluster::Subscribe(poll)) => {
+                self.polls += 1;
+                if let Some(kind) = self.error {
+                    return (Err(RequestError::new(kind, "refused")), false);
+                }
+                let (kept, unknown): (Vec<u64>, Vec<u64>) =
+                    poll.kept.iter().partition(|id| self.watches.contains(id));
+                self.watches = kept.into_iter().chain(poll.added.iter().map(|it| it.0)).collect();
+                let waits = poll.waits && unknown.is_empty();
+                let found = Invalidations { unknown, ..Invalidations::default() };
+                (Ok(Response::Invalidations(found)), waits)
+            }
+            Action::Read(options, _) => {
+                self.reads += 1;
+                self.blocking_reads += usize::from(options.min_index > 0);
+                let meta = ReadMeta {
+                    index: 7,
+                    known_leader: true,
+                    valid_until: NEVER,
+                    ..ReadMeta::default()
+                };
+                let body = Body::Json { found: true, json: Bytes::from_static(b"[1]") };
+                (Ok(Response::Read(meta, body)), options.min_index > 0)
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+/// Returns an agent that has read a number of services from a new [`QuietServer`].
+async fn follower(services: usize, tags: usize, error: Option<ErrorKind>) -> Views {
+    SERVER.set(QuietServer { error, ..QuietServer::default() });
+    let pool = ConnectionPool::with_transport(|_, method, payload, _| {
+        Box::pin(async move {
+            if method == message::Method::Ping as u8 {
+                return Ok(message::pong(Availability::Full, &payload));
+            }
+            assert!(crate::decoded_size::of_call(&payload).is_some(), "any token can send it");
+            let request = message::decode(&payload).expect("a request");
+            let (response, waits) = SERVER.with_borrow_mut(|it| it.respond(request));
+            if waits {
+                sleep(WAIT).await;
+            }
+            Ok(message::encode_response(true, &response))
+        })
+    });
+    let directory = Directory::new(pool.clone(), None);
+    directory.update_from_gossip(vec![server("a", "10.0.0.1:8300")]);
+    let agent = Views::new(Router::new("dc1", pool, directory), None);
+    for number in 0..services {
+        let options = ReadOptions {
+            consistency: Consistency::Stale,
+            form: Form::Json,
+            survives_outage: true,
+            ..ReadOptions::default()
+        };
+        let query = Query::ServiceHealth {
+            service: number.to_string().as_str().into(),
+            tags: vec![String::new(); tags],
+            passing: false,
+            near: Default::default(),
+            meta: Default::default(),
+        };
+        let action = Action::Read(options, query);
+        let request = Request { datacenter: String::new(), token: Token::new("t"), action };
+        agent.call(request).await.expect("a result");
+    }
+    sleep(WAIT / 2).await;
+    agent
+}
+
+#[tokio::test(start_paused = true)]
+async fn views_share_one_poll_and_move_to_another_server_without_reads() {
+    let agent = follower(VIEWS_FOLLOWED_MAX, 60, None).await;
+    let first = SERVER.take();
+    assert_eq!([first.watches.len(), first.reads], [VIEWS_FOLLOWED_MAX; 2]);
+    sleep(2 * WAIT).await;
+    SERVER.with_borrow_mut(|it| it.polls = 0);
+    sleep(2 * WAIT).await;
+    SERVER.with_borrow(|second| {
+        assert_eq!([second.watches.len(), second.reads], [VIEWS_FOLLOWED_MAX, 0]);
+        assert!(second.polls <= 2, "{} polls", second.polls);
+    });
+    agent.table.lock().remove_if(|view| {
+        let age = view.contents.lock().meta().expect("a result").last_contact_ms;
+        assert!(Duration::from_millis(age) < 2 * WAIT, "{age} ms");
+        false
+    });
+    sleep(crate::limits::VIEW_IDLE_MAX).await;
+    SERVER.take();
+    sleep(2 * WAIT).await;
+    assert_eq!(SERVER.take().polls, 0, "expired views need no subscription");
+}
+
+#[tokio::test(start_paused = true)]
+async fn views_use_blocking_queries_until_their_server_is_upgraded() {
+    let _agent = follower(3, 0, Some(ErrorKind::BadRequest)).await;
+    let old = SERVER.take();
+    assert_eq!([old.polls, old.blocking_reads], [1, 3]);
+    sleep(VIEW_FOLLOW_WAIT + WAIT).await;
+    assert_eq!(SERVER.take().watches.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn shed_views_send_no_further_requests() {
+    let _agent = follower(3, 0, Some(ErrorKind::Busy)).await;
+    assert_eq!(SERVER.take().reads, 3);
+    sleep(WAIT).await;
+    let later = SERVER.take();
+    assert_eq!([later.polls, later.reads], [0, 0]);
 }

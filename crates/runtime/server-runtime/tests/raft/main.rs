@@ -6,3 +6,4 @@ mod harness;
 mod levels;
 mod rpc;
 mod single;
+mod subscriptions;

@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use crate::harness::{Options, TIMEOUT, TestServer, get, get_with, put};
 
-async fn one_server() -> TestServer {
+pub async fn one_server() -> TestServer {
     let server = TestServer::start(Uuid::new_v4(), &Options::default()).await;
     server.raft.bootstrap(&[server.as_new()]).await.unwrap();
     server.until_leader_known().await;
