@@ -1,6 +1,7 @@
 //! Client for a cluster's HTTP API, for changes inside Consul.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::tls::TlsSettings;
@@ -15,6 +16,7 @@ use tokio::sync::OnceCell;
 use crate::access::Trust;
 use crate::kubernetes::diagnosis::is_ready;
 use crate::kubernetes::lookup::Lookup as _;
+use crate::kubernetes::pages::list_projected;
 
 pub use operator_api::cluster_ref::TOKEN_KEY;
 
@@ -95,7 +97,7 @@ pub struct Access {
     cluster: String,
     token: Token,
     /// TLS settings by address; `None` for a server without HTTPS.
-    servers: BTreeMap<String, Option<TlsSettings>>,
+    servers: BTreeMap<String, Option<Arc<TlsSettings>>>,
     /// Address of a ready server.
     ready: Option<String>,
     /// Address and Kubernetes node of each pod, the ready ones first.
@@ -110,6 +112,31 @@ pub(crate) struct AgentPod {
     pub name: String,
     pub address: String,
     pub is_ready: bool,
+}
+
+/// Needed fields of the pod of an agent.
+struct ListedPod {
+    agent: AgentPod,
+    node: Option<String>,
+    has_https: bool,
+    /// Name of the Secret with its certificates.
+    secret: Option<String>,
+}
+
+impl ListedPod {
+    /// Returns `None` for a pod without an address.
+    fn of(pod: Pod) -> Option<Self> {
+        Some(Self {
+            has_https: has_https(&pod),
+            secret: certificate_secret(&pod).map(str::to_owned),
+            agent: AgentPod {
+                is_ready: is_ready(&pod),
+                name: pod.metadata.name.unwrap_or_default(),
+                address: pod.status?.pod_ip?,
+            },
+            node: pod.spec.and_then(|spec| spec.node_name),
+        })
+    }
 }
 
 impl Access {
@@ -157,36 +184,32 @@ impl Access {
         query: &ListParams,
         server_name: String,
     ) -> kube::Result<Self> {
-        let mut pods = Api::<Pod>::namespaced(kube.clone(), &names.namespace).list(query).await?;
-        pods.items.sort_by_key(|pod| !is_ready(pod));
+        let api = Api::<Pod>::namespaced(kube.clone(), &names.namespace);
+        let mut pods = list_projected(&api, query, ListedPod::of).await?;
+        pods.sort_by_key(|pod| !pod.agent.is_ready);
         let mut access =
             Self { cluster: names.cluster.clone(), token: token.clone(), ..Self::default() };
-        let mut authorities = BTreeMap::new();
-        for pod in &pods.items {
-            let Some(address) = pod.status.as_ref().and_then(|it| it.pod_ip.clone()) else {
-                continue;
-            };
-            let mut tls = None;
-            if has_https(pod) {
-                let secret = certificate_secret(pod);
-                if let Some(name) = secret.filter(|_| !authorities.contains_key(&secret)) {
-                    authorities
-                        .insert(secret, secret_text(kube, &names.namespace, name, "ca.crt").await?);
-                }
-                tls = Some(TlsSettings {
-                    ca_pem: Some(authorities.get(&secret).cloned().unwrap_or_default()),
+        let mut tls_by_secret = BTreeMap::new();
+        for ListedPod { agent, node, has_https, secret } in pods {
+            if has_https && !tls_by_secret.contains_key(&secret) {
+                let authorities = match &secret {
+                    Some(name) => secret_text(kube, &names.namespace, name, "ca.crt").await?,
+                    None => String::new(),
+                };
+                let tls = TlsSettings {
+                    ca_pem: Some(authorities),
                     server_name: server_name.clone(),
                     ..TlsSettings::default()
-                });
+                };
+                tls_by_secret.insert(secret.clone(), Arc::new(tls));
             }
-            if is_ready(pod) {
-                access.ready.get_or_insert_with(|| address.clone());
+            if agent.is_ready {
+                access.ready.get_or_insert_with(|| agent.address.clone());
             }
-            let node = pod.spec.as_ref().and_then(|it| it.node_name.clone());
-            access.nodes.extend(node.map(|node| (address.clone(), node)));
-            let name = pod.metadata.name.clone().unwrap_or_default();
-            access.pods.push(AgentPod { name, address: address.clone(), is_ready: is_ready(pod) });
-            access.servers.insert(address, tls);
+            access.nodes.extend(node.map(|node| (agent.address.clone(), node)));
+            let tls = has_https.then(|| Arc::clone(&tls_by_secret[&secret]));
+            access.servers.insert(agent.address.clone(), tls);
+            access.pods.push(agent);
         }
         Ok(access)
     }

@@ -5,7 +5,7 @@ use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 use operator_api::names::Names;
 
-use super::fetch::Observed;
+use super::fetch::{Observed, Workload};
 use crate::kubernetes::diagnosis::{explain, explain_workload, is_ready};
 
 /// Maximum number of pods of a cluster that are examined, and of problems that are explained.
@@ -24,7 +24,12 @@ pub async fn explain_cluster(
     size: i32,
 ) -> kube::Result<Vec<String>> {
     let api: Api<Pod> = Api::namespaced(client.clone(), &names.namespace);
-    let pods = api.list(&ListParams::default().labels(&names.query()).limit(PODS_MAX)).await?.items;
+    // The servers have their own list, because thousands of client agents sort before them.
+    let mut pods = api.list(&ListParams::default().labels(&names.server_query())).await?.items;
+    let others = format!("{},app.kubernetes.io/component!=server", names.query());
+    let others = api.list(&ListParams::default().labels(&others).limit(PODS_MAX)).await?;
+    let has_all = others.metadata.continue_.is_none_or(|token| token.is_empty());
+    pods.extend(others.items);
     let mut found = Vec::new();
     for pod in pods.iter().filter(|pod| !is_ready(pod)) {
         if found.len() < PROBLEMS_MAX {
@@ -42,12 +47,15 @@ pub async fn explain_cluster(
             explain_workload(client, &names.namespace, "StatefulSet", &names.server()).await,
         );
     }
+    let lacks_pods = |component: &str, set: &Workload| {
+        set.exists && set.desired > if has_all { count(component) } else { set.ready }
+    };
     let clients = &observed.clients;
-    if clients.exists && count("client") < clients.desired {
+    if lacks_pods("client", clients) {
         found
             .extend(explain_workload(client, &names.namespace, "DaemonSet", &names.client()).await);
     }
-    if observed.mesh.exists && count("mesh") < observed.mesh.desired {
+    if lacks_pods("mesh", &observed.mesh) {
         found.extend(explain_workload(client, &names.namespace, "DaemonSet", &names.mesh()).await);
     }
     if clients.exists && clients.current && clients.desired == 0 {

@@ -1,5 +1,7 @@
 //! Rotation of the gossip key. `secrets::gossip` decides the steps, and this module executes them.
 
+use std::time::Duration;
+
 use client::KeyChange;
 use k8s_openapi::jiff::Timestamp;
 use operator_api::ConsulCluster;
@@ -15,6 +17,9 @@ use crate::secrets::gossip::{KeyStep, next as next_key};
 use crate::secrets::{Store, StoredSecrets};
 
 const ROTATE: &str = "RotateGossipKey";
+
+/// Timeout of a keyring request. The servers wait up to 20 s for the members of a large pool.
+const KEYRING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Executes the next step of a gossip key rotation.
 ///
@@ -46,7 +51,7 @@ pub async fn advance(
         return Ok(());
     }
     let client = match consul.get().await {
-        Ok(client) => client,
+        Ok(client) => client.clone().with_timeout(KEYRING_TIMEOUT),
         Err(error) => {
             tracing::debug!("the gossip key rotation is delayed: {error}");
             return Ok(());

@@ -14,6 +14,7 @@ use super::context::Context;
 use super::external;
 use super::fetch::{Observed, Workload};
 use crate::kubernetes::diagnosis::is_ready;
+use crate::kubernetes::pages::list_projected;
 
 /// Interval of DNS lookups, and of the search for stuck node proxies.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
@@ -88,19 +89,15 @@ pub async fn stuck_proxies(context: &Context, cluster: &ConsulCluster, proxies: 
     } else if context.is_due(KEY, cluster, LOOKUP_INTERVAL) {
         let names = Names::of(cluster);
         let api: Api<Pod> = Api::namespaced(context.client.clone(), &names.namespace);
-        let query = format!("{},app.kubernetes.io/component=mesh", names.query());
-        let is_stuck = |pod: &&Pod| {
+        let query = ListParams::default().labels(&names.mesh_query());
+        let is_stuck = |pod: &Pod| {
             let age = pod.creation_timestamp().map(|it| Timestamp::now().duration_since(it.0));
             pod.metadata.deletion_timestamp.is_none()
                 && !is_ready(pod)
                 && age.is_some_and(|age| age.is_positive() && age.unsigned_abs() >= ABSENCE_MIN)
         };
-        match api.list(&ListParams::default().labels(&query)).await {
-            Ok(all) => context.remember(
-                KEY,
-                cluster,
-                all.iter().filter(is_stuck).map(Pod::name_any).collect(),
-            ),
+        match list_projected(&api, &query, |pod| is_stuck(&pod).then(|| pod.name_any())).await {
+            Ok(stuck) => context.remember(KEY, cluster, stuck),
             Err(error) => tracing::debug!("cannot list the node proxies: {error}"),
         }
     }

@@ -45,6 +45,8 @@ const CLIENT_DATA_INTERVAL: Duration = Duration::from_secs(60);
 const EMPTY_MAX: Duration = Duration::from_secs(60);
 /// Interval for finding client agents of removed nodes.
 const DEPARTED_INTERVAL: Duration = Duration::from_secs(20);
+/// Maximum number of these agents that are removed at once. Each request waits for gossip.
+const DEPARTURES_MAX: usize = 64;
 /// Interval for repeating the warning about a new CA. Kubernetes keeps events for an hour.
 const AUTHORITY_INTERVAL: Duration = Duration::from_secs(1800);
 
@@ -348,8 +350,12 @@ async fn remove_departed(
         }
     };
     let before = context.stored_messages(KEY, cluster);
-    for node in found.iter().filter(|node| before.contains(node)) {
-        match consul.force_leave(node, false).await {
+    let due =
+        Vec::from_iter(found.iter().filter(|node| before.contains(node)).take(DEPARTURES_MAX));
+    let requests = Vec::from_iter(due.iter().map(|node| consul.force_leave(node, false)));
+    let results = futures::future::join_all(requests).await;
+    for (node, result) in due.into_iter().zip(results) {
+        match result {
             Ok(()) => {
                 let note = format!("{node} no longer has a client agent and left the catalog");
                 context.publish(cluster, Reason::AgentRemoved, &note).await;

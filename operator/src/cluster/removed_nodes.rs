@@ -1,13 +1,20 @@
 //! Removal of client agents whose Kubernetes node no longer exists. An agent stays in the catalog
 //! while its pod is replaced, so only the operator knows which failed agents will not come back.
+//!
+//! The servers filter their responses, so the sizes depend on the failed agents and not on all.
 
 use std::collections::BTreeSet;
 
 use client::{Client, QueryOptions};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
-use model::MemberStatus;
+use model::{MemberStatus, SERF_CHECK_ID};
 use operator_api::names::{CLUSTER_META, Names};
+
+use crate::kubernetes::pages::list_projected;
+
+/// Number of failed agents up to which their pods are requested by node, instead of listing all.
+const NODE_QUERIES_MAX: usize = 32;
 
 /// Returns the failed client agents that have no pod.
 ///
@@ -18,26 +25,35 @@ pub async fn find_departed(
     names: &Names,
     consul: &Client,
 ) -> anyhow::Result<Vec<String>> {
-    let members = consul.members(false).await?;
+    let members = consul
+        .members_in(false, "_all", &format!("Status == {}", MemberStatus::Failed.number()))
+        .await?;
     let has_failed = |status: i32| status == MemberStatus::Failed.number();
     let failed: Vec<&str> =
         members.iter().filter(|it| has_failed(it.status)).map(|it| &*it.name).collect();
     if failed.is_empty() {
         return Ok(Vec::new());
     }
-    let nodes = consul.nodes(&QueryOptions::default()).await?.rows;
-    let mark = names.mark();
-    let is_ours = |node: &&model::Node| {
-        node.meta.as_ref().is_some_and(|it| it.get(CLUSTER_META) == Some(&mark))
+    let options = QueryOptions {
+        node_meta: vec![format!("{CLUSTER_META}:{}", names.mark())],
+        filter: format!("CheckID == {SERF_CHECK_ID:?}"),
+        ..QueryOptions::default()
     };
-    let ours: BTreeSet<&str> = nodes.iter().filter(is_ours).map(|node| &*node.node).collect();
+    let checks = consul.checks_in_state("critical", &options).await?.rows;
+    let ours: BTreeSet<&str> = checks.iter().map(|check| &*check.node).collect();
     // Pods are listed after the members, so that an agent that has just started already has a pod.
     let pods: Api<Pod> = Api::namespaced(kube.clone(), &names.namespace);
     let query = ListParams::default().labels(&names.client_query());
-    let pods = pods.list(&query).await?.items;
-    let with_pod: BTreeSet<&str> =
-        pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()).collect();
-    Ok(departed(&failed, &ours, &with_pod))
+    let queries = if ours.len() > NODE_QUERIES_MAX {
+        vec![query]
+    } else {
+        ours.iter().map(|node| query.clone().fields(&format!("spec.nodeName={node}"))).collect()
+    };
+    let mut with_pod = Vec::new();
+    for query in &queries {
+        with_pod.extend(list_projected(&pods, query, |pod| pod.spec?.node_name).await?);
+    }
+    Ok(departed(&failed, &ours, &with_pod.iter().map(String::as_str).collect()))
 }
 
 /// Returns the failed members that are client agents of the cluster and have no pod.

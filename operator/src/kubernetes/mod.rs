@@ -5,5 +5,6 @@ pub mod lease;
 pub(crate) mod projection;
 
 pub use kube_support::{
-    adoption, api_error, applied, diagnosis, finalizers, hash, local_volumes, lookup, readable,
+    adoption, api_error, applied, diagnosis, finalizers, hash, local_volumes, lookup, pages,
+    readable,
 };

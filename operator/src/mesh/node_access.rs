@@ -131,7 +131,7 @@ impl NodeAccess<'_> {
     /// Fails when a server refuses a request, and while node proxies still run: they need their
     /// tokens until the end.
     pub async fn remove(&self) -> Result<(), AccessError> {
-        if !self.proxies().await?.is_empty() {
+        if self.has_proxies().await? {
             return Err(AccessError::InUse);
         }
         if acl::read::<AclAuthMethod>(self.consul, &["auth-method", METHOD]).await?.is_some() {
@@ -140,11 +140,12 @@ impl NodeAccess<'_> {
         self.ensure_policies(&AclObjects::new()).await
     }
 
-    /// Returns the pods of the node proxies.
-    async fn proxies(&self) -> kube::Result<Vec<Pod>> {
+    /// Returns whether any pod of a node proxy exists.
+    async fn has_proxies(&self) -> kube::Result<bool> {
         let names = Names::of(self.cluster);
         let pods: Api<Pod> = Api::namespaced(self.kube.clone(), &names.namespace);
-        Ok(pods.list(&ListParams::default().labels(&names.mesh_query())).await?.items)
+        let page = pods.list(&ListParams::default().labels(&names.mesh_query()).limit(1)).await?;
+        Ok(!page.items.is_empty() || page.metadata.continue_.is_some_and(|it| !it.is_empty()))
     }
 
     /// Policies belong to the primary datacenter. It is only asked if something must change,

@@ -289,7 +289,15 @@ async fn view(
         }
     }
     let options = QueryOptions::default();
-    let (raft, members) = tokio::join!(consul.raft_configuration(&options), consul.members(false));
+    // Only the target matters, and the list of all members can exceed the limit of a response.
+    let filter = format!(
+        "Name == {}",
+        serde_json::json!(operation.spec.target.as_deref().unwrap_or_default())
+    );
+    let (raft, members) = tokio::join!(
+        consul.raft_configuration(&options),
+        consul.members_in(false, "_all", &filter)
+    );
     match (raft, members) {
         (Ok(raft), Ok(members)) => {
             let server = |it: model::RaftServer| Server {

@@ -43,7 +43,7 @@ pub struct ServerPod {
 pub struct ObservedCluster {
     /// Servers in the Raft configuration; empty while there is no leader.
     pub servers: Vec<Server>,
-    /// Names and states (`alive`, `failed`, ...) of the members.
+    /// Names and states (`alive`, `failed`, ...) of the members that match the target.
     pub members: Vec<(String, String)>,
     /// The server pods.
     pub pods: Vec<ServerPod>,

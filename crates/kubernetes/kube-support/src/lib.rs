@@ -9,4 +9,5 @@ pub mod finalizers;
 pub mod hash;
 pub mod local_volumes;
 pub mod lookup;
+pub mod pages;
 pub mod readable;
