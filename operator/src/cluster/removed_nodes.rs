@@ -39,7 +39,7 @@ pub async fn find_departed(
         filter: format!("CheckID == {SERF_CHECK_ID:?}"),
         ..QueryOptions::default()
     };
-    let checks = consul.checks_in_state("critical", &options).await?.rows;
+    let checks = consul.health_state("critical", &options).await?.rows;
     let ours: BTreeSet<&str> = checks.iter().map(|check| &*check.node).collect();
     // Pods are listed after the members, so that an agent that has just started already has a pod.
     let pods: Api<Pod> = Api::namespaced(kube.clone(), &names.namespace);

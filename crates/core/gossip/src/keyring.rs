@@ -51,18 +51,6 @@ pub struct Keyring {
     nonces: StdRng,
 }
 
-/// Copy of the keys, with which a large frame is checked while the pool continues to run.
-pub struct FrameVerifier(Vec<Key>);
-
-impl FrameVerifier {
-    /// Checks that one of the keys has encrypted a frame.
-    pub fn verify(&self, frame: &[u8]) -> Result<(), WireError> {
-        let (head, body) =
-            frame.split_at_checked(crate::wire::stream::SEAL_HEAD).ok_or(WireError::Truncated)?;
-        Keyring::open_with(&self.0, head, body).map(drop)
-    }
-}
-
 #[derive(Clone)]
 struct Key {
     bytes: Vec<u8>,
@@ -197,18 +185,14 @@ impl Keyring {
         sealed
     }
 
+    /// Returns a copy of the keys with an independent generator for nonces.
+    pub(crate) fn fork(&mut self) -> Keyring {
+        Keyring { keys: self.keys.clone(), nonces: StdRng::from_rng(&mut self.nonces) }
+    }
+
     /// Decrypts with the first key that matches. `head` is the header of a stream frame, and empty
     /// for a datagram.
     pub fn open(&self, head: &[u8], sealed: &[u8]) -> Result<Vec<u8>, WireError> {
-        Self::open_with(&self.keys, head, sealed)
-    }
-
-    /// Returns a copy of the keys that can only check frames.
-    pub(crate) fn verifier(&self) -> FrameVerifier {
-        FrameVerifier(self.keys.clone())
-    }
-
-    fn open_with(keys: &[Key], head: &[u8], sealed: &[u8]) -> Result<Vec<u8>, WireError> {
         let (&version, rest) = sealed.split_first().ok_or(WireError::Truncated)?;
         let (nonce, rest) = rest.split_first_chunk::<NONCE>().ok_or(WireError::Truncated)?;
         let (body, tag) = rest.split_last_chunk::<TAG>().ok_or(WireError::Truncated)?;
@@ -216,7 +200,7 @@ impl Keyring {
             return Err(WireError::Undecipherable);
         }
         let mut plain = body.to_vec();
-        for key in keys {
+        for key in &self.keys {
             if key.open(nonce, head, &mut plain, tag) {
                 if version == VERSION_PADDED {
                     let padding = plain.last().map_or(0, |byte| usize::from(*byte));

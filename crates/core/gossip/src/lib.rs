@@ -24,10 +24,11 @@ pub mod wire;
 
 pub use crate::coordinate::Coordinate;
 pub use crate::core::{
-    Admission, CommandError, CoreConfig, Encryption, GossipCore, KeyChange, Output, Problem,
-    ProblemKind, QueryId, QueryRequest, QueryResponses, StreamId, is_concord,
+    Admission, CommandError, CoreConfig, Encryption, FrameCipher, GossipCore, KeyChange, LazyFrame,
+    OpenedFrame, Output, Problem, ProblemKind, QueryId, QueryRequest, QueryResponses,
+    StateSnapshot, StreamId, is_concord,
 };
-pub use keyring::{FrameVerifier, KeyError, Keyring};
+pub use keyring::{KeyError, Keyring};
 pub use member::{Member, PoolEvent, Status};
 pub use statistics::Statistics;
 pub use time::Time;

@@ -5,13 +5,18 @@ use std::time::Duration;
 
 /// Maximum size of a datagram in bytes: fits into one Ethernet frame, as in all HashiCorp agents.
 pub const DATAGRAM_BYTES_MAX: usize = 1400;
-/// Maximum size of a stream frame in bytes, before and after decompression.
+/// Maximum size of a stream frame on the wire in bytes, as in Consul. Larger states are compressed.
 pub const STREAM_BYTES_MAX: usize = 20 * 1024 * 1024;
+/// Maximum size of a decompressed stream frame in bytes. An agent takes about 300 in a push/pull.
+pub const STREAM_INFLATED_MAX: usize = 448 * MEMBERS_MAX;
+/// Maximum compression ratio of a frame that expands to more than [`STREAM_BYTES_MAX`].
+pub const STREAM_RATIO_MAX: usize = 16;
 /// Maximum size of a decompressed datagram in bytes.
 pub const DATAGRAM_INFLATED_MAX: usize = 1024 * 1024;
 /// Maximum number of list elements and map entries that are decoded from one message. Each can be one
-/// byte on the wire and 64 bytes in memory. The largest push/pull has seven for each node.
-pub const MESSAGE_ITEMS_MAX: usize = 12 * PUSH_PULL_NODES_MAX;
+/// byte on the wire and 64 bytes in memory. The largest Serf state has two for each member and
+/// four for each event. Each node of a push/pull counts as a message.
+pub const MESSAGE_ITEMS_MAX: usize = 2 * MEMBERS_MAX + 5 * EVENT_SLOTS * EVENTS_PER_SLOT_MAX;
 /// Maximum nesting of envelopes (compound in compressed in checksummed ...).
 pub const ENVELOPE_DEPTH_MAX: u32 = 5;
 /// Maximum number of messages in one datagram.
@@ -21,12 +26,25 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// Maximum length of a node's encoded tags in bytes.
 pub const META_BYTES_MAX: usize = 512;
 /// Maximum number of known members, in any state. Further ones are rejected until some are reaped.
-pub const MEMBERS_MAX: usize = PUSH_PULL_NODES_MAX;
+/// It admits 100,000 agents and those that they have replaced. It must not depend on the machine,
+/// because all agents have to agree on the members.
+pub const MEMBERS_MAX: usize = 125_000;
+/// Number of members above which their state is too large to gossip, or to encode for each peer.
+pub const BULK_MEMBERS: usize = 1024;
+/// Time for which the encoded state of more than [`BULK_MEMBERS`] is reused, per member.
+pub const STATE_REUSE_PER_MEMBER: Duration = Duration::from_micros(50);
+/// Maximum time for which an encoded state is reused. It is shorter than a leave, so that a
+/// restarted node learns that it has left, and refutes that.
+pub const STATE_REUSE_MAX: Duration = Duration::from_secs(2);
+/// Number of queued membership messages above which they share the packets with events and queries.
+pub const BACKLOG_MESSAGES: usize = 256;
+/// Number of unanswered pings after which a server accepts the failure of a member.
+pub const VERIFICATION_PINGS: u32 = 4;
 /// Maximum distance of a new incarnation from the known one. A larger one is forged: if it were
 /// accepted, a single packet could prevent a node from refuting.
 pub const INCARNATION_JUMP_MAX: u32 = 1 << 20;
 /// Maximum number of nodes in a push/pull.
-pub const PUSH_PULL_NODES_MAX: usize = 20_000;
+pub const PUSH_PULL_NODES_MAX: usize = MEMBERS_MAX;
 /// Maximum number of messages in one broadcast queue. When it is full, the messages sent most often
 /// are dropped first.
 pub const QUEUE_MESSAGES_MAX: usize = 4096;
@@ -54,6 +72,12 @@ pub const QUERY_BYTES_MAX: usize = 1024;
 pub const PEER_QUERY_BYTES_MAX: usize = 9 * 1024;
 /// Maximum number of members that receive a query directly because they have not acknowledged it.
 pub const QUERY_RESENDS_MAX: usize = 256;
+/// Maximum number of times that a member without a response receives a keyring query again.
+pub const QUERY_RETRIES_MAX: u32 = 8;
+/// Number of such retries that are sent at once. Their responses fit into a default socket buffer.
+pub const QUERY_RETRY_BATCH: usize = 128;
+/// Interval between these batches.
+pub const QUERY_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum size of a sent query response in bytes.
 pub const QUERY_RESPONSE_BYTES_MAX: usize = 1024;
 /// Maximum number of nodes whose responses to one query are stored.

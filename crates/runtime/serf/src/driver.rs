@@ -111,7 +111,7 @@ async fn put_out(
         Output::Connect { stream, to, bytes, deadline } => {
             let (shared, deadline) = (shared.clone(), shared.instant(deadline));
             tasks.spawn(async move {
-                let reply = streams::exchange(shared.bind_ip, to, &bytes, deadline).await;
+                let reply = streams::exchange(&shared, to, bytes, deadline).await;
                 shared.write(|inner, now| {
                     inner.core.observe_stream(
                         now,
@@ -119,7 +119,8 @@ async fn put_out(
                         to,
                         reply.as_ref().err().map(String::as_str),
                     );
-                    inner.core.on_reply(now, stream, reply);
+                    let reply = reply.and_then(|opened| opened.map_err(|error| error.to_string()));
+                    inner.core.on_opened_reply(now, stream, reply);
                 });
             });
         }

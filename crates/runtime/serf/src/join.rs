@@ -4,7 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use config::Provider;
+use futures::FutureExt as _;
 use rand::Rng as _;
+use rand::seq::SliceRandom as _;
 use tokio::sync::Notify;
 
 use crate::Pool;
@@ -14,6 +16,9 @@ const ADDRESSES_PER_ENTRY_MAX: usize = 64;
 
 /// Initial retry delay. It is short because other agents are often started at the same time.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
+
+/// Time for which one address of an entry is contacted before the others.
+const HEAD_START: Duration = Duration::from_millis(500);
 
 /// Reason why an entry cannot be joined.
 #[derive(Debug, thiserror::Error)]
@@ -148,7 +153,7 @@ async fn contact(
                     contacted += others.len();
                     continue;
                 }
-                let (joined, errors) = pool.join(&others).await;
+                let (joined, errors) = join_addresses(pool, others).await;
                 contacted += joined;
                 failures.extend(
                     errors
@@ -160,6 +165,22 @@ async fn contact(
         }
     }
     (contacted, itself, failures)
+}
+
+/// Like [`Pool::join`], but one random address is enough if it leads to a large pool with the others.
+async fn join_addresses(
+    pool: &Pool,
+    mut addresses: Vec<SocketAddr>,
+) -> (usize, Vec<(SocketAddr, String)>) {
+    addresses.shuffle(&mut rand::rng());
+    let (first, others) = addresses.split_at(addresses.len().min(1));
+    let first = pool.join(first).shared();
+    let early = tokio::time::timeout(HEAD_START, first.clone()).await;
+    if matches!(early, Ok((1, _))) && is_in_large_pool(pool, others) {
+        return (addresses.len(), Vec::new());
+    }
+    let (first, others) = tokio::join!(first, pool.join(others));
+    (first.0 + others.0, [first.1, others.1].concat())
 }
 
 /// Returns whether these addresses are alive in a large pool. Joining them too would exchange all

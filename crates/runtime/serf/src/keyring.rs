@@ -147,7 +147,7 @@ mod tests {
     fn failures_and_silence_are_errors() {
         let responses = |list: &[(&str, Vec<u8>)]| QueryResponses {
             asked: 2,
-            acks: Vec::new(),
+            acks: [].into(),
             responses: list
                 .iter()
                 .map(|(node, key_response)| ((*node).to_owned(), key_response.clone()))

@@ -1,6 +1,7 @@
 //! File with the addresses of known members, one per line, so that a restarted node can rejoin its
 //! cluster without configuration. It is empty after a graceful leave.
 
+use std::collections::HashSet;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use gossip::{Member, Status};
-use rand::seq::SliceRandom as _;
+use rand::seq::{IteratorRandom as _, SliceRandom as _};
 use stored_file::Durability;
 
 use super::changes::MemberChanges;
@@ -29,6 +30,8 @@ const WRITE_DELAY_MEMBERS: usize = 8;
 const BATCH: usize = 8;
 /// Delay before the next peers are asked, if none has responded.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
+/// Delay before the next peer of a large pool is asked. Each of them sends megabytes.
+const LARGE_POOL_DELAY: Duration = Duration::from_secs(1);
 /// Delay between rounds of join attempts.
 const ROUND_DELAY: Duration = Duration::from_secs(3);
 
@@ -96,7 +99,8 @@ fn write_now(path: &Path, members: &[Arc<Member>]) -> Result<(), (PathBuf, std::
     let mut text = String::new();
     let here =
         members.iter().filter(|member| matches!(member.status, Status::Alive | Status::Failed));
-    for member in here.take(ADDRESSES_MAX) {
+    // A random sample, so that the agents of a large pool do not all return through the same members.
+    for member in here.choose_multiple(&mut rand::rng(), ADDRESSES_MAX) {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{}", member.addr);
     }
@@ -104,20 +108,36 @@ fn write_now(path: &Path, members: &[Arc<Member>]) -> Result<(), (PathBuf, std::
         .map_err(|error| (path.to_owned(), error.into()))
 }
 
+/// Returns whether more than half of these addresses belong to members.
+fn knows_most(shared: &PoolState, known: &[SocketAddr]) -> bool {
+    let known: HashSet<_> = known.iter().collect();
+    2 * shared.members().iter().filter(|it| known.contains(&it.addr)).count() > known.len()
+}
+
+/// Asks the known peers until most of them are members again, and returns whether any has
+/// responded. One response is not enough, because that peer may have just restarted too.
+async fn join_round(shared: &PoolState, known: &[SocketAddr]) -> bool {
+    let is_large = known.len() > ADDRESSES_MAX / 2;
+    let delay = if is_large { LARGE_POOL_DELAY } else { BATCH_DELAY };
+    let mut attempts = FuturesUnordered::new();
+    let mut has_joined = false;
+    for batch in known.chunks(if is_large { 1 } else { BATCH }) {
+        attempts.extend(batch.iter().map(|addr| shared.join(*addr)));
+        while let Ok(Some(result)) = tokio::time::timeout(delay, attempts.next()).await {
+            has_joined |= matches!(result, Ok(Ok(())));
+            if has_joined && knows_most(shared, known) {
+                return true;
+            }
+        }
+    }
+    has_joined || attempts.any(|result| std::future::ready(matches!(result, Ok(Ok(()))))).await
+}
+
 /// Tries to join through the known peers until one responds.
 pub(super) async fn rejoin(shared: Arc<PoolState>, mut known: Vec<SocketAddr>) {
     loop {
         known.shuffle(&mut rand::rng());
-        let attempt = |(number, addr): (usize, SocketAddr)| {
-            let shared = &shared;
-            async move {
-                tokio::time::sleep(BATCH_DELAY * (number / BATCH) as u32).await;
-                matches!(shared.join(addr).await, Ok(Ok(())))
-            }
-        };
-        let attempts: FuturesUnordered<_> =
-            known.iter().copied().enumerate().map(attempt).collect();
-        if attempts.any(std::future::ready).await {
+        if shared.stop.run_until_cancelled(join_round(&shared, &known)).await != Some(false) {
             return;
         }
         tokio::select! {

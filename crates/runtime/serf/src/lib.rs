@@ -244,6 +244,11 @@ impl Pool {
         (contacted, errors)
     }
 
+    /// Starts to exchange the state of all members with a live member.
+    pub fn push_pull(&self, member: &str) {
+        self.0.shared.write(|inner, now| inner.core.push_pull(now, member));
+    }
+
     /// Leaves gracefully and waits up to `timeout` until the leave has been broadcast. The sockets
     /// stay open until [`Pool::shutdown`].
     pub async fn leave(&self, timeout: Duration) {

@@ -32,6 +32,8 @@ pub(super) struct PoolState {
     pub(super) bind_ip: IpAddr,
     /// File for changed keys. The lock ensures that only one task writes it at a time.
     keyring_file: tokio::sync::Mutex<Option<PathBuf>>,
+    /// Held while a large state is encoded or decoded, which bounds the CPU time and the memory.
+    bulk: Arc<tokio::sync::Mutex<()>>,
     origin: Instant,
 }
 
@@ -69,6 +71,7 @@ impl PoolState {
             stop: CancellationToken::new(),
             bind_ip,
             keyring_file: tokio::sync::Mutex::new(keyring_file),
+            bulk: Arc::default(),
             origin: Instant::now(),
         }
     }
@@ -84,6 +87,20 @@ impl PoolState {
     /// Returns the members. The list is made when it is needed, and not for each change.
     pub(super) fn members(&self) -> Arc<Vec<Arc<Member>>> {
         self.lock().core.members()
+    }
+
+    /// Returns a cipher with the current keys.
+    pub(super) fn frame_cipher(&self) -> gossip::FrameCipher {
+        self.lock().core.frame_cipher()
+    }
+
+    /// Processes a large state on a separate thread, after the earlier ones.
+    pub(super) async fn run_bulk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> std::io::Result<T> {
+        let permit = self.bulk.clone().lock_owned().await;
+        Ok(tokio::task::spawn_blocking(move || (work(), permit)).await?.0)
     }
 
     /// Calls the core. Before this returns, events are sent and completed commands are notified.

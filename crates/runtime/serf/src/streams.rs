@@ -1,5 +1,8 @@
 //! TCP streams of a pool: one frame in, at most one frame out, within a deadline. Memory use is
 //! proportional to received bytes and limited for all streams together.
+//!
+//! The state of a large pool has megabytes. It is encoded, decoded and compared on a separate
+//! thread and without the lock of the core, so that probes are answered in the meantime.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -7,13 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::listen::Callers;
-use budget::{AdmissionController, Class, Flow, PendingConnections, PendingLimits, Reservation};
-use gossip::WireError;
+use budget::{
+    AdmissionController, Class, Flow, PendingConnection, PendingConnections, PendingLimits,
+    Reservation,
+};
 use gossip::wire::stream::{Frame, FrameReader};
+use gossip::{GossipCore, LazyFrame, OpenedFrame, WireError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::metrics;
 use super::shared::PoolState;
@@ -23,17 +30,26 @@ const STREAMS: PendingLimits =
     PendingLimits { per_address: 128, total: 128, time: Duration::from_secs(10) };
 /// Maximum number of bytes in the frames of all incoming streams.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Maximum size of an encrypted frame that is decrypted while the pool waits, before its key is
-/// known to be valid.
-const UNVERIFIED_BYTES_MAX: usize = 64 * 1024;
+/// Size of a received frame above which it is decoded on a separate thread, in bytes.
+const BULK_BYTES: usize = 64 * 1024;
+/// Number of responses that newer streams do not displace. Without them, no response would be
+/// completed while thousands of agents join.
+const PROTECTED_RESPONSES: usize = 64;
+/// Time by which each byte extends the deadline of a stream, for a rate of at least 1 MB/s.
+const TIME_PER_BYTE: Duration = Duration::from_micros(1);
 /// Maximum number of bytes that are discarded after a rejection, so that the peer receives it.
 const DISCARDED_BYTES_MAX: u64 = 1024 * 1024;
 /// Buffer size for reading.
 const READ_BYTES: usize = 8 * 1024;
+
+/// Received frame, or the reason why it does not match the encryption of the pool.
+type Opened = Result<OpenedFrame, WireError>;
+
 pub(super) async fn accept(shared: Arc<PoolState>, tcp: TcpListener) {
     let mut tasks = JoinSet::new();
     let open = PendingConnections::new(STREAMS);
     let memory = AdmissionController::isolated(FRAME_BYTES_MAX);
+    let protected = Arc::new(Semaphore::new(PROTECTED_RESPONSES));
     loop {
         let (stream, from) = tokio::select! {
             Some(_) = tasks.join_next() => continue,
@@ -45,11 +61,12 @@ pub(super) async fn accept(shared: Arc<PoolState>, tcp: TcpListener) {
         }
         metrics::TCP_ACCEPT.count();
         let shared = shared.clone();
+        let protected = protected.clone();
         let pending = open.admit(from.ip());
         let reservation = memory.account(Flow::unverified(Some(from.ip()))).open(Class::Request);
         tasks.spawn(async move {
             tokio::select! {
-                served = serve(&shared, stream, from, reservation) => if let Err(error) = served {
+                served = serve(&shared, stream, from, reservation, &pending, &protected) => if let Err(error) = served {
                     tracing::debug!(%from, %error, "gossip stream failed");
                 },
                 () = pending.dismissed() => tracing::debug!(%from, "gossip stream took too long"),
@@ -59,10 +76,12 @@ pub(super) async fn accept(shared: Arc<PoolState>, tcp: TcpListener) {
 }
 
 async fn serve(
-    shared: &PoolState,
+    shared: &Arc<PoolState>,
     mut stream: TcpStream,
     from: SocketAddr,
     reservation: Reservation,
+    pending: &PendingConnection,
+    protected: &Semaphore,
 ) -> io::Result<()> {
     let mut first = [0];
     if stream.peek(&mut first).await? == 0 {
@@ -71,29 +90,51 @@ async fn serve(
     if let Err(error) = shared.read(|core| core.check_stream_start(first[0])) {
         return refuse(shared, stream, from, &error).await;
     }
-    let frame = read_frame(&mut stream, Some(&reservation)).await?;
-    let is_large = matches!(&frame, Frame::Sealed(bytes) if bytes.len() > UNVERIFIED_BYTES_MAX);
-    let verifier = is_large.then(|| shared.read(gossip::GossipCore::frame_verifier)).flatten();
-    let (verified, reservation) = match (frame, verifier) {
-        (Frame::Sealed(bytes), Some(verifier)) => {
-            tokio::task::spawn_blocking(move || {
-                (verifier.verify(&bytes).map(|()| Frame::Sealed(bytes)), reservation)
-            })
-            .await?
-        }
-        (frame, _) => (Ok(frame), reservation),
-    };
-    let frame = match verified {
+    let bytes = read_frame(&mut stream, Some(&reservation), Instant::now() + STREAMS.time).await?;
+    let frame = match decode(shared, bytes).await? {
         Ok(frame) => frame,
         Err(error) => return refuse(shared, stream, from, &error).await,
     };
-    let response = shared.write(|inner, now| inner.core.on_frame(now, from, frame));
+    let response = shared.write(|inner, now| inner.core.on_opened_frame(now, from, frame));
     drop(reservation);
     if let Some(response) = response {
-        stream.write_all(&response).await?;
-        metrics::TCP_SENT.add(response.len() as u64);
+        let _permit = protected.try_acquire().inspect(|_| pending.authenticate());
+        let len = encode(shared, &response).await?;
+        timeout(STREAMS.time + transfer_time(len), stream.write_all(&response)).await??;
+        metrics::TCP_SENT.add(len as u64);
     }
     stream.shutdown().await
+}
+
+fn transfer_time(bytes: usize) -> Duration {
+    TIME_PER_BYTE * bytes as u32
+}
+
+/// Computes the bytes of a frame, and returns their number.
+async fn encode(shared: &PoolState, frame: &LazyFrame) -> io::Result<usize> {
+    if !frame.is_bulk() {
+        return Ok(frame.len());
+    }
+    let frame = frame.clone();
+    shared.run_bulk(move || frame.len()).await
+}
+
+/// Decrypts and decodes a frame. A large state is reduced to its differences from the local state.
+async fn decode(shared: &Arc<PoolState>, bytes: Vec<u8>) -> io::Result<Opened> {
+    let is_bulk = bytes.len() > BULK_BYTES;
+    let pool = shared.clone();
+    let work = move || -> io::Result<Opened> {
+        let mut opened = pool.frame_cipher().open(Frame::from_wire(bytes).map_err(invalid)?);
+        if is_bulk && let Ok(frame) = &mut opened {
+            pool.read(GossipCore::state_snapshot).remove_known(frame);
+        }
+        Ok(opened)
+    };
+    if is_bulk { shared.run_bulk(work).await? } else { work() }
+}
+
+fn invalid(error: WireError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 /// Sends the reason for a rejection. Closing the socket with unread data would reset the connection
@@ -114,11 +155,13 @@ async fn refuse(
 async fn read_frame(
     stream: &mut TcpStream,
     reservation: Option<&Reservation>,
-) -> io::Result<Frame> {
+    mut deadline: Instant,
+) -> io::Result<Vec<u8>> {
     let mut reader = FrameReader::new();
     let mut buffer = vec![0; READ_BYTES];
     loop {
-        let len = stream.read(&mut buffer).await?;
+        let len = timeout_at(deadline, stream.read(&mut buffer)).await??;
+        deadline += transfer_time(len);
         if len == 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
@@ -128,8 +171,7 @@ async fn read_frame(
         if reservation.is_some_and(|it| it.grow(len).is_err()) {
             return Err(io::Error::other("too many bytes of unfinished gossip frames"));
         }
-        let frame = reader.push(&buffer[..len]);
-        if let Some(frame) = frame.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))? {
+        if let Some(frame) = reader.push_undecoded(&buffer[..len]).map_err(invalid)? {
             return Ok(frame);
         }
     }
@@ -137,16 +179,12 @@ async fn read_frame(
 
 /// Opens a stream from the pool's own address, sends `bytes` and waits for one frame.
 pub(super) async fn exchange(
-    from: IpAddr,
+    shared: &Arc<PoolState>,
     to: SocketAddr,
-    bytes: &[u8],
+    bytes: LazyFrame,
     deadline: Instant,
-) -> Result<Frame, String> {
-    match timeout_at(deadline, try_exchange(from, to, bytes)).await {
-        Ok(Ok(frame)) => Ok(frame),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("timed out".to_owned()),
-    }
+) -> Result<Opened, String> {
+    try_exchange(shared, to, bytes, deadline).await.map_err(|error| error.to_string())
 }
 
 /// Opens a stream from the pool's own address.
@@ -158,11 +196,19 @@ pub(super) async fn connect(from: IpAddr, to: SocketAddr) -> io::Result<TcpStrea
     socket.connect(to).await
 }
 
-async fn try_exchange(from: IpAddr, to: SocketAddr, bytes: &[u8]) -> io::Result<Frame> {
-    let mut stream = connect(from, to).await?;
+async fn try_exchange(
+    shared: &Arc<PoolState>,
+    to: SocketAddr,
+    bytes: LazyFrame,
+    mut deadline: Instant,
+) -> io::Result<Opened> {
+    // Most attempts to reach a failed member end here, before the state is encoded.
+    let mut stream = timeout_at(deadline, connect(shared.bind_ip, to)).await??;
     stream.set_nodelay(true)?;
     metrics::TCP_CONNECT.count();
-    stream.write_all(bytes).await?;
+    deadline += transfer_time(encode(shared, &bytes).await?);
+    timeout_at(deadline, stream.write_all(&bytes)).await??;
     metrics::TCP_SENT.add(bytes.len() as u64);
-    read_frame(&mut stream, None).await
+    drop(bytes);
+    decode(shared, read_frame(&mut stream, None, deadline).await?).await
 }

@@ -1,8 +1,8 @@
 //! Distribution of broadcasts: queued, piggybacked on pings and acks, and gossiped in between.
 
 use super::peer::{Peer, Swim};
-use super::{GossipCore, Timer};
-use crate::limits::LAG_STEPS_SHORT;
+use super::{GossipCore, Queues, Timer};
+use crate::limits::{BACKLOG_MESSAGES, LAG_STEPS_SHORT};
 use crate::wire::packet::{COMPOUND_OVERHEAD, PART_OVERHEAD, PARTS_MAX, encode_compound};
 use crate::wire::serf::SerfMessage;
 use crate::wire::swim::Message;
@@ -14,7 +14,9 @@ use std::time::Duration;
 impl GossipCore {
     /// Queues a broadcast about `subject` and replaces an older one about it.
     pub(super) fn broadcast_swim(&mut self, subject: &Arc<str>, bytes: Vec<u8>) {
-        self.queues.swim.push(Some(subject.clone()), bytes);
+        let queue =
+            if *subject == self.name { &mut self.queues.own } else { &mut self.queues.swim };
+        queue.push(Some(subject.clone()), bytes);
         self.arm_gossip();
     }
 
@@ -61,7 +63,8 @@ impl GossipCore {
 
     fn queues_empty(&self) -> bool {
         let queues = &self.queues;
-        queues.swim.is_empty()
+        queues.own.is_empty()
+            && queues.swim.is_empty()
             && queues.intents.is_empty()
             && queues.queries.is_empty()
             && queues.events.is_empty()
@@ -70,10 +73,14 @@ impl GossipCore {
     fn take_broadcasts(&mut self, free: &mut usize) -> Vec<Arc<[u8]>> {
         let limit = self.timing.transmit_limit(self.order.len());
         let mut parts = Vec::new();
-        let queues = &mut self.queues;
-        for queue in
-            [&mut queues.swim, &mut queues.intents, &mut queues.queries, &mut queues.events]
-        {
+        let Queues { own, swim, intents, queries, events } = &mut self.queues;
+        // The backlog after many joins lasts for minutes, so it comes first in only half of the packets.
+        let order = if swim.len() + intents.len() > BACKLOG_MESSAGES && self.rng.random_bool(0.5) {
+            [own, queries, events, swim, intents]
+        } else {
+            [own, swim, intents, queries, events]
+        };
+        for queue in order {
             queue.take(PART_OVERHEAD, free, limit, &mut parts);
         }
         parts.truncate(PARTS_MAX - 2);

@@ -3,10 +3,11 @@
 //! then all verify.
 
 use super::{GossipCore, Output, ProblemKind};
-use crate::keyring::{FrameVerifier, Keyring, SEAL_OVERHEAD};
-use crate::limits::DATAGRAM_BYTES_MAX;
+use crate::keyring::{Keyring, SEAL_OVERHEAD};
+use crate::limits::{DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX};
 use crate::time::Time;
 use crate::wire::WireError;
+use crate::wire::packet::deflate;
 use crate::wire::stream::{Frame, SEAL_HEAD};
 use crate::wire::swim::{Message, kind};
 use std::borrow::Cow;
@@ -21,6 +22,44 @@ pub struct Encryption {
     pub verify_incoming: bool,
     /// Encrypt outgoing messages.
     pub verify_outgoing: bool,
+}
+
+/// Copy of the encryption settings, with which frames are processed while the pool continues to run.
+#[derive(Debug)]
+pub struct FrameCipher(Option<Encryption>);
+
+/// Received frame that is decrypted, or that the pool accepts without encryption.
+#[derive(Debug)]
+pub struct OpenedFrame(pub(super) Frame);
+
+impl FrameCipher {
+    /// Decrypts a frame if necessary. Fails if it does not match the encryption of the pool.
+    pub fn open(&self, frame: Frame) -> Result<OpenedFrame, WireError> {
+        match (&self.0, frame) {
+            (None, Frame::Sealed(_)) => Err(WireError::Encrypted),
+            (Some(encryption), Frame::Sealed(bytes)) => {
+                let (head, body) = bytes.split_at_checked(SEAL_HEAD).ok_or(WireError::Truncated)?;
+                let plain = encryption.keyring.open(head, body)?;
+                drop(bytes);
+                Frame::decode(&plain).map(OpenedFrame)
+            }
+            (Some(encryption), _) if encryption.verify_incoming => Err(WireError::NotEncrypted),
+            (_, plain) => Ok(OpenedFrame(plain)),
+        }
+    }
+
+    /// Compresses and encrypts a frame if necessary.
+    pub(super) fn seal(self, mut plain: Vec<u8>) -> Vec<u8> {
+        if SEAL_HEAD + SEAL_OVERHEAD + plain.len() > STREAM_BYTES_MAX {
+            plain = deflate(&plain);
+        }
+        match self.0 {
+            Some(mut encryption) if encryption.verify_outgoing => {
+                encryption.keyring.seal_frame(&plain)
+            }
+            _ => plain,
+        }
+    }
 }
 
 impl GossipCore {
@@ -52,36 +91,17 @@ impl GossipCore {
         }
     }
 
-    /// Returns a verifier for encrypted frames; `None` without encryption.
-    pub fn frame_verifier(&self) -> Option<FrameVerifier> {
-        self.encryption.as_ref().map(|encryption| encryption.keyring.verifier())
+    /// Returns a cipher with the current keys.
+    pub fn frame_cipher(&mut self) -> FrameCipher {
+        FrameCipher(
+            self.encryption.as_mut().map(|it| Encryption { keyring: it.keyring.fork(), ..*it }),
+        )
     }
 
     /// Rejects an incoming stream. Returns the response for the peer.
     pub fn on_invalid_stream(&mut self, now: Time, from: SocketAddr, error: &WireError) -> Vec<u8> {
         self.now = now;
         self.refuse(ProblemKind::Key, from, error)
-    }
-
-    /// Decrypts a stream frame if necessary.
-    pub(super) fn open_frame(&self, frame: Frame) -> Result<Frame, WireError> {
-        match (&self.encryption, frame) {
-            (None, Frame::Sealed(_)) => Err(WireError::Encrypted),
-            (Some(encryption), Frame::Sealed(bytes)) => {
-                let (head, body) = bytes.split_at_checked(SEAL_HEAD).ok_or(WireError::Truncated)?;
-                Frame::decode(&encryption.keyring.open(head, body)?)
-            }
-            (Some(encryption), _) if encryption.verify_incoming => Err(WireError::NotEncrypted),
-            (_, plain) => Ok(plain),
-        }
-    }
-
-    /// Encrypts a stream frame if necessary.
-    pub(super) fn seal_frame(&mut self, plain: Vec<u8>) -> Vec<u8> {
-        match &mut self.encryption {
-            Some(encryption) if encryption.verify_outgoing => encryption.keyring.seal_frame(&plain),
-            _ => plain,
-        }
     }
 
     /// Queues a datagram and encrypts it if necessary.
@@ -104,6 +124,6 @@ impl GossipCore {
     ) -> Vec<u8> {
         self.note_refusal(kind, from, error);
         let response = Message::Error(error.to_string()).encode();
-        self.seal_frame(response)
+        self.frame_cipher().seal(response)
     }
 }

@@ -65,7 +65,7 @@ impl GossipCore {
         if intent_sent {
             self.leave_swim(alone);
         } else if let Lifecycle::Leaving(Leaving::DeadMessage(id, end)) = self.life {
-            if now >= end || !self.queues.swim.contains(id) {
+            if now >= end || !self.queues.own.contains(id) {
                 self.life = Lifecycle::Leaving(Leaving::Delay);
                 self.arm(self.timing.leave_delay, Timer::Waits);
                 return;
@@ -92,7 +92,7 @@ impl GossipCore {
             self.left();
             return;
         }
-        let id = self.queues.swim.push(Some(name), bytes);
+        let id = self.queues.own.push(Some(name), bytes);
         self.arm_gossip();
         self.life = Lifecycle::Leaving(Leaving::DeadMessage(id, now + self.broadcast_deadline()));
     }
@@ -143,7 +143,9 @@ impl GossipCore {
             return;
         }
         if let Some(peer) = self.peers.remove(name) {
-            self.order.retain(|known| known != name);
+            if peer.swim != Swim::Gone {
+                self.order.retain(|known| known != name);
+            }
             self.ids.forget(&peer.tags, name);
             self.emit(PoolEvent::Reap(peer.member()));
         }

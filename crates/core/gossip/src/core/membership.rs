@@ -46,7 +46,14 @@ impl GossipCore {
         let now = self.now;
         let reclaim = self.timing.dead_reclaim;
         let Some(peer) = self.peers.get(alive.node.as_str()) else {
-            return self.peers.len() < MEMBERS_MAX && alive.incarnation <= INCARNATION_JUMP_MAX;
+            if self.peers.len() >= MEMBERS_MAX {
+                let reason = format!(
+                    "the pool has its maximum of {MEMBERS_MAX} members; remove failed ones with consul force-leave -prune"
+                );
+                self.note_refusal(ProblemKind::Membership, alive.addr, &reason);
+                return false;
+            }
+            return alive.incarnation <= INCARNATION_JUMP_MAX;
         };
         if forged(alive.incarnation, peer) {
             return false;
@@ -92,7 +99,9 @@ impl GossipCore {
         if unlisted {
             self.list(name.clone());
         }
-        self.broadcast_swim(&name, Message::Alive(alive.clone()).encode());
+        if known || !self.is_catching_up {
+            self.broadcast_swim(&name, Message::Alive(alive.clone()).encode());
+        }
         if !was.is_up() {
             self.serf_join(&name, known);
         } else if changed {
@@ -260,20 +269,27 @@ impl GossipCore {
 
     pub(super) fn on_dead(&mut self, dead: &FailureReport) {
         self.tally.dead += 1;
-        let now = self.now;
         let alive = self.life == Lifecycle::Alive;
-        let Some(peer) = self.peers.get_mut(dead.node.as_str()) else { return };
+        let Some(peer) = self.peers.get(dead.node.as_str()) else { return };
         let stale = dead.incarnation < peer.incarnation;
         if stale || forged(dead.incarnation, peer) || !peer.swim.is_up() {
             return;
         }
-        let name = peer.name.clone();
-        if name == self.name {
+        if peer.name == self.name {
             if alive {
                 self.refute(dead.incarnation);
             }
-            return;
+        } else if dead.node != dead.from && self.verifies_failures() {
+            self.verify_failure(dead);
+        } else {
+            self.mark_dead(dead);
         }
+    }
+
+    pub(super) fn mark_dead(&mut self, dead: &FailureReport) {
+        let now = self.now;
+        let Some(peer) = self.peers.get_mut(dead.node.as_str()) else { return };
+        let name = peer.name.clone();
         let by_itself = dead.node == dead.from;
         peer.suspicion = None;
         peer.incarnation = dead.incarnation;

@@ -17,14 +17,17 @@ mod probe;
 mod problems;
 mod query;
 mod serf;
+mod snapshot;
 mod streams;
+mod verification;
 
 pub use problems::{Problem, ProblemKind};
 
 pub use admission::{Admission, is_concord};
-pub use encryption::Encryption;
+pub use encryption::{Encryption, FrameCipher, OpenedFrame};
 pub use outgoing_queries::QueryRequest;
 pub use pending::{KeyChange, QueryId, QueryResponses};
+pub use snapshot::{LazyFrame, StateSnapshot};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -55,7 +58,7 @@ use crate::wire::tags::Tags;
 use crate::wire::{WireError, packet};
 use ids::NodeIds;
 use peer::{Peer, Swim};
-use pending::{PendingQuery, Probe, Relay, StreamPurpose};
+use pending::{PendingQuery, Probe, Relay, StreamPurpose, Verification};
 
 /// Identity of this node.
 #[derive(Clone, Debug)]
@@ -96,7 +99,7 @@ pub enum Output {
         /// Destination.
         to: SocketAddr,
         /// Contents.
-        bytes: Vec<u8>,
+        bytes: LazyFrame,
         /// Deadline for the whole exchange.
         deadline: Time,
     },
@@ -192,12 +195,16 @@ enum Timer {
     Relay(u32),
     Suspicion(Arc<str>),
     QueryAgain(QueryId),
+    QueryRetry(QueryId),
     QueryEnd(QueryId),
+    Verification(u32),
     Waits,
 }
 
 #[derive(Debug, Default)]
 struct Queues {
+    /// Message about this node. It comes first, so that no backlog delays a refutation.
+    own: BroadcastQueue,
     swim: BroadcastQueue,
     intents: BroadcastQueue,
     queries: BroadcastQueue,
@@ -251,6 +258,12 @@ pub struct GossipCore {
     relays: BTreeMap<u32, Relay>,
     streams: BTreeMap<StreamId, StreamPurpose>,
     next_stream: u64,
+    /// Failures that are being verified, by the sequence number of their pings.
+    verifications: BTreeMap<u32, Verification>,
+    /// Response to push/pulls in a large pool, with its expiry.
+    shared_response: Option<(Time, LazyFrame)>,
+    /// A push/pull is adding members that are only new to this node, and are not gossiped.
+    is_catching_up: bool,
     forced: Vec<(String, BroadcastId, Time)>,
     timers: BTreeSet<(Time, Timer)>,
     gossip_armed: bool,
@@ -313,6 +326,9 @@ impl GossipCore {
             relays: BTreeMap::new(),
             streams: BTreeMap::new(),
             next_stream: 0,
+            verifications: BTreeMap::new(),
+            shared_response: None,
+            is_catching_up: false,
             forced: Vec::new(),
             timers: BTreeSet::new(),
             gossip_armed: false,
@@ -380,6 +396,7 @@ impl GossipCore {
     /// Handles all deadlines up to `now`.
     pub fn on_timer(&mut self, now: Time) {
         self.now = self.now.max(now);
+        self.expire_state_response();
         if let Some(at) = self.next_deadline().filter(|at| *at <= now) {
             self.lag.observe(now - at);
         }
@@ -407,6 +424,8 @@ impl GossipCore {
                 Timer::Suspicion(name) => self.suspicion_expired(&name),
                 Timer::QueryAgain(id) => self.resend_query(id),
                 Timer::QueryEnd(id) => self.query_expired(id),
+                Timer::QueryRetry(id) => self.retry_query(id),
+                Timer::Verification(seq) => self.continue_verification(seq, !has_stalled),
                 Timer::Waits => self.check_waits(),
             }
         }

@@ -1,7 +1,6 @@
 //! Queries sent by this node. A query is sent to all members; responses are collected until all
 //! members have responded or the timeout expires.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -9,7 +8,10 @@ use rand::Rng;
 
 use super::pending::{PendingQuery, QueryId, QueryResponses};
 use super::{CommandError, GossipCore, Output, Timer};
-use crate::limits::{QUERIES_MAX, QUERY_BYTES_MAX, QUERY_RESENDS_MAX, QUERY_RESPONSES_MAX};
+use crate::limits::{
+    QUERIES_MAX, QUERY_BYTES_MAX, QUERY_RESENDS_MAX, QUERY_RESPONSES_MAX, QUERY_RETRIES_MAX,
+    QUERY_RETRY_BATCH, QUERY_RETRY_INTERVAL,
+};
 use crate::time::Time;
 use crate::wire::msgpack::Writer;
 use crate::wire::serf::{Query, QueryResponse, SerfMessage};
@@ -17,6 +19,13 @@ use crate::wire::swim::Message;
 
 /// Timeout of a query in gossip intervals, multiplied by the logarithm of the pool's size.
 const TIMEOUT_MULT: u32 = 16;
+
+/// Flag of a query that its receiver does not forward.
+const NO_BROADCAST: u32 = 2;
+
+/// Queries that all members must answer, and that are safe to repeat.
+const KEYRING_QUERIES: [&str; 4] =
+    ["_serf_install-key", "_serf_use-key", "_serf_remove-key", "_serf_list-keys"];
 
 /// Query to the members of a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,8 +78,22 @@ impl GossipCore {
         let id = QueryId(self.next_query);
         let end = now + timeout;
         let responses = QueryResponses { asked, ..QueryResponses::default() };
-        self.asked.insert(id, PendingQuery { query: query.clone(), wanted, end, responses });
-        self.arm(timeout / 2, Timer::QueryAgain(id));
+        self.asked.insert(
+            id,
+            PendingQuery {
+                query: query.clone(),
+                wanted,
+                retries: 0,
+                retry_queue: Vec::new(),
+                end,
+                responses,
+            },
+        );
+        if query.filters.is_empty() && KEYRING_QUERIES.contains(&query.name.as_str()) {
+            self.arm(timeout / 4, Timer::QueryRetry(id));
+        } else {
+            self.arm(timeout / 2, Timer::QueryAgain(id));
+        }
         self.arm(timeout, Timer::QueryEnd(id));
         self.queries.note(query.ltime, query.id, self.clocks.query.time());
         self.queues.queries.push(None, Message::User(message).encode());
@@ -87,17 +110,16 @@ impl GossipCore {
     /// Handles a response or an acknowledgment. Late and repeated ones are ignored.
     pub(super) fn on_query_response(&mut self, response: QueryResponse) {
         let fits = |asked: &PendingQuery| {
-            asked.query.ltime == response.ltime && asked.query.id == response.id
+            asked.query.ltime == response.ltime
+                && response.id.wrapping_sub(asked.query.id) <= asked.retries
         };
         let Some((&id, asked)) = self.asked.iter_mut().find(|(_, asked)| fits(asked)) else {
             return;
         };
         let responses = &mut asked.responses;
         if response.flags & 1 != 0 {
-            if responses.acks.len() < QUERY_RESPONSES_MAX
-                && !responses.acks.contains(&response.from)
-            {
-                responses.acks.push(response.from);
+            if responses.acks.len() < QUERY_RESPONSES_MAX {
+                responses.acks.insert(response.from);
             }
         } else if responses.responses.len() < QUERY_RESPONSES_MAX {
             responses.responses.entry(response.from).or_insert(response.payload);
@@ -112,7 +134,7 @@ impl GossipCore {
     /// duplicate.
     pub(super) fn resend_query(&mut self, id: QueryId) {
         let Some(asked) = self.asked.get(&id) else { return };
-        let acks: BTreeSet<&str> = asked.responses.acks.iter().map(String::as_str).collect();
+        let acks = &asked.responses.acks;
         let silent =
             self.peers.values().filter(|peer| peer.swim.is_up() && !acks.contains(&*peer.name));
         let silent: Vec<SocketAddr> =
@@ -121,6 +143,35 @@ impl GossipCore {
         for to in silent {
             self.send_serf(to, &message);
         }
+    }
+
+    /// Sends a keyring query to the next members without a response. Thousands of members answer a
+    /// broadcast at the same time, so the socket drops some of their responses.
+    pub(super) fn retry_query(&mut self, id: QueryId) {
+        let Some(asked) = self.asked.get_mut(&id) else { return };
+        if asked.retry_queue.is_empty() {
+            if asked.retries == QUERY_RETRIES_MAX {
+                return;
+            }
+            asked.retries += 1;
+            let responses = &asked.responses.responses;
+            let others = self.peers.values().filter(|it| it.swim.is_up() && it.name != self.name);
+            let silent = others.filter(|it| !responses.contains_key(&*it.name));
+            asked.retry_queue = silent.map(|it| it.addr).collect();
+        }
+        let remaining = asked.retry_queue.len().saturating_sub(QUERY_RETRY_BATCH);
+        let batch = asked.retry_queue.split_off(remaining);
+        // Members answer each ID only once.
+        let message = SerfMessage::Query(Query {
+            id: asked.query.id.wrapping_add(asked.retries),
+            flags: NO_BROADCAST,
+            ..asked.query.clone()
+        });
+        for to in batch {
+            self.send_serf(to, &message);
+        }
+        let delay = if remaining == 0 { self.timing.probe_interval } else { QUERY_RETRY_INTERVAL };
+        self.arm(delay, Timer::QueryRetry(id));
     }
 
     /// Ends a query after its timeout.

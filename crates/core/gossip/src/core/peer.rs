@@ -39,6 +39,8 @@ pub(super) struct Peer {
     /// Time of the last change of `swim`.
     pub(super) since: Time,
     pub(super) suspicion: Option<Box<Suspicion>>,
+    /// Sequence number of the last verification of a failure.
+    pub(super) verification: Option<u32>,
     pub(super) status_ltime: LTime,
     /// Time of the last intent to prune the member. Any later intent cancels it.
     pub(super) prune_ltime: Option<LTime>,
@@ -62,6 +64,18 @@ impl DerefMut for Peer {
     }
 }
 
+impl Member {
+    pub(super) fn alive(&self) -> Alive {
+        Alive {
+            incarnation: self.incarnation,
+            node: self.name.to_string(),
+            addr: self.addr,
+            meta: self.tags.as_bytes().to_vec(),
+            versions: self.versions,
+        }
+    }
+}
+
 impl Peer {
     /// Creates a node that has not been seen alive yet.
     pub(super) fn new(name: Arc<str>, addr: SocketAddr, now: Time) -> Peer {
@@ -78,6 +92,7 @@ impl Peer {
             swim,
             since: now,
             suspicion: None,
+            verification: None,
             status_ltime: 0,
             prune_ltime: None,
             gone_since: now,
@@ -88,16 +103,6 @@ impl Peer {
 
     pub(super) fn member(&self) -> Arc<Member> {
         self.member.clone()
-    }
-
-    pub(super) fn alive(&self) -> Alive {
-        Alive {
-            incarnation: self.incarnation,
-            node: self.name.to_string(),
-            addr: self.addr,
-            meta: self.tags.as_bytes().to_vec(),
-            versions: self.versions,
-        }
     }
 
     pub(super) fn set_swim(&mut self, swim: Swim, now: Time) {

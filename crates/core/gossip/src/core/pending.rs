@@ -1,11 +1,12 @@
 //! State of the operations that wait for a response: probes, streams, queries and key changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::time::Time;
 use crate::wire::serf::Query;
+use crate::wire::swim::FailureReport;
 
 /// Probe in progress.
 #[derive(Debug)]
@@ -22,6 +23,13 @@ pub(super) struct Probe {
     pub indirect: bool,
     /// The TCP ping was acknowledged: datagrams are lost, but the member is alive.
     pub stream_answered: bool,
+}
+
+/// Reported failure that this node checks with its own pings.
+#[derive(Debug)]
+pub(super) struct Verification {
+    pub report: FailureReport,
+    pub unanswered: u32,
 }
 
 /// Ping on behalf of another member.
@@ -57,7 +65,7 @@ pub struct QueryResponses {
     /// Number of nodes that were alive when the query was sent.
     pub asked: usize,
     /// Nodes that acknowledged the query.
-    pub acks: Vec<String>,
+    pub acks: BTreeSet<String>,
     /// Responses by node.
     pub responses: BTreeMap<String, Vec<u8>>,
 }
@@ -67,6 +75,10 @@ pub struct QueryResponses {
 pub(super) struct PendingQuery {
     pub query: Query,
     pub wanted: usize,
+    /// Number of started rounds of retries. Each adds one to the ID of the query.
+    pub retries: u32,
+    /// Members that the current round has yet to ask.
+    pub retry_queue: Vec<SocketAddr>,
     pub end: Time,
     pub responses: QueryResponses,
 }

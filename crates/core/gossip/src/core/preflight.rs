@@ -31,10 +31,11 @@ impl GossipCore {
     pub(super) fn preflight(&mut self, stream: StreamId, to: SocketAddr) {
         let empty =
             Frame::PushPull(PushPull { join: false, nodes: Vec::new(), user_state: Vec::new() });
+        let bytes = self.seal_frame(empty.encode());
         self.connect_as(
             stream,
             to,
-            empty.encode(),
+            bytes,
             self.now + self.timing.stream_timeout,
             StreamPurpose::Preflight(to),
         );
@@ -73,7 +74,8 @@ impl GossipCore {
         let seq = self.rng.random();
         let ping = Frame::Message(Message::Ping(Ping { seq, node }));
         let purpose = StreamPurpose::PingTwin { to, twin, seq };
-        self.connect_as(stream, twin, ping.encode(), self.now + self.timing.probe_timeout, purpose);
+        let bytes = self.seal_frame(ping.encode());
+        self.connect_as(stream, twin, bytes, self.now + self.timing.probe_timeout, purpose);
         true
     }
 

@@ -102,6 +102,7 @@ impl GossipCore {
             );
         }
         let ping = Message::Ping(Ping { seq, node: name.to_string() }).encode();
+        let ping = self.seal_frame(ping);
         // A stream that outlives the probe would hide a dead host.
         self.connect(target, ping, end, StreamPurpose::Ping(seq));
     }
@@ -174,6 +175,8 @@ impl GossipCore {
         } else if let Some(relay) = self.relays.remove(&ack.seq) {
             let response = Ack { seq: relay.requester_seq, payload: Vec::new() };
             self.send(relay.requester, &[Message::Ack(response)]);
+        } else {
+            self.verification_answered(ack.seq);
         }
     }
 

@@ -3,7 +3,7 @@
 use super::{GossipCore, Lifecycle};
 use crate::intents::IntentKind;
 use crate::member::{PoolEvent, Status};
-use crate::wire::serf::{Intent, SerfMessage, State, UserEvent};
+use crate::wire::serf::{Intent, SerfMessage, UserEvent};
 use crate::wire::swim::Message;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -147,27 +147,6 @@ impl GossipCore {
         self.emit(PoolEvent::UserEvent(event));
     }
 
-    pub(super) fn serf_state(&self) -> Vec<u8> {
-        let state = State {
-            ltime: self.clocks.member.time(),
-            status_ltimes: self
-                .peers
-                .values()
-                .map(|p| (p.name.to_string(), p.status_ltime))
-                .collect(),
-            left: self
-                .peers
-                .values()
-                .filter(|p| p.status == Status::Left)
-                .map(|p| p.name.to_string())
-                .collect(),
-            event_ltime: self.clocks.event.time(),
-            events: self.events.all(),
-            query_ltime: self.clocks.query.time(),
-        };
-        SerfMessage::State(state).encode()
-    }
-
     /// Returns whether to handle a peer's report that a member has left. The peer may have received
     /// the next join intent of that member, but not yet its `alive` message. Its report then has the
     /// time of that join, and would leave a running member `leaving` until its next restart.
@@ -239,7 +218,7 @@ mod tests {
             if is_known {
                 other.on_alive(&alive);
             }
-            other.merge_serf(&late.serf_state(), false);
+            other.merge_serf(&late.state_snapshot().serf_state(), false);
             other.on_alive(&alive);
             other.on_join_intent(&intent(6));
             assert_eq!(other.member("restarted").unwrap().status, Status::Alive, "{is_known}");

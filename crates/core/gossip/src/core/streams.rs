@@ -3,12 +3,11 @@
 
 use super::peer::Swim;
 use super::pending::StreamPurpose;
-use super::{GossipCore, Lifecycle, Output, ProblemKind, StreamId, Timer};
-use crate::broadcast::BroadcastQueue;
-use crate::limits::{QUIET_JOIN_MEMBERS, STREAMS_MAX};
+use super::{GossipCore, LazyFrame, Lifecycle, OpenedFrame, Output, ProblemKind, StreamId, Timer};
+use crate::limits::{BULK_MEMBERS, QUIET_JOIN_MEMBERS, STREAMS_MAX};
 use crate::member::Status;
 use crate::time::Time;
-use crate::wire::stream::{Frame, NodeReport, NodeState, PushPull};
+use crate::wire::stream::{Frame, NodeState, PushPull};
 use crate::wire::swim::{FailureReport, Message};
 use rand::Rng;
 use std::net::SocketAddr;
@@ -31,7 +30,7 @@ impl GossipCore {
 
     /// Exchanges the state with the node at `to`, which makes this node a member.
     pub(super) fn announce_to(&mut self, stream: StreamId, to: SocketAddr) {
-        let state = Frame::PushPull(self.local_state(true)).encode();
+        let state = self.state_frame(true);
         self.connect_as(
             stream,
             to,
@@ -49,7 +48,7 @@ impl GossipCore {
     pub(super) fn connect(
         &mut self,
         to: SocketAddr,
-        bytes: Vec<u8>,
+        bytes: LazyFrame,
         deadline: Time,
         purpose: StreamPurpose,
     ) -> Option<StreamId> {
@@ -66,22 +65,31 @@ impl GossipCore {
         &mut self,
         stream: StreamId,
         to: SocketAddr,
-        bytes: Vec<u8>,
+        bytes: LazyFrame,
         deadline: Time,
         purpose: StreamPurpose,
     ) {
         self.streams.insert(stream, purpose);
-        let bytes = self.seal_frame(bytes);
         self.out.push(Output::Connect { stream, to, bytes, deadline });
     }
 
     /// Handles the frame received for an [`Output::Connect`], or the error.
     pub fn on_reply(&mut self, now: Time, stream: StreamId, reply: Result<Frame, String>) {
+        let reply = reply
+            .and_then(|frame| self.frame_cipher().open(frame).map_err(|error| error.to_string()));
+        self.on_opened_reply(now, stream, reply);
+    }
+
+    /// Like [`GossipCore::on_reply`], for a frame that the caller has decrypted.
+    pub fn on_opened_reply(
+        &mut self,
+        now: Time,
+        stream: StreamId,
+        reply: Result<OpenedFrame, String>,
+    ) {
         self.now = now;
         let Some(purpose) = self.streams.remove(&stream) else { return };
-        let reply =
-            reply.and_then(|frame| self.open_frame(frame).map_err(|error| error.to_string()));
-        match (purpose, reply) {
+        match (purpose, reply.map(|frame| frame.0)) {
             (StreamPurpose::Ping(seq), Ok(Frame::Message(Message::Ack(ack)))) => {
                 self.stream_ping_answered(seq, ack.seq);
             }
@@ -112,15 +120,7 @@ impl GossipCore {
                 if let StreamPurpose::Preflight(to) = purpose {
                     return self.on_preflight(stream, to, &state);
                 }
-                let is_news_to_nobody =
-                    self.peers.len() == 1 && state.nodes.len() > QUIET_JOIN_MEMBERS;
                 self.merge(&state, purpose == StreamPurpose::Join);
-                if is_news_to_nobody {
-                    // Otherwise each join would make the whole pool read all of its members several
-                    // times.
-                    self.queues.swim = BroadcastQueue::default();
-                    self.announce_self();
-                }
                 if purpose == StreamPurpose::Join {
                     self.broadcast_join();
                     self.out.push(Output::Joined { stream, result: Ok(()) });
@@ -141,19 +141,30 @@ impl GossipCore {
     /// Handles a frame received on a stream opened by a peer. Returns the response, after which the
     /// stream is closed.
     pub fn on_frame(&mut self, now: Time, from: SocketAddr, frame: Frame) -> Option<Vec<u8>> {
+        match self.frame_cipher().open(frame) {
+            Ok(frame) => self.on_opened_frame(now, from, frame).map(|response| response.to_vec()),
+            Err(error) => Some(self.on_invalid_stream(now, from, &error)),
+        }
+    }
+
+    /// Like [`GossipCore::on_frame`], for a frame that the caller has decrypted.
+    pub fn on_opened_frame(
+        &mut self,
+        now: Time,
+        from: SocketAddr,
+        frame: OpenedFrame,
+    ) -> Option<LazyFrame> {
         self.now = now;
-        let frame = match self.open_frame(frame) {
-            Ok(frame) => frame,
-            Err(error) => return Some(self.refuse(ProblemKind::Key, from, &error)),
-        };
-        match frame {
+        match frame.0 {
             Frame::PushPull(state) => {
                 if let Some((_, rejection_reason)) = self.state_rejection_reason(&state) {
-                    return Some(self.refuse(ProblemKind::Membership, from, &rejection_reason));
+                    return Some(
+                        self.refuse(ProblemKind::Membership, from, &rejection_reason).into(),
+                    );
                 }
-                let response = Frame::PushPull(self.local_state(false)).encode();
+                let response = self.state_response();
                 self.merge(&state, false);
-                Some(self.seal_frame(response))
+                Some(response)
             }
             Frame::Message(Message::Ping(ping)) => {
                 if (!ping.node.is_empty() && *ping.node != *self.name) || self.is_own_ping(&ping) {
@@ -170,18 +181,14 @@ impl GossipCore {
         }
     }
 
-    fn local_state(&self, join: bool) -> PushPull {
-        let report = |peer: &super::peer::Peer| {
-            peer.node_state().map(|state| NodeReport { alive: peer.alive(), state })
-        };
-        PushPull {
-            join,
-            nodes: self.peers.values().filter_map(report).collect(),
-            user_state: self.serf_state(),
-        }
-    }
-
     fn merge(&mut self, state: &PushPull, joined: bool) {
+        // Gossiping the members of a large pool would make all of them read the list several times.
+        let unknown = state.nodes.iter().filter(|it| !self.peers.contains_key(&*it.alive.node));
+        let gossiped_max = if self.peers.len() == 1 { QUIET_JOIN_MEMBERS } else { BULK_MEMBERS };
+        self.is_catching_up = unknown.count() > gossiped_max;
+        if self.is_catching_up && self.life == Lifecycle::Alive {
+            self.announce_self();
+        }
         // Merge the state of this node last, because a refutation may be addressed to members from
         // the same message.
         let (own, others): (Vec<_>, Vec<_>) =
@@ -206,7 +213,20 @@ impl GossipCore {
                 }
             }
         }
+        self.is_catching_up = false;
         self.merge_serf(&state.user_state, joined);
+    }
+
+    /// Starts a push/pull with a member, unless it is suspect or this node is leaving.
+    pub fn push_pull(&mut self, now: Time, member: &str) {
+        self.now = now;
+        if let Some(peer) = self.peers.get(member)
+            && peer.swim == Swim::Alive
+            && peer.name != self.name
+            && self.life == Lifecycle::Alive
+        {
+            self.push_pull_with(peer.addr, false);
+        }
     }
 
     pub(super) fn push_pull_random(&mut self) {
@@ -219,7 +239,7 @@ impl GossipCore {
     }
 
     fn push_pull_with(&mut self, to: SocketAddr, join: bool) {
-        let bytes = Frame::PushPull(self.local_state(join)).encode();
+        let bytes = self.state_frame(join);
         let deadline = self.now + self.timing.stream_timeout;
         self.connect(to, bytes, deadline, StreamPurpose::PushPull);
     }

@@ -2,11 +2,13 @@
 //! bytes as they arrive and returns the frame when it is complete. It allocates memory only for
 //! received bytes.
 
+use std::borrow::Borrow;
+
 use super::WireError;
 use super::msgpack::{Reader, Scanner, Writer};
 use super::packet::inflate;
 use super::swim::{Alive, Message, decode_node, kind, write_alive};
-use crate::limits::{PUSH_PULL_NODES_MAX, STREAM_BYTES_MAX};
+use crate::limits::{PUSH_PULL_NODES_MAX, STREAM_BYTES_MAX, STREAM_INFLATED_MAX, STREAM_RATIO_MAX};
 
 /// State of a node as seen by a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -77,23 +79,41 @@ impl Frame {
     pub fn decode(bytes: &[u8]) -> Result<Frame, WireError> {
         decode_frame(bytes, true)
     }
+
+    /// Decodes a complete frame as it was received. An encrypted frame stays encrypted.
+    pub fn from_wire(bytes: Vec<u8>) -> Result<Frame, WireError> {
+        match bytes.first() {
+            Some(&kind::ENCRYPT) => Ok(Frame::Sealed(bytes)),
+            _ => Frame::decode(&bytes),
+        }
+    }
 }
 
 impl PushPull {
     /// Encodes the frame, type byte first.
     pub fn encode(&self) -> Vec<u8> {
-        let mut w = Writer::message(kind::PUSH_PULL);
-        w.map(3).text("Nodes").unsigned(self.nodes.len() as u64);
-        w.text("UserStateLen").unsigned(self.user_state.len() as u64);
-        w.text("Join").boolean(self.join);
-        for node in &self.nodes {
-            w.map(7);
-            write_alive(&mut w, "Name", &node.alive);
-            w.text("State").unsigned(node.state as u64);
-        }
-        w.append(&self.user_state);
-        w.finish()
+        encode_push_pull(self.join, self.nodes.iter(), &self.user_state)
     }
+}
+
+/// Encodes a push/pull whose nodes need not be in memory at the same time.
+pub(crate) fn encode_push_pull(
+    join: bool,
+    nodes: impl ExactSizeIterator<Item = impl Borrow<NodeReport>>,
+    user_state: &[u8],
+) -> Vec<u8> {
+    let mut w = Writer::message(kind::PUSH_PULL);
+    w.map(3).text("Nodes").unsigned(nodes.len() as u64);
+    w.text("UserStateLen").unsigned(user_state.len() as u64);
+    w.text("Join").boolean(join);
+    for node in nodes {
+        let node: &NodeReport = node.borrow();
+        w.map(7);
+        write_alive(&mut w, "Name", &node.alive);
+        w.text("State").unsigned(node.state as u64);
+    }
+    w.append(user_state);
+    w.finish()
 }
 
 #[derive(Debug)]
@@ -130,17 +150,19 @@ impl FrameReader {
     /// Adds received bytes. Returns `Ok(None)` if the frame is incomplete. After an error the
     /// stream must be closed. Bytes after the frame are ignored.
     pub fn push(&mut self, arrived: &[u8]) -> Result<Option<Frame>, WireError> {
+        self.push_undecoded(arrived)?.map(Frame::from_wire).transpose()
+    }
+
+    /// Like [`FrameReader::push`], but returns the bytes for [`Frame::from_wire`].
+    pub fn push_undecoded(&mut self, arrived: &[u8]) -> Result<Option<Vec<u8>>, WireError> {
         if self.bytes.len() + arrived.len() > STREAM_BYTES_MAX {
             return Err(WireError::TooLong { what: "stream frame", max: STREAM_BYTES_MAX });
         }
         self.bytes.extend_from_slice(arrived);
         while self.scanned < self.bytes.len() {
             if self.advance()? {
-                let whole = &self.bytes[..self.scanned];
-                return match whole[0] {
-                    kind::ENCRYPT => Ok(Some(Frame::Sealed(whole.to_vec()))),
-                    _ => decode_frame(whole, true).map(Some),
-                };
+                self.bytes.truncate(self.scanned);
+                return Ok(Some(std::mem::take(self).bytes));
             }
         }
         Ok(None)
@@ -254,7 +276,10 @@ fn decode_frame(bytes: &[u8], outer: bool) -> Result<Frame, WireError> {
     let (&head, body) = bytes.split_first().ok_or(WireError::Truncated)?;
     let mut r = Reader::new(body);
     match head {
-        kind::COMPRESS if outer => decode_frame(&inflate(body, STREAM_BYTES_MAX)?, false),
+        kind::COMPRESS if outer => {
+            let max = (body.len() * STREAM_RATIO_MAX).clamp(STREAM_BYTES_MAX, STREAM_INFLATED_MAX);
+            decode_frame(&inflate(body, max)?, false)
+        }
         kind::PING | kind::ACK | kind::ERROR => Message::decode(bytes).map(Frame::Message),
         kind::USER => {
             let header = Header::decode(&mut r)?;
@@ -264,6 +289,8 @@ fn decode_frame(bytes: &[u8], outer: bool) -> Result<Frame, WireError> {
             let header = Header::decode(&mut r)?;
             let mut nodes = Vec::with_capacity(header.nodes.min(body.len() / 16));
             for _ in 0..header.nodes {
+                // Each node has its own budget of items.
+                r = Reader::new(r.rest());
                 let (alive, state) = decode_node(&mut r)?;
                 let state = match state {
                     0 => NodeState::Alive,

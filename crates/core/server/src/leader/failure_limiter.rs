@@ -2,7 +2,7 @@
 //! minute.
 //!
 //! If gossip reports many failures at once, the network may have failed instead of the nodes. This
-//! limiter holds back some of the writes of [`reconcile`](super::reconcile::reconcile): the
+//! limiter holds back some of the writes of [`reconcile`](super::reconcile): the
 //! affected nodes keep their status and become critical later if they are still failed. Other
 //! writes, in particular for nodes that recover, are never delayed. The state belongs to the
 //! leader; a new leader starts a new minute.
@@ -10,10 +10,9 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use model::{AgentMember, MemberStatus, NodeName, SERF_CHECK_ID};
+use model::{NodeName, SERF_CHECK_ID};
 use state::View;
 
-use super::reconcile::is_ours;
 use crate::limits::FAILURE_WINDOW;
 use crate::request::Write;
 
@@ -51,16 +50,9 @@ impl FailureLimiter {
         Self { percent, turned: VecDeque::new(), waiting: Vec::new() }
     }
 
-    /// Splits `writes`, which synchronize the catalog of `view` with the `members` of `datacenter`.
+    /// Splits `writes`, which synchronize the catalog of `view` with gossip, in which `alive` agents run.
     /// `now` is a monotonic time. Without a limit, all writes are free and keep their order.
-    pub fn plan(
-        &mut self,
-        writes: Vec<Write>,
-        view: &View,
-        members: &[AgentMember],
-        datacenter: &str,
-        now: Duration,
-    ) -> Plan {
+    pub fn plan(&mut self, writes: Vec<Write>, view: &View, alive: usize, now: Duration) -> Plan {
         if self.percent == 0 {
             return Plan { free: writes, ..Plan::default() };
         }
@@ -81,7 +73,8 @@ impl FailureLimiter {
         // Nodes that have waited longest come first, so a node that fails repeatedly cannot
         // overtake them.
         turns.sort_by_key(|(position, ..)| *position);
-        let left = self.budget(members, datacenter).saturating_sub(self.turned.len());
+        let budget = (alive * usize::from(self.percent) / 100).max(1);
+        let left = budget.saturating_sub(self.turned.len());
         let held = turns.split_off(left.min(turns.len()));
         let newly_waiting = held.iter().filter(|(position, ..)| *position == usize::MAX).count();
         self.waiting = held.into_iter().map(|(_, node, _)| node).collect();
@@ -98,16 +91,6 @@ impl FailureLimiter {
         if self.percent > 0 {
             self.turned.push_back(now);
         }
-    }
-
-    /// Returns the number of nodes that can become critical per minute.
-    fn budget(&self, members: &[AgentMember], datacenter: &str) -> usize {
-        let is_alive = |member: &&AgentMember| {
-            is_ours(member, datacenter)
-                && MemberStatus::from_number(member.status) == Some(MemberStatus::Alive)
-        };
-        let alive = members.iter().filter(is_alive).count();
-        (alive * usize::from(self.percent) / 100).max(1)
     }
 }
 

@@ -20,51 +20,51 @@ use crate::request::Write;
 const ALIVE: &str = "Agent alive and reachable";
 const FAILED: &str = "Agent not live or unreachable";
 
-/// Returns the writes that synchronize the catalog with the `members` of `datacenter`. `own` is the
-/// leader's name. The leader is never deregistered, even if it is leaving.
+/// Returns the writes that synchronize the catalog with a member, which must be executed in order.
+/// `own` is the leader's name. The leader is never deregistered, even if it is leaving.
 #[must_use]
-pub fn reconcile(
+pub fn member_writes(
     view: &View,
-    members: &[AgentMember],
+    member: &AgentMember,
     own: &NodeName,
     datacenter: &str,
 ) -> Vec<Write> {
-    let ours = || members.iter().filter(|member| is_ours(member, datacenter));
-    let all = |member| {
-        [
-            mark_replaced(view, member, datacenter),
-            move_node(view, member),
-            end_server_role(view, member, datacenter),
-            reconcile_member(view, member, own, datacenter),
-        ]
-    };
-    let mut writes: Vec<Write> = ours()
-        .filter(|member| !claims_external_node(view, member))
-        .flat_map(all)
-        .flatten()
-        .collect();
-    let known: HashSet<String> = ours().map(|member| member.name.to_lowercase()).collect();
-    let reaped = view.nodes().filter(|node| {
-        let name = node.node.to_lowercase();
-        !known.contains(&name)
-            && name != own.to_lowercase()
-            && view.check(&node.node, SERF_CHECK_ID).is_some()
-    });
-    writes.extend(reaped.map(|node| deregister(node, datacenter)));
-    writes
+    if !is_ours(member, datacenter) || claims_external_node(view, member) {
+        return Vec::new();
+    }
+    let writes = [
+        mark_replaced(view, member, datacenter),
+        move_node(view, member),
+        end_server_role(view, member, datacenter),
+        update_status(view, member, own, datacenter),
+    ];
+    writes.into_iter().flatten().collect()
 }
 
-/// Returns the write that a single member requires, if any. Used for member events.
+/// Returns the deregistrations of the agents' nodes that are not among the names of `members`.
 #[must_use]
-pub fn reconcile_member(
+pub fn reap_absent<'a>(
+    view: &View,
+    members: impl Iterator<Item = &'a str>,
+    own: &NodeName,
+    datacenter: &str,
+) -> Vec<Write> {
+    let known: HashSet<String> =
+        members.map(str::to_lowercase).chain([own.to_lowercase()]).collect();
+    let absent = view.nodes().filter(|node| {
+        !known.contains(&node.node.to_lowercase())
+            && view.check(&node.node, SERF_CHECK_ID).is_some()
+    });
+    absent.map(|node| deregister(node, datacenter)).collect()
+}
+
+/// Returns the write that the status of a member requires, if any.
+fn update_status(
     view: &View,
     member: &AgentMember,
     own: &NodeName,
     datacenter: &str,
 ) -> Option<Write> {
-    if !is_ours(member, datacenter) || claims_external_node(view, member) {
-        return None;
-    }
     let node = view.node(&member.name);
     match MemberStatus::from_number(member.status)? {
         MemberStatus::Alive => register_alive(view, member, datacenter),
@@ -76,7 +76,7 @@ pub fn reconcile_member(
 }
 
 /// Returns whether a member is an agent of this datacenter.
-pub(super) fn is_ours(member: &AgentMember, datacenter: &str) -> bool {
+fn is_ours(member: &AgentMember, datacenter: &str) -> bool {
     let is_agent = matches!(member.tags.get("role").map(String::as_str), Some("consul" | "node"));
     is_agent
         && member.tags.get("dc").is_some_and(|dc| dc == datacenter)

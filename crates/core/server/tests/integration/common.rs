@@ -189,3 +189,15 @@ pub fn waiting(min_index: u64, form: Form) -> ReadOptions {
 pub fn at_once(_: Duration) -> std::future::Ready<()> {
     std::future::ready(())
 }
+
+/// Returns the writes of a complete reconciliation by the leader `own`.
+pub fn reconcile(
+    view: &state::View,
+    members: &[model::AgentMember],
+    own: &model::NodeName,
+    datacenter: &str,
+) -> Vec<Write> {
+    use server::leader::reconcile::{member_writes, reap_absent};
+    let absent = reap_absent(view, members.iter().map(|it| it.name.as_str()), own, datacenter);
+    members.iter().flat_map(|it| member_writes(view, it, own, datacenter)).chain(absent).collect()
+}

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use crate::common::Fixture;
+use crate::common::{Fixture, reconcile};
 use model::{AgentMember, MemberStatus, NodeName, SERF_CHECK_ID};
 use proptest::prelude::*;
 use server::leader::failure_limiter::{FailureLimiter, Plan};
-use server::leader::reconcile::reconcile;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -50,7 +49,8 @@ impl Cluster {
     fn plan(&mut self) -> Plan {
         let view = self.fixture.reader.view();
         let writes = reconcile(&view, &self.members, &NodeName::new("n0"), "dc1");
-        self.limiter.plan(writes, &view, &self.members, "dc1", self.now)
+        let alive = self.members.iter().filter(|it| it.status == MemberStatus::Alive.number());
+        self.limiter.plan(writes, &view, alive.count(), self.now)
     }
 
     /// Executes a reconciliation like the leader, and returns its plan without the writes.

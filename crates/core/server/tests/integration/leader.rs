@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use crate::common::Fixture;
+use crate::common::{Fixture, reconcile};
 use model::{AgentMember, Blob, KvVerb, MemberStatus, NodeName};
 use serde_json::json;
-use server::leader::reconcile::reconcile;
 use server::leader::tombstones::TombstoneReaper;
 use server::request::{Query, Rows};
 

@@ -128,23 +128,28 @@ pub async fn members(call: &Call<'_>) -> HttpResult {
         ));
     }
     let caller = call.caller().await?;
-    let visible =
-        |member: &&Arc<Member>| caller.allows(Resource::Node, member.name.as_bytes(), Level::Read);
     let filter =
         filter_of(call, &filter::MEMBER, "Failed to create boolean expression evaluator: ")?;
-    let mut listed: Vec<AgentMember> = match pool_of(call) {
-        Some(pool) => pool
-            .members()
-            .iter()
-            .filter(visible)
-            .map(|member| member_tags::agent_member(member))
-            .collect(),
-        None => Vec::new(),
-    };
-    if let Some(filter) = filter {
-        listed.retain(|member| filter.matches(&json!(member)));
+    let members = pool_of(call).map(Pool::members).unwrap_or_default();
+    let mut listed = Vec::new();
+    for member in members.iter() {
+        tokio::task::coop::consume_budget().await;
+        if caller.allows(Resource::Node, member.name.as_bytes(), Level::Read)
+            && filter.as_ref().is_none_or(|filter| filter.matches(&json!(ListedMember(member))))
+        {
+            listed.push(ListedMember(member));
+        }
     }
     Reply::json_of(&listed)
+}
+
+/// Member that is converted while it is serialized. The converted form takes ten times the memory.
+struct ListedMember<'a>(&'a Member);
+
+impl serde::Serialize for ListedMember<'_> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        AgentMember::serialize(&member_tags::agent_member(self.0), serializer)
+    }
 }
 
 /// The pool that `?wan` chooses; `None` when this agent is not in it.

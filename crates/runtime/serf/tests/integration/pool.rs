@@ -198,3 +198,64 @@ async fn unusable_addresses_are_named() {
     let (contacted, errors) = a.join(&["127.0.0.1:1".parse().unwrap()]).await;
     assert_eq!((contacted, errors.len()), (0, 1));
 }
+
+/// Adds members to a pool with a push/pull. They have the address of the pool itself.
+async fn add_members(pool: &Pool, count: usize) {
+    use gossip::wire::stream::{NodeReport, NodeState, PushPull};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let addr = pool.local().addr;
+    let report = |number| NodeReport {
+        alive: gossip::wire::swim::Alive {
+            incarnation: 1,
+            node: format!("member-{number}"),
+            addr,
+            meta: Vec::new(),
+            versions: gossip::Versions::OURS,
+        },
+        state: NodeState::Alive,
+    };
+    let state =
+        PushPull { join: false, nodes: (0..count).map(report).collect(), user_state: Vec::new() };
+    let mut stream = tokio::net::TcpStream::connect(addr).await.unwrap();
+    stream.write_all(&state.encode()).await.unwrap();
+    stream.read_to_end(&mut Vec::new()).await.unwrap();
+}
+
+#[tokio::test]
+async fn large_states_are_exchanged_in_both_directions() {
+    let start =
+        |name| Pool::start(PoolConfig { timing: Timing::lan().scaled(100.0), ..config(name) });
+    let a = start("a").await.unwrap();
+    let b = start("b").await.unwrap();
+    add_members(&a, 1500).await;
+    assert_eq!(b.join(&[a.local().addr]).await, (1, vec![]));
+    assert_eq!(b.member_count(), 1502);
+    add_members(&b, 3000).await;
+    b.push_pull("a");
+    see(&a, "member-2999", Status::Alive).await;
+    assert_eq!(a.member_count(), 3002);
+}
+
+#[tokio::test]
+async fn a_restarted_node_does_not_stop_at_a_peer_that_has_restarted_too() {
+    let mut peers = Vec::new();
+    for number in 0..20 {
+        peers.push(
+            Pool::start(PoolConfig { timing: Timing::lan(), ..config(&format!("p{number}")) })
+                .await
+                .unwrap(),
+        );
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("peers");
+    std::fs::write(
+        &path,
+        Vec::from_iter(peers.iter().map(|it| it.local().addr.to_string())).join("\n"),
+    )
+    .unwrap();
+    let pool = Pool::start(remembering("restarted", &path)).await.unwrap();
+    let mut changes = pool.changes();
+    while pool.member_count() <= 11 {
+        timeout(TIMEOUT, changes.next()).await.expect("most known peers become members");
+    }
+}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::tokens::Tokens;
+use budget::RequestContext;
 use model::{AutopilotConfig, ConfigEntry, KvHistoryLimits, NodeName, Token};
 use raft::node::RaftNode;
 use serf::Pool;
@@ -53,4 +54,9 @@ pub(super) async fn propose(context: &LeaderContext, write: Write) -> Result<(),
         action: Action::Write(write),
     };
     Box::pin(context.local.call_as_leader(request)).await.map(drop)
+}
+
+/// Runs a task whose writes have this cause in the history.
+pub(super) fn caused_by<F: Future>(cause: &str, task: F) -> impl Future<Output = F::Output> {
+    RequestContext::caused_by(cause).scope(Box::pin(task))
 }

@@ -4,6 +4,8 @@
 
 mod checks;
 mod context;
+mod member_tracker;
+mod members;
 mod mesh;
 mod peering;
 mod replication;
@@ -14,32 +16,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::tokens::now;
-use budget::RequestContext;
 use futures::future::BoxFuture;
-use model::{AgentMember, AutopilotChange};
+use model::AutopilotChange;
 use raft::node::{ProposeError, RaftNode};
-use serf::member_tags::{self, AgentKind};
-use serf::{Pool, user_event};
+use serf::user_event;
 use server::acl::{self, Context};
 use server::leader::expiry::{self, Step};
-use server::leader::failure_limiter::{FailureLimiter, Plan};
-use server::leader::reconcile::reconcile;
-use server::leader::restarts::Restarts;
 use server::leader::tombstones::{TombstoneReaper, reap_early};
 use server::request::{Consistency, Write};
 use server::validity::{InvalidRow, invalid_rows};
 use state::{Command, Level};
-use telemetry::{Counter, Timer};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-use self::context::{MESH_INTERVAL, RETRY_INTERVAL, propose};
-use self::unknown_nodes::UnknownNodes;
+use self::context::{MESH_INTERVAL, RETRY_INTERVAL, caused_by, propose};
+use self::members::Members;
 
 pub use checks::schedule_checks;
 pub use context::LeaderContext;
-
-/// Maximum interval between two complete reconciliations of gossip and catalog, as in Consul.
-const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Interval at which a new leader checks whether it can serve reads.
 const READY_INTERVAL: Duration = Duration::from_millis(50);
@@ -54,14 +47,6 @@ const COORDINATE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum number of invalid rows that a leader names in the log.
 const REPORTED_ROWS_MAX: usize = 100;
-
-/// Duration of a reconciliation.
-static RECONCILED: Timer = Timer::new("leader.reconcile");
-/// Time until the state includes all writes of earlier leaders.
-static BARRIER: Timer = Timer::new("leader.barrier");
-static BARRIERS: Counter = Counter::new("raft.barrier");
-static MEMBER: Timer = Timer::new("leader.reconcileMember");
-static HELD: Counter = Counter::new("leader.mass_failure_limit.held");
 
 /// Runs the leader's tasks whenever this server is the leader. Never returns.
 pub fn run(context: Arc<LeaderContext>) -> BoxFuture<'static, ()> {
@@ -95,11 +80,6 @@ async fn record_election(context: &LeaderContext) {
     }
 }
 
-/// Runs a task whose writes have this cause in the history.
-fn caused_by<F: Future>(cause: &str, task: F) -> impl Future<Output = F::Output> {
-    RequestContext::caused_by(cause).scope(Box::pin(task))
-}
-
 async fn run_tasks(context: &Arc<LeaderContext>) {
     caused_by("migration from Consul", context.local.follow_until_switch()).await;
     tokio::select! {
@@ -110,6 +90,7 @@ async fn run_tasks(context: &Arc<LeaderContext>) {
         () = caused_by("replication", replication::copy_all(context)) => {}
         () = peering::maintain_peerings(context) => {}
         () = mesh::follow_primary(context) => {}
+        () = members::sync_with_servers(context) => {}
         () = vault::maintain(context) => {}
     }
 }
@@ -145,14 +126,7 @@ async fn lead(context: &LeaderContext) {
     let mut reaper = TombstoneReaper::new();
     let started = Instant::now();
     let mut next_pass = started;
-    let limiter = FailureLimiter::new(context.failure_limit_percent);
-    let mut members = Members {
-        limiter,
-        unknown: UnknownNodes::default(),
-        restarts: Restarts::default(),
-        started,
-        is_limiting: false,
-    };
+    let mut members = Members::new(context);
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(next_pass) => {
@@ -163,6 +137,7 @@ async fn lead(context: &LeaderContext) {
             () = context.raft.restored() => {
                 user_event::announce_restore(&context.lan).await;
                 report_invalid_rows(context);
+                members.recheck_all();
                 next_pass = Instant::now();
             }
             Ok(()) = entries.changed() => {
@@ -202,145 +177,6 @@ async fn write_autopilot(context: &LeaderContext) {
     if let Err(error) = propose(context, Write::Autopilot(change)).await {
         tracing::warn!(target: "agent::leader", %error, "failed to initialize autopilot");
     }
-}
-
-/// State of the member reconciliation during one term of leadership.
-struct Members {
-    limiter: FailureLimiter,
-    unknown: UnknownNodes,
-    restarts: Restarts,
-    /// Start of the leadership, used as time zero of the failure limit.
-    started: Instant,
-    /// The limit is active; used to log changes only once.
-    is_limiting: bool,
-}
-
-impl Members {
-    /// Reconciles all members and returns the time of the next reconciliation.
-    async fn reconcile(&mut self, context: &LeaderContext) -> Instant {
-        let started = std::time::Instant::now();
-        let done = self.pass(context).await;
-        RECONCILED.since(started);
-        match done {
-            Some(again_at) => {
-                let due = Instant::now() + RECONCILE_INTERVAL;
-                again_at.map_or(due, |again_at| again_at.min(due))
-            }
-            None => Instant::now() + RETRY_INTERVAL,
-        }
-    }
-
-    /// Executes one reconciliation. Returns `None` if it failed, and otherwise the time at which
-    /// the failure limit or the end of a grace period allows further changes, if any are pending.
-    async fn pass(&mut self, context: &LeaderContext) -> Option<Option<Instant>> {
-        // Wait for the writes of earlier leaders, so that their work is not repeated.
-        let started = std::time::Instant::now();
-        BARRIERS.count();
-        context.raft.ready_to_read(Consistency::Consistent).await.ok()?;
-        BARRIER.since(started);
-        let mut members = members(&context.lan);
-        let restart_ends = self.restarts.excuse(&mut members, self.started.elapsed());
-        let view = context.raft.reader().view();
-        let mut writes = reconcile(&view, &members, &context.node, &context.datacenter);
-        let servers: Vec<_> = context.raft.members().into_iter().map(|member| member.id).collect();
-        let grace_ends =
-            self.unknown.hold_back(&mut writes, &view, &members, &servers, self.started.elapsed());
-        let plan =
-            self.limiter.plan(writes, &view, &members, &context.datacenter, self.started.elapsed());
-        self.report(&plan);
-        // A member that the catalog refuses must not hold up the others.
-        let mut is_complete = true;
-        for write in plan.free {
-            is_complete &= written(context, write).await.is_some();
-        }
-        for write in plan.turns {
-            is_complete &= written(context, write).await.is_some();
-            self.limiter.turned(self.started.elapsed());
-        }
-        is_complete.then_some(
-            plan.again_at
-                .into_iter()
-                .chain(grace_ends)
-                .chain(restart_ends)
-                .min()
-                .map(|at| self.started + at),
-        )
-    }
-
-    /// Updates the metric for nodes held back by the failure limit, and logs when the limit becomes
-    /// active or inactive.
-    fn report(&mut self, plan: &Plan) {
-        for _ in 0..plan.newly_waiting {
-            HELD.count();
-        }
-        match (self.is_limiting, plan.waiting) {
-            (false, 1..) => tracing::warn!(
-                target: "agent::leader",
-                nodes = plan.waiting,
-                "many nodes failed at once: the limit on mass failures holds some back, they turn critical later"
-            ),
-            (true, 0) => {
-                tracing::info!(target: "agent::leader", "the limit on mass failures holds no node back any more");
-            }
-            _ => {}
-        }
-        self.is_limiting = plan.waiting > 0;
-    }
-}
-
-/// Returns the members. After a migration, the servers of Consul are ordinary nodes.
-fn members(lan: &Pool) -> Vec<AgentMember> {
-    let mut members = Vec::new();
-    for member in lan.members().iter() {
-        let mut converted = member_tags::agent_member(member);
-        if member_tags::kind(member) == Some(AgentKind::ConsulServer) {
-            converted.tags.insert("role".to_owned(), "node".to_owned());
-        }
-        members.push(converted);
-    }
-    members
-}
-
-/// Logs a change of the catalog that follows from gossip.
-fn log_member_change(write: &Write) {
-    match write {
-        Write::Register(it) => log_member_health(it),
-        Write::RegisterAll(all) => all.iter().for_each(log_member_health),
-        Write::Deregister(it) if it.service_id.is_empty() && it.check_id.is_empty() => {
-            tracing::info!(target: "agent::leader", peer = %it.node, "member left or was reaped, deregistering it");
-        }
-        _ => {}
-    }
-}
-
-fn log_member_health(registration: &model::Registration) {
-    let model::Registration { node: member, address: peer, check, checks, .. } = registration;
-    for check in check.iter().chain(checks) {
-        if check.is_passing() {
-            tracing::info!(target: "agent::leader", %member, %peer, "member joined, marking health alive");
-        } else {
-            tracing::info!(target: "agent::leader", %member, %peer, "member failed, marking health critical");
-        }
-    }
-}
-
-/// Proposes a write of the reconciliation. Returns `None` if it failed.
-async fn written(context: &LeaderContext, write: Write) -> Option<()> {
-    let started = std::time::Instant::now();
-    log_member_change(&write);
-    let cause = match &write {
-        Write::Deregister(_) => "node left or was reaped",
-        Write::Register(it) if it.check.iter().chain(&it.checks).any(|it| it.is_critical()) => {
-            "node failed"
-        }
-        _ => "node is alive",
-    };
-    let done = caused_by(cause, propose(context, write)).await;
-    MEMBER.since(started);
-    if let Err(error) = &done {
-        tracing::warn!(target: "agent::leader", %error, "failed to reconcile a member, will retry");
-    }
-    done.ok()
 }
 
 /// Creates the built-in objects of the ACL system, and deletes expired tokens.

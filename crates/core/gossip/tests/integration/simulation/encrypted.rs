@@ -52,9 +52,7 @@ fn all_nodes_respond_to_a_query_despite_packet_loss() {
             &mut world,
             QueryRequest { name: "x".to_owned(), nodes: some.clone(), ..QueryRequest::default() },
         );
-        let mut acks = responses.acks;
-        acks.sort();
-        assert_eq!(acks, some);
+        assert_eq!(Vec::from_iter(responses.acks), some);
     }
 }
 

@@ -388,6 +388,7 @@ impl World {
             Output::Connect { stream, to, bytes, deadline } => {
                 let lag = self.positions.get(&to).map_or(Duration::ZERO, |i| self.nodes[*i].lag);
                 let at = self.now + self.latency() * 2 + lag;
+                let bytes = bytes.to_vec();
                 self.push(at, Event::Stream { from: node, stream, to, bytes, deadline });
             }
             Output::Event(event) => {
