@@ -8,7 +8,7 @@ use backend::acl_resolver::AclResolver;
 use budget::limits::{DECODED_FREE_BYTES, REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
 use budget::{Account, Class, Flow, Permit, Queue, Reservation, Source, WriteGuard};
 use http::request::Parts;
-use http::{Method, Request, Version};
+use http::{Method, Version};
 use model::Token;
 use parking_lot::Mutex;
 
@@ -34,17 +34,10 @@ impl ConnectionMemory {
         })
     }
 
-    /// Makes the connection known to the admission of one of its requests.
-    pub fn attach<T>(memory: Option<&Arc<Self>>, request: &mut Request<T>) {
-        if let Some(memory) = memory {
-            request.extensions_mut().insert(Arc::clone(memory));
-        }
-    }
-
     /// Counts the connection of a request for its first verified caller. After the watch of a lock,
     /// the connection is shed last.
-    fn assign(head: &Parts, watches_lock: bool, flow: impl FnOnce() -> Flow) {
-        let Some(this) = head.extensions.get::<Arc<Self>>() else { return };
+    fn assign(connection: Option<&Self>, watches_lock: bool, flow: impl FnOnce() -> Flow) {
+        let Some(this) = connection else { return };
         if watches_lock || !this.is_assigned.load(Ordering::Relaxed) {
             let flow = flow();
             let class = if watches_lock { Class::LockWatch } else { Class::Connection };
@@ -100,9 +93,8 @@ pub(crate) fn is_system(head: &Parts) -> bool {
 
 /// Returns the flow under which the meter counts a request. A connection resolves its token only
 /// once for this, so the result must never decide about access or admission.
-pub(crate) fn metered_flow(call: &Call<'_>, head: &Parts) -> Flow {
-    let connection = head.extensions.get::<Arc<ConnectionMemory>>();
-    let Some(connection) = connection.filter(|_| call.state.acl_resolver.is_enabled()) else {
+pub(crate) fn metered_flow(call: &Call<'_>) -> Flow {
+    let Some(connection) = call.connection.filter(|_| call.state.acl_resolver.is_enabled()) else {
         return call.account().flow().clone();
     };
     let token = call.token();
@@ -128,6 +120,7 @@ pub(crate) fn is_blocking(call: &Call<'_>, head: &Parts) -> bool {
 pub(crate) struct Watch<'a> {
     memory: Reservation,
     head: &'a Parts,
+    connection: Option<&'a ConnectionMemory>,
     /// Set if this agent has not verified the token.
     unverified: Option<(&'a AclResolver, Token, Source)>,
 }
@@ -137,6 +130,7 @@ pub(crate) async fn admit<'a, 'c: 'a>(
     call: &mut Call<'c>,
     head: &'a Parts,
 ) -> Result<Option<Watch<'a>>, Failure> {
+    let connection = call.connection;
     let is_read = head.method == Method::GET;
     let is_system = is_system(head);
     let body = call.small_body_bytes();
@@ -144,18 +138,16 @@ pub(crate) async fn admit<'a, 'c: 'a>(
     if is_read && !blocks && body == 0 && head.version != Version::HTTP_2 {
         // A client agent forwards reads without resolving their tokens. The connection would then
         // count toward the cap on unverified callers, although it has a valid token.
-        let connection = head.extensions.get::<Arc<ConnectionMemory>>();
         if !is_system && connection.is_some_and(|it| !it.is_assigned.load(Ordering::Relaxed)) {
             drop(call.identified_account().await);
         }
         // The memory of the connection covers one such request.
-        ConnectionMemory::assign(head, false, || call.account().flow().clone());
+        ConnectionMemory::assign(connection, false, || call.account().flow().clone());
         return Ok(None);
     }
     let account = call.identified_account().await;
-    ConnectionMemory::assign(head, is_system && blocks, || account.flow().clone());
+    ConnectionMemory::assign(connection, is_system && blocks, || account.flow().clone());
     if !is_read && account.flow().is_verified() {
-        let connection = head.extensions.get::<Arc<ConnectionMemory>>();
         call.memory.write = connection.map(|it| it.reservation.protect_write());
     }
     let class = Class::of_request(account.flow(), is_system, blocks);
@@ -171,12 +163,12 @@ pub(crate) async fn admit<'a, 'c: 'a>(
     let resolver = &call.state.acl_resolver;
     let unverified =
         (!account.flow().is_verified()).then(|| (resolver, call.token(), call.source()));
-    Ok(Some(Watch { memory, head, unverified }))
+    Ok(Some(Watch { memory, head, connection, unverified }))
 }
 
 /// Waits until a blocking query is shed. Never returns for other requests.
 pub(crate) async fn shed(watch: Option<&Watch<'_>>) -> Failure {
-    let Some(Watch { memory, head, unverified }) = watch else {
+    let Some(Watch { memory, head, connection, unverified }) = watch else {
         return std::future::pending().await;
     };
     // Unverified queries are shed first, so a lasting one is worth a request to the servers.
@@ -187,7 +179,7 @@ pub(crate) async fn shed(watch: Option<&Watch<'_>>) -> Failure {
             let account = resolver.account(token, *source);
             let is_system = is_system(head);
             memory.reassign(account.flow(), Class::of_request(account.flow(), is_system, true));
-            ConnectionMemory::assign(head, is_system, || account.flow().clone());
+            ConnectionMemory::assign(*connection, is_system, || account.flow().clone());
         }
         std::future::pending().await
     };

@@ -26,8 +26,7 @@ impl Allowance {
         if length.unwrap_or(0).max(self.bytes as u64) > REQUEST_BYTES_MAX as u64 {
             return false;
         }
-        // Each element and field of JSON follows one of these characters.
-        self.items += chunk.iter().filter(|byte| matches!(byte, b',' | b'[' | b'{')).count();
+        self.items += item_starts(chunk).count();
         self.items <= REQUEST_ITEMS_MAX
     }
 }
@@ -61,12 +60,14 @@ pub(crate) async fn trust(resolver: &AclResolver, token: &Token) -> Trust {
 
 /// Estimates the memory of a request with this body.
 pub(crate) fn decoded_bytes(body: &[u8]) -> usize {
-    let item = |byte: &u8| match byte {
-        b'[' | b'{' => ELEMENT_BYTES,
-        b',' => FIELD_BYTES,
-        _ => 0,
-    };
-    body.iter().map(item).fold(body.len() * CONTENT_COPIES, usize::saturating_add)
+    item_starts(body)
+        .map(|byte| if byte == b',' { FIELD_BYTES } else { ELEMENT_BYTES })
+        .fold(body.len() * CONTENT_COPIES, usize::saturating_add)
+}
+
+/// Returns the characters of a body after which an element or a field of JSON can begin.
+fn item_starts(body: &[u8]) -> impl Iterator<Item = u8> {
+    memchr::memchr3_iter(b',', b'[', b'{', body).map(|at| body[at])
 }
 
 /// Returns the memory of the request line and the headers, with the copies of the former.

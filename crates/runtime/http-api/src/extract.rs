@@ -1,7 +1,8 @@
 //! Parsed request for handlers, with common conversions.
 
 use std::borrow::Cow;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -22,7 +23,7 @@ use server::request::{
 
 use super::HttpState;
 use super::accept::preferred;
-use super::admission::RequestMemory;
+use super::admission::{ConnectionMemory, RequestMemory};
 use super::budgets::{Allowance, require_authentication};
 use super::decode::{DecodeError, is_default_tenancy};
 use super::forwarding::Forwarding;
@@ -34,13 +35,12 @@ const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
 const NAMESPACE: HeaderName = HeaderName::from_static("x-consul-namespace");
 const PARTITION: HeaderName = HeaderName::from_static("x-consul-partition");
 
-/// Client address, attached to each request of its connection.
-#[derive(Clone, Copy, Debug)]
-pub struct Client(pub IpAddr);
-
-/// Source port of the client, attached to its PUT requests.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ClientPort(pub u16);
+/// Sender of a request. A client of a Unix socket has neither field.
+#[derive(Clone, Default)]
+pub(crate) struct Client {
+    pub address: Option<SocketAddr>,
+    pub connection: Option<Arc<ConnectionMemory>>,
+}
 
 /// Parsed request.
 pub struct Call<'a> {
@@ -56,8 +56,10 @@ pub struct Call<'a> {
     pub headers: &'a HeaderMap,
     /// Client address.
     pub client: Option<IpAddr>,
-    /// Source port of the client, for a PUT request.
+    /// Source port of the client.
     pub client_port: Option<u16>,
+    /// Memory of the client's TCP connection.
+    pub(crate) connection: Option<&'a ConnectionMemory>,
     /// Request body, until it is taken. The mutex is never contended; it only allows sharing a
     /// `Call` across await points.
     pub body: Mutex<Body>,

@@ -19,7 +19,7 @@ pub const HEAD_BYTES_MAX: usize = 128 * 1024;
 pub const HEAD_BYTES_BOUNDS: (usize, usize) = (8 * 1024, 1024 * 1024);
 /// Number of bytes of later requests that are read during a blocking query, to detect a disconnect.
 pub const READ_AHEAD_BYTES: usize = 8 * 1024;
-/// Memory of the router and its layers for a pending request, in bytes.
+/// Memory of the future that dispatches a pending request, in bytes.
 pub const ROUTER_BYTES: usize = 3 * 1024;
 /// Memory of an open connection, and what TLS and HTTP/2 add to it, in bytes.
 pub const CONNECTION_BYTES: usize = 16 * 1024;

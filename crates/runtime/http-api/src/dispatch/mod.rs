@@ -1,38 +1,30 @@
-//! Dispatching of requests: builds the router and its layers from the route table, checks the
-//! conditions of an endpoint and calls its handler. The responses 404, 405 with `Allow`, `OPTIONS`
-//! and redirects are derived from that table.
+//! Dispatching of requests: selects the route, checks the conditions of an endpoint and calls its
+//! handler. The responses 404, 405 with `Allow`, `OPTIONS` and redirects are derived from the route
+//! table.
 
-mod layers;
-
-use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
-use axum::extract::{Request, State};
-use axum::handler::Handler as _;
-use axum::middleware::{map_request, map_request_with_state};
+use axum::body::Body;
+use axum::extract::Request;
 use axum::response::Response;
-use axum::{Extension, Router};
 use budget::meter::{self, Rejection};
 use budget::{Account, Flow, RequestContext};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::header::{HeaderName, HeaderValue};
-use http::{HeaderMap, Method, StatusCode};
+use http::header::{HOST, HeaderName, HeaderValue};
+use http::request::Parts;
+use http::{HeaderMap, Method, StatusCode, Version};
 use parking_lot::Mutex;
 use telemetry::Timer;
 use telemetry::traces::{Parent, Span};
-use tower::util::BoxCloneSyncService;
-use tower::{ServiceBuilder, ServiceExt as _};
 
-use self::layers::DecodedPath;
 use super::audit_log::Record;
 use super::authorize::Access;
 use super::escape::encode_path;
 use super::extract::{Call, Client};
 use super::forwarding::Forwarding;
 use super::migration::forward;
-use super::path::is_clean;
+use super::path::{Path, is_clean, is_literal, resolve_path, shortest};
 use super::query::Query;
 use super::redirect::redirect;
 use super::reply::{
@@ -42,47 +34,92 @@ use super::routes::{Endpoint, ROUTES, Route};
 use super::ui::Ui;
 use super::{HttpState, admission, authorize, budgets, gzip, request_log};
 
-/// Router of the HTTP API with its layers.
-pub struct Api(BoxCloneSyncService<Request, Response, Infallible>);
+/// Index of the route table. A pattern that ends with a slash also matches all paths below it.
+static ROUTER: LazyLock<matchit::Router<&'static Route>> = LazyLock::new(|| {
+    let mut router = matchit::Router::new();
+    for route in ROUTES {
+        // A wildcard needs at least one character.
+        let below = route.pattern.ends_with('/').then(|| format!("{}{{*suffix}}", route.pattern));
+        for path in below.into_iter().chain([route.pattern.to_owned()]) {
+            router.insert(path, route).expect("the patterns are valid and distinct");
+        }
+    }
+    router
+});
+
+/// Handler of all requests of the HTTP API.
+pub struct Api(Arc<HttpState>);
 
 impl Api {
-    /// Builds the router from the route table.
+    /// Creates the handler of an agent.
     #[must_use]
     pub fn new(state: &Arc<HttpState>) -> Self {
-        let mut router = Router::new();
-        for route in ROUTES {
-            let shared = Arc::clone(state);
-            let service = ServiceBuilder::new()
-                .map_request(layers::restore_target)
-                .layer(map_request_with_state(route, layers::merge_slashes))
-                .map_response(move |response| layers::add_headers(&shared, response))
-                .layer(map_request_with_state(Arc::clone(state), layers::block_endpoints))
-                .service(serve_route.with_state((Arc::clone(state), route)));
-            for path in route.router_paths() {
-                router = router.route_service(&path, service.clone());
-            }
-        }
-        let others = ServiceBuilder::new()
-            .map_request(layers::restore_target)
-            .service(serve_other.with_state(Arc::clone(state)));
-        let service = ServiceBuilder::new()
-            .layer(map_request(layers::require_host))
-            .layer(map_request(layers::decode_path))
-            .service(router.fallback_service(others));
-        Self(BoxCloneSyncService::new(service))
+        Self(Arc::clone(state))
     }
 
-    /// Handles one request.
+    /// Handles a request of a client without an address, as on a Unix socket.
     pub fn handle(&self, request: Request) -> BoxFuture<'static, Response> {
-        Box::pin(self.0.clone().oneshot(request).map(|Ok(response)| response))
+        self.handle_from(request, Client::default())
+    }
+
+    /// Handles a request of a client.
+    pub(crate) fn handle_from(
+        &self,
+        request: Request,
+        client: Client,
+    ) -> BoxFuture<'static, Response> {
+        let state = Arc::clone(&self.0);
+        let (head, body) = request.into_parts();
+        Box::pin(async move { serve(&state, &client, &head, body).await })
     }
 }
 
+/// Applies the checks that all requests share, and passes the request to its route.
+async fn serve(state: &HttpState, client: &Client, head: &Parts, body: Body) -> Response {
+    if head.version == Version::HTTP_11 && !head.headers.contains_key(HOST) {
+        let failure = Failure::bad_request("400 Bad Request: missing required Host header");
+        return render_plain(Err(failure.closing())).await;
+    }
+    let sent = head.uri.path();
+    let path = match resolve_path(sent) {
+        _ if sent == "*" => return render_plain(Ok(Reply::empty(StatusCode::OK))).await,
+        Path::Clean(path) => path,
+        Path::Redirect(path) => return redirect_to(path, head),
+        Path::Unprintable => return render_plain(Ok(Reply::empty(StatusCode::BAD_REQUEST))).await,
+        Path::Bad => return render_plain(Err(Failure::bad_request("400 Bad Request"))).await,
+    };
+    let found = Route::find(&path);
+    // Duplicate slashes are merged unless they are part of a name.
+    let is_name = found.is_some_and(|(route, suffix)| is_literal(route.pattern, suffix, sent));
+    if !is_name && path.windows(2).any(|pair| pair == b"//") && is_clean(&path) {
+        return redirect_to(shortest(&path), head);
+    }
+    let Some((route, suffix)) = found else {
+        return serve_other(state, client, head, &path).await;
+    };
+    let mut response = match state.policy.check_blocked(&path) {
+        Ok(()) => serve_route(state, client, head, body, route, suffix).await,
+        Err(failure) => render_plain(Err(failure)).await,
+    };
+    let headers = response.headers_mut();
+    if state.translate_wan_addresses {
+        headers.insert("x-consul-translate-addresses", HeaderValue::from_static("true"));
+    }
+    state.policy.add_headers(headers);
+    response
+}
+
+/// Redirects a request to an encoded path, with its query string.
+fn redirect_to(path: String, head: &Parts) -> Response {
+    redirect(&head.method, path, head.uri.query().unwrap_or_default())
+}
+
 impl Route {
-    /// Returns the paths in the syntax of the router, whose wildcard needs at least one character.
-    fn router_paths(&self) -> impl Iterator<Item = String> {
-        let below = self.pattern.ends_with('/').then(|| format!("{}{{*suffix}}", self.pattern));
-        std::iter::once(self.pattern.to_owned()).chain(below)
+    /// Returns the route of a decoded path, and the part of the path after its pattern. As in Consul,
+    /// routes apply to decoded paths, which need not be UTF-8.
+    fn find(path: &[u8]) -> Option<(&'static Self, &[u8])> {
+        let route = *ROUTER.at(&String::from_utf8_lossy(path)).ok()?.value;
+        Some((route, path.strip_prefix(route.pattern.as_bytes())?))
     }
 
     /// Returns the value of the `Allow` header.
@@ -97,48 +134,39 @@ impl Route {
 }
 
 /// Handles a request whose path has no route.
-async fn serve_other(
-    State(state): State<Arc<HttpState>>,
-    Extension(path): Extension<DecodedPath>,
-    head: http::request::Parts,
-) -> Response {
-    if let Some(response) = path.merge_slashes(&head.method, &head.uri) {
-        return response;
-    }
-    let path = &path.0[..];
+async fn serve_other(state: &HttpState, client: &Client, head: &Parts, path: &[u8]) -> Response {
     if ROUTES.iter().any(|route| route.pattern.as_bytes().strip_suffix(b"/") == Some(path)) {
-        let target = format!("{}/", encode_path(path));
-        return redirect(&head.method, target, head.uri.query().unwrap_or_default());
+        return redirect_to(format!("{}/", encode_path(path)), head);
     }
     match &state.ui {
-        Some(ui) if is_clean(path) => page(ui, &head, path, &unverified(&state, &head)).await,
+        Some(ui) if is_clean(path) => page(ui, head, path, &unverified(state, client)).await,
         _ if path == b"/" => render_plain(Ok(Reply::text(StatusCode::OK, "Consul Agent"))).await,
         _ => render_plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
     }
 }
 
 /// Returns the account for a request whose token is not read.
-fn unverified(state: &HttpState, head: &http::request::Parts) -> Account {
-    let client = head.extensions.get::<Client>().map(|client| client.0);
-    state.backend.admission().account(Flow::unverified(client))
+fn unverified(state: &HttpState, client: &Client) -> Account {
+    state.backend.admission().account(Flow::unverified(client.address.map(|it| it.ip())))
 }
 
-/// Handles a request for a route. The router does not select the method, because it would pass
-/// `HEAD` to the handler of `GET`.
+/// Handles a request for a route.
 async fn serve_route(
-    State((state, route)): State<(Arc<HttpState>, &'static Route)>,
-    Extension(path): Extension<DecodedPath>,
-    request: Request,
+    state: &HttpState,
+    client: &Client,
+    head: &Parts,
+    body: Body,
+    route: &'static Route,
+    path_suffix: &[u8],
 ) -> Response {
-    let (head, body) = request.into_parts();
     let query = match Query::parse(head.uri.query().unwrap_or_default()) {
         Ok(query) => query,
         Err(error) => {
             let failure = Failure::bad_request(format!("Bad request: {error}"));
-            return render_failure(failure, &|| Some(unverified(&state, &head)));
+            return render_failure(failure, &|| Some(unverified(state, client)));
         }
     };
-    let render_options = render_options(&state, &head, &query);
+    let render_options = render_options(state, head, &query);
     let Some(endpoint) = route.endpoints.iter().find(|endpoint| endpoint.method == head.method)
     else {
         let reply = match head.method {
@@ -147,31 +175,27 @@ async fn serve_route(
             }
             _ => Err(Failure::method_not_allowed(&head.method, route.allowed())),
         };
-        return render(reply, render_options, &|| Some(unverified(&state, &head))).await;
+        return render(reply, render_options, &|| Some(unverified(state, client))).await;
     };
-    let client = head.extensions.get::<Client>().map(|client| client.0);
     let is_discovery =
         ["/v1/catalog/", "/v1/health/"].iter().any(|family| route.pattern.starts_with(family));
-    let headers = &head.headers;
-    let body = Mutex::new(body);
-    let memory = Default::default();
-    let forwarding = Forwarding::new(route.pattern);
     let mut call = Call {
-        state: &state,
-        path_suffix: path.suffix(route),
+        state,
+        path_suffix,
         is_discovery,
         query,
-        headers,
-        client,
-        client_port: head.extensions.get::<crate::extract::ClientPort>().map(|port| port.0),
-        body,
-        forwarding,
-        head_bytes: budgets::head_bytes(&head),
-        memory,
+        headers: &head.headers,
+        client: client.address.map(|it| it.ip()),
+        client_port: client.address.map(|it| it.port()),
+        connection: client.connection.as_deref(),
+        body: Mutex::new(body),
+        forwarding: Forwarding::new(route.pattern),
+        head_bytes: budgets::head_bytes(head),
+        memory: admission::RequestMemory::default(),
         audited: Vec::new(),
     };
     let record = match &state.audit {
-        Some(audit) => Some(Box::pin(Record::begin(audit, &call, &head, route.pattern)).await),
+        Some(audit) => Some(Box::pin(Record::begin(audit, &call, head, route.pattern)).await),
         None => None,
     };
     let started = Instant::now();
@@ -180,11 +204,11 @@ async fn serve_route(
         format!("{} {}", head.method, route.pattern)
     });
     let metered = state.backend.admission().meter().count(
-        &admission::metered_flow(&call, &head),
+        &admission::metered_flow(&call),
         meter::Endpoint(endpoint.method.as_str(), route.pattern),
-        admission::is_blocking(&call, &head),
+        admission::is_blocking(&call, head),
     );
-    let reply = span.run(answer(endpoint, &mut call, &head)).await;
+    let reply = span.run(answer(endpoint, &mut call, head)).await;
     series_of(endpoint, route.pattern).since(started);
     count_catalog(route.pattern, reply.is_ok());
     if let Err(failure) = &reply {
@@ -193,22 +217,18 @@ async fn serve_route(
             StatusCode::TOO_MANY_REQUESTS => metered.reject(Rejection::Throttled),
             _ => {}
         }
-        request_log::failed(&call, &head, route.pattern, failure);
+        request_log::failed(&call, head, route.pattern, failure);
     }
     let response = render(reply, render_options, &|| Some(call.account())).await;
     trace(span, &head.method, route.pattern, response.status());
-    request_log::finished(&call, &head, route.pattern, response.status(), started);
+    request_log::finished(&call, head, route.pattern, response.status(), started);
     if let Some(record) = record {
         record.end(response.status(), &call.audited);
     }
     response
 }
 
-fn render_options(
-    state: &HttpState,
-    head: &http::request::Parts,
-    query: &Query<'_>,
-) -> RenderOptions {
+fn render_options(state: &HttpState, head: &Parts, query: &Query<'_>) -> RenderOptions {
     RenderOptions {
         pretty: state.pretty_always || query.has("pretty"),
         gzip: gzip::is_accepted(&head.headers),
@@ -217,11 +237,7 @@ fn render_options(
 }
 
 /// Returns the response of the handler, or Consul's response during a migration.
-async fn answer(
-    endpoint: &Endpoint,
-    call: &mut Call<'_>,
-    head: &http::request::Parts,
-) -> HttpResult {
+async fn answer(endpoint: &Endpoint, call: &mut Call<'_>, head: &Parts) -> HttpResult {
     let watch = admission::admit(call, head).await?;
     let cause = head.headers.get(const { HeaderName::from_static(model::history::CAUSE_HEADER) });
     let cause = cause.and_then(|cause| RequestContext::text(cause.as_bytes()));
@@ -234,11 +250,7 @@ async fn answer(
     }
 }
 
-async fn handle_or_forward(
-    endpoint: &Endpoint,
-    call: &mut Call<'_>,
-    head: &http::request::Parts,
-) -> HttpResult {
+async fn handle_or_forward(endpoint: &Endpoint, call: &mut Call<'_>, head: &Parts) -> HttpResult {
     loop {
         let reply = permitted(call.state, endpoint, call).await;
         if !call.must_forward() {
@@ -311,7 +323,7 @@ fn series_of(endpoint: &'static Endpoint, pattern: &'static str) -> &'static Tim
 }
 
 /// Serves the web UI, and redirects `/` to it.
-async fn page(ui: &Ui, head: &http::request::Parts, path: &[u8], account: &Account) -> Response {
+async fn page(ui: &Ui, head: &Parts, path: &[u8], account: &Account) -> Response {
     let is_ui_root =
         path == b"/" || ui.base().strip_suffix('/').is_some_and(|base| base.as_bytes() == path);
     if is_ui_root && ui.base() != "/" {

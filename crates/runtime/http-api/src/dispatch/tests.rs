@@ -1,9 +1,5 @@
 //! Tests of the router.
 
-use axum::body::{Body, to_bytes};
-use axum::routing::any;
-
-use super::layers::ROUTED_BYTES;
 use super::*;
 use crate::standalone::StandaloneAgent;
 
@@ -12,23 +8,16 @@ fn request(method: &str, target: &str) -> Request {
     request.body(Body::empty()).expect("a valid request")
 }
 
-#[tokio::test]
-async fn the_longest_pattern_selects_the_route() {
-    let mut router = Router::new();
-    for route in ROUTES {
-        assert!(route.pattern.len() < ROUTED_BYTES && !route.endpoints.is_empty());
-        for path in route.router_paths() {
-            router = router.route(&path, any(move || async move { route.pattern }));
-        }
-    }
-    for Route { pattern, .. } in ROUTES {
+#[test]
+fn the_longest_pattern_selects_the_route() {
+    for Route { pattern, endpoints } in ROUTES {
+        assert!(!endpoints.is_empty());
         let longer = ["", "x", "/", "/a/b"].map(|suffix| format!("{pattern}{suffix}"));
         for path in longer.iter().map(String::as_str).chain([&pattern[..pattern.len() - 1]]) {
             let matches = |it: &&str| path == *it || it.ends_with('/') && path.starts_with(*it);
             let patterns = ROUTES.iter().map(|route| route.pattern).filter(matches);
-            let expected = patterns.max_by_key(|it| it.len()).unwrap_or_default();
-            let Ok(response) = router.clone().oneshot(request("GET", path)).await;
-            let selected = to_bytes(response.into_body(), ROUTED_BYTES).await.expect("a body");
+            let expected = patterns.max_by_key(|it| it.len());
+            let selected = Route::find(path.as_bytes()).map(|(route, _)| route.pattern);
             assert_eq!(selected, expected, "{path}");
         }
     }
@@ -36,9 +25,10 @@ async fn the_longest_pattern_selects_the_route() {
 
 #[test]
 fn path_suffixes_follow_the_pattern() {
-    let route = ROUTES.iter().find(|route| route.pattern == "/v1/kv/").expect("a route");
-    assert_eq!(DecodedPath("/v1/kv/a/b".into()).suffix(route), b"a/b");
-    assert_eq!(DecodedPath("/v1/kv/".into()).suffix(route), b"");
+    for suffix in [&b"a/b"[..], b"", b"\xff{a}"] {
+        let path = [&b"/v1/kv/"[..], suffix].concat();
+        assert_eq!(Route::find(&path).map(|(_, suffix)| suffix), Some(suffix));
+    }
 }
 
 #[tokio::test]

@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout};
 use super::raw_target::{EndDelay, Escaping, Progress};
 use super::{Server, close, is_blocking, refusal};
 use crate::admission::ConnectionMemory;
+use crate::extract::Client;
 use crate::limits::{HALF_CLOSED_WATCH_WAIT, REFUSAL_WAIT};
 use crate::sockets::Wire;
 
@@ -83,8 +84,7 @@ impl Server {
         let progress = &progress;
         // Each poll locks the token, so each connection has its own.
         let stop = &self.stop.child_token();
-        let service = service_fn(move |mut request: Request<Incoming>| {
-            ConnectionMemory::attach(memory, &mut request);
+        let service = service_fn(move |request: Request<Incoming>| {
             progress.report_body(request.body().size_hint().exact());
             let blocks = is_blocking(&request);
             progress.delay_end(if !blocks {
@@ -96,7 +96,8 @@ impl Server {
                 EndDelay::Until(Instant::now() + HALF_CLOSED_WATCH_WAIT)
             });
             progress.set_waiting(blocks && request.body().is_end_stream());
-            self.handle(request.map(Body::new), peer).map(|mut answer| {
+            let client = Client { address: peer, connection: memory.cloned() };
+            self.handle(request.map(Body::new), client).map(|mut answer| {
                 progress.delay_end(EndDelay::None);
                 if let Ok(response) = &mut answer
                     && response.body().size_hint().exact().is_none()

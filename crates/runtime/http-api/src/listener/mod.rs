@@ -54,7 +54,7 @@ pub fn serve(
     Box::pin(async move {
         let configured = state.limits.configured;
         let api = Api::new(&state);
-        let handler: Handler = Box::new(move |request| api.handle(request));
+        let handler: Handler = Box::new(move |request, client| api.handle_from(request, client));
         let shared = Arc::clone(&state);
         let admission = state.backend.admission().clone();
         let account: AccountOf = Box::new(move |uri, headers, source| {
@@ -97,7 +97,7 @@ struct Timeouts {
 }
 
 /// Function that responds to a request.
-type Handler = Box<dyn Fn(Request<Body>) -> BoxFuture<'static, Response> + Send + Sync>;
+type Handler = Box<dyn Fn(Request<Body>, Client) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// Future response, without or with a timeout.
 type Answer = Either<
@@ -317,18 +317,12 @@ impl Server {
     }
 
     /// Handles a request. An error closes its connection, or its stream with HTTP/2.
-    fn handle(&self, mut request: Request<Body>, peer: Option<SocketAddr>) -> Answer {
-        if let Some(peer) = peer {
-            request.extensions_mut().insert(Client(peer.ip()));
-            if request.method() == Method::PUT {
-                request.extensions_mut().insert(crate::extract::ClientPort(peer.port()));
-            }
-        }
+    fn handle(&self, mut request: Request<Body>, client: Client) -> Answer {
         if request.method() != Method::GET || is_blocking(&request) {
             detach(&mut request);
         }
         let is_head = request.method() == Method::HEAD;
-        let mut response = (self.handler)(request);
+        let mut response = (self.handler)(request, client);
         if is_head {
             response = Box::pin(response.map(without_body));
         }

@@ -50,7 +50,7 @@ fn server(
             async move { if is_trusted { Trust::Authenticated } else { Trust::Unauthenticated } },
         )
     });
-    let handler: Handler = Box::new(move |request| {
+    let handler: Handler = Box::new(move |request, _| {
         Box::pin(router.clone().oneshot(request).map(|Ok(response)| response))
     });
     Arc::new(Server::new(handler, trust, ConnectionLimiter::new(per_client_max), waits, stop))

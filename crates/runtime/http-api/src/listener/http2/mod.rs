@@ -36,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 use self::backlog::Backlog;
 use super::Server;
 use crate::admission::{ConnectionMemory, is_system};
+use crate::extract::Client;
 use crate::limits::{
     HEAD_BYTES_MAX, HTTP2_CONNECTION_BYTES, HTTP2_CONNECTION_WINDOW, HTTP2_DROP_BYTES,
     HTTP2_REFUSALS_MAX, HTTP2_REQUEST_BYTES, HTTP2_SMALL_BODY_BYTES, HTTP2_STREAMS_MAX,
@@ -71,13 +72,13 @@ impl Server {
         let backlog = Backlog::new(self.unverified(peer));
         let shared = Arc::new(Connection {
             peer,
+            memory: memory.cloned(),
             backlog: backlog.clone(),
             refusals,
             flooded: flooded.clone(),
             unsent: watch::Sender::new(0),
         });
-        let service = service_fn(move |mut request: Request<Incoming>| {
-            ConnectionMemory::attach(memory, &mut request);
+        let service = service_fn(move |request: Request<Incoming>| {
             let server = Arc::clone(&server);
             let active = requests.subscribe();
             requests.send_replace(());
@@ -200,7 +201,8 @@ impl Server {
             return Ok(connection.refuse(held, UNREAD));
         }
         let request = request.map(|body| Body::new(Complete(body)));
-        let mut response = pin!(self.handle(request, peer));
+        let client = Client { address: peer, connection: connection.memory.clone() };
+        let mut response = pin!(self.handle(request, client));
         let response = tokio::select! {
             biased;
             response = &mut response => response?,
@@ -273,6 +275,7 @@ fn small_bytes(response: &Response) -> usize {
 /// State that the requests of a connection share.
 struct Connection {
     peer: Option<SocketAddr>,
+    memory: Option<Arc<ConnectionMemory>>,
     backlog: Backlog,
     /// Refusals that are not sent yet.
     refusals: Arc<Semaphore>,
