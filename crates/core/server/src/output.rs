@@ -15,8 +15,8 @@ use crate::request::RequestError;
 /// Held while a large response is encoded, so that the memory does not depend on the number of threads.
 static LARGE: Mutex<()> = Mutex::new(());
 
-/// Initial size of the buffer, in bytes.
-const START_BYTES: usize = 256;
+/// Initial size of the buffer, in bytes. A response with one object usually fits.
+const START_BYTES: usize = 1024;
 
 /// Result of a query without a row type.
 pub(crate) enum Document {
@@ -70,7 +70,7 @@ pub struct Output {
     bytes: Vec<u8>,
     bytes_max: usize,
     excess: Option<Excess>,
-    turn: Option<MutexGuard<'static, ()>>,
+    large: Option<MutexGuard<'static, ()>>,
 }
 
 impl Output {
@@ -82,8 +82,12 @@ impl Output {
         bytes_max: usize,
         write: impl FnOnce(&mut Self) -> Result<(), E>,
     ) -> Result<Bytes, RequestError> {
-        let mut output =
-            Self { bytes: Vec::with_capacity(START_BYTES), bytes_max, excess: None, turn: None };
+        let mut output = Self {
+            bytes: Vec::with_capacity(START_BYTES.min(bytes_max)),
+            bytes_max,
+            excess: None,
+            large: None,
+        };
         if let Err(error) = write(&mut output) {
             let failed = || RequestError::failed(format!("failed to encode the response: {error}"));
             return Err(output.excess.map_or_else(failed, RequestError::from));
@@ -101,7 +105,7 @@ impl Output {
         Self::collect(bytes_max, |output| model::write_json(output, value))
     }
 
-    /// Makes room for further bytes.
+    /// Reserves capacity for further bytes.
     pub(crate) fn reserve(&mut self, added: usize) -> io::Result<()> {
         let length = self.bytes.len();
         let limit = Limit { max: self.bytes_max as u64, ..RESPONSE };
@@ -110,8 +114,8 @@ impl Output {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         let capacity = (length + added.max(length)).min(self.bytes_max);
-        if capacity > self.bytes_max / CONCURRENT_RESPONSE_PART && self.turn.is_none() {
-            self.turn = Some(LARGE.lock());
+        if capacity > self.bytes_max / CONCURRENT_RESPONSE_PART && self.large.is_none() {
+            self.large = Some(LARGE.lock());
         }
         self.bytes.reserve_exact(capacity - length);
         Ok(())

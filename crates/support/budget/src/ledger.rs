@@ -132,6 +132,30 @@ impl Node {
         index.iter().filter_map(|(_, key)| self.children.get_key_value(key))
     }
 
+    /// Changes whether an entry of `bytes` can be shed. It must be in the opposite state.
+    fn set_sheddable(
+        &mut self,
+        path: &[Key],
+        bytes: usize,
+        entry: (Class, u64),
+        is_sheddable: bool,
+    ) {
+        if is_sheddable {
+            self.sheddable_bytes += bytes;
+        } else {
+            self.sheddable_bytes -= bytes;
+        }
+        if let [key, rest @ ..] = path
+            && let Some(child) = self.children.get_mut(key)
+        {
+            child.set_sheddable(rest, bytes, entry, is_sheddable);
+        } else if is_sheddable {
+            self.sheddable.insert(entry);
+        } else {
+            self.sheddable.remove(&entry);
+        }
+    }
+
     fn bytes_of(&self, key: &Key) -> usize {
         self.children.get(key).map_or(0, |child| child.bytes)
     }
@@ -281,8 +305,17 @@ impl<T: Clone> Ledger<T> {
 
     /// Changes the number of writes in progress on a connection.
     pub fn count_writes(&mut self, id: u64, change: isize) {
-        if let Some(entry) = self.remove(id) {
-            self.insert(id, Entry { writes: entry.writes.saturating_add_signed(change), ..entry });
+        let Some(entry) = self.entries.get_mut(&id) else { return };
+        let was_idle = entry.writes == 0;
+        entry.writes = entry.writes.saturating_add_signed(change);
+        let is_idle = entry.writes == 0;
+        if let Some(partition) = entry.partition
+            && was_idle != is_idle
+            && entry.class.is_sheddable()
+            && entry.bytes > 0
+        {
+            let root = &mut self.partitions[partition as usize];
+            root.set_sheddable(&path(&entry.flow), entry.bytes, (entry.class, id), is_idle);
         }
     }
 
