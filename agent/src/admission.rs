@@ -8,7 +8,7 @@ use budget::{AdmissionController, AdmissionSettings, Class};
 use config::Config;
 use platform::ProcessMemory;
 use telemetry::Gauge;
-use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// Lowest effective value of `limits.request_memory_max_bytes`. The largest request must fit.
 const LIMIT_BYTES_MIN: usize = 8 << 20;
@@ -18,10 +18,14 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Number of measurements in each [`INTERVAL`] while requests hold a notable part of the memory.
 const SAMPLES: u32 = 10;
 
-/// Reports the real memory of the process to the controller, returns freed memory to the system when
-/// little is left, and logs the refusals that no warning has covered. `memory` is the limit in bytes.
+/// Interval at which freed memory returns to the system while enough is left.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(30);
+/// Minimum of that interval in multiples of the last release's duration, which grows with the heap.
+const RELEASE_BACKOFF: u32 = 500;
+
+/// Reports the real memory of the process to the controller, and logs the refusals that no warning
+/// has covered. `memory` is the limit in bytes.
 async fn monitor(controller: AdmissionController, memory: u64) {
-    let mut release: Option<JoinHandle<()>> = None;
     loop {
         for sample in 1..=SAMPLES {
             tokio::time::sleep(INTERVAL / SAMPLES).await;
@@ -36,9 +40,22 @@ async fn monitor(controller: AdmissionController, memory: u64) {
             }
         }
         controller.flush_warning();
-        // Measurements must continue while all threads for blocking work are busy.
-        if controller.is_process_full() && release.as_ref().is_none_or(JoinHandle::is_finished) {
-            release = Some(tokio::task::spawn_blocking(platform::release_freed_memory));
+    }
+}
+
+/// Returns freed memory to the system: periodically, and each second when little is left.
+async fn release_memory(controller: AdmissionController) {
+    let mut due = Instant::now() + RELEASE_INTERVAL;
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if controller.is_process_full() || Instant::now() >= due {
+            let release = tokio::task::spawn_blocking(|| {
+                let started = Instant::now();
+                platform::release_freed_memory();
+                started.elapsed()
+            });
+            let Ok(duration) = release.await else { return };
+            due = Instant::now() + RELEASE_INTERVAL.max(duration * RELEASE_BACKOFF);
         }
     }
 }
@@ -69,6 +86,7 @@ pub(crate) fn start(config: &Config) -> AdmissionController {
     // A dashboard can then tell an agent without refusals from one without metrics.
     telemetry::add("admission.rejected", &[("class", "watch"), ("reason", "memory")], 0);
     tokio::spawn(monitor(controller.clone(), crate::memory::of_process()));
+    tokio::spawn(release_memory(controller.clone()));
     let measured = controller.clone();
     telemetry::collect(move |gauges| {
         let usage = measured.usage();
