@@ -31,6 +31,9 @@ async fn main() -> Result<()> {
             return floor::serve(ip.parse()?, Path::new(dir)).await;
         }
         [command, root] if command == "render" => return publish(Path::new(root)),
+        words @ [command, ..] if command == "counts" => {
+            return workloads::counts::CountOptions::parse_from(words).run().await;
+        }
         _ => {}
     }
     let options = Options::parse();

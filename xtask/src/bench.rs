@@ -19,8 +19,22 @@ const PROGRAMS: &[(&str, &str)] = &[("taskset", "util-linux"), ("ss", "iproute2"
 pub fn run(arguments: &[String]) -> Result<()> {
     let has = |name: &str| arguments.iter().any(|it| it.split('=').next() == Some(name));
     let mut suite = tools::cargo();
-    suite.args(["run", "--quiet", "--package=bench", "--bin=bench", "--"]);
-    if has("--help") || has("-h") {
+    suite.args(["run", "--quiet", "--bin=bench", "--"]);
+    let wants_help = has("--help") || has("-h");
+    if let [command, options @ ..] = arguments
+        && command == "counts"
+    {
+        let baseline = format!("bench/results/counts-{}.json", std::env::consts::ARCH);
+        suite.args(["counts", "--baseline"]).arg(tools::root().join(baseline)).args(options);
+        if !wants_help {
+            debian::install(&[("valgrind", "valgrind")])?;
+        }
+        if !wants_help && !has("--concord") {
+            let built = tools::cargo().args(["build", "--release", "--bin=consul"]).status()?;
+            ensure!(built.success(), "cannot build the agent");
+            suite.arg("--concord").arg(tools::target_dir().join("release/consul"));
+        }
+    } else if wants_help {
         suite.arg("--help");
     } else if has("render") {
         suite.arg("render").arg(tools::root());

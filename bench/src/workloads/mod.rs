@@ -3,6 +3,7 @@
 mod agents;
 mod catalog;
 mod changing_service;
+pub mod counts;
 mod failover;
 mod fleet;
 mod footprint;

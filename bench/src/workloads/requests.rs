@@ -86,7 +86,7 @@ impl Request {
     }
 
     /// Returns the next request. For DNS, it is the HTTP request for the same instances.
-    fn call(self) -> HttpCall {
+    pub fn call(self) -> HttpCall {
         let get = |path| HttpCall { method: "GET", path, body: Vec::new() };
         match self {
             Self::Write(_) => {
@@ -106,7 +106,7 @@ impl Request {
     }
 
     /// Writes the data that the requests read.
-    async fn prepare(self, server: SocketAddr) -> Result<()> {
+    pub async fn prepare(self, server: SocketAddr) -> Result<()> {
         match self {
             Self::Write(_) | Self::Register => Ok(()),
             Self::Read | Self::ConsistentRead => {
