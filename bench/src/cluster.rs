@@ -13,16 +13,6 @@ use crate::program::{Program, Start, dir_mb, random_address};
 /// Timeout for the other servers to follow the leader.
 const FOLLOW_MAX: Duration = Duration::from_secs(60);
 
-/// Settings of all agents of both programs.
-pub const SETTINGS: [&str; 4] = [
-    // Consul 1.8 has no service mesh by default.
-    "connect { enabled = true }",
-    "performance { raft_multiplier = 1 }",
-    // All clients have the same address.
-    "limits { http_max_conns_per_client = 15000 }",
-    "disable_update_check = true",
-];
-
 /// Secret of the management token.
 const MANAGEMENT: &str = "0b1d5ad5-0000-4000-8000-000000000001";
 /// Secret of the token of all requests, which the agents use by default.
@@ -33,6 +23,7 @@ pub struct Cluster {
     path: std::path::PathBuf,
     cores: String,
     has_acls: bool,
+    settings: &'static [&'static str],
     /// The servers.
     pub servers: Vec<Program>,
     /// Time in milliseconds from the start until a write was accepted.
@@ -44,7 +35,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `count` servers at the same time and waits until they accept writes.
+    /// Starts `count` servers at the same time and waits until they accept writes. `settings` are
+    /// the differences from the default configuration, in HCL.
     ///
     /// # Errors
     /// Fails when a program cannot be started, or when there is no leader within three minutes.
@@ -52,6 +44,7 @@ impl Cluster {
         path: &Path,
         count: usize,
         has_acls: bool,
+        settings: &'static [&'static str],
         options: &Options,
     ) -> Result<Self> {
         let data = tempfile::tempdir_in(std::env::current_dir()?)?;
@@ -60,6 +53,7 @@ impl Cluster {
             cores: options.cores.clone(),
             envoy: options.programs.envoy.clone(),
             has_acls,
+            settings,
             data,
             servers: Vec::new(),
             leader_ms: f64::NAN,
@@ -157,9 +151,9 @@ impl Cluster {
             format!("-data-dir={}", self.data.path().join(address.to_string()).display()),
             format!("-bind={address}"),
             format!("-client={address}"),
-            "-grpc-port=8502".to_owned(),
+            "-hcl=disable_update_check = true".to_owned(),
         ];
-        arguments.extend(SETTINGS.map(|setting| format!("-hcl={setting}")));
+        arguments.extend(self.settings.iter().map(|setting| format!("-hcl={setting}")));
         if self.has_acls {
             arguments.push(format!(
                 "-hcl=acl {{ enabled = true, default_policy = \"deny\", tokens {{ master = \

@@ -7,13 +7,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
+use bench::host::{self, output};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster;
 use crate::options::Options;
 use crate::results::{Build, Results};
 use crate::side::Side;
+use crate::workloads::describe_settings;
 
 /// Maximum duration of each measurement.
 const TIME_MAX: Duration = Duration::from_millis(500);
@@ -25,13 +26,13 @@ const TIME_MAX: Duration = Duration::from_millis(500);
 pub fn identify(options: &Options) -> Result<Results> {
     let builds = options.programs.all().map(|(side, path)| build(side, path).map(|it| (side, it)));
     Ok(Results {
-        date: output(Command::new("date").args(["-u", "+%F %R UTC"]))?,
-        machine: describe()?,
+        date: host::date()?,
+        machine: host::describe()?,
         command: options.portable_command(),
         commit: options.commit.clone(),
         is_trial: options.shrink > 1 || cfg!(debug_assertions),
         builds: builds.collect::<Result<_>>()?,
-        settings: cluster::SETTINGS.map(str::to_owned).into(),
+        settings: describe_settings(),
         ..Results::default()
     })
 }
@@ -53,32 +54,6 @@ fn build(side: Side, path: &Path) -> Result<Build> {
     let word =
         |text: &str| -> String { text.chars().take_while(|it| !" /\n".contains(*it)).collect() };
     Ok(Build { version: word(rest), sha256: word(&output(Command::new("sha256sum").arg(path))?) })
-}
-
-fn describe() -> Result<String> {
-    let facts =
-        [std::fs::read_to_string("/proc/cpuinfo")?, std::fs::read_to_string("/proc/meminfo")?]
-            .concat();
-    let fact = |name: &str| {
-        let line = facts.lines().find(|line| line.starts_with(name))?;
-        Some(line.split_once(':')?.1.trim().to_owned())
-    };
-    let kilobytes: f64 =
-        fact("MemTotal").context("no MemTotal")?.trim_end_matches(" kB").parse()?;
-    let kernel = output(Command::new("uname").arg("-sr"))?;
-    Ok(format!(
-        "{} cores of {}, {:.0} GB of memory, {}",
-        std::thread::available_parallelism()?,
-        fact("model name").as_deref().unwrap_or(std::env::consts::ARCH),
-        kilobytes / f64::from(1 << 20),
-        kernel.split('-').next().unwrap_or(&kernel),
-    ))
-}
-
-fn output(command: &mut Command) -> Result<String> {
-    let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
-    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
 /// Performance limits of this machine.

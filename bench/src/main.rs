@@ -8,7 +8,6 @@ mod machine;
 mod metric;
 mod options;
 mod page;
-mod program;
 mod results;
 mod runner;
 mod side;
@@ -19,6 +18,7 @@ mod workloads;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use bench::program;
 use clap::Parser as _;
 
 use crate::options::Options;

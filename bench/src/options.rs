@@ -31,7 +31,7 @@ pub struct Options {
     /// Divide the large data sets by N, to test the benchmarks themselves.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u8).range(1..=50))]
     pub shrink: u8,
-    /// Number of client agents; default: 1000 for the fleet, 200 for the rollout.
+    /// Number of client agents in the rollout; default: 200.
     #[arg(long, value_name = "N")]
     pub agents: Option<usize>,
     /// Sizes of the rollout.

@@ -163,7 +163,8 @@ fn identity(page: &mut String, results: &Results) -> fmt::Result {
         }
         page.push_str(" |\n");
     }
-    writeln!(page, "| settings of Concord and Consul | `{}` |", results.settings.join("`, `"))?;
+    let settings = results.settings.join("; ");
+    writeln!(page, "| settings of Concord and Consul | the defaults, except {settings} |")?;
     writeln!(page, "| machine | {} |", results.machine)?;
     let speed = |of: fn(&Floors) -> f64| {
         let values: Vec<_> = results.floors.iter().map(of).collect();

@@ -187,6 +187,30 @@ impl Program {
         self.megabytes("status", "VmHWM:")
     }
 
+    /// Starts a new period for [`Program::peak_memory_mb`].
+    ///
+    /// # Errors
+    /// Fails when the process has ended.
+    pub fn reset_peak_memory(&self) -> Result<()> {
+        Ok(std::fs::write(format!("/proc/{}/clear_refs", self.child.id()), "5")?)
+    }
+
+    /// Returns the resident memory, including shared pages.
+    ///
+    /// # Errors
+    /// Fails when the process has ended.
+    pub fn resident_memory_mb(&self) -> Result<f64> {
+        self.megabytes("status", "VmRSS:")
+    }
+
+    /// Returns the number of open files; 0 before Linux 6.2.
+    ///
+    /// # Errors
+    /// Fails when the process has ended.
+    pub fn open_files(&self) -> Result<u64> {
+        Ok(std::fs::metadata(format!("/proc/{}/fd", self.child.id()))?.len())
+    }
+
     fn megabytes(&self, file: &str, name: &str) -> Result<f64> {
         let status = std::fs::read_to_string(format!("/proc/{}/{file}", self.child.id()))?;
         let line = status.lines().find(|line| line.starts_with(name)).context("no such line")?;

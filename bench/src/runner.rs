@@ -66,7 +66,10 @@ impl Runner<'_> {
             let run = async {
                 let mut cluster = match running.take() {
                     Some(cluster) => cluster,
-                    None => Cluster::start(path, group.servers, group.has_acls, options).await?,
+                    None => {
+                        Cluster::start(path, group.servers, group.has_acls, group.settings, options)
+                            .await?
+                    }
                 };
                 let metrics = (work.run)(&mut cluster, settings).await?;
                 running = Some(cluster);

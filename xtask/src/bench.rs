@@ -1,5 +1,5 @@
-//! `cargo xtask bench`: builds optimized programs, fetches the programs to compare with, runs the
-//! benchmarks and generates `docs/reference/performance.md`. See `bench/README.md`.
+//! `cargo xtask bench` and `cargo xtask fleet`: build optimized programs, run the benchmarks and
+//! generate `docs/reference/performance.md`. See `bench/README.md`.
 
 use std::process::Command;
 
@@ -42,10 +42,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
         debian::install(PROGRAMS)?;
         suite = comparison()?;
         if !has("--concord") {
-            let describe = ["describe", "--always", "--dirty", "--exclude=*"];
-            let commit = tools::run(Command::new("git").args(describe).current_dir(tools::root()))?;
-            suite.args(["--commit", commit.trim()]);
-            suite.arg("--concord").arg(image::build_agent(Architecture::host()?)?);
+            add_agent(&mut suite)?;
         }
         if !has("--only") {
             suite.arg("--publish").arg(tools::root());
@@ -53,6 +50,40 @@ pub fn run(arguments: &[String]) -> Result<()> {
         suite.current_dir(tools::target_dir()).args(arguments);
     }
     ensure!(suite.status()?.success(), "the benchmark suite failed");
+    Ok(())
+}
+
+/// Runs the benchmark with many client agents; `--help` lists the arguments.
+///
+/// # Errors
+/// Fails when a program cannot be built, or when a check of the benchmark fails.
+pub fn fleet(arguments: &[String]) -> Result<()> {
+    let has = |name: &str| arguments.iter().any(|it| it.split('=').next() == Some(name));
+    let mut fleet = tools::cargo();
+    fleet.args(["run", "--package=fleet"]);
+    if has("--help") || has("-h") {
+        fleet.args(["--quiet", "--"]);
+    } else {
+        debian::install(PROGRAMS)?;
+        fleet.args(["--release", "--", "--dir"]).arg(tools::target_dir().join("fleet"));
+        if !has("--concord") {
+            add_agent(&mut fleet)?;
+        }
+    }
+    let status = fleet.current_dir(tools::root()).args(arguments).status()?;
+    if has("--publish") {
+        run(&["render".to_owned()])?;
+    }
+    ensure!(status.success(), "the fleet benchmark failed");
+    Ok(())
+}
+
+/// Builds the optimized agent, and adds its path and commit to the arguments of a benchmark.
+fn add_agent(suite: &mut Command) -> Result<()> {
+    let describe = ["describe", "--always", "--dirty", "--exclude=*"];
+    let commit = tools::run(Command::new("git").args(describe).current_dir(tools::root()))?;
+    suite.args(["--commit", commit.trim()]);
+    suite.arg("--concord").arg(image::build_agent(Architecture::host()?)?);
     Ok(())
 }
 

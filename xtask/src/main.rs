@@ -99,6 +99,13 @@ enum Command {
         #[arg(long, value_name = "N,N")]
         ports: Option<String>,
     },
+    /// Measure three servers with thousands of client agents, also during failures.
+    #[command(disable_help_flag = true)]
+    Fleet {
+        /// Options of the benchmark; --help lists them.
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Compare performance with Consul, etcd and Unbound.
     #[command(disable_help_flag = true)]
     Bench {
@@ -185,6 +192,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Alerts => alerts::run_command(),
         Command::Attacks { ports } => attacks::run_command(&ports.unwrap_or_default()),
         Command::Bench { arguments } => bench::run(&arguments),
+        Command::Fleet { arguments } => bench::fleet(&arguments),
         Command::Campaign(campaign) => kubernetes::stage::campaign(&campaign),
         Command::Compare { subject } => kubernetes::stage::compare(subject),
         Command::Costs { arguments } => costs::run_command(&arguments),
@@ -219,6 +227,7 @@ mod tests {
             "release --arch=amd64,arm64 --repository=example.com/concord",
             "bench --only=health --rounds=3",
             "bench --help",
+            "fleet --agents=1000 --phases=idle",
             "campaign --seed=2 --only=a,b",
             "compare mesh",
             "costs shared_instances",

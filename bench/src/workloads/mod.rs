@@ -5,7 +5,6 @@ mod catalog;
 mod changing_service;
 pub mod counts;
 mod failover;
-mod fleet;
 mod footprint;
 mod growth;
 mod keys;
@@ -90,6 +89,8 @@ pub struct Group {
     pub servers: usize,
     /// ACLs are enabled, and deny by default.
     pub has_acls: bool,
+    /// Differences from the default configuration, without which the workloads cannot run.
+    pub settings: &'static [&'static str],
     /// Frequency of the runs.
     pub schedule: Schedule,
     /// Workloads in the order in which they run.
@@ -109,30 +110,55 @@ macro_rules! work {
     };
 }
 
+/// Setting for more than 200 clients, which all have the same address.
+const MANY_CONNECTIONS: &str = "limits { http_max_conns_per_client = 15000 }";
+/// Setting for the service mesh, which Consul 1.8 disables by default.
+const MESH: &str = "connect { enabled = true } ports { grpc = 8502 }";
+
+/// Returns each setting that differs from the defaults, with its workloads, in Markdown.
+pub fn describe_settings() -> Vec<String> {
+    let describe = |setting| {
+        let groups = GROUPS.iter().filter(|group| group.settings.contains(&setting));
+        let names: Vec<_> = groups.flat_map(|group| group.workloads).map(|it| it.name).collect();
+        format!("`{setting}` for {}", names.join(", "))
+    };
+    [MANY_CONNECTIONS, MESH].map(describe).into()
+}
+
 /// All groups.
 pub const GROUPS: &[Group] = &[
     Group {
         servers: 1,
         has_acls: false,
+        settings: &[],
         schedule: Schedule::EachRound,
         workloads: &[
             work!(Footprint, "start-1", footprint::start),
             work!(Keys, "kv-write-1", |c, s| requests::run(c, s, Request::Write(1))),
             work!(Keys, "kv-write-64", |c, s| requests::with_floor(c, s, Request::Write(64))),
-            work!(Keys, "kv-write-256", |c, s| requests::run(c, s, Request::Write(256))),
             work!(Keys, "kv-read", |c, s| requests::with_floor(c, s, Request::Read)),
             work!(Keys, "kv-consistent", |c, s| requests::run(c, s, Request::ConsistentRead)),
             work!(Catalog, "health-1", |c, s| requests::with_floor(c, s, Request::Health(1))),
             work!(Catalog, "health-50", |c, s| requests::run(c, s, Request::Health(50))),
             work!(Dns, "dns-1", |c, s| requests::with_floor(c, s, Request::Dns(1))),
             work!(Dns, "dns-50", |c, s| requests::run(c, s, Request::Dns(50))),
-            work!(Watches, "wake-1000", |c, s| watches::wake(c, s, 50, 1000)),
             work!(Catalog, "register", |c, s| requests::run(c, s, Request::Register)),
         ],
     },
     Group {
         servers: 1,
+        has_acls: false,
+        settings: &[MANY_CONNECTIONS],
+        schedule: Schedule::EachRound,
+        workloads: &[
+            work!(Keys, "kv-write-256", |c, s| requests::run(c, s, Request::Write(256))),
+            work!(Watches, "wake-1000", |c, s| watches::wake(c, s, 50, 1000)),
+        ],
+    },
+    Group {
+        servers: 1,
         has_acls: true,
+        settings: &[],
         schedule: Schedule::EachRound,
         workloads: &[
             work!(Acls, "acl-write", |c, s| requests::run(c, s, Request::Write(64))),
@@ -144,6 +170,7 @@ pub const GROUPS: &[Group] = &[
     Group {
         servers: 3,
         has_acls: false,
+        settings: &[],
         schedule: Schedule::EachRound,
         workloads: &[
             work!(Footprint, "start-3", footprint::start),
@@ -155,22 +182,31 @@ pub const GROUPS: &[Group] = &[
     Group {
         servers: 1,
         has_acls: false,
+        settings: &[],
         schedule: Schedule::EachRound,
         workloads: &[work!(Data, "snapshot", snapshot::save_and_restore)],
     },
     Group {
         servers: 1,
         has_acls: false,
+        settings: &[],
         schedule: Schedule::Once,
         workloads: &[
             work!(Footprint, "size", footprint::size),
             work!(Footprint, "idle-1", footprint::idle),
-            work!(Watches, "wake-10000", |c, s| watches::wake(c, s, 1, 10_000)),
         ],
+    },
+    Group {
+        servers: 1,
+        has_acls: false,
+        settings: &[MANY_CONNECTIONS],
+        schedule: Schedule::Once,
+        workloads: &[work!(Watches, "wake-10000", |c, s| watches::wake(c, s, 1, 10_000))],
     },
     Group {
         servers: 3,
         has_acls: false,
+        settings: &[],
         schedule: Schedule::Once,
         workloads: &[
             work!(Footprint, "idle-3", footprint::idle),
@@ -180,54 +216,56 @@ pub const GROUPS: &[Group] = &[
     Group {
         servers: 1,
         has_acls: false,
+        settings: &[MANY_CONNECTIONS],
         schedule: Schedule::Once,
         workloads: &[work!(Watches, "crowd", many_watchers::run)],
     },
     Group {
         servers: 1,
         has_acls: false,
+        settings: &[],
         schedule: Schedule::Once,
         workloads: &[work!(Changes, "growth", growth::run)],
     },
     Group {
         servers: 1,
         has_acls: false,
+        settings: &[MESH],
         schedule: Schedule::Once,
         workloads: &[work!(Mesh, "proxy", proxy::run)],
     },
     Group {
         servers: 1,
         has_acls: false,
+        settings: &[MANY_CONNECTIONS],
         schedule: Schedule::Once,
         workloads: &[work!(Data, "large-catalog", subscribers::run)],
     },
     Group {
         servers: 1,
         has_acls: false,
+        settings: &[],
         schedule: Schedule::Once,
         workloads: &[work!(Data, "many-keys", keys::run)],
     },
     Group {
         servers: 3,
         has_acls: false,
+        settings: &[MESH],
         schedule: Schedule::Once,
         workloads: &[work!(Mesh, "xds", proxies::run)],
     },
     Group {
         servers: 1,
         has_acls: false,
+        settings: &[],
         schedule: Schedule::OnRequest,
         workloads: &[work!(Catalog, "anti-entropy", agents::run)],
     },
     Group {
         servers: 3,
         has_acls: false,
-        schedule: Schedule::OnRequest,
-        workloads: &[work!(Agents, "fleet", fleet::run)],
-    },
-    Group {
-        servers: 3,
-        has_acls: false,
+        settings: &[],
         schedule: Schedule::OnRequest,
         workloads: &[work!(Agents, "rollout", rollout::run)],
     },

@@ -232,6 +232,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "telemetry",
         ],
     ),
+    (
+        "fleet",
+        &[
+            "backend", "bench", "config", "gossip", "load", "local", "model", "rpc", "serf",
+            "server",
+        ],
+    ),
     ("bench", &["load", "model", "xds"]),
     (
         "rpc",
