@@ -16,9 +16,9 @@ const AXIS_LENGTH: f64 = 370.0;
 
 // The chart has its own background, because an image cannot know the theme of its page. The colors
 // of the bars also differ for readers with color blindness.
-const BACKGROUND: &str = "#f6f8fa";
-const TEXT: &str = "#1f2328";
-const GRID: &str = "#d1d9e0";
+pub const BACKGROUND: &str = "#f6f8fa";
+pub const TEXT: &str = "#1f2328";
+pub const GRID: &str = "#d1d9e0";
 const BETTER: &str = "#0969da";
 const WORSE: &str = "#bc4c00";
 

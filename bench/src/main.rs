@@ -3,6 +3,7 @@
 
 mod chart;
 mod cluster;
+mod fleet_page;
 mod floor;
 mod machine;
 mod metric;
@@ -18,6 +19,7 @@ mod workloads;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use bench::fleet_results::{self, FleetRun};
 use bench::program;
 use clap::Parser as _;
 
@@ -38,7 +40,7 @@ async fn main() -> Result<()> {
     }
     let options = Options::parse();
     let results = runner::run(&options).await?;
-    println!("{}", page::render(&results)?);
+    println!("{}", page::render(&results, &[])?);
     if let Some(root) = &options.publish {
         publish(root)?;
     }
@@ -47,10 +49,12 @@ async fn main() -> Result<()> {
 }
 
 /// Returns the paths and contents of the files that the stored results of a repository generate.
-fn render(root: &Path) -> Result<[(&'static str, String); 3]> {
+fn render(root: &Path) -> Result<[(&'static str, String); 4]> {
     let results = Results::load(root)?;
+    let fleet = FleetRun::load(&root.join(fleet_results::FILE))?;
     Ok([
-        ("docs/reference/performance.md", page::render(&results)?),
+        ("docs/reference/performance.md", page::render(&results, &fleet)?),
+        ("docs/reference/performance-fleet.svg", fleet_page::plot(&fleet)?),
         ("docs/reference/performance.svg", chart::render(&results)?),
         ("docs/reference/performance-summary.svg", chart::render_summary(&results)?),
     ])

@@ -2,17 +2,20 @@
 
 use std::fmt::{self, Write as _};
 
+use bench::fleet_results::FleetRun;
+
+use crate::fleet_page;
 use crate::machine::Floors;
 use crate::results::{Results, Row, Topic};
 use crate::side::Side;
 use crate::summary::{Summary, digits};
 
 const HEAD: &str = "\
-<!-- Generated from bench/results/results.json. Do not edit; run `cargo xtask bench render`. -->
+<!-- Generated from bench/results. Do not edit; run `cargo xtask bench render`. -->
 
 # Performance
 
-All figures on this page come from [one run](#the-run) on one machine. To plan a cluster, see [Sizing](../operations/production.md#sizing).
+The comparisons on this page come from [one run](#the-run) on one machine, with default settings. A second benchmark measures [thousands of agents](#thousands-of-agents). To plan a cluster, see [Sizing](../operations/production.md#sizing).
 ";
 
 const LEGEND: &str = "\
@@ -32,7 +35,7 @@ const METHOD: &str = "\
 [Benchmarks](../../bench/README.md) explains how to repeat the run, and [results.json](../../bench/results/results.json) has the value of each round.";
 
 /// Returns the page in Markdown.
-pub fn render(results: &Results) -> Result<String, fmt::Error> {
+pub fn render(results: &Results, fleet: &[FleetRun]) -> Result<String, fmt::Error> {
     let mut page = format!("{HEAD}\n");
     if results.is_trial {
         page.push_str("**This run only tested the benchmarks. Its figures say nothing about performance.**\n\n");
@@ -48,6 +51,7 @@ pub fn render(results: &Results) -> Result<String, fmt::Error> {
         table(&mut page, &rows)?;
     }
     identity(&mut page, results)?;
+    fleet_page::section(&mut page, fleet)?;
     Ok(page)
 }
 
@@ -195,7 +199,7 @@ mod tests {
         ] {
             results.add(side, Topic::Keys, name, Ok(vec![Metric::new(name, unit, value)]));
         }
-        let page = render(&results).unwrap();
+        let page = render(&results, &[]).unwrap();
         let losses: Vec<_> = page.lines().filter(|line| line.starts_with("| Keys")).collect();
         let expected = [
             "| Keys | rate | /s | 400 | etcd 800 | 0.50 |",

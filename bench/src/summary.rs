@@ -40,7 +40,8 @@ pub fn digits(value: f64) -> String {
     }
 }
 
-fn grouped(number: usize) -> String {
+/// Formats a number with commas between the thousands.
+pub fn grouped(number: usize) -> String {
     match number {
         0..1000 => number.to_string(),
         _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
