@@ -87,7 +87,7 @@ wrong:
 disruptive:
   - {hibernate: true}
   - {server: {network: HostPort}, networkPolicy: {agents: [{cidr: 0.0.0.0/0}]}}
-  - {client: {enabled: false}}
+  - {client: {enabled: false}, mesh: {enabled: false}}
   - {client: {nodeSelector: {disk: missing}}}
   - {dns: {service: {enabled: false}, coreDNS: {mode: Manual}}}
   - {join: [127.0.0.2], federation: {join: [127.0.0.2]}}

@@ -1,11 +1,11 @@
 //! Campaign in the manner of Acto (SOSP 2023): applies and reverts the changes in
 //! `tests/data/campaign.yaml` while clients write, read and resolve, and sometimes kills the operator.
-//! The checker in `truth` verifies the answers of discovery during each change.
+//! The checker in `truth` verifies the answers of DNS, the HTTP API and the mesh during each change.
 //! At the end, it compares the result of the valid changes with a cluster that has them from its start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
 use rand::rngs::StdRng;
@@ -19,7 +19,7 @@ use crate::cluster::{READY_MAX, condition, consul, seconds};
 use crate::environment::Environment;
 use crate::http::send;
 use crate::kubectl::{text, wait_for};
-use crate::load::Load;
+use crate::load::{Load, PREFIX};
 use crate::site::{CHANGE_MAX, Site};
 use crate::truth::{Application, Checker};
 
@@ -44,64 +44,132 @@ enum Kind {
     Disruptive,
 }
 
+/// Flags of `cargo xtask campaign`, whose help describes them.
+struct Options {
+    seed: u64,
+    cases: usize,
+    only: String,
+    has_acls: bool,
+    has_mesh: bool,
+}
+
+impl Options {
+    fn from_arguments() -> Result<Self> {
+        let flag =
+            |name: &str| std::env::args().find_map(|it| it.strip_prefix(name).map(str::to_owned));
+        Ok(Self {
+            seed: flag("--seed=").map_or(Ok(1), |it| it.parse())?,
+            cases: flag("--cases=").map_or(Ok(usize::MAX), |it| it.parse())?,
+            only: flag("--only=").unwrap_or_default(),
+            has_acls: flag("--without-acls").is_none(),
+            has_mesh: flag("--without-mesh").is_none(),
+        })
+    }
+
+    fn selects(&self, kind: Kind, change: &Value) -> bool {
+        let needs_acls = !change["acl"].is_null() || !change["server"]["network"].is_null();
+        let name = format!("{kind:?} {change}");
+        (self.has_acls || !needs_acls) && self.only.split(',').any(|it| name.contains(it))
+    }
+}
+
+/// Faults so far. The campaign continues after a fault, and repeats all of them at its end.
+#[derive(Default)]
+struct Faults(Vec<String>);
+
+impl Faults {
+    /// Records the error of a step, or returns its value.
+    fn record<T>(&mut self, step: &str, result: Result<T>) -> Option<T> {
+        if let Err(error) = &result {
+            let fault = format!("FAULT in {step}: {error:#}");
+            println!("{fault}");
+            self.0.push(fault);
+        }
+        result.ok()
+    }
+}
+
 /// Runs the campaign with the flags of `cargo xtask campaign`.
 pub fn run(environment: &Environment) -> Result<()> {
-    let flag =
-        |name: &str| std::env::args().find_map(|it| it.strip_prefix(name).map(str::to_owned));
-    let seed = flag("--seed=").map_or(Ok(1), |it| it.parse())?;
-    let only = flag("--only=").unwrap_or_default();
+    let options = Options::from_arguments()?;
     let file = std::fs::read_to_string(environment.file("tests/data/campaign.yaml"))?;
     let changes: BTreeMap<Kind, Vec<Value>> = serde_yaml::from_str(&file)?;
     let mut cases: Vec<_> =
         changes.iter().flat_map(|(kind, all)| all.iter().map(|it| (*kind, it))).collect();
-    cases.retain(|(kind, change)| {
-        only.split(',').any(|it| format!("{kind:?} {change}").contains(it))
-    });
-    let has_acls = flag("--without-acls").is_none();
-    let needs_acls =
-        |change: &Value| !change["acl"].is_null() || !change["server"]["network"].is_null();
-    cases.retain(|(_, change)| has_acls || !needs_acls(change));
-    let mut random = StdRng::seed_from_u64(seed);
+    cases.retain(|(kind, change)| options.selects(*kind, change));
+    ensure!(!cases.is_empty(), "no change in tests/data/campaign.yaml matches --only");
+    let mut random = StdRng::seed_from_u64(options.seed);
     cases.shuffle(&mut random);
-    cases.truncate(flag("--cases=").map_or(Ok(usize::MAX), |it| it.parse())?);
+    cases.truncate(options.cases);
+    let mut valid = changes[&Kind::Valid].clone();
+    valid.retain(|change| cases.iter().any(|(_, selected)| *selected == change));
     Site { environment, namespace: "default" }.test(|site| {
-        // It also runs during `http: Both`: an open port for HTTP is no reason to send a token there.
-        let capture = Capture::start(environment)?;
-        site.run(&["create", "secret", "generic", "junk", "--from-literal=key=junk"])?;
-        create_cluster(site, has_acls)?;
-        send_control(site)?;
-        let current_tokens = || if has_acls { tokens_of(site) } else { Ok(Default::default()) };
-        let mut tokens = current_tokens()?;
-        let mut checker = start_checker(environment)?;
-        site.reason("cc/consul", "DNSReady", "Resolves")?;
-        let fresh =
-            Fresh { site, spec: consul(environment)?["spec"].take(), objects: objects(site)? };
-        let mut faults = 0;
-        for (kind, change) in &cases {
-            let (start, kills) = (Instant::now(), random.random_bool(KILLS));
-            let result = fresh.try_change(*kind, change, kills, &mut checker);
-            println!("{kind:?} {change}, operator killed: {kills}, {}", seconds(start.elapsed()));
-            if let Err(error) = result {
-                println!("FAULT: {error:#}");
-                faults += 1;
-                site.check_settled().context("the campaign cannot continue")?;
-            }
-            tokens.extend(current_tokens()?);
+        let mut faults = Faults::default();
+        let ended = try_changes(site, &options, &cases, &mut random, &mut faults);
+        if faults.record("the campaign", ended).is_some() {
+            faults.record("the comparison with a new cluster", equals_a_new_cluster(site, &valid));
         }
-        let secured = if has_acls { Ok(()) } else { enable_acls(site, &mut checker) };
-        drop(checker);
-        tokens.extend(tokens_of(site)?);
-        let captured = capture.check(environment, "campaign", tokens);
-        let compared = equals_a_new_cluster(site, &changes[&Kind::Valid]);
-        for error in [secured, captured, compared].into_iter().filter_map(Result::err) {
-            println!("FAULT: {error:#}");
-            faults += 1;
-        }
-        let summary = format!("{} changes, {faults} faults", cases.len());
-        ensure!(faults == 0, "seed {seed}: {summary}");
-        environment.measurements.ours(&format!("campaign with the seed {seed}"), summary);
+        let name = format!("campaign with the seed {}", options.seed);
+        let summary = format!("{} changes, {} faults", cases.len(), faults.0.len());
+        ensure!(faults.0.is_empty(), "{name}: {summary}\n{}", faults.0.join("\n"));
+        environment.measurements.ours(&name, summary);
         Ok(())
     })
+}
+
+/// Creates the cluster, and applies and reverts each change. Fails only if it cannot continue.
+fn try_changes(
+    site: &Site<'_>,
+    options: &Options,
+    cases: &[(Kind, &Value)],
+    random: &mut StdRng,
+    faults: &mut Faults,
+) -> Result<()> {
+    let environment = site.environment;
+    // It also runs during `http: Both`: an open port for HTTP is no reason to send a token there.
+    let capture = Capture::start(environment)?;
+    site.run(&["create", "secret", "generic", "junk", "--from-literal=key=junk"])?;
+    create_cluster(site, options.has_acls)?;
+    send_control(site)?;
+    let current_tokens = || if options.has_acls { tokens_of(site) } else { Ok(BTreeSet::new()) };
+    let mut tokens = current_tokens()?;
+    let mut checkers = Checkers::start(site, options.has_mesh)?;
+    site.reason("cc/consul", "DNSReady", "Resolves")?;
+    let fresh = Fresh { site, spec: consul(environment)?["spec"].take(), objects: objects(site)? };
+    for &(kind, change) in cases {
+        let step = format!("{kind:?} {change}");
+        println!("{} {step}", humantime::format_rfc3339_seconds(SystemTime::now()));
+        if kind == Kind::Refused {
+            if faults.record(&step, check_refusal(site, change)).is_none() {
+                fresh.revert()?;
+            }
+            continue;
+        }
+        let start = Instant::now();
+        let earlier_faults = faults.0.len();
+        let kills = random.random_bool(KILLS);
+        let load = Load::start(&environment.node_namespace, &site.address()?)?;
+        faults.record(&step, fresh.apply(kind, change, kills));
+        faults.record(&step, fresh.revert());
+        faults.record(&step, check_writes(site, kind, load));
+        checkers.verify(&step, kind, faults);
+        println!("  done in {}, operator killed: {kills}", seconds(start.elapsed()));
+        if faults.0.len() > earlier_faults {
+            // The next change can replace the pods, and with them their logs.
+            environment.print_state();
+            site.settled()?;
+        }
+        tokens.extend(current_tokens()?);
+    }
+    if !options.has_acls {
+        let step = "enabling ACLs";
+        println!("{} {step}", humantime::format_rfc3339_seconds(SystemTime::now()));
+        faults.record(step, enable_acls(site));
+        checkers.verify(step, Kind::Valid, faults);
+    }
+    tokens.extend(tokens_of(site)?);
+    faults.record("the packet capture", capture.check(environment, "campaign", tokens));
+    Ok(())
 }
 
 /// Applies the production example, or only its cluster without ACLs.
@@ -119,24 +187,64 @@ fn create_cluster(site: &Site<'_>, has_acls: bool) -> Result<()> {
     site.settled()
 }
 
-/// Starts an application that registers with the servers, and one that registers with its agent.
-fn start_checker(environment: &Environment) -> Result<Checker<'_>> {
-    let mut checker = Checker::new(environment, "campaign", &["shared", "local"])?;
-    let all = [("shared", "consul.default:8501"), ("local", "consul-agent.default:8501")];
-    checker.start(all.map(|(service, api)| Application {
-        service,
-        api,
-        has_check: true,
-        node: 2,
-    }))?;
-    Ok(checker)
+/// Checkers for the truth of discovery, each with the name of its routes.
+struct Checkers<'a>(Vec<(&'static str, Checker<'a>)>);
+
+impl<'a> Checkers<'a> {
+    /// Starts an application that registers with the servers, and one that registers with its agent.
+    /// With `has_mesh`, enables the mesh and starts a third application there.
+    fn start(site: &Site<'a>, has_mesh: bool) -> Result<Self> {
+        let environment = site.environment;
+        let application = |service, api| Application { service, api, has_check: true, node: 2 };
+        let mut all = Vec::new();
+        if has_mesh {
+            site.patch(&json!({"mesh": {"enabled": true}}))?;
+            site.settled()?;
+            let mut meshed = Checker::in_mesh(environment, "meshed", "stock")?;
+            meshed.start([application("stock", "")])?;
+            all.push(("the mesh", meshed));
+        }
+        let mut plain = Checker::new(environment, "campaign", &["shared", "local"])?;
+        plain.start([
+            application("shared", "consul.default:8501"),
+            application("local", "consul-agent.default:8501"),
+        ])?;
+        all.push(("DNS and HTTP", plain));
+        Ok(Self(all))
+    }
+
+    /// Verifies the answers since the previous step.
+    fn verify(&mut self, step: &str, kind: Kind, faults: &mut Faults) {
+        for (routes, checker) in &mut self.0 {
+            if kind == Kind::Disruptive {
+                faults.record(step, checker.recover());
+            }
+            if let Some(count) = faults.record(step, checker.verify()) {
+                println!("  {count} answers verified through {routes}");
+            }
+        }
+    }
 }
 
 /// Gives a cluster without ACLs all ACL settings of the production example at once.
-fn enable_acls(site: &Site<'_>, checker: &mut Checker<'_>) -> Result<()> {
+fn enable_acls(site: &Site<'_>) -> Result<()> {
     create_cluster(site, true)?;
-    site.reason("cc/consul", "Secure", "Enforced")?;
-    println!("ACLs enabled, {} right answers", checker.verify()?);
+    site.reason("cc/consul", "Secure", "Enforced").map(drop)
+}
+
+/// Checks that the API server refuses a change.
+fn check_refusal(site: &Site<'_>, change: &Value) -> Result<()> {
+    let error = site.patch(change).err().context("the change was accepted")?;
+    ensure!(error.to_string().contains("is invalid"), "{error}");
+    Ok(())
+}
+
+/// Stops the writers, and checks that no write was lost and that the cluster has kept its majority.
+fn check_writes(site: &Site<'_>, kind: Kind, load: Load) -> Result<()> {
+    let gap = load.stop()?.gap_ms;
+    // Otherwise, each later change would read these keys again.
+    site.call("DELETE", &format!("/v1/kv/{PREFIX}?recurse"), "")?;
+    ensure!(kind == Kind::Disruptive || gap < GAP_MAX, "no write succeeded for {gap} ms");
     Ok(())
 }
 
@@ -192,32 +300,6 @@ struct Fresh<'a> {
 }
 
 impl Fresh<'_> {
-    fn try_change(
-        &self,
-        kind: Kind,
-        change: &Value,
-        kills: bool,
-        checker: &mut Checker<'_>,
-    ) -> Result<()> {
-        let site = self.site;
-        if kind == Kind::Refused {
-            let error = site.patch(change).err().context("the change was accepted")?;
-            ensure!(error.to_string().contains("is invalid"), "{error}");
-            return Ok(());
-        }
-        let load = Load::start(&site.environment.node_namespace, &site.address()?)?;
-        let applied = self.apply(kind, change, kills);
-        self.revert()?;
-        let report = load.stop()?;
-        if kind == Kind::Disruptive {
-            checker.recover()?;
-        } else {
-            checker.verify()?;
-            ensure!(report.gap_ms < GAP_MAX, "no write succeeded for {} ms", report.gap_ms);
-        }
-        applied
-    }
-
     fn apply(&self, kind: Kind, change: &Value, kills: bool) -> Result<()> {
         let (site, start) = (self.site, Instant::now());
         site.patch(change)?;

@@ -39,11 +39,8 @@ fn verified(environment: &Environment, what: &str, checker: &mut Checker<'_>) ->
 pub fn acls_enabled(environment: &Environment) -> Result<()> {
     let site = Site { environment, namespace: "default" };
     let spec = json!({"tls": {"http": "Both"}, "dns": {"coreDNS": {"mode": "Patch"}}, "mesh": {"enabled": true}});
-    let intention = json!({"cluster": {"name": "consul"}, "source": "caller", "destination": "stock", "action": "allow"});
-    for (kind, spec) in [("ConsulCluster", spec), ("ConsulIntention", intention)] {
-        let object = json!({"apiVersion": "concord.dev/v1alpha1", "kind": kind, "metadata": {"name": "consul"}, "spec": spec});
-        environment.kubectl.apply(&object.to_string())?;
-    }
+    let cluster = json!({"apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster", "metadata": {"name": "consul"}, "spec": spec});
+    environment.kubectl.apply(&cluster.to_string())?;
     site.settled()?;
     let mut plain = Checker::new(environment, "open", &["cart", "search"])?;
     let mut meshed = Checker::in_mesh(environment, "meshed", "stock")?;

@@ -133,15 +133,21 @@ pub struct Campaign {
     /// Start from a cluster without ACLs, and enable them after the changes.
     #[arg(long)]
     without_acls: bool,
+    /// Leave the service mesh off, as the production example does.
+    #[arg(long)]
+    without_mesh: bool,
 }
 
 /// Runs `cargo xtask campaign`: changes of all fields of the production example.
-pub fn campaign(Campaign { seed, cases, only, without_acls }: &Campaign) -> Result<()> {
+pub fn campaign(
+    Campaign { seed, cases, only, without_acls, without_mesh }: &Campaign,
+) -> Result<()> {
     let flags = [
         seed.map(|seed| format!("--seed={seed}")),
         cases.map(|cases| format!("--cases={cases}")),
         only.as_ref().map(|only| format!("--only={only}")),
         without_acls.then(|| "--without-acls".to_owned()),
+        without_mesh.then(|| "--without-mesh".to_owned()),
     ];
     let words: Vec<&str> =
         flags.iter().flatten().map(String::as_str).chain(["campaign_of_changes"]).collect();

@@ -71,9 +71,15 @@ impl<'a> Checker<'a> {
         Self::with_routes(environment, namespace, services, &[Route::Dns, Route::Http])
     }
 
-    /// Like [`Self::new`], for a namespace of the mesh and its virtual addresses.
+    /// Like [`Self::new`], for a namespace of the mesh and its virtual addresses. An intention
+    /// allows the calls.
     pub fn in_mesh(environment: &'a Environment, namespace: &str, service: &str) -> Result<Self> {
         environment.kubectl.apply(&crate::mesh::meshed_namespace(namespace).to_string())?;
+        let intention = json!({
+            "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulIntention", "metadata": {"name": service},
+            "spec": {"cluster": {"name": "consul"}, "source": "caller", "destination": service, "action": "allow"},
+        });
+        environment.kubectl.apply(&intention.to_string())?;
         Self::with_routes(environment, namespace, &[service], &[Route::Mesh])
     }
 
@@ -269,11 +275,10 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Waits until the caller finds all live instances, and forgets the observations so far.
+    /// Waits until the caller finds all live instances, after a planned outage. The answers so far
+    /// may then be empty or have failed, but must still not lead to another application.
     pub fn recover(&mut self) -> Result<()> {
-        self.await_instances(0)?;
-        self.observations.clear();
-        Ok(())
+        self.await_instances(0)
     }
 
     /// Applies the rules to the observations since the last call, and returns their number. Also fails
