@@ -47,15 +47,14 @@ pub async fn explain_cluster(
             explain_workload(client, &names.namespace, "StatefulSet", &names.server()).await,
         );
     }
-    let lacks_pods = |component: &str, set: &Workload| {
-        set.exists && set.desired > if has_all { count(component) } else { set.ready }
-    };
+    let present =
+        |component: &str, set: &Workload| if has_all { count(component) } else { set.ready };
     let clients = &observed.clients;
-    if lacks_pods("client", clients) {
+    if clients.exists && present("client", clients) < clients.desired {
         found
             .extend(explain_workload(client, &names.namespace, "DaemonSet", &names.client()).await);
     }
-    if lacks_pods("mesh", &observed.mesh) {
+    if lacks_proxy(&observed.mesh, present("mesh", &observed.mesh)) {
         found.extend(explain_workload(client, &names.namespace, "DaemonSet", &names.mesh()).await);
     }
     if clients.exists && clients.current && clients.desired == 0 {
@@ -63,4 +62,24 @@ pub async fn explain_cluster(
         found.push(format!("{}: {text}", names.client()));
     }
     Ok(found)
+}
+
+/// Returns whether the DaemonSet of the node proxies has fewer pods than it needs. An update needs one
+/// more pod than there are nodes, because a new proxy starts before the old one stops.
+fn lacks_proxy(proxies: &Workload, pods: i32) -> bool {
+    let is_updating = proxies.current && proxies.updated < proxies.desired;
+    proxies.exists && pods < proxies.desired + i32::from(is_updating)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_update_of_the_proxies_needs_an_additional_pod() {
+        for (updated, pods, wanted) in [(3, 3, false), (2, 2, true), (0, 3, true), (0, 4, false)] {
+            let proxies = Workload { exists: true, current: true, desired: 3, ready: 3, updated };
+            assert_eq!(lacks_proxy(&proxies, pods), wanted, "{updated} updated, {pods} pods");
+        }
+    }
 }
