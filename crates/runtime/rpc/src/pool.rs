@@ -253,7 +253,7 @@ impl ConnectionPool {
             Arc::strong_count(slot) == 1 && slot.try_lock().is_ok_and(|link| link.is_idle())
         };
         self.with_slots(|slots| {
-            slots.retain(|target, slot| Some(*target) == kept || !is_idle(slot))
+            slots.retain(|target, slot| Some(*target) == kept || !is_idle(slot));
         });
     }
 
