@@ -108,25 +108,28 @@ fn write_now(path: &Path, members: &[Arc<Member>]) -> Result<(), (PathBuf, std::
         .map_err(|error| (path.to_owned(), error.into()))
 }
 
-/// Returns whether more than half of these addresses belong to members.
-fn knows_most(shared: &PoolState, known: &[SocketAddr]) -> bool {
-    let known: HashSet<_> = known.iter().collect();
-    2 * shared.members().iter().filter(|it| known.contains(&it.addr)).count() > known.len()
-}
-
 /// Asks the known peers until most of them are members again, and returns whether any has
 /// responded. One response is not enough, because that peer may have just restarted too.
+///
+/// Most addresses can belong to nodes that are gone, so peers that a response has listed are skipped.
 async fn join_round(shared: &PoolState, known: &[SocketAddr]) -> bool {
     let is_large = known.len() > ADDRESSES_MAX / 2;
     let delay = if is_large { LARGE_POOL_DELAY } else { BATCH_DELAY };
     let mut attempts = FuturesUnordered::new();
     let mut has_joined = false;
+    let mut missing: HashSet<SocketAddr> = known.iter().copied().collect();
+    let total = missing.len();
     for batch in known.chunks(if is_large { 1 } else { BATCH }) {
-        attempts.extend(batch.iter().map(|addr| shared.join(*addr)));
+        attempts.extend(batch.iter().filter(|it| missing.contains(*it)).map(|it| shared.join(*it)));
         while let Ok(Some(result)) = tokio::time::timeout(delay, attempts.next()).await {
-            has_joined |= matches!(result, Ok(Ok(())));
-            if has_joined && knows_most(shared, known) {
-                return true;
+            if matches!(result, Ok(Ok(()))) {
+                has_joined = true;
+                for member in shared.members().iter() {
+                    missing.remove(&member.addr);
+                }
+                if 2 * missing.len() < total {
+                    return true;
+                }
             }
         }
     }
@@ -144,5 +147,44 @@ pub(super) async fn rejoin(shared: Arc<PoolState>, mut known: Vec<SocketAddr>) {
             () = shared.stop.cancelled() => return,
             () = tokio::time::sleep(ROUND_DELAY) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Admission, Pool, PoolConfig, Timing};
+
+    fn loopback(port: u16) -> SocketAddr {
+        ([127, 0, 0, 1], port).into()
+    }
+
+    async fn start(name: &str) -> Pool {
+        let config = PoolConfig {
+            name: name.to_owned(),
+            bind: loopback(0),
+            advertise: loopback(0),
+            tags: [].into(),
+            timing: Timing::lan(),
+            seed: 7,
+            snapshot: None,
+            rejoins_after_leave: false,
+            admission: Admission::Any,
+            networks: Vec::new(),
+            encryption: None,
+        };
+        Pool::start(config).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn members_are_not_asked_again_if_most_known_peers_are_gone() {
+        let peer = start("peer").await;
+        let restarted = start("restarted").await;
+        let mut known = vec![peer.local().addr; ADDRESSES_MAX];
+        known.extend([1, 2].map(loopback));
+        assert!(join_round(&restarted.0.shared, &known).await);
+        // Each join advances this clock.
+        let joins: usize = restarted.stats()["member_time"].parse().unwrap();
+        assert!(joins < ADDRESSES_MAX / 2, "{joins}");
     }
 }
