@@ -210,5 +210,12 @@ async fn try_exchange(
     timeout_at(deadline, stream.write_all(&bytes)).await??;
     metrics::TCP_SENT.add(bytes.len() as u64);
     drop(bytes);
+    // Anyone can answer at the address of a failed member, and a compressed frame expands.
+    let mut first = [0];
+    if timeout_at(deadline, stream.peek(&mut first)).await?? > 0
+        && let Err(error) = shared.read(|core| core.check_stream_start(first[0]))
+    {
+        return Ok(Err(error));
+    }
     decode(shared, read_frame(&mut stream, None, deadline).await?).await
 }

@@ -199,6 +199,29 @@ async fn unusable_addresses_are_named() {
     assert_eq!((contacted, errors.len()), (0, 1));
 }
 
+#[tokio::test]
+async fn an_unencrypted_response_is_refused_at_its_first_byte() {
+    use tokio::io::AsyncWriteExt as _;
+    let encryption = Some(serf::PoolEncryption {
+        keys: vec![vec![7; 16]],
+        verify_incoming: true,
+        verify_outgoing: true,
+        file: None,
+    });
+    let pool =
+        Pool::start(PoolConfig { encryption, timing: Timing::lan(), ..config("a") }).await.unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addresses = [listener.local_addr().unwrap()];
+    let respond = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        // The type of a compressed frame.
+        stream.write_all(&[9]).await.unwrap();
+        stream
+    };
+    let ((_, errors), _stream) = tokio::join!(pool.join(&addresses), respond);
+    assert!(errors[0].1.contains("not encrypted"), "{errors:?}");
+}
+
 /// Adds members to a pool with a push/pull. They have the address of the pool itself.
 async fn add_members(pool: &Pool, count: usize) {
     use gossip::wire::stream::{NodeReport, NodeState, PushPull};
