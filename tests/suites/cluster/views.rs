@@ -291,7 +291,9 @@ fn a_client_agent_resumes_on_another_server() {
     let used = (0..before.len()).max_by_key(|at| before[*at]).expect("a server");
     let whole = before.remove(used);
     datacenter.servers.remove(used).kill();
-    let bytes = change(&datacenter, 3).iter().sum::<u64>() - before.iter().sum::<u64>();
+    // An idle connection may have closed, and its counter with it.
+    let after = change(&datacenter, 3);
+    let bytes: u64 = after.iter().zip(before).map(|(now, then)| now.saturating_sub(then)).sum();
     assert!(bytes < whole / 4, "{bytes} bytes from the next server, {whole} from the first");
 }
 
