@@ -19,7 +19,7 @@ The agents are [hollow](../../bench/README.md#hollow-agents), except in the run 
 ";
 
 const CHECKS: &str = "\
-During each phase, the benchmark checks that no lookup or watch lacks a healthy instance, that no lock is lost, and that only the loss of a leader causes an election. The restore is exempt from the first two checks.";
+During each phase, the benchmark checks that no lookup fails, that no result lacks a healthy instance, that no lock is lost, and that only the loss of a leader causes an election. The restore may remove instances and locks, but agents must register again [in time](../operations/snapshots.md).";
 
 const RECOVERY: &str = "\
 ### Recovery
@@ -126,6 +126,9 @@ pub fn section(page: &mut String, runs: &[FleetRun]) -> fmt::Result {
     for phase in Phase::value_variants().iter().filter(|phase| **phase != Phase::Idle) {
         writeln!(page, "{}", row(phase.title(), &|run| find(run, *phase).map(recovery)))?;
     }
+    let rejoin =
+        |run: &FleetRun| Some(format!("{:.1}", find(run, Phase::RollingRestart)?.rejoin_seconds?));
+    writeln!(page, "{}", row("a restarted server is healthy and knows all members", &rejoin))?;
     writeln!(page, "\n{RESOURCES}")?;
     for run in runs {
         run.phases.iter().try_for_each(|result| resources(page, run, result))?;

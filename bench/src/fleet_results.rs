@@ -56,6 +56,8 @@ pub struct ServerUsage {
     pub peak_memory_mb: f64,
     /// Established connections to the RPC port at the end.
     pub connections: usize,
+    /// Views in the subscriptions of agents at the end.
+    pub subscribed_views: u64,
     /// Maximum of the sampled numbers of open files.
     pub peak_open_files: u64,
 }
@@ -71,6 +73,8 @@ pub struct PhaseResult {
     pub write_seconds: Option<f64>,
     /// Time from the event until all agents are up to date.
     pub recovery_seconds: Option<f64>,
+    /// Time from the restart of a server until it is a healthy voter and knows all members.
+    pub rejoin_seconds: Option<f64>,
     /// Resources of each server.
     pub servers: Vec<ServerUsage>,
     /// CPU time of the agents and the benchmark itself.

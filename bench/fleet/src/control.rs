@@ -76,6 +76,8 @@ pub struct Status {
 pub struct Incidents {
     /// Results of lookups and watches that lacked a healthy instance.
     pub incomplete_results: u64,
+    /// Errors of lookups for names that the agent had resolved before.
+    pub failed_lookups: u64,
     /// Sessions that ended while they held a lock.
     pub lost_locks: u64,
     /// Numbers of errors, by text.
@@ -85,6 +87,7 @@ pub struct Incidents {
 impl AddAssign for Incidents {
     fn add_assign(&mut self, other: Self) {
         self.incomplete_results += other.incomplete_results;
+        self.failed_lookups += other.failed_lookups;
         self.lost_locks += other.lost_locks;
         for (text, count) in other.errors {
             *self.errors.entry(text).or_default() += count;

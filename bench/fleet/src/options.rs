@@ -21,7 +21,7 @@ pub struct Options {
     /// Run each agent as a real process, to check the hollow agents.
     #[arg(long)]
     pub real: bool,
-    /// Run only these phases after the start; the restore includes the rollout.
+    /// Run only these phases after the start. Without the rollout, the restore removes all agents.
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub phases: Vec<Phase>,
     /// Agents that start per second; default: 250 hollow or 20 real ones.
@@ -53,10 +53,7 @@ pub struct Options {
 impl Options {
     /// Returns whether a phase is part of the run.
     pub fn selects(&self, phase: Phase) -> bool {
-        self.phases.is_empty()
-            || self.phases.contains(&phase)
-            || phase == Phase::Start
-            || (phase == Phase::Rollout && self.phases.contains(&Phase::Restore))
+        self.phases.is_empty() || self.phases.contains(&phase) || phase == Phase::Start
     }
 }
 

@@ -62,8 +62,15 @@ struct Observed {
     is_complete: bool,
     /// True if it has instances that the rollout has yet to update.
     has_old_instances: bool,
-    has_rollout_started: bool,
+    /// Generation during which the rollout started.
+    rollout: Option<u64>,
     has_lock: bool,
+}
+
+impl Observed {
+    fn has_rollout_ended(&self) -> bool {
+        self.rollout.is_some_and(|generation| generation < self.generation)
+    }
 }
 
 /// Applications of one agent.
@@ -87,7 +94,8 @@ impl Applications {
 
     /// Updates the instance in the rollout, if any, at a random point of `time`.
     pub fn roll_out(self: &Arc<Self>, time: Duration) {
-        self.observed.lock().has_rollout_started = true;
+        let mut observed = self.observed.lock();
+        observed.rollout = Some(observed.generation);
         for service in Service::on_agent(self.number).into_iter().filter(|it| it.is_in_rollout()) {
             let delay = time.mul_f64(rand::random());
             tokio::spawn(self.clone().register_after(delay, service, UPDATED_TAG));
@@ -104,14 +112,16 @@ impl Applications {
         let observed = self.observed.lock();
         observed.generation == generation
             && observed.is_complete
-            && !(observed.has_rollout_started && observed.has_old_instances)
+            && !(observed.rollout.is_some() && observed.has_old_instances)
             && observed.has_lock == holds_lock(self.number)
     }
 
     /// Resolves all names, and then runs the watches, the lock and further lookups. Never returns.
     pub async fn run(self: Arc<Self>, watched: Service, resolved: Vec<Service>) {
         let permit = self.shared.starting.acquire().await;
-        let lookup = |service| self.retry("lookup", RETRY_MAX, move || self.agent.resolve(service));
+        let agent = &*self.agent;
+        let lookup =
+            |service| self.retry("first lookup", RETRY_MAX, move || agent.resolve(service, None));
         for is_complete in futures::future::join_all(resolved.iter().copied().map(lookup)).await {
             self.shared.note_result(is_complete);
         }
@@ -123,9 +133,14 @@ impl Applications {
         }
         for service in resolved.iter().cycle() {
             sleep(LOOKUP_INTERVAL.mul_f64(rand::random_range(0.0..2.0))).await;
-            match self.agent.resolve(*service).await {
+            // In an outage, this finds views that have missed the rollout.
+            let is_updated = service.is_in_rollout() && self.observed.lock().has_rollout_ended();
+            match agent.resolve(*service, is_updated.then_some(UPDATED_TAG)).await {
                 Ok(is_complete) => self.shared.note_result(is_complete),
-                Err(error) => self.shared.note_error("lookup", &error),
+                Err(error) => {
+                    self.shared.incidents.lock().failed_lookups += 1;
+                    self.shared.note_error("lookup", &error);
+                }
             }
         }
     }

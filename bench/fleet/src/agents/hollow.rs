@@ -172,7 +172,7 @@ impl Agent for HollowAgent {
         })
     }
 
-    fn resolve(&self, service: Service) -> Reply<'_, bool> {
+    fn resolve(&self, service: Service, tag: Option<&'static str>) -> Reply<'_, bool> {
         Box::pin(async move {
             let options = ReadOptions {
                 consistency: Consistency::Stale,
@@ -186,7 +186,11 @@ impl Agent for HollowAgent {
                 bail!("unexpected response");
             };
             let mut checks = rows.iter().flat_map(|row| row.checks.iter());
-            Ok(rows.len() == service.size && checks.all(|it| it.status == model::Status::Passing))
+            let has_tag =
+                |tag: &str| rows.iter().all(|row| row.service.tags.iter().any(|it| it == tag));
+            Ok(rows.len() == service.size
+                && tag.is_none_or(has_tag)
+                && checks.all(|it| it.status == model::Status::Passing))
         })
     }
 

@@ -26,8 +26,9 @@ pub trait Agent: Send + Sync {
     /// Registers an instance.
     fn register(&self, registration: Value) -> Reply<'_, ()>;
 
-    /// Looks up a service as DNS does. Returns false if instances are missing.
-    fn resolve(&self, service: Service) -> Reply<'_, bool>;
+    /// Looks up a service as DNS does. Returns false if instances are missing, or lack the tag.
+    /// Real agents do not show the tags.
+    fn resolve(&self, service: Service, tag: Option<&'static str>) -> Reply<'_, bool>;
 
     /// Sends a blocking query. Returns the new index and the JSON body.
     fn watch(&self, watch: Watch, index: u64) -> Reply<'_, (u64, Vec<u8>)>;

@@ -24,7 +24,7 @@ impl Agent for RealAgent {
         )
     }
 
-    fn resolve(&self, service: Service) -> Reply<'_, bool> {
+    fn resolve(&self, service: Service, _: Option<&'static str>) -> Reply<'_, bool> {
         const TYPE_A: u16 = 1;
         const NO_ERROR: u8 = 0;
         const NO_SUCH_NAME: u8 = 3;

@@ -189,8 +189,9 @@ impl Cluster {
         .await
     }
 
-    /// Waits until the catalog has this many instances, besides the servers.
-    pub async fn await_instances(&mut self, expected: usize) -> Result<()> {
+    /// Waits until the catalog has the instances of all agents.
+    pub async fn await_instances(&mut self) -> Result<()> {
+        let expected = self.layout.agents * Service::on_agent(0).len();
         self.until(async |cluster| {
             // Counting takes time on the leader.
             sleep(4 * POLL).await;

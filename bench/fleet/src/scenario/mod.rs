@@ -64,7 +64,8 @@ async fn measure(scenario: &mut Scenario<'_>, phase: Phase) -> Result<PhaseResul
     let incidents = take(&mut cluster.incidents);
     let mut checks = vec![(take(&mut cluster.elections), "unexpected elections")];
     if phase != Phase::Restore {
-        checks.push((incidents.incomplete_results, "results without a healthy instance"));
+        checks.push((incidents.incomplete_results, "results with missing or outdated instances"));
+        checks.push((incidents.failed_lookups, "failed lookups"));
         checks.push((incidents.lost_locks, "lost locks"));
     }
     checks.retain(|(count, _)| *count > 0);
@@ -81,6 +82,7 @@ async fn measure(scenario: &mut Scenario<'_>, phase: Phase) -> Result<PhaseResul
         seconds: started.elapsed().as_secs_f64(),
         write_seconds: recovery.write.map(|time| time.as_secs_f64()),
         recovery_seconds: recovery.agents.map(|time| time.as_secs_f64()),
+        rejoin_seconds: recovery.server.map(|time| time.as_secs_f64()),
         servers,
         generator_cpu_seconds: cluster.generator.cpu_seconds()? - cpu_before,
         generator_memory_mb: cluster.generator.memory_mb()?,
@@ -93,6 +95,7 @@ fn print(result: &PhaseResult) {
     let times = [
         ("first write", result.write_seconds),
         ("all agents up to date", result.recovery_seconds),
+        ("restarted server healthy", result.rejoin_seconds),
         ("end", Some(result.seconds)),
     ];
     let times =
@@ -100,13 +103,14 @@ fn print(result: &PhaseResult) {
     println!("    {}", times.collect::<Vec<_>>().join(", "));
     for server in &result.servers {
         println!(
-            "    {:9} {:6.1} CPU s {:6.0} MB (peak {:.0}), {} connections (peak {} files)",
+            "    {:9} {:6.1} CPU s {:6.0} MB (peak {:.0}), {} connections (peak {} files), {} views",
             if server.is_leader { "leader" } else { "follower" },
             server.cpu_seconds,
             server.memory_mb,
             server.peak_memory_mb,
             server.connections,
             server.peak_open_files,
+            server.subscribed_views,
         );
     }
     println!(

@@ -2,20 +2,23 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use bench::fleet_results::Phase;
+use local::limits::RESTORE_SPREAD;
 use tokio::time::sleep;
 
 use super::cluster::Cluster;
 use super::servers::Server;
 use crate::control::Command;
-use crate::layout::{SERVERS, Service, UPDATED_TAG, holds_lock};
+use crate::layout::{SERVERS, UPDATED_TAG, holds_lock};
 use crate::options::Options;
 
 /// Default number of hollow agents that start per second.
 const HOLLOW_START_RATE: u32 = 250;
 /// Default number of real agents that start per second.
 const REAL_START_RATE: u32 = 20;
+/// Documented time for the registrations after a restore, in addition to the time for each agent.
+const RESTORE_MARGIN: Duration = Duration::from_secs(30);
 
 /// Times from an event until the cluster works again. With several events, the longest ones.
 #[derive(Default)]
@@ -24,6 +27,8 @@ pub struct Recovery {
     pub write: Option<Duration>,
     /// Time until all agents are up to date.
     pub agents: Option<Duration>,
+    /// Time from the start of a single server until it has rejoined.
+    pub server: Option<Duration>,
 }
 
 /// State of the scenario.
@@ -33,7 +38,7 @@ pub struct Scenario<'a> {
     /// Recovery in the current phase.
     pub recovery: Recovery,
     options: &'a Options,
-    /// Snapshot from before the rollout.
+    /// Snapshot from before the rollout, or else from before the start.
     snapshot: Vec<u8>,
 }
 
@@ -74,6 +79,7 @@ impl<'a> Scenario<'a> {
     }
 
     async fn start(&mut self) -> Result<()> {
+        self.save_snapshot().await?;
         let Cluster { generator, layout, launcher, .. } = &mut self.cluster;
         let default_rate = if layout.is_real { REAL_START_RATE } else { HOLLOW_START_RATE };
         let interval =
@@ -88,8 +94,7 @@ impl<'a> Scenario<'a> {
             }
             generator.send(Command::StartAgents(agent + 1))?;
         }
-        let instances = layout.agents * Service::on_agent(0).len();
-        self.cluster.await_instances(instances).await?;
+        self.cluster.await_instances().await?;
         println!("    all instances are registered after {:.0?}", started.elapsed());
         // Followers answer the lookups, and can lag.
         self.cluster.observe(Duration::from_secs(1)).await?;
@@ -98,7 +103,7 @@ impl<'a> Scenario<'a> {
     }
 
     async fn roll_out(&mut self, time: Duration) -> Result<()> {
-        self.snapshot = self.cluster.api()?.send("GET", "/v1/snapshot", b"").await?.body;
+        self.save_snapshot().await?;
         let end = Instant::now() + time;
         self.cluster.generator.send(Command::Rollout(time))?;
         self.cluster.observe(time).await?;
@@ -110,7 +115,7 @@ impl<'a> Scenario<'a> {
         let killed = Instant::now();
         self.cluster.servers[leader].kill()?;
         self.recover(killed, true).await?;
-        self.cluster.servers[leader].resume()
+        self.rejoin(leader).await
     }
 
     /// Restarts the followers and then the leader, each when the cluster has recovered.
@@ -121,9 +126,21 @@ impl<'a> Scenario<'a> {
             let stopped = Instant::now();
             self.cluster.servers[server].stop().await?;
             self.recover(stopped, is_leader).await?;
-            self.cluster.servers[server].resume()?;
-            self.cluster.await_servers().await?;
+            self.rejoin(server).await?;
         }
+        Ok(())
+    }
+
+    async fn rejoin(&mut self, server: usize) -> Result<()> {
+        let started = Instant::now();
+        self.cluster.servers[server].resume()?;
+        self.cluster.await_servers().await?;
+        self.recovery.server = self.recovery.server.max(Some(started.elapsed()));
+        Ok(())
+    }
+
+    async fn save_snapshot(&mut self) -> Result<()> {
+        self.snapshot = self.cluster.api()?.send("GET", "/v1/snapshot", b"").await?.body;
         Ok(())
     }
 
@@ -138,12 +155,21 @@ impl<'a> Scenario<'a> {
     async fn restore(&mut self) -> Result<()> {
         let started = Instant::now();
         self.cluster.api()?.send("PUT", "/v1/snapshot", &self.snapshot).await?;
+        let restored = Instant::now();
         self.cluster.write().await?;
         self.recovery.write = Some(started.elapsed());
         let mut reverted = self.cluster.layout.services();
-        reverted.retain(|service| service.is_in_rollout());
+        reverted.retain(|service| service.is_in_rollout() && self.options.selects(Phase::Rollout));
+        self.cluster.await_instances().await?;
         self.cluster.await_catalog(reverted, UPDATED_TAG).await?;
-        self.await_agents(started).await
+        let time = restored.elapsed();
+        self.await_agents(started).await?;
+        let limit = RESTORE_SPREAD * self.cluster.layout.agents as u32 + RESTORE_MARGIN;
+        ensure!(
+            time <= limit,
+            "the agents registered again after {time:.0?}, not within {limit:?}"
+        );
+        Ok(())
     }
 
     /// Writes the watched key after an event, and waits until all agents have seen it.

@@ -166,6 +166,13 @@ impl Server {
             output(Command::new("ss").args(["-Htn", "state", "established", "src", &port]))?;
         self.usage.connections = sockets.lines().count();
         self.usage.is_leader = self.stats().await.is_ok_and(|stats| stats.is_leader);
+        let metrics = self.api.get("/v1/agent/metrics").await.unwrap_or_default();
+        let mut gauges = metrics["Gauges"].as_array().into_iter().flatten();
+        let views = gauges.find(|it| {
+            it["Name"].as_str().is_some_and(|name| name.ends_with("subscriptions.views"))
+        });
+        self.usage.subscribed_views =
+            views.and_then(|it| it["Value"].as_f64()).unwrap_or(0.0) as u64;
         Ok(std::mem::take(&mut self.usage))
     }
 }
