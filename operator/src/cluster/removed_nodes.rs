@@ -1,14 +1,14 @@
 //! Removal of client agents whose Kubernetes node no longer exists. An agent stays in the catalog
 //! while its pod is replaced, so only the operator knows which failed agents will not come back.
 //!
-//! The servers filter their responses, so the sizes depend on the failed agents and not on all.
+//! Only failed agents are requested, because the list of all can exceed the limit of a response.
 
 use std::collections::BTreeSet;
 
 use client::{Client, QueryOptions};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
-use model::{MemberStatus, SERF_CHECK_ID};
+use model::MemberStatus;
 use operator_api::names::{CLUSTER_META, Names};
 
 use crate::kubernetes::pages::list_projected;
@@ -31,16 +31,14 @@ pub async fn find_departed(
     let has_failed = |status: i32| status == MemberStatus::Failed.number();
     let failed: Vec<&str> =
         members.iter().filter(|it| has_failed(it.status)).map(|it| &*it.name).collect();
-    if failed.is_empty() {
-        return Ok(Vec::new());
+    let mark = names.mark();
+    let mut ours = BTreeSet::new();
+    for name in &failed {
+        let Some(found) = consul.node(name, &QueryOptions::default()).await?.rows else { continue };
+        if found.node.meta.as_ref().is_some_and(|it| it.get(CLUSTER_META) == Some(&mark)) {
+            ours.insert(*name);
+        }
     }
-    let options = QueryOptions {
-        node_meta: vec![format!("{CLUSTER_META}:{}", names.mark())],
-        filter: format!("CheckID == {SERF_CHECK_ID:?}"),
-        ..QueryOptions::default()
-    };
-    let checks = consul.health_state("critical", &options).await?.rows;
-    let ours: BTreeSet<&str> = checks.iter().map(|check| &*check.node).collect();
     // Pods are listed after the members, so that an agent that has just started already has a pod.
     let pods: Api<Pod> = Api::namespaced(kube.clone(), &names.namespace);
     let query = ListParams::default().labels(&names.client_query());
