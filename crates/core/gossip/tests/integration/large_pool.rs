@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use gossip::limits::{BULK_MEMBERS, MEMBERS_MAX, STATE_REUSE_MAX};
+use gossip::limits::{BULK_MEMBERS, STATE_REUSE_MAX};
 use gossip::wire::packet::decode_packet;
 use gossip::wire::serf::SerfMessage;
 use gossip::wire::stream::{Frame, FrameReader};
@@ -202,14 +202,13 @@ fn a_keyring_query_is_repeated_for_members_whose_responses_were_lost() {
     assert_eq!(answered, Some(LARGE));
 }
 
+/// `SIM_MEMBERS=125000` tests the largest pool, whose state only fits into a frame if compressed.
 #[test]
-#[ignore = "takes half a minute without optimization"]
-fn a_node_joins_the_largest_pool() {
-    let mut server = node(0, MEMBERS_MAX - 1);
-    let mut client = node(MEMBERS_MAX, 0);
+fn a_node_joins_a_pool_of_tens_of_thousands() {
+    let members = std::env::var("SIM_MEMBERS").map_or(21_000, |count| count.parse().unwrap());
+    let mut server = node(0, members - 1);
+    let mut client = node(members, 0);
     let bytes = join(&mut client, &mut server, Time::ZERO).len();
-    assert_eq!((client.member_count(), server.member_count()), (MEMBERS_MAX, MEMBERS_MAX));
-    let started = Instant::now();
-    let _snapshot = server.state_snapshot();
-    println!("{bytes} bytes on the wire; the snapshot takes {:?}", started.elapsed());
+    println!("{members} members take {bytes} bytes on the wire");
+    assert_eq!((client.member_count(), server.member_count()), (members, members));
 }
