@@ -66,8 +66,15 @@ pub fn compare(registry: &Registry, node: &Node, catalog: &Dump) -> Differences 
     let by_id: HashMap<_, _> =
         catalog_checks.iter().map(|check| (&check.check_id, check)).collect();
     let unknown: HashSet<_> = found.unknown_services.iter().collect();
+    let rewritten: HashSet<_> = found.services.iter().collect();
     for (id, entry) in registry.checks() {
-        if !by_id.get(id).is_some_and(|theirs| is_same_check(entry, theirs)) {
+        // The catalog only copies the name and tags of a service when its check is written.
+        let is_outdated = |theirs: &HealthCheck| {
+            rewritten.contains(&theirs.service_id)
+                && (theirs.service_name != entry.check.service_name
+                    || theirs.service_tags != entry.check.service_tags)
+        };
+        if by_id.get(id).is_none_or(|theirs| !is_same_check(entry, theirs) || is_outdated(theirs)) {
             found.checks.push(id.clone());
         }
     }
@@ -552,6 +559,14 @@ mod tests {
         assert_eq!(found, Differences::default());
         registry.absorb(found);
         assert!(registry.pending(&node()).is_empty());
+    }
+
+    #[test]
+    fn a_check_with_restored_tags_is_written_with_its_service() {
+        let mut registry = registry();
+        let restored = Some(catalog_of(&registry));
+        register(&mut registry, r#"{"Name":"web","Port":80,"Tags":["b"],"Check":{"TTL":"1m"}}"#);
+        assert_eq!(compare(&registry, &node(), &restored).checks, [CheckId::from("service:web")]);
     }
 
     #[test]
