@@ -178,7 +178,7 @@ pub const ROUTE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub const LAG_MAX: Duration = Duration::from_secs(5);
 
 /// Interval at which a client agent checks the servers that have its blocking queries, and those
-/// that it avoids.
+/// that does not respond.
 pub const SERVER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Interval at which the leader asks all servers for their feature levels and digests.

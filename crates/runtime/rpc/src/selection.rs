@@ -8,7 +8,8 @@
 //!
 //! Gossip does not show whether a server reaches the leader, or whether this agent reaches its RPC
 //! port. The agent therefore checks a server whose requests wait or fail, and avoids it while another
-//! one is better.
+//! one is better. It only checks further servers if its own does not work, because each such check
+//! costs a TLS handshake, and all agents see the same failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -40,8 +41,8 @@ struct State {
     rebalance_at: Option<Instant>,
     /// True if the last check found faults on all servers that were due.
     was_faulty: bool,
-    /// Servers for the next check. Each waiting request holds a clone of the value, which keeps its
-    /// server here.
+    /// Servers that cause the next check. Each waiting request holds a clone of the value, which
+    /// keeps its server here.
     watched: BTreeMap<ServerId, Arc<()>>,
     /// Servers that did not respond to the last check.
     silent: BTreeSet<ServerId>,
@@ -58,7 +59,7 @@ pub(crate) struct Selection {
     state: Mutex<State>,
     /// Destination of the last rebalancing.
     rebalanced: watch::Sender<Option<ServerId>>,
-    /// Servers that were worse than another one at the last check.
+    /// Servers that were worse than another one at their last check.
     avoided: watch::Sender<BTreeSet<ServerId>>,
     /// Requests an early check.
     urgent: Arc<Notify>,
@@ -102,12 +103,14 @@ impl Selection {
         let mut servers = self.candidates();
         servers.retain(|server| !failed.contains(&server.id));
         prefer(&mut servers, |server| !self.is_avoided(&server.id));
-        servers.sort_by_key(|server| {
-            let mut hasher = DefaultHasher::new();
-            (self.seed, &server.id).hash(&mut hasher);
-            hasher.finish()
-        });
+        servers.sort_by_key(|server| self.rank(server));
         servers
+    }
+
+    fn rank(&self, server: &KnownServer) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.seed, &server.id).hash(&mut hasher);
+        hasher.finish()
     }
 
     /// Returns the current server. Servers that have just failed are skipped.
@@ -130,7 +133,7 @@ impl Selection {
 
     /// Returns the preferred server once requests have been elsewhere for a random delay.
     fn due_rebalancing(&self) -> Option<KnownServer> {
-        let preferred = self.ranking(&[]).into_iter().next()?;
+        let preferred = self.candidates().into_iter().min_by_key(|server| self.rank(server))?;
         let now = Instant::now();
         self.with_state(|State { current, watched, rebalance_at, .. }| {
             if current.iter().chain(watched.keys()).all(|id| *id == preferred.id) {
@@ -146,6 +149,7 @@ impl Selection {
     async fn rebalance(self: Arc<Self>, server: KnownServer) {
         if self.probe(&server).await == Some(Availability::Full) {
             tracing::debug!(server = %server.name, "moving to the preferred server");
+            self.avoided.send_if_modified(|avoided| avoided.remove(&server.id));
             self.with_state(|state| state.current = Some(server.id.clone()));
             self.rebalanced.send_replace(Some(server.id));
         }
@@ -168,7 +172,7 @@ impl Selection {
         self.pool.close_idle(current.map(|server| target(&server, ConnectionKind::Requests)));
     }
 
-    /// Returns whether another server was better at the last check.
+    /// Returns whether another server was better at the last check of this one.
     pub fn is_avoided(&self, server: &ServerId) -> bool {
         self.avoided.borrow().contains(server)
     }
@@ -178,7 +182,7 @@ impl Selection {
         self.with_state(|state| state.silent.contains(server))
     }
 
-    /// Includes a server in the next check, and in later ones while the result is held.
+    /// Requests a check, and includes a server in all checks while the result is held.
     fn include(self: &Arc<Self>, server: &ServerId) -> Arc<()> {
         self.with_state(|state| {
             self.start_checks(state);
@@ -210,12 +214,12 @@ impl Selection {
         self.passed.subscribe()
     }
 
-    /// Checks all servers soon.
+    /// Checks soon whether any server works.
     pub fn doubt_all(self: &Arc<Self>) {
         self.candidates().iter().for_each(|server| self.doubt(&server.id));
     }
 
-    /// Checks a server soon.
+    /// Checks a server soon, unless all requests have left it by then.
     pub fn doubt(self: &Arc<Self>, server: &ServerId) {
         self.include(server);
         self.urgent.notify_one();
@@ -243,20 +247,20 @@ impl Selection {
         }
     }
 
-    /// Checks the watched and the avoided servers. If none of them works, they are compared with all
-    /// others, which costs a new connection to each.
+    /// Checks the current server and those with waiting requests. If none of them works, they are
+    /// compared with the others, which costs a new connection to each.
     async fn check(self: &Arc<Self>) {
-        let mut due = self.avoided.borrow().clone();
         let start = Instant::now();
-        let in_use = self.with_state(|State { current, watched, silent, .. }| {
-            due.extend(watched.keys().chain(&*silent).cloned());
-            if !due.is_empty() {
-                due.extend(current.clone());
-            }
+        let (is_wanted, in_use) = self.with_state(|State { watched, silent, .. }| {
+            let is_wanted = !watched.is_empty() || !silent.is_empty();
             watched.retain(|_, holders| Arc::strong_count(holders) > 1);
-            Vec::from_iter(watched.keys().cloned())
+            (is_wanted, Vec::from_iter(watched.keys().cloned()))
         });
-        let (mut servers, others): (Vec<_>, Vec<_>) =
+        let mut due = in_use.clone();
+        if is_wanted {
+            due.extend(self.choose(&[]).map(|server| server.id));
+        }
+        let (mut servers, mut others): (Vec<_>, Vec<_>) =
             self.candidates().into_iter().partition(|server| due.contains(&server.id));
         let mut found = join_all(servers.iter().map(|server| self.probe(server))).await;
         let has_fault = found.iter().any(|it| *it != Some(Availability::Full));
@@ -276,6 +280,15 @@ impl Selection {
         if best == Some(Availability::Stale) && !was_faulty {
             // During an election, no other server is better, and all agents would connect to them.
             servers.iter().for_each(|server| self.doubt(&server.id));
+        } else if is_faulty && self.is_down() {
+            // After an outage, one server is enough, and all agents return at the same time.
+            others.sort_by_key(|server| self.rank(server));
+            for server in others {
+                if found.iter().all(|it| *it < Some(Availability::Stale)) {
+                    found.push(self.probe(&server).await);
+                    servers.push(server);
+                }
+            }
         } else if is_faulty {
             found.extend(join_all(others.iter().map(|server| self.probe(server))).await);
             servers.extend(others);
@@ -287,10 +300,13 @@ impl Selection {
         let best = found.iter().max().copied().flatten();
         let is_down = has_fault && best < Some(Availability::Stale);
         self.is_down.send_if_modified(|was_down| std::mem::replace(was_down, is_down) != is_down);
-        let worse = servers.into_iter().zip(found).filter(|(_, found)| *found < best);
+        let worse = servers.iter().zip(found).filter(|(_, found)| *found < best);
         // Without a fault, the waiting requests need not wake.
         self.avoided.send_if_modified(|avoided| {
-            *avoided = worse.map(|(server, _)| server.id).collect();
+            avoided.retain(|id| {
+                self.directory.server(id).is_some() && servers.iter().all(|it| it.id != *id)
+            });
+            avoided.extend(worse.map(|(server, _)| server.id.clone()));
             has_fault
         });
     }

@@ -148,6 +148,30 @@ async fn a_short_election_causes_no_connections_to_other_servers() {
     assert!(!of_each(|it| it.pings).contains(&0), "a longer fault may be a partition");
 }
 
+/// Stops the server of an agent, or all servers, and returns how many it checks once they are back.
+async fn checked_servers_after_restart(is_outage: bool) -> usize {
+    let routers = start_agents(1).await;
+    let preferred = waiting_queries().iter().position(|count| *count == 1).unwrap();
+    (0..3).filter(|it| is_outage || *it == preferred).for_each(|index| set(index, None));
+    // In the outage, the query gives up.
+    sleep(SERVER_CHECK_INTERVAL * if is_outage { 2 } else { 1 }).await;
+    assert_eq!(routers[0].selection.is_down(), is_outage);
+    (0..3).for_each(|index| set(index, Some(Availability::Full)));
+    sleep(SERVER_CHECK_INTERVAL + ROUTE_CHECK_INTERVAL).await;
+    assert!(!routers[0].selection.is_down());
+    of_each(|it| usize::from(it.pings > 0)).iter().sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_with_a_working_server_does_not_check_a_restarted_one() {
+    assert_eq!(checked_servers_after_restart(false).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_checks_only_one_server_after_an_outage() {
+    assert_eq!(checked_servers_after_restart(true).await, 1);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_slow_server_that_accepts_no_connections_passes_its_check() {
     let pool = ConnectionPool::with_transport(|target, _, _, limit| {
