@@ -35,7 +35,7 @@ use crate::mesh::services::{self, PodWarnings};
 use crate::resources::ResourceContext;
 use crate::resources::context::{REQUEUE_FAILED, run_controller};
 use crate::sync::cache::Scope;
-use crate::sync::watches::{Task, Watches};
+use crate::sync::watches::{Task, Watches, throttle};
 use crate::sync::{change_instances, read_instances};
 
 /// Interval for comparing pods and catalog when no change is reported.
@@ -132,13 +132,10 @@ fn proxies<'a>(names: &Names, pods: &'a [Arc<Pod>]) -> impl Iterator<Item = &'a 
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
     let (watches, woken) = Watches::new(Arc::clone(&resources));
-    let woken = futures::stream::unfold(woken, |mut woken| async {
-        woken.recv().await.map(|word| (word, woken))
-    });
     let controller =
         Controller::new(resources.watched::<ConsulCluster>(), watcher::Config::default())
             .with_config(Config::default().debounce(DEBOUNCE))
-            .reconcile_all_on(woken);
+            .reconcile_all_on(throttle(woken, DEBOUNCE));
     let clusters = controller.store();
     let lists = Mutex::default();
     let issuers = IssuerCache::default();

@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::cache::{CatalogCache, Scope};
-use super::watches::Watches;
+use super::watches::{Watches, throttle};
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::kubernetes::projection::NoList;
@@ -94,13 +94,10 @@ impl Context {
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
     let (watches, woken) = Watches::new(Arc::clone(&resources));
-    let woken = futures::stream::unfold(woken, |mut woken| async {
-        woken.recv().await.map(|word| (word, woken))
-    });
     let controller =
         Controller::new(resources.watched::<ConsulCatalogSync>(), watcher::Config::default())
             .with_config(Config::default().debounce(DEBOUNCE))
-            .reconcile_all_on(woken);
+            .reconcile_all_on(throttle(woken, DEBOUNCE));
     let context = Context { resources, watches, warnings: Mutex::default() };
     run_controller(controller, reconcile, Arc::new(context)).await;
 }

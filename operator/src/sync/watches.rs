@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use client::{Client, Error, QueryOptions};
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::{NodeAddress, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
@@ -153,6 +153,15 @@ impl Watches {
     }
 }
 
+/// Returns the notifications for a controller, with pauses that are longer than its `debounce`.
+/// Each notification restarts that period, so steady changes would prevent all reconciliations.
+pub(crate) fn throttle(woken: mpsc::Receiver<()>, debounce: Duration) -> impl Stream<Item = ()> {
+    futures::stream::unfold((woken, Duration::ZERO), move |(mut woken, pause)| async move {
+        tokio::time::sleep(pause).await;
+        woken.recv().await.map(|()| ((), (woken, debounce * 2)))
+    })
+}
+
 fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
     let (services, service_writer) = reflector::store();
     let (slices, slice_writer) = reflector::store();
@@ -213,4 +222,27 @@ async fn poll(consul: Client, wake: &mpsc::Sender<()>) {
 /// Returns the index for the next blocking query; 0, which does not block, after a failure.
 fn index<T>(response: Result<client::QueryResponse<T>, Error>) -> u64 {
     response.map_or(0, |response| response.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::runtime::scheduler::{ScheduleRequest, debounced_scheduler};
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn steady_changes_do_not_prevent_reconciliations() {
+        let debounce = Duration::from_millis(200);
+        let (wake, woken) = mpsc::channel(1);
+        let _changes = Task(tokio::spawn(async move {
+            while wake.send(()).await.is_ok() {
+                sleep(debounce / 4).await;
+            }
+        }));
+        let requests = throttle(woken, debounce)
+            .map(|()| ScheduleRequest { message: "sync", run_at: Instant::now() });
+        let runs = debounced_scheduler(requests, debounce).take_until(sleep(debounce * 20));
+        assert_eq!(runs.count().await, 10);
+    }
 }
