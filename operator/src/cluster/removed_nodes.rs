@@ -15,6 +15,8 @@ use crate::kubernetes::pages::list_projected;
 
 /// Number of failed agents up to which their pods are requested by node, instead of listing all.
 const NODE_QUERIES_MAX: usize = 32;
+/// Number of concurrent requests for the catalog nodes of failed agents.
+const CONCURRENT_READS: usize = 16;
 
 /// Returns the failed client agents that have no pod.
 ///
@@ -33,10 +35,15 @@ pub async fn find_departed(
         members.iter().filter(|it| has_failed(it.status)).map(|it| &*it.name).collect();
     let mark = names.mark();
     let mut ours = BTreeSet::new();
-    for name in &failed {
-        let Some(found) = consul.node(name, &QueryOptions::default()).await?.rows else { continue };
-        if found.node.meta.as_ref().is_some_and(|it| it.get(CLUSTER_META) == Some(&mark)) {
-            ours.insert(*name);
+    let options = QueryOptions::default();
+    for batch in failed.chunks(CONCURRENT_READS) {
+        let requests = Vec::from_iter(batch.iter().map(|name| consul.node(name, &options)));
+        let responses = futures::future::try_join_all(requests).await?;
+        for (name, response) in batch.iter().zip(responses) {
+            let Some(found) = response.rows else { continue };
+            if found.node.meta.as_ref().is_some_and(|it| it.get(CLUSTER_META) == Some(&mark)) {
+                ours.insert(*name);
+            }
         }
     }
     // Pods are listed after the members, so that an agent that has just started already has a pod.
