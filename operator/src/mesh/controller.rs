@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::core::v1::{Container, Namespace, Pod, PodStatus};
 use kube::api::Api;
 use kube::runtime::controller::{Action as Requeue, Config};
 use kube::runtime::events::EventType;
@@ -368,13 +368,33 @@ fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
     Lists { pods, namespaces, _tasks: tasks }
 }
 
-/// Removes the large parts of a pod that are not needed.
+/// Removes the large parts of a pod that the mesh does not read, because all pods are cached.
 fn shrink(pod: &mut Pod) {
     pod.meta_mut().managed_fields = None;
+    pod.status = pod.status.take().map(|status| PodStatus {
+        conditions: status
+            .conditions
+            .map(|all| all.into_iter().filter(|it| it.type_ == "Ready").collect()),
+        phase: status.phase,
+        pod_ip: status.pod_ip,
+        pod_ips: status.pod_ips,
+        ..PodStatus::default()
+    });
     let Some(spec) = pod.spec.as_mut() else { return };
-    (spec.volumes, spec.affinity) = (None, None);
+    spec.affinity = None;
+    spec.node_selector = None;
+    spec.tolerations = None;
+    spec.topology_spread_constraints = None;
+    spec.volumes = None;
     for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
-        (container.env, container.env_from, container.volume_mounts) = (None, None, None);
+        *container = Container {
+            ports: container.ports.take(),
+            lifecycle: container.lifecycle.take(),
+            liveness_probe: container.liveness_probe.take(),
+            readiness_probe: container.readiness_probe.take(),
+            startup_probe: container.startup_probe.take(),
+            ..Container::default()
+        };
     }
 }
 
@@ -396,4 +416,33 @@ fn notify(
             }
         }
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_cached_pod_keeps_its_ports_addresses_and_readiness() {
+        let call = json!({"httpGet": {"port": "http"}});
+        let container = json!({
+            "ports": [{"name": "http", "containerPort": 80}], "lifecycle": {"preStop": call},
+            "livenessProbe": call, "readinessProbe": call, "startupProbe": call,
+        });
+        let needed = json!({
+            "spec": {"nodeName": "a", "serviceAccountName": "web", "containers": [container]},
+            "status": {
+                "phase": "Running", "podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}],
+                "conditions": [{"type": "Ready", "status": "True"}],
+            },
+        });
+        let mut whole = needed.clone();
+        whole["spec"]["containers"][0]["args"] = json!(["serve"]);
+        whole["status"]["containerStatuses"] = json!([{"name": "web"}]);
+        let mut pod: Pod = serde_json::from_value(whole).expect("a Pod");
+        shrink(&mut pod);
+        assert_eq!(pod, serde_json::from_value::<Pod>(needed).expect("a Pod"));
+    }
 }
