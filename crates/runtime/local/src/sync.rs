@@ -78,7 +78,7 @@ pub fn run(
                 local.mark_synced(change);
             }
             tokio::select! {
-                () = tokio::time::sleep_until(wake.into()) => {}
+                () = tokio::time::sleep(wake.saturating_duration_since(Instant::now())) => {}
                 changed = changes.changed(), if !unreachable => if changed.is_err() { return },
                 () = local.full_sync_wanted() => next_full = Instant::now(),
             }

@@ -36,6 +36,9 @@ pub const RECONNECT_BACKOFF_PART: u32 = 8;
 /// Maximum of that backoff. It is below [`HOLD_TIMEOUT`], so each request causes an attempt.
 pub const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(4);
 
+/// Divisor of the duration of an outage that gives the backoff of a blocking query.
+pub const WATCH_BACKOFF_PART: u32 = 2;
+
 /// Range of the random delay after which a client agent returns to its preferred server.
 pub const REBALANCE_DELAY: Range<Duration> = Duration::from_secs(20)..Duration::from_secs(140);
 
@@ -126,14 +129,15 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for receiving the rest of a frame and for a single write.
 pub const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Idle time before the first TCP keepalive probe.
-pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
+/// Idle time before the first TCP keepalive probe. It exceeds [`SERVER_CHECK_INTERVAL`], so that
+/// the connection of a client agent does not get both.
+pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(7);
 
 /// Interval of TCP keepalive probes.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Number of unanswered TCP keepalive probes after which the connection is closed.
-pub const KEEPALIVE_RETRIES: u32 = 3;
+pub const KEEPALIVE_RETRIES: u32 = 2;
 
 /// Time for which requests wait for a leader (`performance.rpc_hold_timeout`).
 pub const HOLD_TIMEOUT: Duration = Duration::from_secs(7);
@@ -178,7 +182,7 @@ pub const ROUTE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub const LAG_MAX: Duration = Duration::from_secs(5);
 
 /// Interval at which a client agent checks the servers that have its blocking queries, and those
-/// that does not respond.
+/// that do not respond.
 pub const SERVER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Interval at which the leader asks all servers for their feature levels and digests.
@@ -222,6 +226,10 @@ pub const VIEWS_MAX: usize = 4096;
 
 /// Maximum number of them that it follows in the background.
 pub const VIEWS_FOLLOWED_MAX: usize = 256;
+
+/// Maximum number of invalidated views that it reads at the same time. A restore invalidates all
+/// views of all agents.
+pub const VIEW_UPDATES_MAX: usize = 2;
 
 /// Memory of a view without its key and its result, in bytes.
 pub const VIEW_BYTES: usize = 1024;

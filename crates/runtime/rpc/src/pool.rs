@@ -394,7 +394,9 @@ impl ConnectionPool {
     /// Opens the connection to a target if there is none, so that the next call does not have to
     /// wait for it.
     pub async fn keep_open(&self, target: Target, limit: Duration) {
-        if let Err(error) = self.connection_within(target, limit).await {
+        if self.transport.is_none()
+            && let Err(error) = self.connection_within(target, limit).await
+        {
             tracing::debug!(address = %target.address, %error, "failed to open a connection in advance");
         }
     }

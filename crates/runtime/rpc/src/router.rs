@@ -89,6 +89,9 @@ impl Router {
                 }
                 failed.clear();
                 back_off(&mut rounds, hold.end()).await;
+                if is_blocking {
+                    self.selection.pause_during_outage(hold.end()).await;
+                }
                 continue;
             };
             let target = target(&server, ConnectionKind::Requests);
@@ -106,8 +109,10 @@ impl Router {
                     continue;
                 }
             };
-            if !matches!(reply, Err(CallError::NotSent(_))) && !self.selection.is_silent(&server.id)
-            {
+            // A stopping server also returns the queries that have waited there as not sent.
+            let was_connected = !matches!(reply, Err(CallError::NotSent(_)))
+                || self.selection.has_passed_since(start);
+            if was_connected && !self.selection.is_silent(&server.id) {
                 hold.renew_after(start);
             }
             let give_up = hold.end();

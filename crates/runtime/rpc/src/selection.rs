@@ -15,17 +15,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Arc, Weak};
 
+use backend::retry::with_jitter;
 use futures::future::join_all;
 use model::{MemberStatus, ServerId};
 use parking_lot::Mutex;
 use server::request::Availability;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use uuid::Uuid;
 
 use crate::directory::{Directory, KnownServer};
 use crate::frame::ConnectionKind;
-use crate::limits::{REBALANCE_DELAY, ROUTE_CHECK_INTERVAL, SERVER_CHECK_INTERVAL};
+use crate::limits::{
+    HANDSHAKE_QUEUE_WAIT, PROBE_TIMEOUT, REBALANCE_DELAY, ROUTE_CHECK_INTERVAL,
+    SERVER_CHECK_INTERVAL, WATCH_BACKOFF_PART,
+};
 use crate::pool::{ConnectionPool, Target};
 
 /// Returns the destination of calls to a server.
@@ -46,6 +50,10 @@ struct State {
     watched: BTreeMap<ServerId, Arc<()>>,
     /// Servers that did not respond to the last check.
     silent: BTreeSet<ServerId>,
+    /// True if the last check waited for a timeout. A stopped server refuses connections at once.
+    had_timeout: bool,
+    /// Start of the last check that found the beginning of an outage.
+    down_since: Option<Instant>,
     /// True once the task of the checks runs.
     is_checking: bool,
 }
@@ -204,6 +212,15 @@ impl Selection {
         }
     }
 
+    /// Waits for the end of an outage, with a backoff that grows with its duration, and at most
+    /// until `give_up`. The checks notice the end, so blocking queries need not poll for it.
+    pub async fn pause_during_outage(&self, give_up: Instant) {
+        let Some(since) = self.with_state(|state| state.down_since) else { return };
+        let end = give_up.min(Instant::now() + with_jitter(since.elapsed() / WATCH_BACKOFF_PART));
+        // The caller tries again in both cases.
+        let _ = timeout_at(end, self.is_down.subscribe().wait_for(|is_down| !is_down)).await;
+    }
+
     /// Records that a server works.
     pub fn note_response(&self) {
         self.is_down.send_if_modified(std::mem::take);
@@ -212,6 +229,11 @@ impl Selection {
     /// Returns the starts of the checks that all servers with waiting requests pass.
     pub fn passed_checks(&self) -> watch::Receiver<Instant> {
         self.passed.subscribe()
+    }
+
+    /// Returns whether such a check has started after `time`.
+    pub fn has_passed_since(&self, time: Instant) -> bool {
+        *self.passed.borrow() > time
     }
 
     /// Checks soon whether any server works.
@@ -232,8 +254,10 @@ impl Selection {
         sleep(ROUTE_CHECK_INTERVAL).await;
         let _included = self.include(server);
         let mut avoided = self.avoided.subscribe();
+        // A server that refused the last check, but not this request, has started since.
+        let mut is_check_valid = self.with_state(|state| state.had_timeout);
         loop {
-            if is_blocking && may_repeat && self.is_silent(server) {
+            if is_blocking && may_repeat && is_check_valid && self.is_silent(server) {
                 return;
             }
             if !is_blocking {
@@ -241,6 +265,7 @@ impl Selection {
             }
             // The sender lives as long as `self`.
             let _ = avoided.changed().await;
+            is_check_valid = true;
             if may_repeat && self.is_avoided(server) {
                 return;
             }
@@ -262,7 +287,7 @@ impl Selection {
         }
         let (mut servers, mut others): (Vec<_>, Vec<_>) =
             self.candidates().into_iter().partition(|server| due.contains(&server.id));
-        let mut found = join_all(servers.iter().map(|server| self.probe(server))).await;
+        let mut found = join_all(servers.iter().map(|server| self.probe_patiently(server))).await;
         let has_fault = found.iter().any(|it| *it != Some(Availability::Full));
         let has_passed = |id: &ServerId| {
             servers
@@ -285,7 +310,7 @@ impl Selection {
             others.sort_by_key(|server| self.rank(server));
             for server in others {
                 if found.iter().all(|it| *it < Some(Availability::Stale)) {
-                    found.push(self.probe(&server).await);
+                    found.push(self.probe_patiently(&server).await);
                     servers.push(server);
                 }
             }
@@ -295,11 +320,15 @@ impl Selection {
         }
         let silent = servers.iter().zip(&found).filter(|(_, found)| found.is_none());
         self.with_state(|state| {
+            state.had_timeout = start.elapsed() >= PROBE_TIMEOUT;
             state.silent = silent.map(|(server, _)| server.id.clone()).collect();
         });
         let best = found.iter().max().copied().flatten();
         let is_down = has_fault && best < Some(Availability::Stale);
-        self.is_down.send_if_modified(|was_down| std::mem::replace(was_down, is_down) != is_down);
+        if self.is_down.send_if_modified(|was_down| std::mem::replace(was_down, is_down) != is_down)
+        {
+            self.with_state(|state| state.down_since = is_down.then_some(start));
+        }
         let worse = servers.iter().zip(found).filter(|(_, found)| *found < best);
         // Without a fault, the waiting requests need not wake.
         self.avoided.send_if_modified(|avoided| {
@@ -309,6 +338,17 @@ impl Selection {
             avoided.extend(worse.map(|(server, _)| server.id.clone()));
             has_fault
         });
+    }
+
+    /// Like [`Self::probe`], but allows for the server's queue of handshakes. Otherwise, the agents
+    /// in that queue would also join the queues of all other servers.
+    async fn probe_patiently(&self, server: &KnownServer) -> Option<Availability> {
+        if !self.is_avoided(&server.id) {
+            self.pool
+                .keep_open(target(server, ConnectionKind::Requests), HANDSHAKE_QUEUE_WAIT)
+                .await;
+        }
+        self.probe(server).await
     }
 
     /// Returns the availability of a server; `None` if it does not respond.

@@ -67,7 +67,7 @@ async fn respond(index: usize, method: u8, payload: Bytes) -> Result<Bytes, Call
         SERVERS.with_borrow_mut(|all| all[index].deadlines.push(deadline));
     }
     changes.wait_for(Option::is_none).await.unwrap();
-    Err(CallError::Lost("closed".to_owned()))
+    Err(CallError::NotSent("the server is stopping".to_owned()))
 }
 
 /// Starts three servers, and agents with one blocking query each.

@@ -54,7 +54,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::limits::{
     HOLD_RETRY_MAX, LAG_MAX, VIEW_ATTEMPTS_MAX, VIEW_FOLLOW_DELAY, VIEW_FOLLOW_DELAY_MAX,
-    VIEW_FOLLOW_WAIT, VIEW_PATIENCE, VIEWS_FOLLOWED_MAX,
+    VIEW_FOLLOW_WAIT, VIEW_PATIENCE, VIEW_UPDATES_MAX, VIEWS_FOLLOWED_MAX,
 };
 use crate::router::Router;
 use subscription::{Outcome, Subscription};
@@ -70,6 +70,7 @@ pub struct Views {
     acl: Option<ResolverSettings>,
     table: Arc<Mutex<ViewTable>>,
     followers: Arc<Semaphore>,
+    updates: Arc<Semaphore>,
     subscription: Arc<Subscription>,
 }
 
@@ -117,9 +118,10 @@ impl Views {
     #[must_use]
     pub fn new(router: Router, acl: Option<ResolverSettings>) -> Self {
         let followers = Arc::new(Semaphore::new(VIEWS_FOLLOWED_MAX));
+        let updates = Arc::new(Semaphore::new(VIEW_UPDATES_MAX));
         let router = Arc::new(router);
         let subscription = Subscription::new(Arc::clone(&router));
-        Self { router, acl, table: Arc::default(), followers, subscription }
+        Self { router, acl, table: Arc::default(), followers, updates, subscription }
     }
 
     /// Returns the datacenter of a request; empty for the agent's own.
@@ -428,6 +430,9 @@ impl Views {
                         index
                     }
                 };
+                // Blocking queries and other datacenters could hold a permit for long.
+                let is_quick = min_index == 0 && view.key.datacenter.is_empty();
+                let _permit = if is_quick { self.updates.acquire().await.ok() } else { None };
                 Box::pin(self.update(view, min_index)).await.map_err(|error| error.kind)
             };
             let updated = tokio::select! {
