@@ -14,6 +14,7 @@ const HEAD: &str = "\
 
 Three servers run with ACLs, TLS, gossip encryption and default settings. Each agent has its own token, five services, two watches and twenty resolved names; one in fifty holds a lock.
 The agents are [hollow](../../bench/README.md#hollow-agents), except in the run with real ones, which checks that model. **Servers and agents share the cores of one machine**, which lengthens the recovery of large fleets.
+A run marked as dilated exceeds that machine: the clock of its agents slows down while they lack CPU time, so they retry less often than a real fleet.
 
 ![Memory, CPU time, connections and recovery by the number of agents](performance-fleet.svg)
 ";
@@ -32,8 +33,8 @@ const RESOURCES: &str = "\
 
 Each cell lists the three servers; the leader at the end of the phase is bold. Memory is the resident size. Memory and RPC connections are measured at the end of the phase.
 
-| agents | phase | seconds | CPU seconds | memory, MB | peak memory, MB | connections | CPU seconds of all agents |
-|---|---|--:|--:|--:|--:|--:|--:|";
+| agents | phase | seconds | CPU seconds | memory, MB | peak memory, MB | connections | CPU seconds of all agents | speed of their clock |
+|---|---|--:|--:|--:|--:|--:|--:|--:|";
 
 /// Colors of the lines in a panel, which also differ for readers with color blindness.
 const COLORS: [&str; 4] = ["#0969da", "#bc4c00", "#57606a", "#8250df"];
@@ -100,7 +101,12 @@ fn idle_connections(run: &FleetRun) -> Option<f64> {
 }
 
 fn name(run: &FleetRun) -> String {
-    grouped(run.agents) + if run.is_real { " real" } else { "" }
+    let kind = match run {
+        FleetRun { is_real: true, .. } => " real",
+        FleetRun { has_dilated_time: true, .. } => " dilated",
+        _ => "",
+    };
+    grouped(run.agents) + kind
 }
 
 /// Appends the section in Markdown.
@@ -171,7 +177,7 @@ fn resources(page: &mut String, run: &FleetRun, result: &PhaseResult) -> fmt::Re
     };
     writeln!(
         page,
-        "| {} | {} | {:.0} | {} | {} | {} | {} | {:.1} |",
+        "| {} | {} | {:.0} | {} | {} | {} | {} | {:.1} | {:.0}% |",
         name(run),
         result.phase.title(),
         result.seconds,
@@ -180,6 +186,7 @@ fn resources(page: &mut String, run: &FleetRun, result: &PhaseResult) -> fmt::Re
         cell(|it| grouped(it.peak_memory_mb.round() as usize)),
         cell(|it| grouped(it.connections)),
         result.generator_cpu_seconds,
+        result.clock_speed * 100.0,
     )
 }
 

@@ -81,6 +81,8 @@ pub struct PhaseResult {
     pub generator_cpu_seconds: f64,
     /// Resident memory of the agents and their applications at the end.
     pub generator_memory_mb: f64,
+    /// Speed of the clock of the agents; 1 is real time.
+    pub clock_speed: f64,
     /// Numbers of errors that applications got, by text.
     pub errors: BTreeMap<String, u64>,
     /// Failed checks.
@@ -94,6 +96,8 @@ pub struct FleetRun {
     pub agents: usize,
     /// True if each agent is a process of the real program.
     pub is_real: bool,
+    /// True if the clock of the agents slowed down while they lacked CPU time.
+    pub has_dilated_time: bool,
     /// Start of the run.
     pub date: String,
     /// Commit of the servers.

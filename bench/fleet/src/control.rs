@@ -27,6 +27,8 @@ pub struct Assignment {
     pub worker: usize,
     /// Number of all workers.
     pub workers: usize,
+    /// True if the clock of the agents slows down while the worker is overloaded.
+    pub dilates_time: bool,
 }
 
 /// Message to all workers.
@@ -67,6 +69,8 @@ pub struct ServerMember {
 pub struct Status {
     /// Agents whose applications all work, and have seen the latest changes.
     pub current: usize,
+    /// Time that has passed on the clock of the agents.
+    pub clock: Duration,
     /// Incidents since the previous report.
     pub incidents: Incidents,
 }

@@ -21,10 +21,13 @@ pub struct Options {
     /// Run each agent as a real process, to check the hollow agents.
     #[arg(long)]
     pub real: bool,
+    /// Slow the clock of hollow agents down while they lack CPU time, for fleets that exceed the machine.
+    #[arg(long, conflicts_with = "real")]
+    pub dilate_time: bool,
     /// Run only these phases after the start. Without the rollout, the restore removes all agents.
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub phases: Vec<Phase>,
-    /// Agents that start per second; default: 250 hollow or 20 real ones.
+    /// Agents that start per second; default: 200 hollow or 20 real ones.
     #[arg(long, value_name = "N")]
     pub start_rate: Option<NonZeroU32>,
     /// Number of hollow agents that join through a server; the others join through client agents.

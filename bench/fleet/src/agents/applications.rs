@@ -7,14 +7,15 @@ use anyhow::Error;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::time::{Instant, interval_at, sleep};
 
+use super::clock::sleep_undilated;
 use super::interface::{Agent, Reply, SESSION_TTL, Watch};
 use crate::control::Incidents;
 use crate::layout::{INITIAL_TAG, Service, UPDATED_TAG, holds_lock};
 
-/// Average time between two lookups of an agent. Each name is used before its view expires.
-const LOOKUP_INTERVAL: Duration = Duration::from_secs(15);
+/// Time between two lookups of an agent. Each name is used before its view expires.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(25);
 /// First delay after an error. The renewal of a session always uses it, as Consul's Go client does.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 /// Maximum delay after errors.
@@ -131,8 +132,10 @@ impl Applications {
         if holds_lock(self.number) {
             tokio::spawn(self.clone().hold_lock());
         }
+        let first = Instant::now() + LOOKUP_INTERVAL.mul_f64(rand::random());
+        let mut lookups = interval_at(first, LOOKUP_INTERVAL);
         for service in resolved.iter().cycle() {
-            sleep(LOOKUP_INTERVAL.mul_f64(rand::random_range(0.0..2.0))).await;
+            lookups.tick().await;
             // In an outage, this finds views that have missed the rollout.
             let is_updated = service.is_in_rollout() && self.observed.lock().has_rollout_ended();
             match agent.resolve(*service, is_updated.then_some(UPDATED_TAG)).await {
@@ -177,7 +180,7 @@ impl Applications {
             while self.retry("renewal", RETRY_FIRST, || self.agent.renew(&session)).await {
                 has_lock = has_lock || self.agent.acquire(&key, &session).await.unwrap_or(false);
                 self.observed.lock().has_lock = has_lock;
-                sleep(Duration::from_secs(SESSION_TTL) / 2).await;
+                sleep_undilated(Duration::from_secs(SESSION_TTL) / 2).await;
             }
             self.observed.lock().has_lock = false;
             self.shared.incidents.lock().lost_locks += u64::from(has_lock);

@@ -1,6 +1,7 @@
 //! Worker process, which runs the same [`applications`] on [`hollow`] or [`real`] agents.
 
 mod applications;
+mod clock;
 mod hollow;
 mod interface;
 mod real;
@@ -22,7 +23,11 @@ use crate::layout::resolved_services;
 /// Executes the commands of the main process until that process ends.
 pub async fn run_worker(socket: &Path) -> Result<()> {
     let mut channel = Channel::new(UnixStream::connect(socket).await?);
-    let Assignment { layout, worker, workers } = channel.receive().await?;
+    let Assignment { layout, worker, workers, dilates_time } = channel.receive().await?;
+    if dilates_time {
+        clock::dilate();
+    }
+    let started = tokio::time::Instant::now();
     let mut waiting = (worker..layout.agents).step_by(workers).peekable();
     let mut hollow = HollowAgents::new(&layout)?;
     let shared = Arc::new(Shared::new(workers));
@@ -55,7 +60,13 @@ pub async fn run_worker(socket: &Path) -> Result<()> {
             Command::Restored => hollow.announce_restore(),
             Command::Report { generation } => {
                 let current = running.iter().filter(|it| it.is_current(generation)).count();
-                channel.send(&Status { current, incidents: shared.take_incidents() }).await?;
+                channel
+                    .send(&Status {
+                        current,
+                        clock: started.elapsed(),
+                        incidents: shared.take_incidents(),
+                    })
+                    .await?;
             }
         }
     }

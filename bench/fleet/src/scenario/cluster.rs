@@ -32,6 +32,8 @@ pub struct Cluster {
     pub incidents: Incidents,
     /// Raft terms of the current phase that no event explains.
     pub elections: u64,
+    /// Time on the clock of the agents at the last sample.
+    pub clock: Duration,
     /// Latest Raft term that has been counted or explained.
     term: u64,
     /// Flags of the watched key.
@@ -63,6 +65,7 @@ impl Cluster {
             launcher,
             incidents: Incidents::default(),
             elections: 0,
+            clock: Duration::ZERO,
             term: 0,
             generation: 0,
             current: 0,
@@ -78,9 +81,10 @@ impl Cluster {
     }
 
     /// Collects the reports of the applications, and the usage of the servers.
-    async fn sample(&mut self) -> Result<()> {
+    pub async fn sample(&mut self) -> Result<()> {
         let status = self.generator.status(self.generation).await?;
         self.current = status.current;
+        self.clock = status.clock;
         self.incidents += status.incidents;
         self.servers.iter_mut().try_for_each(Server::sample)
     }

@@ -38,7 +38,14 @@ impl Generator {
             let start = Start { path: std::env::current_exe()?, arguments, cores: String::new() };
             generator.processes.push(Program::start(start, layout.agent_ip(worker))?);
             let mut channel = Channel::new(listener.accept().await?.0);
-            channel.send(&Assignment { layout: layout.clone(), worker, workers }).await?;
+            channel
+                .send(&Assignment {
+                    layout: layout.clone(),
+                    worker,
+                    workers,
+                    dilates_time: options.dilate_time,
+                })
+                .await?;
             let (sender, receiver) = mpsc::channel(1);
             generator.reports.push(receiver);
             tokio::spawn(relay(channel, generator.commands.subscribe(), sender));
@@ -61,8 +68,10 @@ impl Generator {
         for reports in &mut self.reports {
             let status = reports.recv().await.context("a worker has ended")?;
             total.current += status.current;
+            total.clock += status.clock;
             total.incidents += status.incidents;
         }
+        total.clock /= self.reports.len() as u32;
         Ok(total)
     }
 

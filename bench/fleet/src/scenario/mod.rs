@@ -29,6 +29,7 @@ pub async fn run(options: &Options, agents: usize) -> Result<FleetRun> {
     let mut run = FleetRun {
         agents,
         is_real: options.real,
+        has_dilated_time: options.dilate_time,
         date: host::date()?,
         commit: options.commit.clone(),
         machine: host::describe()?,
@@ -56,11 +57,15 @@ pub async fn run(options: &Options, agents: usize) -> Result<FleetRun> {
 }
 
 async fn measure(scenario: &mut Scenario<'_>, phase: Phase) -> Result<PhaseResult> {
+    scenario.cluster.sample().await?;
+    let clock_before = scenario.cluster.clock;
     let started = Instant::now();
     let cpu_before = scenario.cluster.generator.cpu_seconds()?;
     let outcome = Box::pin(scenario.run(phase)).await;
     let mut failures = Vec::from_iter(outcome.err().map(|error| format!("{error:#}")));
     let cluster = &mut scenario.cluster;
+    cluster.sample().await?;
+    let clock_speed = (cluster.clock - clock_before).div_duration_f64(started.elapsed());
     let incidents = take(&mut cluster.incidents);
     let mut checks = vec![(take(&mut cluster.elections), "unexpected elections")];
     if phase != Phase::Restore {
@@ -86,6 +91,7 @@ async fn measure(scenario: &mut Scenario<'_>, phase: Phase) -> Result<PhaseResul
         servers,
         generator_cpu_seconds: cluster.generator.cpu_seconds()? - cpu_before,
         generator_memory_mb: cluster.generator.memory_mb()?,
+        clock_speed,
         errors: incidents.errors,
         failures,
     })
@@ -114,8 +120,8 @@ fn print(result: &PhaseResult) {
         );
     }
     println!(
-        "    generator {:6.1} CPU s {:6.0} MB",
-        result.generator_cpu_seconds, result.generator_memory_mb
+        "    generator {:6.1} CPU s {:6.0} MB, clock speed {:.2}",
+        result.generator_cpu_seconds, result.generator_memory_mb, result.clock_speed
     );
     result.errors.iter().for_each(|(text, count)| println!("    {count} times {text}"));
     result.failures.iter().for_each(|failure| println!("    FAILED: {failure}"));
