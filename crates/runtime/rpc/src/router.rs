@@ -109,11 +109,15 @@ impl Router {
                     continue;
                 }
             };
-            // A stopping server also returns the queries that have waited there as not sent.
-            let was_connected = !matches!(reply, Err(CallError::NotSent(_)))
-                || self.selection.has_passed_since(start);
-            if was_connected && !self.selection.is_silent(&server.id) {
+            // After a passed check, a stopping or silent server is a new fault.
+            let has_worked = self.selection.has_passed_since(start);
+            let was_sent = !matches!(reply, Err(CallError::NotSent(_)));
+            if has_worked || (was_sent && !self.selection.is_silent(&server.id)) {
                 hold.renew_after(start);
+            }
+            if has_worked && is_blocking && reply.is_err() {
+                message::shorten_wait(&mut request, start.elapsed());
+                payload = message::encode_request(&request);
             }
             let give_up = hold.end();
             let error = match reply {

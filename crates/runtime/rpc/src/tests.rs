@@ -34,6 +34,8 @@ const WAIT: Duration = Duration::from_secs(600);
 struct FakeServer {
     /// `None` while the server is stopped. Each waiting query holds a receiver.
     availability: watch::Sender<Option<Availability>>,
+    /// True if probes time out while queries keep waiting.
+    is_frozen: bool,
     pings: usize,
     /// Requested end of each query that has arrived.
     deadlines: Vec<Instant>,
@@ -60,6 +62,9 @@ async fn respond(index: usize, method: u8, payload: Bytes) -> Result<Bytes, Call
     let availability = changes.borrow().ok_or(CallError::NotSent("refused".to_owned()))?;
     if method == Method::Ping as u8 {
         SERVERS.with_borrow_mut(|all| all[index].pings += 1);
+        if of_each(|it| it.is_frozen)[index] {
+            return Err(CallError::Lost("timeout".to_owned()));
+        }
         return Ok(message::encode(&availability));
     }
     if let Action::Read(options, _) = message::decode::<Request>(&payload).unwrap().action {
@@ -134,6 +139,21 @@ async fn a_query_only_moves_to_a_server_that_works_and_keeps_its_deadline() {
         assert_eq!(waiting_queries()[preferred], expected);
     }
     assert_eq!(of_each(|it| it.deadlines.last().copied())[preferred], Some(deadline));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_outlasts_two_frozen_servers_and_keeps_its_deadline() {
+    let deadline = Instant::now() + WAIT;
+    start_agents(1).await;
+    let current = || waiting_queries().iter().position(|count| *count == 1).unwrap();
+    sleep(2 * SERVER_CHECK_INTERVAL).await;
+    for _ in 0..2 {
+        let frozen = current();
+        SERVERS.with_borrow_mut(|all| all[frozen].is_frozen = true);
+        sleep(4 * SERVER_CHECK_INTERVAL).await;
+        assert_ne!(current(), frozen);
+    }
+    assert_eq!(of_each(|it| it.deadlines.last().copied())[current()], Some(deadline));
 }
 
 #[tokio::test(start_paused = true)]
