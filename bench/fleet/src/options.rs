@@ -27,14 +27,14 @@ pub struct Options {
     /// Run only these phases after the start. Without the rollout, the restore removes all agents.
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub phases: Vec<Phase>,
-    /// Agents that start per second; default: 200 hollow or 20 real ones.
+    /// Agents that start per second; default: 125 hollow or 20 real ones.
     #[arg(long, value_name = "N")]
     pub start_rate: Option<NonZeroU32>,
     /// Number of hollow agents that join through a server; the others join through client agents.
     #[arg(long, value_name = "N", default_value = "1000")]
     pub server_joins: NonZeroUsize,
     /// Maximum number of agents in one worker process.
-    #[arg(long, value_name = "N", default_value = "5000")]
+    #[arg(long, value_name = "N", default_value = "2500")]
     pub agents_per_worker: NonZeroUsize,
     /// Duration of the idle phase and of the outage. The rollout takes a third of it.
     #[arg(long, value_name = "N", default_value_t = 60)]

@@ -14,7 +14,7 @@ use crate::layout::{SERVERS, UPDATED_TAG, holds_lock};
 use crate::options::Options;
 
 /// Default number of hollow agents that start per second.
-const HOLLOW_START_RATE: u32 = 200;
+const HOLLOW_START_RATE: u32 = 125;
 /// Default number of real agents that start per second.
 const REAL_START_RATE: u32 = 20;
 /// Documented time for the registrations after a restore, in addition to the time for each agent.
