@@ -27,7 +27,7 @@ pub struct Options {
     /// Run only these phases after the start. Without the rollout, the restore removes all agents.
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub phases: Vec<Phase>,
-    /// Agents that start per second; default: 125 hollow or 20 real ones.
+    /// Agents that start per second; default: 125 hollow or 10 real ones.
     #[arg(long, value_name = "N")]
     pub start_rate: Option<NonZeroU32>,
     /// Number of hollow agents that join through a server; the others join through client agents.

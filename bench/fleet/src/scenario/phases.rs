@@ -16,7 +16,7 @@ use crate::options::Options;
 /// Default number of hollow agents that start per second.
 const HOLLOW_START_RATE: u32 = 125;
 /// Default number of real agents that start per second.
-const REAL_START_RATE: u32 = 20;
+const REAL_START_RATE: u32 = 10;
 /// Documented time for the registrations after a restore, in addition to the time for each agent.
 const RESTORE_MARGIN: Duration = Duration::from_secs(30);
 

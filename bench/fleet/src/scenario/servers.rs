@@ -41,12 +41,16 @@ impl Launcher {
         let name = settings["node_name"].as_str().context("no node name")?;
         let file = layout.data.join(format!("{name}.json"));
         std::fs::write(&file, settings.to_string())?;
+        // Among hundreds of processes with equal priority, the servers would get no CPU time.
+        let niceness = if settings["server"].is_null() { 19 } else { 0 };
         let arguments = vec![
+            format!("-n{niceness}"),
+            self.program.display().to_string(),
             "agent".to_owned(),
             format!("-config-file={}", file.display()),
             format!("-log-file={}/{name}.log", self.logs.display()),
         ];
-        let start = Start { path: self.program.clone(), arguments, cores: String::new() };
+        let start = Start { path: "nice".into(), arguments, cores: String::new() };
         Program::start(start, serde_json::from_value(settings["bind_addr"].clone())?)
     }
 }
