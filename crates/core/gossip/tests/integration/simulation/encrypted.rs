@@ -70,6 +70,8 @@ fn keys_are_rotated_while_a_node_is_down_and_it_comes_back() {
             let responses = send_query(&mut world, key_question(verb, &new));
             assert_eq!((responses.asked, succeeded(&responses)), (7, 7), "{verb}: {responses:?}");
         }
+        // A query is still gossiped after its last response, and would reach the returning node.
+        world.run(seconds(10));
         // The node missed the change: it still encrypts with the old key, but can decrypt with the
         // new one.
         let first = world.nodes[0].addr;
@@ -77,6 +79,7 @@ fn keys_are_rotated_while_a_node_is_down_and_it_comes_back() {
         let back = world.start("node-005");
         world.with(back, |core, now| core.join(now, first));
         world.run_until(seconds(60), "back", |w| w.all_see_alive(8));
+        assert_eq!(world.nodes[back].core.as_ref().expect("runs").keys(), world.keys);
         let responses = send_query(&mut world, key_question("remove-key", &old));
         assert_eq!(
             succeeded(&responses),
