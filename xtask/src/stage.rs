@@ -159,6 +159,7 @@ fn excerpt(log: &str) -> String {
         !is_success && !line.ends_with(" ... ok")
     };
     let lines: Vec<&str> = log.lines().filter(concerns_failure).collect();
+    let lines = without_passed_programs(&lines);
     let is_heading =
         |line: &&str| FAILURE_HEADINGS.iter().any(|it| line.trim_start().starts_with(it));
     let start =
@@ -166,6 +167,17 @@ fn excerpt(log: &str) -> String {
     let (first, rest) = lines[start..].split_at(PRINTED_LINES.min(lines.len() - start));
     let panics = rest.windows(2).filter(|pair| pair[0].contains(" panicked at ")).flatten();
     first.iter().chain(panics.take(PRINTED_LINES)).copied().collect::<Vec<_>>().join("\n")
+}
+
+/// Removes the output of each test program whose tests have all passed.
+fn without_passed_programs<'a>(lines: &[&'a str]) -> Vec<&'a str> {
+    let has_passed = |output: &[&str]| {
+        let last = output.iter().rfind(|line| !line.is_empty());
+        last.is_some_and(|line| line.starts_with("test result: ok."))
+            && !output.contains(&"failures:")
+    };
+    let outputs = lines.chunk_by(|_, next| !next.starts_with("     Running "));
+    outputs.filter(|output| !has_passed(output)).flatten().copied().collect()
 }
 
 /// Returns the name of each failed test in a log of libtest, with the beginning of its error.
@@ -238,6 +250,13 @@ mod tests {
         let log = [passed, failed, passed].concat();
         assert_eq!(failed_tests(&log), ["bad: panicked at b.rs:1: lost"]);
         assert!(!excerpt(&log).contains("good"));
+    }
+
+    #[test]
+    fn programs_that_passed_are_not_part_of_a_failure() {
+        let passed = "     Running good\nrunning 1 test\ntest result: ok. 1 passed\n\n";
+        let failed = "failures:\nbad\ntest result: FAILED. 0 passed";
+        assert_eq!(excerpt(&format!("{passed}     Running bad\n{failed}\n{passed}")), failed);
     }
 
     #[test]
