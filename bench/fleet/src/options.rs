@@ -16,7 +16,7 @@ pub struct Options {
     #[arg(long, value_name = "PATH")]
     pub concord: PathBuf,
     /// Numbers of client agents, each a multiple of 100. Each gets a new cluster.
-    #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "1000,5000,20000", value_parser = agents)]
+    #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "1000,5000", value_parser = agents)]
     pub agents: Vec<usize>,
     /// Run each agent as a real process, to check the hollow agents.
     #[arg(long)]
