@@ -15,7 +15,7 @@ const HEAD: &str = "\
 
 # Performance
 
-The comparisons on this page come from [one run](#the-run) on one machine, with default settings. A second benchmark measures [thousands of agents](#thousands-of-agents). To plan a cluster, see [Sizing](../operations/production.md#sizing).
+The comparisons on this page come from [one run](#the-run) on one machine. A second benchmark measures [thousands of agents](#thousands-of-agents). To plan a cluster, see [Sizing](../operations/production.md#sizing).
 ";
 
 const LEGEND: &str = "\
