@@ -203,6 +203,17 @@ fn deregister(fixture: &mut Fixture, check: &str) {
 }
 
 #[test]
+fn the_watches_of_lock_delays_ignore_other_writes() {
+    let mut fixture = Fixture::new();
+    let watches = fixture.view().lock_delay_watches();
+    fixture.create(session(SESSION));
+    fixture.lock("k", SESSION);
+    assert!(watches.are_fresh());
+    fixture.apply(&Command::SessionDestroy { id: SESSION.into() });
+    assert!(watches.any_fired());
+}
+
+#[test]
 fn a_lock_delay_that_the_leader_has_not_seen_holds() {
     let mut fixture = Fixture::new();
     fixture.create(session(SESSION));

@@ -10,7 +10,7 @@ use raft::node::ProposeError;
 use server::limits::PEERING_SILENCE_MAX;
 use server::peering::{self, ExportSession, PeerMessage, PeerReply, VersionsDigest};
 use server::request::Consistency;
-use state::{Outcome, Source, Table};
+use state::Outcome;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -61,7 +61,7 @@ pub(super) async fn maintain_peerings(context: &Arc<LeaderContext>) {
         let (peerings, watches) = {
             let view = context.raft.reader().load();
             // The watches must be created before the state is read, so that no change is missed.
-            let watches = view.watches(Source::Tables(&[Table::Peerings]));
+            let watches = view.peering_watches();
             context.local.peer_contacts().retain(|id| view.peering_by_id(id).is_some());
             (view.peerings().map(Arc::clone).collect::<Vec<_>>(), watches)
         };
