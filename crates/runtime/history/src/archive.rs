@@ -35,6 +35,8 @@ const INDEX: TableDefinition<IndexKey, u32> = TableDefinition::new("index");
 const SUMMARY: EntryKey = (u64::MAX, u32::MAX);
 /// Size of a row in the index, in bytes.
 const INDEX_ROW_BYTES: usize = 24;
+/// Initial capacity for an encoded entry, in bytes. Most need no reallocation.
+const ENCODED_USUAL: usize = 256;
 /// Range of the IDs of all entries.
 pub const ALL_IDS: RangeInclusive<EntryId> =
     EntryId { index: 0, sequence: 0 }..=EntryId { index: u64::MAX, sequence: 0 };
@@ -306,7 +308,9 @@ fn missing() -> redb::Error {
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
-    Ok(rmp_serde::to_vec(value).map_err(std::io::Error::other)?)
+    let mut bytes = Vec::with_capacity(ENCODED_USUAL);
+    rmp_serde::encode::write(&mut bytes, value).map_err(std::io::Error::other)?;
+    Ok(bytes)
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {

@@ -24,6 +24,9 @@ use super::limits;
 const WAIT_MAX: Duration = Duration::from_secs(600);
 const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 
+/// Initial capacity for an encoded payload, in bytes. Most need no reallocation.
+const ENCODED_USUAL: usize = 256;
+
 /// RPC methods. Existing numbers never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
@@ -123,7 +126,10 @@ impl Method {
 /// Never panics for the types of this project, because MessagePack can represent all of them.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Bytes {
-    rmp_serde::to_vec_named(value).expect("MessagePack can represent all message types").into()
+    let mut bytes = Vec::with_capacity(ENCODED_USUAL);
+    rmp_serde::encode::write_named(&mut bytes, value)
+        .expect("MessagePack can represent all message types");
+    bytes.into()
 }
 
 /// Encodes the response to a call, or an error if it is too large for the memory of this server.
