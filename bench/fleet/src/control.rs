@@ -18,13 +18,13 @@ use crate::layout::Layout;
 /// First argument of a worker process. The second one is the path of the socket.
 pub const WORKER_COMMAND: &str = "worker";
 
-/// Share of a worker: the agents `worker`, `worker + workers` and so on.
+/// Share of a worker.
 #[derive(Serialize, Deserialize)]
 pub struct Assignment {
     /// The whole fleet.
     pub layout: Layout,
-    /// Number of this worker.
-    pub worker: usize,
+    /// Numbers of its agents, in ascending order.
+    pub agents: Vec<usize>,
     /// Number of all workers.
     pub workers: usize,
     /// True if the clock of the agents slows down while the worker is overloaded.

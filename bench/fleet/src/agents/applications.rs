@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Error;
+use backend::retry::with_jitter;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, interval_at, sleep};
 
-use super::clock::sleep_undilated;
 use super::interface::{Agent, Reply, SESSION_TTL, Watch};
 use crate::control::Incidents;
 use crate::layout::{INITIAL_TAG, Service, UPDATED_TAG, holds_lock};
@@ -180,7 +180,7 @@ impl Applications {
             while self.retry("renewal", RETRY_FIRST, || self.agent.renew(&session)).await {
                 has_lock = has_lock || self.agent.acquire(&key, &session).await.unwrap_or(false);
                 self.observed.lock().has_lock = has_lock;
-                sleep_undilated(Duration::from_secs(SESSION_TTL) / 2).await;
+                sleep(Duration::from_secs(SESSION_TTL) / 2).await;
             }
             self.observed.lock().has_lock = false;
             self.shared.incidents.lock().lost_locks += u64::from(has_lock);
@@ -200,7 +200,7 @@ impl Applications {
                 Ok(response) => return response,
                 Err(error) => self.shared.note_error(name, &error),
             }
-            sleep(delay.mul_f64(rand::random_range(0.5..1.0))).await;
+            sleep(with_jitter(delay)).await;
             delay = (delay * 2).min(delay_max);
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! Real agents have their own cores. Hollow ones wait for each other, take that for a failure of
 //! their server, and overload the worker further with retries. With time dilation, their clock
-//! slows down while the worker is overloaded. The servers always run in real time.
+//! slows down while the worker is overloaded. The servers always run in real time, and so do the
+//! agents with locks, because the servers enforce their deadlines.
 
 use std::time::{Duration, Instant};
 
@@ -32,12 +33,4 @@ pub fn dilate() {
             previous = now;
         }
     });
-}
-
-/// Sleeps in real time, for deadlines that the servers enforce.
-pub async fn sleep_undilated(time: Duration) {
-    let started = Instant::now();
-    while let Some(left) = time.checked_sub(started.elapsed()) {
-        tokio::time::sleep(left.min(STEP_MAX)).await;
-    }
 }

@@ -23,12 +23,12 @@ use crate::layout::resolved_services;
 /// Executes the commands of the main process until that process ends.
 pub async fn run_worker(socket: &Path) -> Result<()> {
     let mut channel = Channel::new(UnixStream::connect(socket).await?);
-    let Assignment { layout, worker, workers, dilates_time } = channel.receive().await?;
+    let Assignment { layout, agents, workers, dilates_time } = channel.receive().await?;
     if dilates_time {
         clock::dilate();
     }
     let started = tokio::time::Instant::now();
-    let mut waiting = (worker..layout.agents).step_by(workers).peekable();
+    let mut waiting = agents.into_iter().peekable();
     let mut hollow = HollowAgents::new(&layout)?;
     let shared = Arc::new(Shared::new(workers));
     let mut running: Vec<Arc<Applications>> = Vec::new();

@@ -9,11 +9,13 @@ use tokio::net::UnixListener;
 use tokio::sync::{broadcast, mpsc};
 
 use crate::control::{Assignment, Channel, Command, Status, WORKER_COMMAND};
-use crate::layout::Layout;
+use crate::layout::{Layout, holds_lock};
 use crate::options::Options;
 
 /// Maximum number of commands that wait for a worker.
 const COMMANDS_MAX: usize = 1 << 16;
+/// Niceness of workers with a dilated clock. They can wait for the processes that keep real time.
+const DILATED_NICENESS: u8 = 5;
 
 /// The running load generator.
 pub struct Generator {
@@ -32,20 +34,18 @@ impl Generator {
         let listener = UnixListener::bind(&socket)?;
         let commands = broadcast::Sender::new(COMMANDS_MAX);
         let mut generator = Self { processes: Vec::new(), commands, reports: Vec::new() };
-        let workers = layout.agents.div_ceil(options.agents_per_worker.get());
-        for worker in 0..workers {
-            let arguments = vec![WORKER_COMMAND.to_owned(), socket.display().to_string()];
-            let start = Start { path: std::env::current_exe()?, arguments, cores: String::new() };
+        for (worker, assignment) in assignments(layout, options).into_iter().enumerate() {
+            let niceness = if assignment.dilates_time { DILATED_NICENESS } else { 0 };
+            let arguments = vec![
+                format!("-n{niceness}"),
+                std::env::current_exe()?.display().to_string(),
+                WORKER_COMMAND.to_owned(),
+                socket.display().to_string(),
+            ];
+            let start = Start { path: "nice".into(), arguments, cores: String::new() };
             generator.processes.push(Program::start(start, layout.agent_ip(worker))?);
             let mut channel = Channel::new(listener.accept().await?.0);
-            channel
-                .send(&Assignment {
-                    layout: layout.clone(),
-                    worker,
-                    workers,
-                    dilates_time: options.dilate_time,
-                })
-                .await?;
+            channel.send(&assignment).await?;
             let (sender, receiver) = mpsc::channel(1);
             generator.reports.push(receiver);
             tokio::spawn(relay(channel, generator.commands.subscribe(), sender));
@@ -61,17 +61,16 @@ impl Generator {
         self.commands.send(command).map(drop).context("the workers have ended")
     }
 
-    /// Returns the state of all applications.
+    /// Returns the state of all applications, with the slowest clock.
     pub async fn status(&mut self, generation: u64) -> Result<Status> {
         self.send(Command::Report { generation })?;
-        let mut total = Status::default();
+        let mut total = Status { clock: Duration::MAX, ..Status::default() };
         for reports in &mut self.reports {
             let status = reports.recv().await.context("a worker has ended")?;
             total.current += status.current;
-            total.clock += status.clock;
+            total.clock = total.clock.min(status.clock);
             total.incidents += status.incidents;
         }
-        total.clock /= self.reports.len() as u32;
         Ok(total)
     }
 
@@ -85,6 +84,24 @@ impl Generator {
     pub fn memory_mb(&self) -> Result<f64> {
         self.processes.iter().map(Program::resident_memory_mb).sum()
     }
+}
+
+/// Divides the agents among workers. Agents with locks never get a dilated clock, which would
+/// stretch their timeouts and backoffs but not the TTL of their sessions.
+fn assignments(layout: &Layout, options: &Options) -> Vec<Assignment> {
+    let (dilated, undilated): (Vec<usize>, Vec<usize>) =
+        (0..layout.agents).partition(|agent| options.dilate_time && !holds_lock(*agent));
+    let workers_for = |agents: &[usize]| agents.len().div_ceil(options.agents_per_worker.get());
+    let workers = workers_for(&dilated) + workers_for(&undilated);
+    let mut assignments = Vec::new();
+    for (group, dilates_time) in [(dilated, true), (undilated, false)] {
+        let count = workers_for(&group);
+        for first in 0..count {
+            let agents = group.iter().skip(first).step_by(count).copied().collect();
+            assignments.push(Assignment { layout: layout.clone(), agents, workers, dilates_time });
+        }
+    }
+    assignments
 }
 
 /// Passes commands to a worker, and its reports back.

@@ -155,14 +155,18 @@ impl<'a> Scenario<'a> {
     async fn restore(&mut self) -> Result<()> {
         let started = Instant::now();
         self.cluster.api()?.send("PUT", "/v1/snapshot", &self.snapshot).await?;
-        let restored = Instant::now();
+        // The agents spread their registrations by their own clock, which may be dilated.
+        self.cluster.sample().await?;
+        let restored = self.cluster.clock;
         self.cluster.write().await?;
         self.recovery.write = Some(started.elapsed());
         let mut reverted = self.cluster.layout.services();
         reverted.retain(|service| service.is_in_rollout() && self.options.selects(Phase::Rollout));
         self.cluster.await_instances().await?;
         self.cluster.await_catalog(reverted, UPDATED_TAG).await?;
-        let time = restored.elapsed();
+        self.cluster.sample().await?;
+        let time = self.cluster.clock - restored;
+        println!("    all agents registered again after {time:.0?} on their clock");
         self.await_agents(started).await?;
         let limit = RESTORE_SPREAD * self.cluster.layout.agents as u32 + RESTORE_MARGIN;
         ensure!(
