@@ -45,11 +45,12 @@ pub const SHARED_BYTES_MAX: usize = 64 << 20;
 /// Size of a cached instance for that limit, in bytes.
 pub const SHARED_ROW_BYTES: usize = 80;
 
-/// Maximum number of feeds, from which a server updates the views of client agents.
-pub const FEEDS_MAX: usize = 16_384;
+/// Maximum number of feeds, from which a server updates the views of client agents. It bounds the
+/// time of a sweep; most servers reach their memory limit for feeds first.
+pub const FEEDS_MAX: usize = 131_072;
 
 /// Maximum memory of all feeds, in bytes. One feed can take a quarter.
-pub const FEEDS_BYTES_MAX: usize = 128 << 20;
+pub const FEEDS_BYTES_MAX: usize = 1 << 30;
 
 /// Memory of an empty feed, in bytes.
 pub const FEED_BYTES: usize = 2048;
@@ -86,6 +87,12 @@ pub const SUMMARY_BUCKETS_MAX: usize = 1024;
 
 /// Default minimum TTL of a session.
 pub const SESSION_TTL_MIN: Duration = Duration::from_secs(10);
+
+/// Time without expirations after the leader has shed a connection. An agent retries within it.
+pub const SESSION_OVERLOAD_PAUSE: Duration = Duration::from_secs(20);
+
+/// Maximum time by which these pauses postpone the expiration of a session.
+pub const SESSION_OVERLOAD_DELAY_MAX: Duration = Duration::from_secs(120);
 
 /// Maximum TTL of a session.
 pub const SESSION_TTL_MAX: Duration = Duration::from_secs(86_400);

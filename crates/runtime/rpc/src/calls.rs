@@ -18,7 +18,9 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::connection::{ALL_CALLS, ReadError, fill, read_frame, skip_frame, write_frames};
+use super::connection::{
+    ALL_CALLS, ReadError, fill, queue_capacity, read_frame, skip_frame, write_frames,
+};
 use super::frame::{ConnectionKind, Frame, FrameError, HEADER_BYTES, Kind};
 use super::wire::{Reader, Wire};
 use super::{decoded_size, limits, message};
@@ -61,6 +63,9 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Notes that a Raft cluster has tried to reach another server at the address of this one.
     fn note_misdirected_raft(&self) {}
+
+    /// Notes that a connection was refused because this server is overloaded.
+    fn note_shed_connection(&self) {}
 
     /// Returns whether a server of this datacenter has this address.
     fn has_server_at(&self, address: IpAddr) -> bool;
@@ -385,7 +390,7 @@ pub(crate) async fn serve_until_drained<H: Handler>(
     draining: &CancellationToken,
 ) {
     let Wire { reader, writer } = wire;
-    let (replies, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
+    let (replies, queue) = mpsc::channel(queue_capacity(client.kind, client.is_server));
     let closed = closed.child_token();
     let draining = draining.child_token();
     let _close = closed.clone().drop_guard();
@@ -415,8 +420,11 @@ async fn receive_calls<H: Handler>(
     let handler = incoming.handler;
     let peer = incoming.client.peer;
     loop {
-        // One read can bring thousands of frames.
-        tokio::task::consume_budget().await;
+        // One read can bring thousands of frames. A follower forwards the calls of thousands of
+        // agents, and needs more than the share of one. Reading from its socket still yields.
+        if !client.is_server || client.kind.is_of_raft() {
+            tokio::task::consume_budget().await;
+        }
         // A client that reads no replies cannot begin further calls.
         if running.replies.capacity() == 0 {
             drop(running.replies.reserve().await);

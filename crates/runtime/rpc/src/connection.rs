@@ -20,8 +20,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{
-    Frame, FrameError, HANDSHAKE_RESPONSE_BYTES, HEADER_BYTES, HandshakeRequest, HandshakeResponse,
-    Kind,
+    ConnectionKind, Frame, FrameError, HANDSHAKE_RESPONSE_BYTES, HEADER_BYTES, HandshakeRequest,
+    HandshakeResponse, Kind,
 };
 use super::wire::{Reader, Wire, Writer};
 use super::{decoded_size, limits};
@@ -185,7 +185,8 @@ impl Connection {
                 let factor = if hello.is_from_server { 1 } else { 2 };
                 let bytes_max = SizeLimits::get().decoded_reply_bytes_max.saturating_mul(factor);
                 let account = admission.account(Principal::Internal("replies of servers"));
-                Ok(Self::run(wire, Replies::OfServer(bytes_max, account)))
+                let capacity = queue_capacity(hello.connection_kind, hello.is_from_server);
+                Ok(Self::run(wire, Replies::OfServer(bytes_max, account), capacity))
             }
             Ok(HandshakeResponse::WrongServer) => {
                 Err(not_sent("another server has this address now".to_owned()))
@@ -216,12 +217,12 @@ impl Connection {
     /// responses, in bytes.
     #[must_use]
     pub fn run_limited(wire: Wire, frame_max: usize) -> Self {
-        Self::run(wire, Replies::UpTo(frame_max))
+        Self::run(wire, Replies::UpTo(frame_max), limits::WRITE_QUEUE_FRAMES)
     }
 
-    fn run(wire: Wire, replies: Replies) -> Self {
+    fn run(wire: Wire, replies: Replies, capacity: usize) -> Self {
         let Wire { reader, writer } = wire;
-        let (frames, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
+        let (frames, queue) = mpsc::channel(capacity);
         let shared = Arc::new(Shared {
             waiting: Mutex::new(Some(HashMap::new())),
             next_call: AtomicU64::new(ALL_CALLS + 1),
@@ -308,6 +309,15 @@ pub fn tune(stream: &TcpStream) -> std::io::Result<()> {
     )
 }
 
+/// Returns the number of frames that can wait to be written to a connection.
+pub(super) fn queue_capacity(kind: ConnectionKind, is_between_servers: bool) -> usize {
+    if is_between_servers && kind == ConnectionKind::Requests {
+        limits::SERVER_WRITE_QUEUE_FRAMES
+    } else {
+        limits::WRITE_QUEUE_FRAMES
+    }
+}
+
 /// Writes frames until the queue or the connection closes. Queued frames are combined into one
 /// write.
 pub(super) async fn write_frames(
@@ -316,6 +326,7 @@ pub(super) async fn write_frames(
     closed: CancellationToken,
 ) {
     let mut buffer = BytesMut::new();
+    let mut has_backlog = false;
     loop {
         let frame = tokio::select! {
             frame = queue.recv() => frame,
@@ -324,12 +335,16 @@ pub(super) async fn write_frames(
         let Some(frame) = frame else { break };
         let mut large = append(frame, &mut buffer);
         // Let other tasks queue their frames first, so that one write carries all of them and wakes
-        // the peer only once.
-        tokio::task::yield_now().await;
+        // the peer only once. With a backlog, that would limit the connection to one batch for each
+        // pass of the scheduler, and a busy server makes only a few passes per second.
+        if !has_backlog {
+            tokio::task::yield_now().await;
+        }
         while large.is_empty() && buffer.len() < limits::WRITE_BATCH_BYTES {
             let Ok(frame) = queue.try_recv() else { break };
             large = append(frame, &mut buffer);
         }
+        has_backlog = buffer.len() >= limits::WRITE_BATCH_BYTES && !queue.is_empty();
         let write = async {
             writer.write_all(&buffer).await?;
             writer.write_all(&large).await?;

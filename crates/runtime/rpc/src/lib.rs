@@ -13,6 +13,7 @@ pub mod connection;
 mod decoded_size;
 pub mod directory;
 pub mod frame;
+mod handshake_queue;
 pub mod hold;
 pub mod limits;
 pub mod listener;

@@ -23,6 +23,10 @@ pub const SPARE_FILES_PART: usize = 8;
 /// Number of TLS handshakes of client agents that begin before a server polls its other sockets again.
 pub const HANDSHAKES_PER_POLL: usize = 4;
 
+/// Interval at which such handshakes begin on each thread, however busy the server is. It is several
+/// times the cost of a handshake and the first requests of an agent.
+pub const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(8);
+
 /// Time for which such a handshake waits to begin. The rest of [`HANDSHAKE_TIMEOUT`] must suffice
 /// to complete it.
 pub const HANDSHAKE_QUEUE_WAIT: Duration = Duration::from_secs(2);
@@ -104,6 +108,9 @@ pub const CALLS_PER_CONNECTION_MAX: usize = 1 << 20;
 
 /// Maximum number of queued frames per connection. Senders wait while the queue is full.
 pub const WRITE_QUEUE_FRAMES: usize = 256;
+
+/// The same number between two servers, where one connection carries the calls of thousands of agents.
+pub const SERVER_WRITE_QUEUE_FRAMES: usize = 2048;
 
 /// Maximum size of a combined write, in bytes. No budget counts this buffer of each connection.
 pub const WRITE_BATCH_BYTES: usize = 32 * 1024;

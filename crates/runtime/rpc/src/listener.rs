@@ -5,9 +5,7 @@
 //! Other servers have a separate limit, so that client agents cannot keep them out. The limit for
 //! client agents follows the memory and the open files of the process.
 //!
-//! After an outage, all agents connect at once. If their TLS handshakes ran concurrently, they would
-//! delay all requests, time out together, and begin again. They therefore begin a few at a time, and
-//! one that has waited too long is refused before it costs a signature. Other servers skip that queue.
+//! The TLS handshakes of client agents wait in a queue (see `handshake_queue`). Other servers skip it.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -22,6 +20,7 @@ use budget::{AdmissionController, Class, PendingConnections};
 use telemetry::Counter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -34,6 +33,7 @@ use super::connection::tune;
 use super::frame::{
     ConnectionKind, HANDSHAKE_REQUEST_BYTES, HandshakeRequest, HandshakeResponse, PROTOCOL_BYTE,
 };
+use super::handshake_queue::HandshakeQueue;
 use super::limits;
 use super::wire::Wire;
 use crate::tls::{AgentTls, refuse_overloaded};
@@ -136,7 +136,7 @@ struct Shared<H> {
     server_handshakes: Arc<PendingConnections>,
     /// The same from other addresses, which a server has after it has moved.
     unknown_handshakes: Arc<PendingConnections>,
-    handshake_queue: Semaphore,
+    handshake_queue: HandshakeQueue,
     refused: Failures,
     interrupted: Failures,
 }
@@ -173,19 +173,11 @@ impl<H: Handler> Shared<H> {
         self.admission.tls.verifies_servers() || self.handler.has_server_at(address)
     }
 
-    /// Waits until a handshake may begin. The permit is not held while the peer responds, so slow
-    /// peers cannot block the queue.
-    async fn queue_handshake(&self, address: IpAddr) -> Result<(), Limit> {
-        if self.admission.tls.serves_rpc() && !self.handler.has_server_at(address) {
-            let permit = timeout(limits::HANDSHAKE_QUEUE_WAIT, self.handshake_queue.acquire());
-            let _permit = permit.await.map_err(|_| Limit::Handshakes)?;
-            tokio::task::yield_now().await;
-        }
-        Ok(())
-    }
-
     /// Counts a refusal, and logs a summary.
     fn report(&self, peer: SocketAddr, limit: Limit) {
+        if limit != Limit::Address {
+            self.handler.note_shed_connection();
+        }
         let labels = [("class", Class::Connection.name()), ("reason", limit.label())];
         telemetry::count("admission.rejected", &labels);
         if let Some(refused) = self.refused.add(Instant::now()) {
@@ -262,7 +254,7 @@ impl Listener {
             ),
             server_handshakes: PendingConnections::new(limits::SERVER_HANDSHAKES),
             unknown_handshakes: PendingConnections::new(limits::SERVER_HANDSHAKES),
-            handshake_queue: Semaphore::new(limits::HANDSHAKES_PER_POLL),
+            handshake_queue: HandshakeQueue::new(Handle::current().metrics().num_workers()),
             refused: Failures::new(),
             interrupted: Failures::new(),
             admission,
@@ -385,8 +377,14 @@ async fn handshake<H: Handler>(
         // TCP health check that only tests whether the port is open.
         return Ok(None);
     }
-    if let Err(limit) = shared.queue_handshake(peer.ip()).await {
-        return shared.refuse(stream, peer, limit).await.map(|()| None);
+    if shared.admission.tls.serves_rpc() && !shared.handler.has_server_at(peer.ip()) {
+        if shared.drain.started.is_cancelled() {
+            // The agent would be rejected after the handshake.
+            return Ok(None);
+        }
+        if !shared.handshake_queue.admit().await {
+            return shared.refuse(stream, peer, Limit::Handshakes).await.map(|()| None);
+        }
     }
     let (mut wire, caller) = match shared.admission.tls.accept_rpc(stream, peer).await {
         Ok(accepted) => accepted,

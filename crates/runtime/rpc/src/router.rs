@@ -29,6 +29,9 @@ use super::transfer::{ChunkCall, call_server};
 /// Consul's error message if no server is known.
 pub const NO_SERVERS: &str = "No known Consul servers";
 
+/// Start of Consul's error message if a server does not accept a connection.
+pub(crate) const NO_CONNECTION: &str = "rpc error getting client: failed to get conn";
+
 /// Router to the servers of one datacenter.
 pub struct Router {
     datacenter: String,
@@ -277,9 +280,7 @@ pub fn too_large(is_read: bool) -> RequestError {
 /// Converts a failed call to the error for the client.
 pub fn to_request_error(error: &CallError) -> RequestError {
     match error {
-        CallError::NotSent(cause) => {
-            RequestError::failed(format!("rpc error getting client: failed to get conn: {cause}"))
-        }
+        CallError::NotSent(cause) => RequestError::failed(format!("{NO_CONNECTION}: {cause}")),
         CallError::Refused => RequestError::new(ErrorKind::Busy, error.to_string()).over_rpc(),
         CallError::TooLarge => too_large(false),
         CallError::Lost(cause) => RequestError::new(

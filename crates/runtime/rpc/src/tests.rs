@@ -11,20 +11,24 @@ use model::Token;
 use server::request::{Action, Availability, Query, ReadOptions, Request};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
-use crate::connection::CallError;
+use crate::connection::{CallError, write_frames};
 use crate::directory::Directory;
 use crate::directory::tests::server;
-use crate::frame::{ConnectionKind, HANDSHAKE_REQUEST_BYTES, HEADER_BYTES, HandshakeResponse};
+use crate::frame::{
+    ConnectionKind, Frame, HANDSHAKE_REQUEST_BYTES, HEADER_BYTES, HandshakeResponse, Kind,
+};
 use crate::limits::{
     CALL_TIMEOUT, CONNECTION_IDLE_MAX, PROBE_TIMEOUT, REBALANCE_DELAY, ROUTE_CHECK_INTERVAL,
-    SERVER_CHECK_INTERVAL,
+    SERVER_CHECK_INTERVAL, WRITE_BATCH_BYTES,
 };
 use crate::message::{self, Method};
 use crate::pool::{ConnectionPool, Target};
 use crate::router::Router;
+use crate::wire::Wire;
 
 /// Duration of the blocking queries.
 const WAIT: Duration = Duration::from_secs(600);
@@ -242,7 +246,7 @@ async fn an_idle_connection_closes_unless_it_is_kept_or_has_a_call() {
             stream.read_exact(&mut frame).await.unwrap();
             skip(CONNECTION_IDLE_MAX).await;
             pool.close_idle(None);
-            frame[4] = crate::frame::Kind::Reply as u8;
+            frame[4] = Kind::Reply as u8;
             stream.write_all(&frame).await.unwrap();
         };
         tokio::join!(pool.call(target, 0, Bytes::new(), WAIT), reply_late).0.unwrap();
@@ -275,4 +279,24 @@ async fn concurrent_calls_share_a_failed_attempt_to_connect() {
         );
         assert_eq!(attempts.load(Ordering::Relaxed), 1);
     }
+}
+
+#[tokio::test]
+async fn a_backlog_is_written_without_yielding_for_each_batch() {
+    let (_listener, target) = listen().await;
+    let stream = TcpStream::connect(target.address).await.unwrap();
+    socket2::SockRef::from(&stream).set_send_buffer_size(4 * WRITE_BATCH_BYTES).unwrap();
+    stream.writable().await.unwrap();
+    let (frames, queue) = mpsc::channel(4);
+    for call in 1..=4 {
+        let payload = Bytes::from(vec![0; WRITE_BATCH_BYTES / 2]);
+        frames.try_send(Frame { kind: Kind::Call, method: 0, call, payload }).unwrap();
+    }
+    let wire = Wire::plain(stream);
+    let mut writing = Box::pin(write_frames(wire.writer, queue, CancellationToken::new()));
+    // Only the first batch waits for further frames.
+    for _ in 0..2 {
+        assert!(futures::poll!(&mut writing).is_pending());
+    }
+    assert_eq!(frames.capacity(), frames.max_capacity());
 }

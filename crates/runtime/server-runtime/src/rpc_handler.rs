@@ -34,6 +34,10 @@ impl rpc::calls::Handler for RpcHandler {
         *self.0.misdirected_raft.lock() = Some(tokio::time::Instant::now());
     }
 
+    fn note_shed_connection(&self) {
+        self.0.sessions.note_overload();
+    }
+
     fn has_server_at(&self, address: std::net::IpAddr) -> bool {
         self.0.directory().has_server_at(address)
     }

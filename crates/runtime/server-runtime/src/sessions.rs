@@ -94,6 +94,11 @@ impl SessionClocks {
         is_renewed
     }
 
+    /// Postpones expirations, because this server has shed a connection that may carry renewals.
+    pub(crate) fn note_overload(&self) {
+        self.timers.note_overload(self.now());
+    }
+
     /// Returns the minimum remaining lifetime of a session without a renewal, in milliseconds.
     /// `None` if the session does not expire or this server does not track it.
     #[must_use]

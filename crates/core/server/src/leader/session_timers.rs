@@ -3,6 +3,10 @@
 //! A new leader restarts the TTL of all sessions, because it does not know when they were renewed.
 //! A session whose expiration has started cannot be renewed, because its client would rely on a
 //! session that is about to be destroyed.
+//!
+//! While the leader sheds connections, a missing renewal says nothing about the client, so
+//! expirations are postponed. The delay is bounded, so a flood cannot preserve the lock of a dead
+//! holder. Followers need not report their overload: an agent that they refuse also tries the leader.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -11,7 +15,7 @@ use model::{Session, SessionId, parse_duration};
 use parking_lot::Mutex;
 use state::View;
 
-use crate::limits::SESSION_GRACE;
+use crate::limits::{SESSION_GRACE, SESSION_OVERLOAD_DELAY_MAX, SESSION_OVERLOAD_PAUSE};
 
 /// Time at which a session without renewals ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +48,8 @@ struct Timers {
     order: BTreeSet<(Duration, SessionId)>,
     /// Expired sessions that have not been destroyed yet.
     expired: BTreeSet<SessionId>,
+    /// End of the pause after the last shed connection.
+    paused_until: Duration,
 }
 
 /// Returns the TTL of a session; `None` if it does not expire.
@@ -105,6 +111,11 @@ impl SessionTimers {
         true
     }
 
+    /// Postpones expirations, because the server has shed a connection that may carry renewals.
+    pub fn note_overload(&self, now: Duration) {
+        self.0.lock().paused_until = now + SESSION_OVERLOAD_PAUSE;
+    }
+
     /// Returns the guaranteed remaining lifetime of a session; `None` if it does not expire or this
     /// is unknown.
     #[must_use]
@@ -117,7 +128,8 @@ impl SessionTimers {
     /// Returns the time at which the next session expires.
     #[must_use]
     pub fn next(&self) -> Option<Duration> {
-        self.0.lock().order.first().map(|(deadline, _)| *deadline)
+        let timers = self.0.lock();
+        timers.order.first().map(|(deadline, _)| timers.postponed(*deadline))
     }
 
     /// Returns the sessions to destroy: all existing ones that have expired, now or earlier.
@@ -128,7 +140,7 @@ impl SessionTimers {
             return Vec::new();
         }
         while let Some((deadline, id)) = timers.order.first().cloned() {
-            if deadline > now {
+            if timers.postponed(deadline) > now {
                 break;
             }
             timers.forget(&id);
@@ -152,6 +164,11 @@ impl SessionTimers {
 }
 
 impl Timers {
+    /// Returns the time at which a session with this deadline expires, unless the overload continues.
+    fn postponed(&self, deadline: Duration) -> Duration {
+        self.paused_until.clamp(deadline, deadline + SESSION_OVERLOAD_DELAY_MAX)
+    }
+
     fn set(&mut self, now: Duration, session: &Session) {
         let Some(ttl) = ttl(session) else { return };
         self.forget(&session.id);

@@ -143,3 +143,22 @@ fn timers_follow_created_and_destroyed_sessions() {
     timers.compare(seconds(6), &fixture.reader.view());
     assert!(timers.is_empty());
 }
+
+#[test]
+fn overload_postpones_an_expiration_by_a_bounded_time() {
+    let mut fixture = fixture();
+    for id in [A, B] {
+        fixture.write(&Write::SessionCreate(session(id, "10s"))).expect("a session");
+    }
+    let view = fixture.reader.view();
+    let timers = SessionTimers::default();
+    timers.begin(1, seconds(0), &view);
+    timers.note_overload(seconds(15));
+    assert_eq!(timers.next(), Some(seconds(35)), "the pause ends without further overload");
+    for now in (16..140).map(seconds) {
+        timers.note_overload(now);
+        assert!(timers.expired(1, now, &view).is_empty());
+    }
+    assert!(timers.renew(1, seconds(139), &session(A, "10s")));
+    assert_eq!(timers.expired(1, seconds(140), &view), [SessionId::from(B)]);
+}

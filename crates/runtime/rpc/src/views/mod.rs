@@ -53,10 +53,10 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::limits::{
-    HOLD_RETRY_MAX, LAG_MAX, VIEW_ATTEMPTS_MAX, VIEW_FOLLOW_DELAY, VIEW_FOLLOW_DELAY_MAX,
-    VIEW_FOLLOW_WAIT, VIEW_PATIENCE, VIEW_UPDATES_MAX, VIEWS_FOLLOWED_MAX,
+    CALL_TIMEOUT, HOLD_RETRY_MAX, LAG_MAX, VIEW_ATTEMPTS_MAX, VIEW_FOLLOW_DELAY,
+    VIEW_FOLLOW_DELAY_MAX, VIEW_FOLLOW_WAIT, VIEW_PATIENCE, VIEW_UPDATES_MAX, VIEWS_FOLLOWED_MAX,
 };
-use crate::router::Router;
+use crate::router::{NO_CONNECTION, Router};
 use subscription::{Outcome, Subscription};
 use table::{CachedView, Contents, OpenView, ViewKey, ViewTable};
 
@@ -89,6 +89,11 @@ fn can_prove_revocation(action: &Action) -> bool {
     }
 }
 
+/// Returns whether a read has failed because it did not reach a server, or its response was lost.
+fn is_unanswered(error: &RequestError) -> bool {
+    error.kind == ErrorKind::Unknown || error.message.starts_with(NO_CONNECTION)
+}
+
 /// Calls `confirm` with the maximum age of an awaited result, whenever its server passes a check.
 async fn confirm_after_checks(router: &Router, confirm: impl Fn(Duration)) {
     let start = Instant::now();
@@ -105,7 +110,7 @@ async fn confirm_after_checks(router: &Router, confirm: impl Fn(Duration)) {
 /// Waits between two background requests, so that changes coalesce and agents spread their load.
 async fn back_off(failures: u32) {
     let delay = retry::backoff(failures, VIEW_FOLLOW_DELAY, VIEW_FOLLOW_DELAY_MAX);
-    sleep(delay.mul_f64(rand::random_range(0.5..1.0))).await;
+    sleep(retry::with_jitter(delay)).await;
 }
 
 /// Returns the context of requests that an overloaded server sheds first.
@@ -264,7 +269,9 @@ impl Views {
         view: &Arc<CachedView>,
         options: ReadOptions,
     ) -> Result<(ReadMeta, Body), RequestError> {
-        let end = Instant::now() + wait_time(options.wait_ms, 0);
+        let start = Instant::now();
+        let end = start + wait_time(options.wait_ms, 0);
+        let is_lookup = options.min_index == 0 && view.key.datacenter.is_empty();
         let from_servers = async {
             let mut options = options.clone();
             loop {
@@ -281,8 +288,11 @@ impl Views {
                 };
                 // The check of the servers can take longer than the retries.
                 let is_usable = self.offline_meta(&view.contents.lock(), &options).is_some();
-                if !is_usable || timeout(VIEW_PATIENCE, self.router.selection.down()).await.is_err()
-                {
+                // Servers that shed connections pass some checks. Soon they answer, or count as down.
+                let may_retry =
+                    is_lookup && is_unanswered(&error) && start.elapsed() < CALL_TIMEOUT;
+                let down = timeout(VIEW_PATIENCE, self.router.selection.down());
+                if !is_usable || (!may_retry && down.await.is_err()) {
                     return Err(error);
                 }
                 // A blocking query outlasts the outage.

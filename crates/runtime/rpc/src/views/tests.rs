@@ -296,3 +296,34 @@ async fn shed_views_send_no_further_requests() {
     let later = SERVER.take();
     assert_eq!([later.polls, later.reads], [0, 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lookup_waits_a_bounded_time_for_a_server_that_passes_checks_but_sheds_connections() {
+    let pool = ConnectionPool::with_transport(|_, method, payload, _| {
+        let reply = if method == message::Method::Ping as u8 {
+            Some(message::pong(Availability::Full, &payload))
+        } else {
+            REPLY.with_borrow(Clone::clone)
+        };
+        Box::pin(async move { reply.ok_or(CallError::NotSent("overloaded".to_owned())) })
+    });
+    let directory = Directory::new(pool.clone(), None);
+    directory.update_from_gossip(vec![server("a", "10.0.0.1:8300")]);
+    let acl = ResolverSettings {
+        enabled: true,
+        default: server::acl::AclSettings::off().default,
+        down_policy: DownPolicy::ExtendCache,
+        ttl: Duration::ZERO,
+    };
+    let agent = Views::new(Router::new("dc1", pool, directory), Some(acl));
+    reply_at(7, 1);
+    read(&agent, "a", 0).await.expect("a result");
+    REPLY.set(None);
+    read(&agent, "a", 0).await.expect_err("overload does not extend the life of a token");
+    let recover = async {
+        sleep(CALL_TIMEOUT / 2).await;
+        reply_at(8, 1);
+    };
+    let (response, ()) = tokio::join!(read(&agent, "a", 0), recover);
+    assert!(matches!(response, Ok(Response::Read(meta, _)) if meta.index == 8));
+}

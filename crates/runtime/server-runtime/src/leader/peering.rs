@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use backend::retry::with_jitter;
 use model::{Peering, PeeringState};
 use raft::node::ProposeError;
 use server::limits::PEERING_SILENCE_MAX;
@@ -141,7 +142,7 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
         if peering.state == PeeringState::Active && last_contact.elapsed() > PEERING_SILENCE_MAX {
             set_state(&context, &peering.id, PeeringState::Failing).await;
         }
-        sleep(backoff.mul_f64(rand::random_range(0.5..1.0))).await;
+        sleep(with_jitter(backoff)).await;
         backoff = (backoff * 2).min(limits::RETRY_MAX);
     }
 }
