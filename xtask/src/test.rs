@@ -59,7 +59,7 @@ enum Set {
 /// Time at which a stage runs.
 #[derive(Clone, Copy, PartialEq)]
 enum Phase {
-    /// First. A failure ends the run.
+    /// First, beside the stage [`FETCH`]. A failure ends the run.
     Build,
     /// Next, one after the other. These stages keep all cores busy or need timely responses.
     Alone,
@@ -220,16 +220,28 @@ impl Plan {
         stages.map(|(stage, body)| stage::run(stage.name, body))
     }
 
-    fn run(&self) -> Result<Vec<Outcome>> {
-        let mut outcomes = Vec::new();
-        let fetched =
-            (!self.needs.is_empty()).then(|| stage::run(FETCH, |log| fetch::run(log, &self.needs)));
-        for outcome in fetched.into_iter().chain(self.run_phase(Phase::Build)) {
+    /// Runs the stages of [`Phase::Build`] until one fails.
+    fn build(&self) -> Result<Vec<Outcome>> {
+        let mut outcomes: Vec<Outcome> = Vec::new();
+        for outcome in self.run_phase(Phase::Build) {
             outcomes.push(outcome?);
             if outcomes.iter().any(|outcome| !outcome.is_ok) {
-                println!("later stages do not run after this failure");
-                return Ok(outcomes);
+                break;
             }
+        }
+        Ok(outcomes)
+    }
+
+    fn run(&self) -> Result<Vec<Outcome>> {
+        let fetch = || stage::run(FETCH, |log| fetch::run(log, &self.needs));
+        // Downloads leave the cores idle, and the build needs none of the fetched programs.
+        let (built, fetched) =
+            parallel::join(|| self.build(), || (!self.needs.is_empty()).then(fetch));
+        let mut outcomes = built?;
+        outcomes.extend(fetched.transpose()?);
+        if outcomes.iter().any(|outcome| !outcome.is_ok) {
+            println!("later stages do not run after this failure");
+            return Ok(outcomes);
         }
         let run = |phase| self.run_phase(phase).collect::<Result<Vec<_>>>();
         outcomes.extend(run(Phase::Alone)?);
