@@ -9,7 +9,7 @@ on:
 permissions:
   contents: read
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
   fast:
@@ -53,9 +53,8 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
-      # The group `switching`, which only runs nightly, downloads Traefik with micromamba.
+      # Without micromamba, Kubernetes, Helm and cargo-deny are compiled, and Traefik is missing.
       - uses: mamba-org/setup-micromamba@v2
-        if: github.event_name == 'schedule'
       # The suite starts Kubernetes and needs root. It fetches the Consul for comparisons from Debian's archive.
       - name: Run the suite as root
         run: sudo --preserve-env env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" cargo xtask test "$SET"
