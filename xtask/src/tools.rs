@@ -92,6 +92,12 @@ pub fn agent() -> PathBuf {
 /// workspace for the same reason as [`build_agent`].
 pub fn test_programs(names: &[&str]) -> Command {
     let mut command = cargo();
+    // The shell may have the token and the TLS settings of the developer's own cluster.
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("CONSUL_") {
+            command.env_remove(name);
+        }
+    }
     command.env("CONCORD_BIN", agent());
     command.args(["test", "--workspace", "--no-fail-fast", TEST_FEATURES]);
     for name in names {

@@ -152,7 +152,7 @@ fn proxied_requests(program: &Program) -> Value {
     let port = record(&requests);
     let proxy = format!("http://us%65r:p%40ss@127.0.0.1:{port}");
     let environment =
-        [("HTTP_PROXY", &*proxy), ("https_proxy", &*proxy), ("NO_PROXY", "10.0.0.0/8")];
+        [("HTTP_PROXY", &*proxy), ("HTTPS_PROXY", &*proxy), ("NO_PROXY", "10.0.0.0/8")];
     let checks = [
         json!({"HTTP": format!("http://name:p%40ss@127.0.0.1:{port}/secret")}),
         json!({"HTTP": "http://web.example:8080/up?x=1"}),
