@@ -60,7 +60,7 @@ pub fn unread_responses(agent: &Agent) {
     };
     let _unread: Vec<_> = (0..150).map(request).collect();
     assert_eq!(root(agent, "GET", "/v1/kv/large/key?raw", &Value::Null).body.len(), 500_002);
-    let whole = eventually("room for a large response", TIMEOUT, || {
+    let whole = eventually("capacity for a large response", TIMEOUT, || {
         let response = agent.request("GET", &with_token("/v1/health/service/large", ROOT), b"")?;
         if response.status == 200 { Ok(response.json()) } else { Err(response.text()) }
     });
@@ -352,7 +352,7 @@ fn skip_to_frame(stream: &mut TcpStream, kind: u8) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Cancels 3,000 requests, first with room in the window of the connection and then without.
+/// Cancels 3,000 requests, first with capacity in the window of the connection and then without.
 ///
 /// # Panics
 /// Panics unless the server closes only the latter connection.
@@ -438,7 +438,7 @@ pub fn all_at_once(agent: &Agent) {
     }
     flood(2300, &|stream| send_http2(stream, &padded(Vec::new())));
     drop(open);
-    eventually("room for requests", TIMEOUT, || {
+    eventually("capacity for requests", TIMEOUT, || {
         let response = agent.request("GET", &with_token("/v1/catalog/datacenters", ROOT), b"")?;
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });

@@ -310,7 +310,7 @@ fn errors_do_not_multiply_a_request() {
 }
 
 #[test]
-fn anonymous_blocking_queries_leave_room_for_tokens() {
+fn anonymous_blocking_queries_leave_capacity_for_tokens() {
     floods::anonymous_idle_queries(&tight_server());
 }
 
