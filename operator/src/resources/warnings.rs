@@ -16,7 +16,7 @@ const EVENTS_MAX: usize = 20;
 pub struct Warnings(Mutex<BTreeSet<(String, String)>>);
 
 impl Warnings {
-    /// Publishes those of the current warnings that are new. Each has an object, a reason and a
+    /// Publishes the current warnings that are new. Each has an object, a reason and a
     /// message.
     pub async fn publish<K: NamespacedResource>(
         &self,

@@ -181,8 +181,8 @@ impl Frames {
         }
     }
 
-    /// Waits until the queue has room for this number of events.
-    async fn room(&self, count: usize) -> Result<(), End> {
+    /// Waits until the queue has capacity for this number of events.
+    async fn await_capacity(&self, count: usize) -> Result<(), End> {
         match timeout(STREAM_STALL_MAX, self.sender.reserve_many(count)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(End::Gone),
@@ -198,8 +198,8 @@ impl Frames {
     async fn send(&self, frame: Bytes) -> Result<(), End> {
         let is_large = frame.len() > STREAM_QUEUED_FRAME_BYTES_MAX;
         let frame = self.reserve(Class::Response, frame.len())?.attach(frame);
-        self.room(if is_large { STREAM_FRAMES_MAX } else { 1 }).await?;
-        // Nothing else sends, so the room is still there.
+        self.await_capacity(if is_large { STREAM_FRAMES_MAX } else { 1 }).await?;
+        // Nothing else sends, so the capacity is still there.
         self.sender.try_send(frame).map_err(|_| End::Gone)
     }
 
@@ -215,7 +215,7 @@ impl Frames {
 
     /// Waits until the client has taken all events.
     async fn drained(&self) -> Result<(), End> {
-        self.room(STREAM_FRAMES_MAX).await
+        self.await_capacity(STREAM_FRAMES_MAX).await
     }
 
     async fn event(

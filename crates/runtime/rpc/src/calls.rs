@@ -77,7 +77,7 @@ pub trait Handler: Send + Sync + 'static {
     /// than its state.
     fn confirm(&self, head: &[u8]) -> impl Future<Output = Verdict> + Send;
 
-    /// Handles a call. On Raft lanes, responses are first polled in the order in which the calls
+    /// Handles a call. On Raft connections, responses are first polled in the order in which the calls
     /// arrived.
     fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes)
     -> ResponseFuture;

@@ -95,7 +95,7 @@ pub enum HandshakeResponse {
     WrongVersion,
     /// The server has too many connections.
     Full,
-    /// The lane requires a server certificate, which the client does not have.
+    /// The connection requires a server certificate, which the client does not have.
     NotAServer,
     /// The server only accepts TLS connections.
     WantsTls,

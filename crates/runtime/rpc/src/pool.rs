@@ -1,4 +1,4 @@
-//! Pool of open connections to servers, by address and lane.
+//! Pool of open connections to servers, by address and kind.
 //!
 //! Concurrent callers share a connection, and also a failed attempt to open it. Broken connections
 //! are replaced. The pool only knows addresses; `directory` maps server IDs to them.

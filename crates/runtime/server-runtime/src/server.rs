@@ -90,7 +90,7 @@ pub struct Server {
 pub(super) enum Attempt {
     /// This server cannot execute the request now, and nothing was changed.
     Retry,
-    /// Like `Retry`, because the leader has no room for the request or its response.
+    /// Like `Retry`, because the leader has no capacity for the request or its response.
     Refused,
     /// Like `Retry`, because a read got no response.
     Lost,

@@ -83,8 +83,8 @@ impl FollowedInputs {
         // Each proxy in the catalog has an input, so a scan for each would take quadratic time.
         if inputs.len() == inputs.capacity() {
             inputs.retain(|_, input| input.strong_count() > 0);
-            let room = inputs.len();
-            inputs.reserve(room);
+            let additional = inputs.len();
+            inputs.reserve(additional);
         }
         inputs.insert(source.clone(), Arc::downgrade(&input));
         Ok(input)
@@ -378,7 +378,7 @@ impl InputQuery {
         Ok(self.store(document, last.is_old))
     }
 
-    /// Stores a document, unless it has no room. Returns the streams to wake, also those whose
+    /// Stores a document, unless it has no capacity. Returns the streams to wake, also those whose
     /// documents give way to it.
     fn store(&mut self, document: Document, is_old: bool) -> Vec<Arc<Notify>> {
         let bytes = document.bytes();

@@ -102,7 +102,7 @@ impl Caller {
     /// calls with `shared`.
     ///
     /// # Errors
-    /// Returns an error if a policy cannot be parsed, or if `shared` has no room.
+    /// Returns an error if a policy cannot be parsed, or if `shared` has no capacity.
     pub fn with_shared_rules(
         shared: &CompiledRules,
         texts: &[String],

@@ -33,7 +33,7 @@ pub struct Plan {
     /// Writes that are not limited. Execute them first, because they include recovering nodes.
     pub free: Vec<Write>,
     /// Writes that each mark one node critical. Call [`FailureLimiter::turned`] after each of them.
-    pub turns: Vec<Write>,
+    pub admitted: Vec<Write>,
     /// Number of failed nodes that are held back.
     pub waiting: usize,
     /// Number of nodes that are newly held back.
@@ -60,28 +60,32 @@ impl FailureLimiter {
             self.turned.pop_front();
         }
         let positions: HashMap<NodeName, usize> = self.waiting.drain(..).zip(0..).collect();
-        let mut turns = Vec::new();
+        let mut admitted = Vec::new();
         let mut free = Vec::new();
         for write in writes {
             match turning(view, &write) {
                 Some(node) => {
-                    turns.push((positions.get(&node).copied().unwrap_or(usize::MAX), node, write));
+                    admitted.push((
+                        positions.get(&node).copied().unwrap_or(usize::MAX),
+                        node,
+                        write,
+                    ));
                 }
                 None => free.push(write),
             }
         }
         // Nodes that have waited longest come first, so a node that fails repeatedly cannot
         // overtake them.
-        turns.sort_by_key(|(position, ..)| *position);
+        admitted.sort_by_key(|(position, ..)| *position);
         let budget = (alive * usize::from(self.percent) / 100).max(1);
         let left = budget.saturating_sub(self.turned.len());
-        let held = turns.split_off(left.min(turns.len()));
+        let held = admitted.split_off(left.min(admitted.len()));
         let newly_waiting = held.iter().filter(|(position, ..)| *position == usize::MAX).count();
         self.waiting = held.into_iter().map(|(_, node, _)| node).collect();
         let again_at = (!self.waiting.is_empty())
             .then(|| self.turned.front().map_or(now, |at| *at) + FAILURE_WINDOW);
-        let turns = turns.into_iter().map(|(.., write)| write).collect();
-        Plan { free, turns, waiting: self.waiting.len(), newly_waiting, again_at }
+        let admitted = admitted.into_iter().map(|(.., write)| write).collect();
+        Plan { free, admitted, waiting: self.waiting.len(), newly_waiting, again_at }
     }
 
     /// Records that a node became critical, or may have because the write was attempted. `now` is

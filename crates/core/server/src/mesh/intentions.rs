@@ -76,7 +76,7 @@ static LONG: Mutex<()> = Mutex::new(());
 /// Intentions, sorted by precedence.
 pub(super) struct List {
     pub(super) rows: Vec<Intention>,
-    _turn: Option<MutexGuard<'static, ()>>,
+    _permit: Option<MutexGuard<'static, ()>>,
 }
 
 impl List {
@@ -88,16 +88,16 @@ impl List {
         let limit = Limit { max: (bytes_max as u64).saturating_mul(2), ..RESPONSE };
         let mut found = Vec::new();
         let mut bytes = 0;
-        let mut turn = None;
+        let mut permit = None;
         for intention in intentions {
             bytes += weight(&intention);
             limit.check("the list of intentions", bytes)?;
-            if turn.is_none() && bytes > (bytes_max / CONCURRENT_RESPONSE_PART) as u64 {
-                turn = Some(LONG.lock());
+            if permit.is_none() && bytes > (bytes_max / CONCURRENT_RESPONSE_PART) as u64 {
+                permit = Some(LONG.lock());
             }
             found.push(intention);
         }
-        Ok(Self { rows: in_order(found), _turn: turn })
+        Ok(Self { rows: in_order(found), _permit: permit })
     }
 }
 

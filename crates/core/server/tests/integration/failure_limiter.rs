@@ -19,7 +19,7 @@ struct Cluster {
     limiter: FailureLimiter,
     now: Duration,
     /// Times at which nodes became critical.
-    turns: Vec<Duration>,
+    admitted: Vec<Duration>,
 }
 
 impl Cluster {
@@ -31,7 +31,7 @@ impl Cluster {
             members,
             limiter: FailureLimiter::new(percent),
             now: Duration::ZERO,
-            turns: Vec::new(),
+            admitted: Vec::new(),
         };
         cluster.pass();
         assert!(cluster.criticals().is_empty());
@@ -59,9 +59,9 @@ impl Cluster {
         for write in std::mem::take(&mut plan.free) {
             self.fixture.write(&write).expect("accepted");
         }
-        for write in std::mem::take(&mut plan.turns) {
+        for write in std::mem::take(&mut plan.admitted) {
             self.fixture.write(&write).expect("accepted");
-            self.turns.push(self.now);
+            self.admitted.push(self.now);
             self.now += WRITING;
             self.limiter.turned(self.now);
         }
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// Returns the number of nodes that became critical within the last minute.
     fn within_a_minute(&self) -> usize {
-        self.turns.iter().filter(|turn| **turn + MINUTE > self.now).count()
+        self.admitted.iter().filter(|turn| **turn + MINUTE > self.now).count()
     }
 }
 
@@ -131,7 +131,7 @@ fn without_a_limit_no_write_is_held_back() {
     let writes = reconcile(&view, &cluster.members, &NodeName::new("n0"), "dc1");
     let plan = cluster.plan();
     assert_eq!(format!("{:?}", plan.free), format!("{writes:?}"));
-    assert!(plan.turns.is_empty() && plan.waiting == 0 && plan.again_at.is_none());
+    assert!(plan.admitted.is_empty() && plan.waiting == 0 && plan.again_at.is_none());
 }
 
 proptest! {
@@ -149,11 +149,11 @@ proptest! {
                 let status = if is_alive { MemberStatus::Alive } else { MemberStatus::Failed };
                 cluster.set(number % size, status);
             }
-            let before = cluster.turns.len();
+            let before = cluster.admitted.len();
             let plan = cluster.pass();
             let budget = (cluster.alive() * usize::from(percent) / 100).max(1);
-            let is_in_budget = cluster.turns.len() == before || cluster.within_a_minute() <= budget;
-            prop_assert!(is_in_budget, "{:?} with a budget of {budget}", cluster.turns);
+            let is_in_budget = cluster.admitted.len() == before || cluster.within_a_minute() <= budget;
+            prop_assert!(is_in_budget, "{:?} with a budget of {budget}", cluster.admitted);
             let (failed, criticals) = (cluster.failed(), cluster.criticals());
             prop_assert!(criticals.iter().all(|number| failed.contains(number)), "who lives is never critical");
             prop_assert_eq!(plan.waiting, failed.len() - criticals.len());

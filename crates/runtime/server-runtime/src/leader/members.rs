@@ -109,8 +109,8 @@ impl Members {
         drop(view);
         self.report(&plan);
         let mut is_complete = write_all(context, &plan.free).await;
-        is_complete &= write_all(context, &plan.turns).await;
-        for _ in &plan.turns {
+        is_complete &= write_all(context, &plan.admitted).await;
+        for _ in &plan.admitted {
             self.limiter.turned(self.started.elapsed());
         }
         let times = plan.again_at.into_iter().chain(again_at).map(|at| self.started + at);

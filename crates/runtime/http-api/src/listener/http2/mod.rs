@@ -310,8 +310,8 @@ impl Connection {
             return true;
         }
         let Ok(_memory) = account.try_reserve(Class::Request, bytes) else { return false };
-        let room = unsent.wait_for(|bytes| *bytes < HTTP2_UNSENT_BYTES_MAX);
-        timeout(HTTP2_UNSENT_WAIT, room).await.is_ok()
+        let capacity = unsent.wait_for(|bytes| *bytes < HTTP2_UNSENT_BYTES_MAX);
+        timeout(HTTP2_UNSENT_WAIT, capacity).await.is_ok()
     }
 
     /// Counts a response as unsent. A stream of unknown length holds only one chunk at a time.
