@@ -1,6 +1,11 @@
 //! Resource usage of a running agent.
 
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+
+/// Directory of the history of changes, in the data directory.
+const HISTORY: &str = "history";
 
 /// Resource usage of a process and its directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -9,8 +14,10 @@ pub struct Usage {
     pub memory_kb: u64,
     /// Number of open files and connections.
     pub descriptors: u64,
-    /// Size of the files in its directory in kilobytes.
+    /// Size of the files in its directory in kilobytes, without the history of changes.
     pub disk_kb: u64,
+    /// Allocated space of the history of changes in kilobytes. Its files are sparse.
+    pub history_kb: u64,
 }
 
 impl Usage {
@@ -20,7 +27,8 @@ impl Usage {
         Some(Self {
             memory_kb: memory_kb(process, "VmRSS")?,
             descriptors: std::fs::read_dir(format!("/proc/{process}/fd")).ok()?.count() as u64,
-            disk_kb: bytes_below(dir) / 1024,
+            disk_kb: bytes_below(dir, Metadata::len) / 1024,
+            history_kb: bytes_below(&dir.join(HISTORY), |file| file.blocks() * 512) / 1024,
         })
     }
 
@@ -31,6 +39,7 @@ impl Usage {
             memory_kb: self.memory_kb.max(other.memory_kb),
             descriptors: self.descriptors.max(other.descriptors),
             disk_kb: self.disk_kb.max(other.disk_kb),
+            history_kb: self.history_kb.max(other.history_kb),
         }
     }
 }
@@ -65,12 +74,13 @@ pub fn cpu_time(process: u32) -> std::time::Duration {
     )
 }
 
-/// Returns the total size of the files in a directory. Files may be deleted in the meantime.
-fn bytes_below(dir: &Path) -> u64 {
+/// Returns the total size of the files in a directory, without its subdirectory [`HISTORY`]. Files
+/// may be deleted in the meantime.
+fn bytes_below(dir: &Path, measure: fn(&Metadata) -> u64) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let size = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(facts) if facts.is_dir() => bytes_below(&entry.path()),
-        facts => facts.map_or(0, |facts| facts.len()),
+        Ok(facts) if facts.is_dir() => bytes_below(&entry.path(), measure),
+        facts => facts.map_or(0, |facts| measure(&facts)),
     };
-    entries.map(size).sum()
+    entries.filter(|entry| entry.file_name() != HISTORY).map(size).sum()
 }

@@ -23,11 +23,13 @@ use tests::{Program, eventually, http};
 const MINUTES_MIN: u64 = 3;
 /// Server that no fault stops, so that leaks accumulate over the whole run.
 const SURVIVOR: usize = 4;
-/// Logs are compacted often, so that an hour includes many snapshots.
+/// Logs are compacted often, so that an hour includes many snapshots. The history of changes is
+/// small, so that it reaches its limit.
 const ARGUMENTS: &[&str] = &[
     "-hcl=raft_snapshot_threshold = 2000",
     "-hcl=raft_trailing_logs = 1000",
     "-hcl=raft_snapshot_interval = \"1s\"",
+    "-hcl=history { max_bytes = 8388608 }",
 ];
 const CHURNERS: u64 = 4;
 /// Number of services that are registered and deregistered.
@@ -43,6 +45,8 @@ const SLACK_KB: u64 = 2048;
 /// The Raft log keeps up to three files of 16 MB. Snapshots and registrations are small in
 /// comparison.
 const DISK_MAX_KB: u64 = (3 * 16 + 4) * 1024;
+/// The limit in [`ARGUMENTS`], and a margin because a server only compacts a file that exceeds it.
+const HISTORY_MAX_KB: u64 = (8 + 4) * 1024;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Clients that continuously create and delete services, sessions, locks and watches.
@@ -187,6 +191,8 @@ fn check_growth(fleet: &Fleet, lines: &[Vec<Usage>], at_rest: u64) {
     let is_memory_flat = is_flat("memory of the server that lived on, kB", &memory);
     let disk = lines.iter().flatten().map(|most| most.disk_kb).max().unwrap_or(0);
     println!("soak: the fullest disk held {disk} kB of {DISK_MAX_KB} kB that are allowed");
+    let history = lines.iter().flatten().map(|most| most.history_kb).max().unwrap_or(0);
+    println!("soak: the largest history held {history} kB of {HISTORY_MAX_KB} kB that are allowed");
     eventually("descriptors as before", TIMEOUT, || {
         let now = usage(fleet)[SURVIVOR].descriptors;
         if now <= at_rest + SPARE_DESCRIPTORS {
@@ -199,7 +205,7 @@ fn check_growth(fleet: &Fleet, lines: &[Vec<Usage>], at_rest: u64) {
         "soak: descriptors at rest: {at_rest} and later {}",
         usage(fleet)[SURVIVOR].descriptors
     );
-    assert!(is_memory_flat && disk <= DISK_MAX_KB, "something grows");
+    assert!(is_memory_flat && disk <= DISK_MAX_KB && history <= HISTORY_MAX_KB, "something grows");
 }
 
 #[test]
