@@ -13,17 +13,22 @@ const PORT_TRIES: usize = 16;
 
 /// Failure to listen on an address.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot listen for DNS on {protocol} {address}: {source}; choose another address with -client or another port \
-     with -dns-port"
-)]
+#[error("cannot listen for DNS on {protocol} {address}: {cause}; {}", remedy(.cause))]
 pub struct BindError {
     /// `udp` or `tcp`.
     pub protocol: &'static str,
     /// Requested address.
     pub address: SocketAddr,
     /// System error.
-    pub source: io::Error,
+    pub cause: io::Error,
+}
+
+fn remedy(cause: &io::Error) -> &'static str {
+    if cause.kind() == io::ErrorKind::PermissionDenied {
+        "give the agent the capability CAP_NET_BIND_SERVICE, or choose a port above 1023 with -dns-port"
+    } else {
+        "choose another address with -client or another port with -dns-port"
+    }
 }
 
 /// UDP and TCP socket of one address.
@@ -47,20 +52,20 @@ fn bind_both(wanted: SocketAddr) -> Result<Listener, BindError> {
     let mut tries = if wanted.port() == 0 { PORT_TRIES } else { 1 };
     loop {
         tries -= 1;
-        let udp = open_udp(wanted).map_err(|source| BindError {
+        let udp = open_udp(wanted).map_err(|cause| BindError {
             protocol: "udp",
             address: wanted,
-            source,
+            cause,
         })?;
-        let address = udp.local_addr().map_err(|source| BindError {
+        let address = udp.local_addr().map_err(|cause| BindError {
             protocol: "udp",
             address: wanted,
-            source,
+            cause,
         })?;
         match listen::tcp(address) {
             Ok(tcp) => return Ok(Listener { address, udp, tcp }),
             Err(error) if tries > 0 && error.kind() == io::ErrorKind::AddrInUse => {}
-            Err(source) => return Err(BindError { protocol: "tcp", address, source }),
+            Err(cause) => return Err(BindError { protocol: "tcp", address, cause }),
         }
     }
 }

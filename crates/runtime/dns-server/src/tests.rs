@@ -222,6 +222,16 @@ async fn a_port_in_use_is_an_error_that_names_the_address() {
     assert!(error.contains(&running.address.to_string()) && error.contains("-dns-port"), "{error}");
 }
 
+#[test]
+fn a_privileged_port_is_an_error_that_names_the_capability() {
+    let error = crate::BindError {
+        protocol: "udp",
+        address: ([127, 0, 0, 1], 53).into(),
+        cause: std::io::ErrorKind::PermissionDenied.into(),
+    };
+    assert!(error.to_string().contains("CAP_NET_BIND_SERVICE"), "{error}");
+}
+
 #[tokio::test]
 async fn without_servers_lookups_fail_and_outside_names_are_refused() {
     let running = start(LOOPBACK, Vec::new());
