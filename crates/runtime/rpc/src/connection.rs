@@ -36,7 +36,8 @@ pub enum CallError {
     NotSent(String),
     /// The server rejected the call because too many are in flight, or because it is stopping.
     #[error(
-        "too many requests in flight to this server; retry later, or raise its memory or limits.request_memory_max_bytes"
+        "the server is stopping or has too many requests in flight; retry later, and if this persists, raise its \
+         memory or limits.request_memory_max_bytes"
     )]
     Refused,
     /// The connection broke, or the response timed out. The call may or may not have been executed.
