@@ -99,11 +99,9 @@ pub fn json_items(json: &[u8]) -> Option<Vec<&[u8]>> {
 
 struct Escaping(CompactFormatter);
 
-/// Returns whether a text has no byte that [`Escaping`] looks at, like most texts.
-#[inline]
+/// Returns true for most texts that [`Escaping`] leaves unchanged. It checks many bytes at once.
 fn is_plain(text: &[u8]) -> bool {
-    // Without an early exit, this compares many bytes at once.
-    !text.iter().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xe2 | 0xef))
+    text.is_ascii() && memchr::memchr3(b'<', b'>', b'&', text).is_none()
 }
 
 impl Formatter for Escaping {
