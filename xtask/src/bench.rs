@@ -1,6 +1,7 @@
 //! `cargo xtask bench` and `cargo xtask fleet`: build optimized programs, run the benchmarks and
 //! generate `docs/reference/performance.md`. See `bench/README.md`.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -30,9 +31,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
             debian::install(&[("valgrind", "valgrind")])?;
         }
         if !wants_help && !has("--concord") {
-            let built = tools::cargo().args(["build", "--release", "--bin=consul"]).status()?;
-            ensure!(built.success(), "cannot build the agent");
-            suite.arg("--concord").arg(tools::target_dir().join("release/consul"));
+            suite.arg("--concord").arg(build_release()?);
         }
     } else if wants_help {
         suite.arg("--help");
@@ -42,7 +41,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
         debian::install(PROGRAMS)?;
         suite = comparison()?;
         if !has("--concord") {
-            add_agent(&mut suite)?;
+            add_agent(&mut suite, &image::build_agent(Architecture::host()?)?)?;
         }
         if !has("--only") {
             suite.arg("--publish").arg(tools::root());
@@ -60,14 +59,14 @@ pub fn run(arguments: &[String]) -> Result<()> {
 pub fn fleet(arguments: &[String]) -> Result<()> {
     let has = |name: &str| arguments.iter().any(|it| it.split('=').next() == Some(name));
     let mut fleet = tools::cargo();
-    fleet.args(["run", "--package=fleet"]);
+    fleet.args(["run", "--bin=fleet"]);
     if has("--help") || has("-h") {
         fleet.args(["--quiet", "--"]);
     } else {
         debian::install(PROGRAMS)?;
         fleet.args(["--release", "--", "--dir"]).arg(tools::target_dir().join("fleet"));
         if !has("--concord") {
-            add_agent(&mut fleet)?;
+            add_agent(&mut fleet, &build_release()?)?;
         }
     }
     let status = fleet.current_dir(tools::root()).args(arguments).status()?;
@@ -78,12 +77,19 @@ pub fn fleet(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Builds the optimized agent, and adds its path and commit to the arguments of a benchmark.
-fn add_agent(suite: &mut Command) -> Result<()> {
+/// Builds the agent with the release profile, and returns its path.
+fn build_release() -> Result<PathBuf> {
+    let built = tools::cargo().args(["build", "--release", "--bin=consul"]).status()?;
+    ensure!(built.success(), "cannot build the agent");
+    Ok(tools::target_dir().join("release/consul"))
+}
+
+/// Adds the path and the commit of the agent to the arguments of a benchmark.
+fn add_agent(suite: &mut Command, agent: &Path) -> Result<()> {
     let describe = ["describe", "--always", "--dirty", "--exclude=*"];
     let commit = tools::run(Command::new("git").args(describe).current_dir(tools::root()))?;
     suite.args(["--commit", commit.trim()]);
-    suite.arg("--concord").arg(image::build_agent(Architecture::host()?)?);
+    suite.arg("--concord").arg(agent);
     Ok(())
 }
 
