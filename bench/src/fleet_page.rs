@@ -14,7 +14,7 @@ const HEAD: &str = "\
 
 Three servers run with ACLs, TLS, gossip encryption and default settings. Each agent has its own token, five services, two watches and twenty resolved names; one in fifty holds a lock.
 The agents are [hollow](../../bench/README.md#hollow-agents), except in the run with real ones, which checks that model. **Servers and agents share the cores of one machine**, which lengthens the recovery of large fleets.
-A run marked as dilated exceeds that machine: the clock of its agents slows down while they lack CPU time, so they retry less often than a real fleet. See also the [notes on these runs](../../bench/README.md#the-published-runs), which shared the machine with other work.
+A run marked as dilated exceeds that machine: the clock of its agents slows down while they lack CPU time, so they retry less often than a real fleet. See also the [notes on these runs](../../bench/README.md#the-published-runs).
 
 ![Memory, CPU time, connections and recovery by the number of agents](performance-fleet.svg)
 ";

@@ -69,7 +69,9 @@ fn description(topic: Topic) -> &'static str {
         Topic::Acls => {
             "The default policy is `deny`. Requests use the agent's default token, which has one policy."
         }
-        Topic::Cluster => "The servers share one disk. CPU time is the sum of all agents.",
+        Topic::Cluster => {
+            "The servers share one disk. CPU time is the sum of all agents. Consul replaces a leader sooner if you lower its `raft_multiplier` from 5 to 1, which is Concord's default."
+        }
         Topic::Watches => {
             "Each watcher has one connection and waits for the health of a service. They connect a few at a time. The time to wake them starts with the write."
         }
@@ -79,7 +81,9 @@ fn description(topic: Topic) -> &'static str {
         Topic::Mesh => {
             "Requests pass two proxies with mutual TLS to a minimal server; CPU time is the sum of both. Concord and Consul use their built-in proxies, and Concord configures Envoy. The xDS streams connect to the leader of three servers, with a version of the protocol that Consul 1.8 lacks."
         }
-        Topic::Footprint => "The servers start without data and get no requests.",
+        Topic::Footprint => {
+            "The servers start without data and get no requests. Consul's first election also depends on `raft_multiplier`."
+        }
         Topic::Data => {
             "Both programs get the same data. All keys have the same value, which compresses well."
         }
