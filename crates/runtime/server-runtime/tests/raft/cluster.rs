@@ -406,3 +406,34 @@ async fn expected_servers_bootstrap_one_cluster_and_later_ones_join_it() {
         task.abort();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_gossip_does_not_undo_the_removal_of_a_stopped_server() {
+    let mut cluster = TestCluster::start(stable()).await;
+    cluster.leader().await;
+    let removed = cluster.servers.remove(cluster.position(false).unwrap());
+    let id = removed.id;
+    let outdated = removed.as_known();
+    removed.stop().await;
+    let leader = &cluster.servers[cluster.leader().await];
+    leader.raft.remove(id).await.unwrap();
+    let has_member = |id: Uuid| leader.raft.members().iter().any(|it| *it.id == id.to_string());
+
+    // Servers are added in the order of their IDs, so this one is the last.
+    let last = TestServer::start(Uuid::max(), &stable()).await;
+    let gossip = |server: KnownServer| {
+        let others = cluster.servers.iter().chain([&last]).map(TestServer::as_known);
+        leader.directory.update_from_gossip(others.chain([server]).collect());
+    };
+    put(&leader.backend, "a", "1").await.unwrap();
+    gossip(KnownServer { since: Instant::now(), ..outdated });
+    let manager = MembershipManager::new(leader.local.clone(), 0, Rules::default());
+    let manager = tokio::spawn(async move { manager.run().await });
+    until("the new server is added", || has_member(last.id)).await;
+    assert!(!has_member(id));
+
+    let returned = TestServer::start(id, &stable()).await;
+    gossip(returned.as_known());
+    until("the removed server is added after its return", || has_member(id)).await;
+    manager.abort();
+}
