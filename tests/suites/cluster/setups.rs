@@ -56,6 +56,7 @@ fn bootstrap_expect_on_one_server_is_enough_and_the_log_explains_a_missing_leade
     let datacenter = Datacenter::new();
     let first = datacenter.start("-server -node=n1 -bootstrap-expect=3");
     wait_for_log(&first, "No cluster leader: found 1 of the 3 servers", 1);
+    assert!(!first.log().contains("starting an election"));
     let join = format!("-server -retry-join={}", first.address());
     let others = ["n2", "n3"].map(|node| datacenter.start(&format!("{join} -node={node}")));
     for agent in others.iter().chain([&first]) {

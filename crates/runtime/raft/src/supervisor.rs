@@ -209,7 +209,7 @@ impl Supervisor<'_> {
         // The only voter needs no timer.
         let may_lead = !node.is_rejoining() && !node.log.is_full();
         if sample.is_alone && may_lead && sample.state == ServerState::Follower {
-            return self.start_election();
+            return self.start_election(&sample.members);
         }
         if is_due && node.is_rejoining() && now.duration_since(self.reminded) >= REMINDER_INTERVAL {
             self.reminded = now;
@@ -229,16 +229,20 @@ impl Supervisor<'_> {
             && now >= self.passive_until
             && !node.inbound().may_have_granted_lease()
         {
-            self.start_election();
+            self.start_election(&sample.members);
         }
     }
 
     /// Starts an election with a pre-vote.
-    fn start_election(&mut self) {
+    fn start_election(&mut self, members: &StoredMembership) {
+        let is_voter = members.voter_ids().any(|id| id.0 == self.node.settings.id);
         let raft = self.node.raft.clone();
         let candidate = self.node.settings.name.clone();
         start_once(&mut self.campaign, async move {
-            tracing::warn!(target: "agent::server::raft", %candidate, "no contact with a leader, starting an election");
+            // Only voters campaign. A server that waits for a cluster logs its own reason.
+            if is_voter {
+                tracing::warn!(target: "agent::server::raft", %candidate, "no contact with a leader, starting an election");
+            }
             // An error means that Raft has stopped.
             drop(raft.trigger().elect(true).await);
         });
