@@ -1,6 +1,7 @@
 //! Information about this agent for `/v1/agent/self` and `consul info`, and its node entry in the
 //! catalog.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use backend::tokens::Tokens;
 use client::dial::Reach;
 use client::tls::TlsSettings;
 use config::Config;
+use gossip::Status;
 use http_api::AgentContext;
 use http_api::agent::{Identity, StatGroups};
 use http_api::control::ControlHandle;
@@ -20,6 +22,7 @@ use raft::settings::raft_times;
 use serde_json::json;
 use serf::Pool;
 use serf::join::Resolver;
+use serf::member_tags::{self, AgentKind};
 
 /// WAN port of other agents, if this agent has none.
 const WAN_PORT: u16 = 8302;
@@ -94,8 +97,13 @@ pub(crate) struct Handles<'a> {
 /// Returns the context of the `/v1/agent` endpoints.
 pub(crate) fn context(config: &Config, rendered: Json, handles: Handles<'_>) -> Arc<AgentContext> {
     let Handles { local, sharing, inspector, wan, events, raft, control } = handles;
-    let raft = raft.cloned();
-    let members = inspector.lan.clone();
+    let sources = StatSources {
+        raft: raft.cloned(),
+        lan: inspector.lan.clone(),
+        wan: wan.clone(),
+        has_acls: config.acl.enabled,
+        bootstraps: (config.bootstrap && !config.dev_mode) || config.bootstrap_expect == 1,
+    };
     Arc::new(AgentContext {
         local: local.clone(),
         sharing,
@@ -119,20 +127,42 @@ pub(crate) fn context(config: &Config, rendered: Json, handles: Handles<'_>) -> 
                 .map_or(-1, |address| address.port().into()),
         },
         debug_config: debug_config(config, rendered, &local.node().id),
-        more_stats: Box::new(move || more_stats(raft.as_ref(), &members)),
+        more_stats: Box::new(move || more_stats(&sources)),
     })
 }
 
-fn more_stats(raft: Option<&RaftNode>, lan: &Pool) -> StatGroups {
+/// Sources of the groups `consul` and `raft` of `consul info`.
+struct StatSources {
+    raft: Option<RaftNode>,
+    lan: Pool,
+    wan: Option<Pool>,
+    has_acls: bool,
+    bootstraps: bool,
+}
+
+/// Counts the datacenters with a server that has not left the WAN pool.
+fn known_datacenters(wan: &Pool) -> usize {
+    let members = wan.members();
+    let names: BTreeSet<&str> = members
+        .iter()
+        .filter(|member| member.status != Status::Left)
+        .map(|member| member_tags::tag(member, "dc"))
+        .collect();
+    names.len()
+}
+
+fn more_stats(sources: &StatSources) -> StatGroups {
+    let StatSources { raft, lan, wan, has_acls, bootstraps } = sources;
     let mut groups = StatGroups::new();
     let mut consul = TextMap::new();
     let mut set = |key: &str, value: String| consul.insert(key.to_owned(), value);
+    set("acl", if *has_acls { "enabled" } else { "disabled" }.to_owned());
     set("server", raft.is_some().to_string());
     match raft {
         Some(raft) => {
             let state = raft.leadership().current();
-            set("bootstrap", "false".to_owned());
-            set("known_datacenters", "1".to_owned());
+            set("bootstrap", bootstraps.to_string());
+            set("known_datacenters", wan.as_ref().map_or(1, known_datacenters).to_string());
             set("leader", state.is_local.to_string());
             set(
                 "leader_addr",
@@ -145,7 +175,8 @@ fn more_stats(raft: Option<&RaftNode>, lan: &Pool) -> StatGroups {
                 .members()
                 .iter()
                 .filter(|member| {
-                    serf::member_tags::kind(member) == Some(serf::member_tags::AgentKind::Server)
+                    member.status == Status::Alive
+                        && member_tags::kind(member) == Some(AgentKind::Server)
                 })
                 .count();
             set("known_servers", servers.to_string());
