@@ -5,7 +5,7 @@ introduction: |
   The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
-  consul agent -dev -node=n1 -hcl='shared_services { enabled = true }' > agent.log &
+  consul agent -dev -node=n1 -hcl='shared_services { enabled = true }' > agent.log & sleep 2
   curl -X PUT localhost:8500/v1/catalog/register -d '{
     "Node": "host-7", "Address": "10.0.0.7",
     "Service": {"Service": "web", "Port": 8080, "Connect": {"Native": true}},

@@ -5,7 +5,7 @@ introduction: |
   The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
-  consul agent -dev -node=n1 > agent.log &
+  consul agent -dev -node=n1 > agent.log & sleep 2
   consul services register -name=web -port=8080
   ```
   <!-- run: curl localhost:8500/v1/health/node/n1 | grep serfHealth -->

@@ -5,7 +5,7 @@ introduction: |
   The examples build on each other. They start from this setup, in which the agent needs a moment to start:
 
   ```sh
-  consul agent -dev -node=n1 -hcl='track_service_owners = true' > agent.log &
+  consul agent -dev -node=n1 -hcl='track_service_owners = true' > agent.log & sleep 2
   curl -X PUT localhost:8500/v1/agent/service/register \
     -d '{"Name": "web", "Port": 8080, "Connect": {"SidecarService": {
     "Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 5432}]}}}}'
