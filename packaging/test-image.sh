@@ -30,6 +30,9 @@ checks='
         -hcl "check { name = \"script\" args = [\"sh\", \"-c\", \"curl -f localhost:8500/v1/status/leader\"] interval = \"1s\" }" &
     until curl -fs localhost:8500/v1/health/state/passing | jq -r ".[].Name" | grep -x script; do sleep 0.2; done
     wget -qO- localhost:8500/v1/status/leader | grep 8300
+    nc -z 127.0.0.1 8500
+    ip -o address | grep 127.0.0.1
+    command -v ping
     consul members | grep alive
     test "$(stat -c %U /consul/data/node-id)" = consul
     kill $!

@@ -18,6 +18,10 @@ use super::{COMMANDS, sources};
 pub(super) const NAME: &str = "docker-entrypoint";
 /// User and group of the agent in the image.
 const USER: u32 = 65532;
+/// User of the agent in Consul's official image.
+const CONSUL_USER: u32 = 100;
+/// Group of the agent in Consul's official image.
+const CONSUL_GROUP: u32 = 1000;
 
 /// Runs the arguments that follow the image name in `docker run`.
 pub(super) fn run(words: &[String], start: StartAgent) -> ExitCode {
@@ -139,17 +143,29 @@ impl Environment {
         self.config.clone().map(|text| Source { name, format: Format::Json, text })
     }
 
+    /// Returns the data directory of an agent with the arguments `words`.
+    fn effective_data_dir(&self, words: &[String]) -> PathBuf {
+        let given = parse(&flags(), words).unwrap_or_default().flags;
+        let last = given.into_iter().rfind(|(name, _)| *name == "data-dir");
+        last.map_or_else(|| self.data_dir.clone(), |(_, dir)| PathBuf::from(dir))
+    }
+
     /// Gives the folders to the user of the agent, and starts this program again as that user.
     /// It only returns with an error.
     fn run_as_user(&self, words: &[String]) -> Result<ExitCode> {
-        let id = |set: &Option<String>, variable| match set {
+        // A volume from Consul's image has files that only its user can read. Keeping that user
+        // also keeps mounted keys readable, and lets Consul use the volume again.
+        let is_from_consul = self.user.is_none()
+            && std::fs::metadata(self.effective_data_dir(words))
+                .is_ok_and(|dir| dir.uid() == CONSUL_USER);
+        let id = |set: &Option<String>, variable, consul_id: u32| match set {
             Some(text) => {
                 text.parse().map_err(|_| anyhow!("{variable} is {text:?}, but must be a number"))
             }
-            None => Ok(USER),
+            None => Ok(if is_from_consul { consul_id } else { USER }),
         };
-        let user = id(&self.user, "CONSUL_UID")?;
-        let group = id(&self.group, "CONSUL_GID")?;
+        let user = id(&self.user, "CONSUL_UID", CONSUL_USER)?;
+        let group = id(&self.group, "CONSUL_GID", CONSUL_GROUP)?;
         for dir in [&self.data_dir, &self.config_dir] {
             let is_foreign = std::fs::metadata(dir).is_ok_and(|dir| dir.uid() != user);
             if is_foreign && let Err(error) = chown(dir, Some(user), Some(group)) {

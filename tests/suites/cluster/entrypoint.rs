@@ -68,6 +68,7 @@ fn check_agent(program: &[&str]) {
         (&own["Config"]["NodeName"], &own["Config"]["Datacenter"]),
         (&json!("from-file"), &json!("local"))
     );
+    assert_eq!(own["Stats"]["consul"]["acl"], "disabled");
     assert_eq!(get("/v1/agent/services").expect("services")["web"]["Port"], 80);
     let owner = |path: &Path| std::fs::metadata(path).expect("it is there").uid();
     let process = owner(Path::new(&format!("/proc/{}", agent.0.id())));
@@ -75,6 +76,28 @@ fn check_agent(program: &[&str]) {
     // As root, the entrypoint changes the owner of the directories and then drops its privileges.
     assert_eq!(process, if test == 0 { USER } else { test });
     assert_eq!(owner(&dir.path().join("data")), process);
+}
+
+#[test]
+fn a_volume_from_consuls_image_keeps_its_user() {
+    let dir = dir();
+    let volume = dir.path().join("volume");
+    std::fs::create_dir(&volume).expect("a folder");
+    // Only root can prepare the volume, and only for root does the entrypoint change the user.
+    if std::os::unix::fs::chown(&volume, Some(100), Some(1000)).is_err() {
+        return;
+    }
+    let address = LoopbackAddress::free();
+    let agent = entrypoint(dir.path())
+        .args(["agent", &format!("-client={address}"), &format!("-bind={address}"), "-data-dir"])
+        .arg(&volume)
+        .stdout(Stdio::null())
+        .spawn();
+    let _agent = Running(agent.expect("it starts"));
+    let file = eventually("the node ID", TIMEOUT, || {
+        std::fs::metadata(volume.join("node-id")).map_err(|error| error.to_string())
+    });
+    assert_eq!((file.uid(), file.gid()), (100, 1000));
 }
 
 #[test]
