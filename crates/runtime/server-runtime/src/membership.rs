@@ -310,19 +310,41 @@ impl MembershipManager {
         }
     }
 
+    /// Forgets the removals that no longer keep a server out: those older than [`REJOIN_AFTER`],
+    /// and those of servers that have returned.
+    async fn expire_removals(&self) {
+        let removals = self.raft.removals().clone();
+        for (id, removed) in removals {
+            if removed.elapsed() >= REJOIN_AFTER || self.has_returned(id, removed).await {
+                // The server may have been removed again in the meantime.
+                self.raft.removals().retain(|other, at| (*other, *at) != (id, removed));
+            }
+        }
+    }
+
+    /// Returns whether a server has joined gossip since its removal, and responds. Gossip alone does
+    /// not prove a return, because the news of an earlier join can arrive after the removal.
+    async fn has_returned(&self, id: Uuid, removed: Instant) -> bool {
+        let server = self.directory.server(&id.to_string().into());
+        let Some(KnownServer { address, .. }) = server.filter(|it| has_joined_after(it, removed))
+        else {
+            return false;
+        };
+        let target =
+            Target { address, server: Some(id), connection_kind: ConnectionKind::Requests };
+        self.pool.probe(target, CHECK_INTERVAL).await.is_ok()
+    }
+
     /// Executes one membership change, if necessary.
     async fn step(&self) -> Option<Result<(), ()>> {
         if self.raft.complete_change().await.is_err() {
             return Some(Err(()));
         }
+        self.expire_removals().await;
         let members = self.raft.members();
         let mut servers = self.directory.servers();
         let now = Instant::now();
-        let removals = {
-            let mut removals = self.raft.removals();
-            removals.retain(|_, removed| now.duration_since(*removed) < REJOIN_AFTER);
-            removals.clone()
-        };
+        let removals = self.raft.removals().clone();
         servers.retain(|server| !is_leaving(server, &members, &removals));
         let rules = self.rules_now(&mut servers);
         let step = next_step(&rules, &self.raft.id(), &members, &servers, now)?;
@@ -378,15 +400,18 @@ fn election_obstacle(members: &[Member], servers: &[KnownServer]) -> String {
     format!("an election needs {quorum} of the {count} voters: {advice}")
 }
 
-/// Returns whether a server was just removed and has not rejoined since. Such a server is about to
-/// leave.
+/// Returns whether a server is alive in gossip, and became so after this time.
+fn has_joined_after(server: &KnownServer, time: Instant) -> bool {
+    server.status == MemberStatus::Alive && server.since > time
+}
+
+/// Returns whether a server was just removed. Such a server is about to leave.
 fn is_leaving(
     server: &KnownServer,
     members: &[Member],
     removals: &BTreeMap<Uuid, Instant>,
 ) -> bool {
-    let removed = Uuid::parse_str(&server.id).ok().and_then(|id| removals.get(&id));
-    removed.is_some_and(|removed| server.since <= *removed)
+    Uuid::parse_str(&server.id).is_ok_and(|id| removals.contains_key(&id))
         && members.iter().all(|member| member.id != server.id)
 }
 
@@ -477,7 +502,8 @@ mod tests {
         };
         let removals = BTreeMap::from([(id, removed)]);
         assert!(is_leaving(&server(removed), &[], &removals));
-        assert!(!is_leaving(&server(removed + Duration::from_millis(1)), &[], &removals));
+        assert!(!has_joined_after(&server(removed), removed));
+        assert!(has_joined_after(&server(removed + Duration::from_millis(1)), removed));
         assert!(!is_leaving(&server(removed), &[], &BTreeMap::new()));
     }
 
