@@ -174,6 +174,16 @@ impl Environment {
                 eprintln!("==> cannot change the owner of {}: {error}", dir.display());
             }
         }
+        // Public recipes set this variable to an empty value, which counts in the official image.
+        #[cfg(target_os = "linux")]
+        if std::env::var_os("CONSUL_ALLOW_PRIVILEGED_PORTS").is_some()
+            && let Err(error) = switch_user_with_privileged_ports(user, group)
+        {
+            eprintln!(
+                "==> CONSUL_ALLOW_PRIVILEGED_PORTS has no effect: {error}; \
+                 give the container the capability NET_BIND_SERVICE"
+            );
+        }
         let mut command = Command::new("/proc/self/exe");
         let error =
             command.arg0("consul").args([NAME, "agent"]).args(words).uid(user).gid(group).exec();
@@ -182,6 +192,22 @@ impl Environment {
              CONSUL_DISABLE_PERM_MGMT to stay root"
         )
     }
+}
+
+/// Changes this thread from root to another user, so that the program that it executes next can
+/// bind ports below 1024, and has no other capability. See "ambient" in capabilities(7).
+#[cfg(target_os = "linux")]
+fn switch_user_with_privileged_ports(user: u32, group: u32) -> std::io::Result<()> {
+    use rustix::thread::{self, CapabilitySet, CapabilitySets, Gid, Uid};
+
+    thread::set_keep_capabilities(true)?;
+    thread::set_thread_groups(&[])?;
+    thread::set_thread_gid(Gid::from_raw(group))?;
+    thread::set_thread_uid(Uid::from_raw(user))?;
+    let kept = CapabilitySet::NET_BIND_SERVICE;
+    let sets = CapabilitySets { effective: kept, permitted: kept, inheritable: kept };
+    thread::set_capabilities(None, sets)?;
+    Ok(thread::configure_capability_in_ambient_set(kept, true)?)
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ const STAGES: &[Stage] = &[
             full_suite(log, "cluster")
         })
         .main_paths(
-            |log| main_paths(log, "cluster", &["guides::", "node_proxy::", "permissions::", "setups::", "tls::"]),
+            |log| main_paths(log, "cluster", &["entrypoint::", "guides::", "node_proxy::", "permissions::", "setups::", "tls::"]),
             "disk and link faults, comparisons with a live Consul",
         ),
     Stage::new("conformance", Phase::BesideKubernetes)

@@ -1,6 +1,7 @@
 //! Tests of the container image's entrypoint without a container.
 
 use std::ffi::OsStr;
+use std::net::TcpStream;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -79,14 +80,12 @@ fn check_agent(program: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_volume_from_consuls_image_keeps_its_user() {
     let dir = dir();
     let volume = dir.path().join("volume");
     std::fs::create_dir(&volume).expect("a folder");
-    // Only root can prepare the volume, and only for root does the entrypoint change the user.
-    if std::os::unix::fs::chown(&volume, Some(100), Some(1000)).is_err() {
-        return;
-    }
+    std::os::unix::fs::chown(&volume, Some(100), Some(1000)).expect("root can do this");
     let address = LoopbackAddress::free();
     let agent = entrypoint(dir.path())
         .args(["agent", &format!("-client={address}"), &format!("-bind={address}"), "-data-dir"])
@@ -98,6 +97,34 @@ fn a_volume_from_consuls_image_keeps_its_user() {
         std::fs::metadata(volume.join("node-id")).map_err(|error| error.to_string())
     });
     assert_eq!((file.uid(), file.gid()), (100, 1000));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn privileged_ports_are_allowed_on_request_and_nothing_else() {
+    // Bit 10 is CAP_NET_BIND_SERVICE.
+    for (value, port, capabilities) in [(Some(""), 953, 1_u64 << 10), (None, 8600, 0)] {
+        let dir = dir();
+        let address = LoopbackAddress::free();
+        let agent = entrypoint(dir.path())
+            .args(["agent", "-dev", &format!("-client={address}"), &format!("-bind={address}")])
+            .arg(format!("-dns-port={port}"))
+            .envs(value.map(|value| ("CONSUL_ALLOW_PRIVILEGED_PORTS", value)))
+            .stdout(Stdio::null())
+            .spawn();
+        let agent = Running(agent.expect("it starts"));
+        eventually("the DNS port", TIMEOUT, || {
+            TcpStream::connect(format!("{address}:{port}")).map_err(|error| error.to_string())
+        });
+        let status = std::fs::read_to_string(format!("/proc/{}/status", agent.0.id()));
+        let status = status.expect("the agent runs");
+        let ids = format!("\t{USER}").repeat(4);
+        for line in
+            [format!("Uid:{ids}"), format!("Gid:{ids}"), format!("CapPrm:\t{capabilities:016x}")]
+        {
+            assert!(status.contains(&line), "no {line:?} in {status}");
+        }
+    }
 }
 
 #[test]
