@@ -62,7 +62,15 @@ pub async fn run(args: &[String], timeout: Duration, limit: usize) -> Outcome {
     match execute(args, timeout, limit).await {
         Ok(ended) => Outcome::new(status_of(ended.code), ended.output.into_noted_text())
             .with_exit_code(ended.code),
-        Err(error) => Outcome::of_error(error.to_string()),
+        Err(error) => {
+            let mut outcome = Outcome::of_error(error.to_string());
+            if let ProgramError::Timeout(_, printed) = error
+                && printed.total() > 0
+            {
+                outcome.output = format!("{}\n\n{}", outcome.output, printed.into_noted_text());
+            }
+            outcome
+        }
     }
 }
 
@@ -97,7 +105,7 @@ pub async fn execute(
         group.kill();
         // The process was killed by the timeout, so this only reaps it.
         let _ = child.wait().await;
-        return Err(ProgramError::Timeout(timeout));
+        return Err(ProgramError::Timeout(timeout, output));
     };
     // Do not kill processes that the program left running on purpose. The ID of its group may also
     // have been reused.
@@ -111,9 +119,9 @@ pub enum ProgramError {
     /// The program cannot be started, or its output cannot be read.
     #[error("fork/exec {0}: {cause}", cause = os_error_text(.1))]
     Io(String, io::Error),
-    /// The program exceeded its timeout and was killed.
+    /// The program exceeded its timeout and was killed. Has the end of its output until then.
     #[error("Timed out ({}) running check", format_duration(*.0))]
-    Timeout(Duration),
+    Timeout(Duration, Tail),
 }
 
 fn start(args: &[String]) -> io::Result<(Child, pipe::Receiver)> {

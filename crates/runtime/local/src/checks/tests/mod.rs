@@ -152,6 +152,20 @@ async fn write_program(path: &std::path::Path, text: &str) {
     assert_eq!(outcome.status, Status::Passing, "{}", outcome.output);
 }
 
+#[tokio::test]
+async fn a_script_that_times_out_keeps_its_output() {
+    // On a busy machine, a short timeout can expire before the script prints.
+    for timeout in [300, 3_000, 30_000].map(Duration::from_millis) {
+        let outcome = shell("echo connecting; sleep 600", timeout, 4096).await;
+        let cause = format!("Timed out ({}) running check", model::format_duration(timeout));
+        assert_eq!(outcome.cause.as_ref(), Some(&cause));
+        if outcome.output == format!("{cause}\n\nconnecting\n") {
+            return;
+        }
+    }
+    panic!("the output is lost");
+}
+
 /// Runs a script that prints the process IDs of its `count` children and hangs. Checks that the
 /// timeout kills them all.
 async fn assert_killed_with_children(text: &str, count: usize) {
