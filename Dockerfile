@@ -44,16 +44,17 @@ FROM ${BASE_IMAGE}
 # Health checks, script checks and set-up scripts for Consul's image use these tools, its user and the name of its entry point.
 RUN set -eu; \
     apt-get update; \
-    apt-get install --yes --no-install-recommends ca-certificates curl iproute2 iputils-ping jq netcat-openbsd wget; \
+    apt-get install --yes --no-install-recommends ca-certificates curl iproute2 iputils-ping jq netcat-openbsd tini wget; \
     rm -rf /var/lib/apt/lists/*; \
     groupadd --gid 65532 consul; \
     useradd --no-log-init --uid 65532 --gid consul consul; \
     install -d -o consul -g consul /consul /consul/data /consul/config; \
-    printf '#!/bin/sh\nexec /bin/consul docker-entrypoint "$@"\n' > /usr/local/bin/docker-entrypoint.sh; \
+    printf '#!/bin/sh\nexec tini -s -- /bin/consul docker-entrypoint "$@"\n' > /usr/local/bin/docker-entrypoint.sh; \
     chmod 755 /usr/local/bin/docker-entrypoint.sh
 # /bin is a link to /usr/bin, so the programs have the same paths in both images.
 COPY --from=programs /bin/consul /bin/consul-operator /usr/bin/
 VOLUME /consul/data
 EXPOSE 8300 8301 8301/udp 8302 8302/udp 8500 8502 8600 8600/udp
-ENTRYPOINT ["/bin/consul", "docker-entrypoint"]
+# Starts the entry point of the minimal image under tini, an init process that reaps the orphans of scripts.
+ENTRYPOINT ["/usr/local/bin/docker-entrypoint.sh"]
 CMD ["agent", "-dev", "-client", "0.0.0.0"]

@@ -35,6 +35,7 @@ checks='
     command -v ping
     consul members | grep alive
     test "$(stat -c %U /consul/data/node-id)" = consul
+    test "$(cat /proc/$!/comm)" = tini
     kill $!
     wait'
 # The namespaces keep the ports private, and end all processes together with the test.
