@@ -143,7 +143,12 @@ impl RaftFiles {
 
     /// Verifies all files without changing them.
     fn verify(&self) -> Result<VerifiedLog, WalError> {
-        let log = verify(self.log(), &self.durability_marker(), tail_bytes_max())?;
+        self.verify_with_tail(tail_bytes_max())
+    }
+
+    /// Verifies all files, and keeps up to this many bytes of the last entries in the result.
+    fn verify_with_tail(&self, tail_bytes_max: usize) -> Result<VerifiedLog, WalError> {
+        let log = verify(self.log(), &self.durability_marker(), tail_bytes_max)?;
         if log.found.segments.is_empty() && self.snapshot().exists() {
             // The log is created before any snapshot, and may have had later entries.
             return Err(WalError::damaged(

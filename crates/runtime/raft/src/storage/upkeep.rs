@@ -110,7 +110,7 @@ impl RaftNode {
         };
         let verify = || {
             let files = files.clone();
-            run_blocking(move || files.verify().map(drop))
+            run_blocking(move || files.verify_with_tail(0).map(drop))
         };
         // The files change while they are read, so only the same result twice counts.
         let Err(first) = verify().await? else { return Ok(None) };

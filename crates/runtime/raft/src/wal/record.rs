@@ -5,6 +5,8 @@
 //! kind and body (u32), a checksum of the nonce, length, kind and body (u32), the kind (u8) and the
 //! body. All numbers are little-endian.
 
+use std::io::{self, Read, Take};
+
 use bytes::{Buf, Bytes};
 use openraft::LogIdOptionExt;
 use rpc::message;
@@ -166,6 +168,19 @@ pub enum BadRecord {
     Torn,
     /// The checksum matches, but the content cannot be decoded.
     Unreadable(String),
+}
+
+/// Reads the bytes of the next record for [`get`]. The limit of `file` is its remaining size. If the
+/// record does not fit into it, the result is only its start, which [`get`] reports as torn.
+pub(super) fn read_next(file: &mut Take<impl Read>) -> io::Result<Bytes> {
+    let mut bytes = Vec::new();
+    file.take(8).read_to_end(&mut bytes)?;
+    let length = bytes.first_chunk().map_or(0, |length| u32::from_le_bytes(*length));
+    if u64::from(length) <= file.limit() {
+        bytes.reserve_exact(length as usize);
+        file.take(length.into()).read_to_end(&mut bytes)?;
+    }
+    Ok(bytes.into())
 }
 
 /// Decodes the record at the start of `bytes` and returns it with its length.

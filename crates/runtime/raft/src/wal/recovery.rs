@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
+use std::io::{BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use openraft::LogIdOptionExt;
 
 use super::durability_marker::DurabilityMarker;
 use super::files::{LogDir, failed, read_at};
-use super::record::{BadRecord, HEADER_BYTES, Header, LogMetadata, Record, get};
+use super::record::{BadRecord, HEADER_BYTES, Header, LogMetadata, Record, get, read_next};
 use super::{Damage, WalError};
 use crate::types::{Entry, LogId};
 
@@ -167,7 +168,14 @@ impl Scan<'_> {
     fn segment(&mut self, sequence: u64, is_last: bool) -> Result<(), WalError> {
         let path = self.dir.segment(sequence);
         let damaged = |offset: u64, cause: String| WalError::damaged(&path, offset, cause);
-        let bytes = Bytes::from(std::fs::read(&path).map_err(failed("read", &path))?);
+        // A running server also verifies its log this way. It reads one record at a time, because
+        // the allocator would keep a buffer for a whole segment resident.
+        let file = File::open(&path).map_err(failed("read", &path))?;
+        let size = file.metadata().map_err(failed("read", &path))?.len();
+        let mut file = BufReader::new(file).take(size);
+        let mut bytes = Vec::new();
+        let mut start = file.by_ref().take(HEADER_BYTES as u64);
+        start.read_to_end(&mut bytes).map_err(failed("read", &path))?;
         let header = Header::decode(&bytes).filter(|header| header.sequence == sequence);
         let Some(header) = header else {
             if is_last {
@@ -186,7 +194,8 @@ impl Scan<'_> {
         let mut offset = HEADER_BYTES;
         let mut sealed = false;
         while !sealed {
-            match get(&bytes.slice(offset..), header.nonce) {
+            let bytes = read_next(&mut file).map_err(failed("read", &path))?;
+            match get(&bytes, header.nonce) {
                 Ok((record, length)) => {
                     let position = Position {
                         sequence,

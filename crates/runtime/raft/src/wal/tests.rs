@@ -4,6 +4,7 @@
 //! randomly kept, lost or replaced with random bytes. Each round has a seed, which the failure
 //! message contains.
 
+use std::io::Read as _;
 use std::path::Path;
 
 use openraft::EntryPayload;
@@ -11,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
 use super::files::LogDir;
-use super::record::{HEADER_BYTES, Header};
+use super::record::{HEADER_BYTES, Header, read_next};
 use super::writer::Writer;
 use super::{WalError, recovery};
 use crate::types::{Command, Entry, LogId, PeerId, Vote, log_id};
@@ -310,4 +311,12 @@ fn a_log_from_before_markers_is_readable_and_gets_one() {
     }
     assert_eq!(read_all(dir.path(), &open(dir.path()).unwrap().1), model.entries);
     assert!(dir.path().join("marker").exists());
+}
+
+#[test]
+fn only_one_record_is_read_and_only_if_it_fits_into_the_file() {
+    for (length, expected) in [(5_u32, 13), (92, 100), (93, 8), (u32::MAX, 8)] {
+        let file = [&length.to_le_bytes()[..], &[0; 96]].concat();
+        assert_eq!(read_next(&mut file.as_slice().take(100)).unwrap(), file[..expected]);
+    }
 }
