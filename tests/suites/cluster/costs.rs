@@ -11,7 +11,7 @@ use tests::attacks::{HARDENED, ROOT, empty_registrations, wire};
 use tests::costs::{cases, floods, measure_all, scenario, targets};
 use tests::pki::TestCa;
 use tests::usage::peak_memory_mb;
-use tests::{Agent, Program, http};
+use tests::{Agent, Program, eventually, http};
 
 fn server() -> Agent {
     server_of(&Program::ours(), 0)
@@ -413,8 +413,12 @@ fn a_restore_returns_the_memory_of_the_old_state() {
     }
     let full = resident();
     assert_eq!(large_snapshot(&agent, "PUT", &snapshot).status, 200);
-    let restored = resident();
-    assert!(restored < empty.midpoint(full), "{empty} KB, then {full} KB, then {restored} KB");
+    // A concurrent reader can keep the old state alive beyond the restore. Its memory then returns
+    // with the next periodic release.
+    eventually("the memory to return", Duration::from_secs(120), || match resident() {
+        restored if restored < empty.midpoint(full) => Ok(()),
+        restored => Err(format!("{empty} KB, then {full} KB, then {restored} KB")),
+    });
 }
 
 #[test]
