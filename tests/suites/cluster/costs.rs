@@ -183,7 +183,7 @@ fn unread_small_replies_do_not_add_up() {
     // A server closes a connection that takes no data for 11 s. On a busy machine, that can happen
     // before all replies exist, and then says nothing about them.
     let attempt = || refuses_unread_replies().map_err(|error| error.to_string());
-    assert!(tests::eventually("the replies", Duration::from_secs(300), attempt));
+    assert!(eventually("the replies", Duration::from_secs(300), attempt));
 }
 
 /// Wakes blocking queries whose replies exceed the memory of a token. Returns whether one is refused.
@@ -329,7 +329,7 @@ fn an_alias_check_cannot_multiply_the_name_of_another_check() {
         let service = serde_json::json!({"Name": name, "Check": check}).to_string();
         agent.put_with_retry(&format!("/v1/agent/service/register?token={ROOT}"), &service);
     }
-    let length = tests::eventually("the output of the alias", Duration::from_secs(60), || {
+    let length = eventually("the output of the alias", Duration::from_secs(60), || {
         let checks = agent.get_json(&format!("/v1/agent/checks?token={ROOT}"));
         let output = checks["service:b"]["Output"].as_str().unwrap_or_default();
         if output.starts_with("Aliased") { Ok(output.len()) } else { Err(output.to_owned()) }
