@@ -310,8 +310,7 @@ impl MembershipManager {
         }
     }
 
-    /// Forgets the removals that no longer keep a server out: those older than [`REJOIN_AFTER`],
-    /// and those of servers that have returned.
+    /// Forgets the removal of a server after [`REJOIN_AFTER`], or as soon as the server returns.
     async fn expire_removals(&self) {
         let removals = self.raft.removals().clone();
         for (id, removed) in removals {
