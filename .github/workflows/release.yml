@@ -13,10 +13,6 @@ jobs:
       IMAGE_REPOSITORY: ${{ vars.IMAGE_REPOSITORY }}
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version: "1.26"
-          cache: false
       - name: Check the tag and the settings
         run: |
           version=$(cargo pkgid --package agent | sed 's/.*[#@]//')

@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::{Release, VERSION, with_replacements};
-use crate::kubernetes::{component, images::buildah};
+use crate::kubernetes::images::buildah;
 use crate::shell::{command, run};
 use crate::{image, tools};
 
@@ -41,8 +41,9 @@ pub(super) fn image(release: &Release) -> Result<()> {
 }
 
 /// Writes the packaged chart, whose default image is the image of the release.
+///
+/// A chart without dependencies is a plain archive of its directory, so this does not need Helm.
 pub(super) fn chart(release: &Release) -> Result<()> {
-    let helm = component("helm")?;
     let dir = tempfile::tempdir()?;
     let chart = dir.path().join("concord");
     run(command("cp", ["-r"]).arg(tools::root().join("charts/concord")).arg(&chart))?;
@@ -53,9 +54,7 @@ pub(super) fn chart(release: &Release) -> Result<()> {
         chart.join("values.yaml"),
         with_replacements("charts/concord/values.yaml", &[(&old, &new), ("  tag: \"\"\n", &tag)])?,
     )?;
-    let mut package =
-        command(helm, ["package", "--version", VERSION, "--app-version", VERSION, "--destination"]);
-    run(package.arg(&release.output).arg(&chart)).map(drop)
+    release.pack(&format!("concord-{VERSION}.tgz"), dir.path(), &["concord"])
 }
 
 /// Writes `operator.yaml` with the image of the release.
@@ -63,4 +62,28 @@ pub(super) fn manifest(release: &Release) -> Result<()> {
     let new = format!("{}:{TAG}", release.repository);
     let text = with_replacements("operator.yaml", &[(&image::name(), &new)])?;
     Ok(std::fs::write(release.output.join("operator.yaml"), text)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_packaged_chart_has_the_version_and_the_image_of_the_release() {
+        let dir = tempfile::tempdir().unwrap();
+        let release = Release {
+            architectures: Vec::new(),
+            repository: "example.org/concord".to_owned(),
+            programs: dir.path().to_owned(),
+            output: dir.path().to_owned(),
+            time: "0".to_owned(),
+        };
+        chart(&release).unwrap();
+        let archive = dir.path().join(format!("concord-{VERSION}.tgz"));
+        let read = |name: &str| run(command("tar", ["-xzOf"]).arg(&archive).arg(name)).unwrap();
+        let versions = format!("\nversion: {VERSION}\nappVersion: {VERSION}\n");
+        assert!(read("concord/Chart.yaml").contains(&versions), "set the versions in Chart.yaml");
+        let values = read("concord/values.yaml");
+        assert!(values.contains("repository: example.org/concord\n") && values.contains(TAG));
+    }
 }

@@ -54,6 +54,13 @@ impl Release {
     fn programs(&self, architecture: Architecture) -> PathBuf {
         self.programs.join(architecture.to_string())
     }
+
+    /// Writes the artifact `file`: a reproducible, compressed tar archive of some entries of `dir`.
+    fn pack(&self, file: &str, dir: &Path, entries: &[&str]) -> Result<()> {
+        let mut tar = command("tar", ["--owner=0", "--group=0", "--numeric-owner", "--sort=name"]);
+        tar.arg(format!("--mtime=@{}", self.time)).arg("-czf").arg(self.output.join(file));
+        run(tar.args(entries).current_dir(dir)).map(drop)
+    }
 }
 
 /// Runs the command.
@@ -132,13 +139,8 @@ fn archive(release: &Release, architecture: Architecture, name: &str, program: &
     for license in LICENSES {
         install(&tools::root().join(license), &dir.path().join(license), "644")?;
     }
-    let mut tar = command(
-        "tar",
-        ["--owner=0", "--group=0", "--numeric-owner", &format!("--mtime=@{}", release.time)],
-    );
-    tar.arg("-czf")
-        .arg(release.output.join(format!("{name}_{VERSION}_linux_{architecture}.tar.gz")));
-    run(tar.arg(program).args(LICENSES).current_dir(dir.path())).map(drop)
+    let file = format!("{name}_{VERSION}_linux_{architecture}.tar.gz");
+    release.pack(&file, dir.path(), &[&[program][..], &LICENSES].concat())
 }
 
 /// Copies a file with an octal mode, and creates its directories.
