@@ -413,8 +413,8 @@ fn a_restore_returns_the_memory_of_the_old_state() {
     }
     let full = resident();
     assert_eq!(large_snapshot(&agent, "PUT", &snapshot).status, 200);
-    // A concurrent reader can keep the old state alive beyond the restore. Its memory then returns
-    // with the next periodic release.
+    // A reader, the writer of a Raft snapshot or the thread that frees an earlier version can keep the
+    // old state alive beyond the restore. Its memory then returns with the next periodic release.
     eventually("the memory to return", Duration::from_secs(120), || match resident() {
         restored if restored < empty.midpoint(full) => Ok(()),
         restored => Err(format!("{empty} KB, then {full} KB, then {restored} KB")),
