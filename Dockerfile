@@ -4,7 +4,7 @@
 # `docker build -t concord:0.1.0 .` compiles both from source, for the architecture of the builder. `cargo xtask image` builds
 # them outside of the container instead, with its cache, and uses the stage `minimal`.
 #
-# The default image also has a shell, curl, wget, jq, ping, nc and ip. `--target minimal` builds one with only the two programs, for production.
+# The default image also has a shell, curl, wget, jq, ping, nc, ip and pgrep. `--target minimal` builds one with only the two programs, for production.
 ARG BASE_IMAGE=docker.io/library/debian:trixie-slim
 # The default image takes its programs from this stage, or from a minimal image that was built before.
 ARG MINIMAL_IMAGE=minimal
@@ -44,7 +44,7 @@ FROM ${BASE_IMAGE}
 # Health checks, script checks and set-up scripts for Consul's image use these tools, its user and the name of its entry point.
 RUN set -eu; \
     apt-get update; \
-    apt-get install --yes --no-install-recommends ca-certificates curl iproute2 iputils-ping jq netcat-openbsd tini wget; \
+    apt-get install --yes --no-install-recommends ca-certificates curl iproute2 iputils-ping jq netcat-openbsd procps tini wget; \
     rm -rf /var/lib/apt/lists/*; \
     groupadd --gid 65532 consul; \
     useradd --no-log-init --uid 65532 --gid consul consul; \
@@ -56,5 +56,6 @@ COPY --from=programs /bin/consul /bin/consul-operator /usr/bin/
 VOLUME /consul/data
 EXPOSE 8300 8301 8301/udp 8302 8302/udp 8500 8502 8600 8600/udp
 # Starts the entry point of the minimal image under tini, an init process that reaps the orphans of scripts.
-ENTRYPOINT ["/usr/local/bin/docker-entrypoint.sh"]
+# It bypasses docker-entrypoint.sh, because the shell drops variables with a dot or a hyphen in their names.
+ENTRYPOINT ["/usr/bin/tini", "-s", "--", "/bin/consul", "docker-entrypoint"]
 CMD ["agent", "-dev", "-client", "0.0.0.0"]

@@ -33,6 +33,7 @@ checks='
     nc -z 127.0.0.1 8500
     ip -o address | grep 127.0.0.1
     command -v ping
+    pgrep -x consul
     consul members | grep alive
     test "$(stat -c %U /consul/data/node-id)" = consul
     test "$(cat /proc/$!/comm)" = tini

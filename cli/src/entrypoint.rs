@@ -70,6 +70,10 @@ fn run_agent(words: &[String], start: StartAgent) -> Result<ExitCode> {
     if !stays_root && std::env::var_os("CONSUL_DISABLE_PERM_MGMT").is_none() && may_be_root() {
         return environment.run_as_user(words);
     }
+    // Linux names a process after the executed path, which is `/proc/self/exe` after the change of
+    // user. `pgrep consul` and `pkill -HUP consul` need the usual name; the agent works without it.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::set_name(c"consul");
     let words = environment.arguments(words, &sources::host().interfaces)?;
     Ok(start(&words, environment.local_config()))
 }

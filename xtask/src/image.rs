@@ -211,10 +211,12 @@ mod tests {
             let lines = Vec::from_iter(text.lines().filter(|line| line.starts_with(directive)));
             assert_eq!(lines, [lines[0]; 2]);
         }
-        // The default image reaches the same entry point through a script.
+        // The default image reaches the same entry point through tini, also from its script.
         let script = "/usr/local/bin/docker-entrypoint.sh";
         assert!(text.contains(&format!(r#"/bin/consul docker-entrypoint "$@"\n' > {script};"#)));
-        assert!(text.contains(&format!("\nENTRYPOINT [\"{script}\"]\n")));
+        assert!(text.contains(
+            r#"ENTRYPOINT ["/usr/bin/tini", "-s", "--", "/bin/consul", "docker-entrypoint"]"#
+        ));
     }
 
     #[test]

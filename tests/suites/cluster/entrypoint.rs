@@ -77,6 +77,8 @@ fn check_agent(program: &[&str]) {
     // As root, the entrypoint changes the owner of the directories and then drops its privileges.
     assert_eq!(process, if test == 0 { USER } else { test });
     assert_eq!(owner(&dir.path().join("data")), process);
+    let name = std::fs::read_to_string(format!("/proc/{}/comm", agent.0.id()));
+    assert_eq!(name.expect("the agent runs"), "consul\n");
 }
 
 #[test]
