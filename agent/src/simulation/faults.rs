@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::Rng as _;
 use server::request::{Action, Cluster};
 
-use super::clients::send;
+use super::clients::{NoResponse, send};
 use super::servers::{all, give_new_address, kill, start};
 use super::world::{self, CLIENTS, FaultConditions};
 use super::{damage, disk, host};
@@ -177,9 +177,23 @@ fn one_fault(removes: bool) {
 }
 
 /// Requests a change of the cluster without waiting for the response.
-pub fn request(server: usize, change: Cluster) {
+fn request(server: usize, change: Cluster) {
     world::on_machine(CLIENTS, move || {
         tokio::spawn(async move { send(server, Action::Cluster(change)).await });
+    });
+}
+
+/// Like [`request`], but repeats the request once if it was certainly not executed, as an
+/// administrator would after "No cluster leader".
+pub fn request_with_retry(server: usize, change: Cluster) {
+    world::on_machine(CLIENTS, move || {
+        tokio::spawn(async move {
+            let attempt = || send(server, Action::Cluster(change.clone()));
+            if matches!(attempt().await, Err(NoResponse::ProposeError)) {
+                world::with(|world| world.note("the administrator repeats a refused request"));
+                let _ = attempt().await;
+            }
+        });
     });
 }
 

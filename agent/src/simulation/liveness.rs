@@ -130,7 +130,7 @@ fn remove(removal: Removal, server: usize, healthy: usize) {
         Removal::Prune => servers::announce(server, Departure::Pruned),
         Removal::RemovePeer => {
             let id = servers::id_of(server).to_string().into();
-            faults::request(healthy, Cluster::RemovePeer { id, address: String::new() });
+            faults::request_with_retry(healthy, Cluster::RemovePeer { id, address: String::new() });
         }
         Removal::Replace => {}
         Removal::PowerCut => {
