@@ -323,7 +323,7 @@ fn a_majority_works_beside_broken_links_and_bad_disks() {
 
 #[test]
 fn shared_instances_keep_their_true_status_beside_faulty_servers() {
-    assert_no_violations(Mode::Liveness, [17, 97]);
+    assert_no_violations(Mode::Liveness, [17, 97, 419]);
 }
 
 #[test]

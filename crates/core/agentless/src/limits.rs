@@ -42,6 +42,9 @@ pub const STALL: Duration = Duration::from_secs(1);
 pub const LONG_STALL: Duration = Duration::from_secs(5);
 /// Time without a report after which the checks of a runner go to the others.
 pub const RUNNER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longest time for which a leader accepts no failures because most servers do not report to it. It
+/// normally transfers its leadership sooner.
+pub const ISOLATION_MAX: Duration = Duration::from_secs(60);
 /// Time that the leader waits for further runners after the first one, so that it has some to
 /// confirm failures.
 pub const RUNNERS_WAIT: Duration = Duration::from_millis(1500);

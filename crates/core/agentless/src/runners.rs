@@ -9,7 +9,8 @@ use model::NodeName;
 
 use crate::entry::Key;
 use crate::limits::{
-    FEW_SLOW_JOBS, JOBS_MAX, RESERVED_SLOW_JOBS, RUNNER_TIMEOUT, RUNNERS_WAIT, SLOW_JOBS_MAX,
+    FEW_SLOW_JOBS, ISOLATION_MAX, JOBS_MAX, RESERVED_SLOW_JOBS, RUNNER_TIMEOUT, RUNNERS_WAIT,
+    SLOW_JOBS_MAX,
 };
 
 /// Returns a number that only depends on a value.
@@ -175,9 +176,24 @@ pub(crate) struct Runners {
     pub(crate) all: BTreeMap<NodeName, Runner>,
     /// Time at which the first of the current ones has reported.
     pub(crate) since: Option<Instant>,
+    /// Last time at which a majority of the servers reported, or the time from which it should.
+    pub(crate) majority_at: Option<Instant>,
+    /// True if that majority is missing, for less than [`ISOLATION_MAX`]. Failures may then be the
+    /// fault of the leader's own network.
+    pub(crate) is_leader_isolated: bool,
 }
 
 impl Runners {
+    /// Updates [`Self::is_leader_isolated`] for a cluster with this number of voters.
+    pub(crate) fn check_majority(&mut self, voters: usize, now: Instant) {
+        let has_majority = voters <= 1 || self.all.len() > voters / 2;
+        if has_majority {
+            self.majority_at = Some(now);
+        }
+        self.is_leader_isolated =
+            !has_majority && self.majority_at.is_some_and(|at| now < at + ISOLATION_MAX);
+    }
+
     /// Returns whether all running servers had time to report.
     pub(crate) fn are_known(&self, now: Instant) -> bool {
         self.since.is_some_and(|since| now >= since + RUNNERS_WAIT)

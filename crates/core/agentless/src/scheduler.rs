@@ -2,7 +2,8 @@
 //!
 //! Runners only execute probes. All decisions are made here, so a runner that is cut off from the
 //! leader can change nothing. One that is cut off from a target cannot either: a failure only makes
-//! a check worse, or removes an instance, once all other runners have failed too.
+//! a check worse, or removes an instance, once all other runners have failed too. A leader that
+//! most runners cannot reach has nobody to ask, so it accepts no failures for a limited time.
 
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, VecDeque};
@@ -96,6 +97,10 @@ impl CheckScheduler {
     pub fn compare(&mut self, view: &View, now: Instant) -> Notices {
         self.pass += 1;
         view.shared_checks().for_each(|check| drop(self.track(check, now)));
+        // All servers run shared checks, whereas external ones may have a single runner.
+        if view.shared_check_count() > 0 {
+            self.runners.majority_at.get_or_insert(now);
+        }
         let mut notices = Notices::default();
         if self.has_external {
             notices.has_esm = view.instances_of(EXTERNAL_MONITOR).any(|it| it.is_passing());
@@ -193,17 +198,23 @@ impl CheckScheduler {
     }
 
     /// Expires TTLs, replaces lost runners, and assigns the probes that are due. Call it at each
-    /// [`crate::limits::TICK`], but only while this server is certain to be the leader.
-    pub fn tick(&mut self, now: Instant) {
+    /// [`crate::limits::TICK`], but only while this server is certain to be the leader. `voters` is
+    /// the number of voting servers.
+    pub fn tick(&mut self, voters: usize, now: Instant) {
         let gap = self.last_tick.replace(now).map_or(Duration::ZERO, |last| now - last);
         if gap > STALL {
             self.postpone(gap, now);
         }
         self.check_runners(now);
+        self.runners.check_majority(voters, now);
         let assigns = self.runners.are_known(now);
         self.has_probes = false;
         for (key, entry) in &mut self.entries {
             match entry.plan {
+                // Other servers cannot forward heartbeats to an isolated leader.
+                Ok(Plan::Ttl(ttl)) if self.runners.is_leader_isolated => {
+                    entry.due = (entry.due + gap).min(now + ttl);
+                }
                 Ok(Plan::Ttl(_)) => entry.expire(&self.settings, now),
                 Ok(Plan::Probe { .. }) => {
                     self.has_probes = true;
@@ -437,6 +448,9 @@ impl CheckScheduler {
             let problem = match &entry.plan {
                 Err(problem) => problem.to_string(),
                 Ok(Plan::Probe { .. }) if !has_runner => "no server reports as a runner".to_owned(),
+                Ok(_) if self.runners.is_leader_isolated => {
+                    "most servers do not report to the leader, so failures do not count; check its RPC port".to_owned()
+                }
                 Ok(Plan::Probe { timeout, .. }) if now > entry.due + 2 * *timeout + LATE => {
                     let seconds = (now - entry.due).as_secs();
                     format!("due for {seconds}s: targets or names that do not respond keep the servers busy")
@@ -514,7 +528,7 @@ fn conclude(
     }
     let verdict = round.verdict();
     entry.is_tied = verdict.is_none();
-    let Some((status, output)) = verdict else {
+    let Some((status, output)) = verdict.filter(|_| !runners.is_leader_isolated) else {
         entry.failing_since = None;
         entry.end_round(now);
         return;

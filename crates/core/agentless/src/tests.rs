@@ -49,6 +49,8 @@ struct World {
     settings: Arc<Settings>,
     now: Instant,
     runners: Vec<Runner>,
+    /// Number of voters; the further runners are read replicas.
+    voters: usize,
     /// Targets that fail, with the time that this takes.
     down: BTreeMap<String, Duration>,
     /// Number of entries with results.
@@ -81,6 +83,7 @@ impl World {
                 .iter()
                 .map(|&mode| Runner { mode, serial: 0, jobs: Vec::new() })
                 .collect(),
+            voters: 1,
             down: BTreeMap::new(),
             writes: 0,
         };
@@ -188,7 +191,7 @@ impl World {
     fn step(&mut self) {
         self.now += TICK;
         self.scheduler.compare(&self.store.reader().view(), self.now);
-        self.scheduler.tick(self.now);
+        self.scheduler.tick(self.voters, self.now);
         for (number, runner) in self.runners.iter_mut().enumerate() {
             if runner.mode == Mode::Dead {
                 continue;
@@ -300,7 +303,7 @@ fn a_heartbeat_during_the_write_of_an_expiry_is_not_lost() {
     world.beat(&address(1)).unwrap();
     for _ in 0..41 {
         world.now += TICK;
-        world.scheduler.tick(world.now);
+        world.scheduler.tick(world.voters, world.now);
     }
     let changes = world.scheduler.take_changes(&world.store.reader().view(), world.now);
     assert_eq!(changes.len(), 1);
@@ -557,6 +560,45 @@ fn a_runner_that_dies_after_a_pause_of_the_leader_hides_no_failure() {
     world.down.insert(target(1), Duration::ZERO);
     world.pass(10);
     assert_eq!(world.status(1), Some(Status::Critical));
+}
+
+/// Returns three voters with a healthy TTL check at address 1, and a healthy probe at address 100.
+fn three_voters() -> World {
+    let mut world = World { voters: 3, ..World::new(&[Mode::Working; 3]) };
+    world.register(&address(1), 1, None);
+    world.register(&address(100), 100, Some(Counts::default()));
+    world.pass(5);
+    world.beat(&address(1)).unwrap();
+    world.step();
+    world
+}
+
+#[test]
+fn a_leader_that_most_servers_cannot_reach_waits_a_minute_before_it_accepts_failures() {
+    for is_new in [false, true] {
+        let mut world = three_voters();
+        world.runners.iter_mut().for_each(|runner| runner.mode = Mode::Dead);
+        world.runners[0].mode = Mode::CutOff;
+        if is_new {
+            world.elect();
+        }
+        world.pass(55);
+        assert_eq!([world.status(1), world.status(100)], [Some(Status::Passing); 2]);
+        assert!(
+            world.scheduler.runs(|_| true, world.now).all(|it| it.problem.contains("RPC port"))
+        );
+        world.pass(20);
+        assert_eq!([world.status(1), world.status(100)], [Some(Status::Critical); 2]);
+    }
+}
+
+#[test]
+fn a_dead_minority_of_the_servers_hides_no_failure() {
+    let mut world = three_voters();
+    world.runners[2].mode = Mode::Dead;
+    world.down.insert(target(100), Duration::ZERO);
+    world.pass(11);
+    assert_eq!([world.status(1), world.status(100)], [Some(Status::Critical); 2]);
 }
 
 #[test]

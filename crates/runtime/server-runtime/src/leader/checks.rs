@@ -53,6 +53,7 @@ async fn keep_time(server: &Server) {
     loop {
         sleep(TICK).await;
         let Some(term) = certain_term(server).await else { continue };
+        let voters = server.raft.members().iter().filter(|member| member.is_voter).count();
         let unused = schedule.with_scheduler(term, |scheduler| {
             let view = reader.load();
             if view.shared_check_count() == 0
@@ -74,7 +75,7 @@ async fn keep_time(server: &Server) {
                 next_comparison =
                     started + (started.elapsed() * COMPARE_DELAY_FACTOR).min(COMPARE_DELAY_MAX);
             }
-            scheduler.tick(now());
+            scheduler.tick(voters, now());
             None
         });
         if let Some(watches) = unused {
