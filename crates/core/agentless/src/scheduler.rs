@@ -22,7 +22,7 @@ use crate::entry::{Entry, Key, Loss, Round};
 use crate::limits::{
     CHANGED_BYTES_PER_WRITE_MAX, CHANGES_PER_WRITE_MAX, CONFIRMATIONS_MAX, EXCLUSION,
     FIRST_RUN_SPREAD_MAX, JOBS_PER_REPORT_MAX, LATE, LONG_STALL, OLD_FAILURE, RESULT_GRACE,
-    RUNNERS_MAX, SLOW_PROBE, STALL, TICK,
+    RUNNER_TIMEOUT, RUNNERS_MAX, SLOW_PROBE, STALL, TICK,
 };
 use crate::resolve::Departures;
 use crate::runners::{Runner, Runners, Task, hash};
@@ -214,6 +214,7 @@ impl CheckScheduler {
                 // Other servers cannot forward heartbeats to an isolated leader.
                 Ok(Plan::Ttl(ttl)) if self.runners.is_leader_isolated => {
                     entry.due = (entry.due + gap).min(now + ttl);
+                    entry.failing_since = entry.failing_since.map(|since| (since + gap).min(now));
                 }
                 Ok(Plan::Ttl(_)) => entry.expire(&self.settings, now),
                 Ok(Plan::Probe { .. }) => {
@@ -448,7 +449,7 @@ impl CheckScheduler {
             let problem = match &entry.plan {
                 Err(problem) => problem.to_string(),
                 Ok(Plan::Probe { .. }) if !has_runner => "no server reports as a runner".to_owned(),
-                Ok(_) if self.runners.is_leader_isolated => {
+                Ok(_) if self.runners.is_leader_isolated && self.runners.are_known(now) => {
                     "most servers do not report to the leader, so failures do not count; check its RPC port".to_owned()
                 }
                 Ok(Plan::Probe { timeout, .. }) if now > entry.due + 2 * *timeout + LATE => {
@@ -528,12 +529,18 @@ fn conclude(
     }
     let verdict = round.verdict();
     entry.is_tied = verdict.is_none();
-    let Some((status, output)) = verdict.filter(|_| !runners.is_leader_isolated) else {
+    let Some((status, output)) = verdict else {
         entry.failing_since = None;
         entry.end_round(now);
         return;
     };
     (entry.preferred, entry.rotation) = (None, entry.rotation.wrapping_add(1));
+    if status == Status::Critical && runners.is_leader_isolated {
+        // A real failure must not stay hidden for a long interval after the isolation ends.
+        entry.end_round(now);
+        entry.due = entry.due.min(now + RUNNER_TIMEOUT);
+        return;
+    }
     entry.finish(status, &output, settings, now);
 }
 

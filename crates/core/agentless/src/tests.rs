@@ -593,6 +593,22 @@ fn a_leader_that_most_servers_cannot_reach_waits_a_minute_before_it_accepts_fail
 }
 
 #[test]
+fn a_failure_that_an_isolated_leader_ignores_is_checked_again_before_its_interval() {
+    let mut world = three_voters();
+    world.register_as("a", 2, Some(Counts::default()), |it| {
+        let definition = CheckDefinition { interval: Nanos(300 * SECOND), ..Default::default() };
+        it.checks[0].check.definition = definition.into();
+    });
+    world.pass(290);
+    world.down.insert(target(2), Duration::ZERO);
+    for (mode, status) in [(Mode::Dead, Status::Passing), (Mode::Working, Status::Critical)] {
+        (world.runners[1].mode, world.runners[2].mode) = (mode, mode);
+        world.pass(20);
+        assert_eq!(world.status(2), Some(status));
+    }
+}
+
+#[test]
 fn a_dead_minority_of_the_servers_hides_no_failure() {
     let mut world = three_voters();
     world.runners[2].mode = Mode::Dead;
