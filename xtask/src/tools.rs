@@ -108,7 +108,8 @@ pub fn test_programs(names: &[&str]) -> Command {
 
 /// Builds a test program with a command that contains `--no-run`. Returns its path.
 pub fn test_program(command: &mut Command, name: &str) -> Result<PathBuf> {
-    let output = command.args(["--message-format", "json"]).stderr(Stdio::inherit()).output();
+    let output =
+        command.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit()).output();
     let output = output.context("cannot start cargo")?;
     if !output.status.success() {
         bail!("the test program {name} does not build");
