@@ -38,6 +38,9 @@ pub use self::stop::stop;
 const NODES_READY_MAX: Duration = Duration::from_secs(300);
 /// Lines of each kubelet's log in an error.
 const EXPLAINED_LINES: usize = 5;
+/// Free disk space for the images, volumes and logs of a new cluster, in MB.
+const DISK_MB_MIN: u64 = 4000;
+
 impl Cluster {
     /// Starts the cluster of `cargo xtask up`, or returns the running one.
     pub fn up() -> Result<Self> {
@@ -62,6 +65,7 @@ impl Cluster {
 
     fn start_all(&self) -> Result<()> {
         let layout = &self.layout;
+        check_disk(&layout.cache, DISK_MB_MIN)?;
         std::fs::create_dir_all(layout.log())?;
         for node in layout.nodes() {
             std::fs::create_dir_all(&node.dir)?;
@@ -165,6 +169,22 @@ pub fn check_machine() -> Result<()> {
     Ok(())
 }
 
+/// Fails if the file system of `dir` has too little free space. Kubelets on a full disk evict all
+/// pods, which would only show as timeouts.
+fn check_disk(dir: &Path, needed_mb: u64) -> Result<()> {
+    let disk = nix::sys::statvfs::statvfs(dir)
+        .with_context(|| format!("cannot read the free space of {}", dir.display()))?;
+    let free_mb =
+        u128::from(disk.blocks_available()) * u128::from(disk.fragment_size()) / 1_000_000;
+    ensure!(
+        free_mb >= needed_mb.into(),
+        "Kubernetes nodes need {needed_mb} MB of disk space in {}, but only {free_mb} MB are free; \
+         delete files, or set XDG_CACHE_HOME to a directory on another disk",
+        dir.display()
+    );
+    Ok(())
+}
+
 /// Starts the control plane and containerd on all nodes in parallel.
 fn control_plane_and_containerd(cluster: &Cluster) -> Result<()> {
     let containerd = || for_each_node(cluster, |node| nodes::start_containerd(cluster, node));
@@ -182,4 +202,16 @@ fn for_each_node(cluster: &Cluster, work: impl Fn(&Node) -> Result<()> + Sync) -
 /// Fails when the component cannot be built.
 pub fn component(name: &str) -> Result<std::path::PathBuf> {
     components::ensure(&tools::cache()?, name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_little_disk_space_is_an_error_with_a_remedy() {
+        let dir = std::env::temp_dir();
+        check_disk(&dir, 1).unwrap();
+        assert!(check_disk(&dir, u64::MAX).unwrap_err().to_string().contains("XDG_CACHE_HOME"));
+    }
 }

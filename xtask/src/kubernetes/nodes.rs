@@ -228,7 +228,8 @@ fn kubelet_config(layout: &Layout, node: &Node) -> String {
         "failCgroupV1": false,
         "containerRuntimeEndpoint": format!("unix://{}", node.containerd().display()),
         "resolvConf": layout.run.join("resolv.conf"),
-        "evictionHard": {"nodefs.available": "1%", "imagefs.available": "1%", "memory.available": "100Mi"},
+        // A percentage would evict all pods while a large disk still has many GB free.
+        "evictionHard": {"nodefs.available": "200Mi", "imagefs.available": "200Mi", "memory.available": "100Mi"},
         "imageGCHighThresholdPercent": 100,
         "nodeStatusUpdateFrequency": if layout.has_default_timing { "10s" } else { "4s" },
         // Running pods receive changed ConfigMaps at their next sync.
