@@ -26,7 +26,7 @@ $buildah bud --quiet --build-arg BASE_IMAGE=localhost/base --build-arg MINIMAL_I
 
 checks='
     unset http_proxy HTTP_PROXY
-    docker-entrypoint.sh agent -server -bootstrap-expect=1 -bind=127.0.0.1 -enable-local-script-checks -log-level=err \
+    $1 agent -server -bootstrap-expect=1 -bind=127.0.0.1 -enable-local-script-checks -log-level=err \
         -hcl "check { name = \"script\" args = [\"sh\", \"-c\", \"curl -f localhost:8500/v1/status/leader\"] interval = \"1s\" }" &
     until curl -fs localhost:8500/v1/health/state/passing | jq -r ".[].Name" | grep -x script; do sleep 0.2; done
     wget -qO- localhost:8500/v1/status/leader | grep 8300
@@ -39,7 +39,11 @@ checks='
     test "$(cat /proc/$!/comm)" = tini
     kill $!
     wait'
-# The namespaces keep the ports private, and end all processes together with the test.
-timeout --signal=KILL 120 unshare --net --pid --mount-proc --kill-child \
-    sh -c 'ip link set lo up && $0 run "$($0 from localhost/concord)" -- sh -ec "$1"' "$buildah" "$checks"
+entrypoint=$($buildah inspect --type image --format '{{range .OCIv1.Config.Entrypoint}}{{.}} {{end}}' localhost/concord)
+for start in "$entrypoint" docker-entrypoint.sh; do
+    echo "starting the agent with $start"
+    # The namespaces keep the ports private, and end all processes together with the test.
+    timeout --signal=KILL 120 unshare --net --pid --mount-proc --kill-child \
+        sh -c 'ip link set lo up && $0 run "$($0 from localhost/concord)" -- sh -ec "$1" sh "$2"' "$buildah" "$checks" "$start"
+done
 echo "the default image works"

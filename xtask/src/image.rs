@@ -214,9 +214,10 @@ mod tests {
         // The default image reaches the same entry point through tini, also from its script.
         let script = "/usr/local/bin/docker-entrypoint.sh";
         assert!(text.contains(&format!(r#"/bin/consul docker-entrypoint "$@"\n' > {script};"#)));
-        assert!(text.contains(
-            r#"ENTRYPOINT ["/usr/bin/tini", "-s", "--", "/bin/consul", "docker-entrypoint"]"#
-        ));
+        assert_eq!(
+            text.lines().rfind(|line| line.starts_with("ENTRYPOINT")),
+            Some(r#"ENTRYPOINT ["/usr/bin/tini", "-s", "--", "/bin/consul", "docker-entrypoint"]"#)
+        );
     }
 
     #[test]
