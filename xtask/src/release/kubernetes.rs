@@ -1,6 +1,6 @@
 //! Artifacts for Kubernetes: the image, the chart and the manifest.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::{Release, VERSION, with_replacements};
 use crate::kubernetes::images::buildah;
@@ -38,6 +38,14 @@ pub(super) fn image(release: &Release) -> Result<()> {
         &destination,
     ]))
     .map(drop)
+}
+
+/// Fails unless the text of a `Chart.yaml` has the version of the release.
+pub(super) fn check_chart_version(chart: &str) -> Result<()> {
+    for line in [format!("version: {VERSION}"), format!("appVersion: {VERSION}")] {
+        ensure!(chart.lines().any(|it| it == line), "set `{line}` in charts/concord/Chart.yaml");
+    }
+    Ok(())
 }
 
 /// Writes the packaged chart, whose default image is the image of the release.
@@ -81,8 +89,9 @@ mod tests {
         chart(&release).unwrap();
         let archive = dir.path().join(format!("concord-{VERSION}.tgz"));
         let read = |name: &str| run(command("tar", ["-xzOf"]).arg(&archive).arg(name)).unwrap();
-        let versions = format!("\nversion: {VERSION}\nappVersion: {VERSION}\n");
-        assert!(read("concord/Chart.yaml").contains(&versions), "set the versions in Chart.yaml");
+        let chart = read("concord/Chart.yaml");
+        check_chart_version(&chart).unwrap();
+        check_chart_version(&chart.replace("appVersion: ", "appVersion: 9")).unwrap_err();
         let values = read("concord/values.yaml");
         assert!(values.contains("repository: example.org/concord\n") && values.contains(TAG));
     }

@@ -80,6 +80,8 @@ pub fn run_command(options: Options) -> Result<()> {
         options.allow_dirty || changes.is_empty(),
         "commit these changes, or pass --allow-dirty:\n{changes}"
     );
+    let chart = std::fs::read_to_string(tools::root().join("charts/concord/Chart.yaml"))?;
+    kubernetes::check_chart_version(&chart)?;
     debian::install(&[("dpkg-deb", "dpkg"), ("rpmbuild", "rpm"), ("buildah", "buildah")])?;
     for architecture in &release.architectures {
         let dir = release.programs(*architecture);
