@@ -241,6 +241,14 @@ impl Entry {
         self.report(status, output, settings, now);
     }
 
+    /// Extends the deadlines of a TTL check by a time in which no heartbeat could arrive, up to one
+    /// full TTL.
+    pub(crate) fn pause(&mut self, duration: Duration, now: Instant) {
+        let Ok(Plan::Ttl(ttl)) = self.plan else { return };
+        self.due = (self.due + duration).min(now + ttl);
+        self.failing_since = self.failing_since.map(|since| (since + duration).min(now));
+    }
+
     /// Marks a TTL check as expired if its time is over, and removes its instance in the end.
     pub(crate) fn expire(&mut self, settings: &Settings, now: Instant) {
         if now >= self.due || self.has_own_limit() && self.status() == Status::Critical {

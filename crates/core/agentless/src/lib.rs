@@ -36,5 +36,6 @@ mod tests;
 pub mod thresholds;
 
 pub use resolve::{Action, Departures, is_usable_id, listed_ids, resolve};
+pub use runners::Isolation;
 pub use scheduler::{CheckScheduler, Notices};
 pub use settings::Settings;

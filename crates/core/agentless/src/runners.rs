@@ -170,6 +170,18 @@ impl Runner {
     }
 }
 
+/// Phase of a time in which most servers do not report to the leader. Failures of checks may then
+/// be the fault of the leader's own network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// Reports may only be late, as after each election. Failures are ignored.
+    Suspected,
+    /// The majority has been missing for [`RUNNER_TIMEOUT`]. Failures are ignored.
+    Confirmed,
+    /// The majority has been missing for [`ISOLATION_MAX`]. Failures count again.
+    Expired,
+}
+
 /// Runners by their node names.
 #[derive(Default)]
 pub(crate) struct Runners {
@@ -178,20 +190,26 @@ pub(crate) struct Runners {
     pub(crate) since: Option<Instant>,
     /// Last time at which a majority of the servers reported, or the time from which it should.
     pub(crate) majority_at: Option<Instant>,
-    /// True if that majority is missing, for less than [`ISOLATION_MAX`]. Failures may then be the
-    /// fault of the leader's own network.
-    pub(crate) is_leader_isolated: bool,
+    pub(crate) isolation: Option<Isolation>,
 }
 
 impl Runners {
-    /// Updates [`Self::is_leader_isolated`] for a cluster with this number of voters.
+    /// Updates [`Self::isolation`] for a cluster with this number of voters.
     pub(crate) fn check_majority(&mut self, voters: usize, now: Instant) {
         let has_majority = voters <= 1 || self.all.len() > voters / 2;
         if has_majority {
             self.majority_at = Some(now);
         }
-        self.is_leader_isolated =
-            !has_majority && self.majority_at.is_some_and(|at| now < at + ISOLATION_MAX);
+        self.isolation = self.majority_at.filter(|_| !has_majority).map(|at| match now - at {
+            missing if missing < RUNNER_TIMEOUT => Isolation::Suspected,
+            missing if missing < ISOLATION_MAX => Isolation::Confirmed,
+            _ => Isolation::Expired,
+        });
+    }
+
+    /// Returns whether failed probes and missing heartbeats are ignored because of an isolation.
+    pub(crate) fn ignores_failures(&self) -> bool {
+        matches!(self.isolation, Some(Isolation::Suspected | Isolation::Confirmed))
     }
 
     /// Returns whether all running servers had time to report.

@@ -25,7 +25,7 @@ use crate::limits::{
     RUNNER_TIMEOUT, RUNNERS_MAX, SLOW_PROBE, STALL, TICK,
 };
 use crate::resolve::Departures;
-use crate::runners::{Runner, Runners, Task, hash};
+use crate::runners::{Isolation, Runner, Runners, Task, hash};
 use crate::settings::Settings;
 
 /// Facts about external nodes that an administrator should know.
@@ -86,6 +86,12 @@ impl CheckScheduler {
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         (self.entries.len(), self.runners.all.len())
+    }
+
+    /// Returns the isolation of the leader at the last tick; `None` if enough servers report to it.
+    #[must_use]
+    pub fn isolation(&self) -> Option<Isolation> {
+        self.runners.isolation
     }
 
     /// Returns the callers whose instances were removed.
@@ -201,9 +207,10 @@ impl CheckScheduler {
     /// [`crate::limits::TICK`], but only while this server is certain to be the leader. `voters` is
     /// the number of voting servers.
     pub fn tick(&mut self, voters: usize, now: Instant) {
-        let gap = self.last_tick.replace(now).map_or(Duration::ZERO, |last| now - last);
+        let mut gap = self.last_tick.replace(now).map_or(Duration::ZERO, |last| now - last);
         if gap > STALL {
             self.postpone(gap, now);
+            gap = TICK;
         }
         self.check_runners(now);
         self.runners.check_majority(voters, now);
@@ -212,10 +219,7 @@ impl CheckScheduler {
         for (key, entry) in &mut self.entries {
             match entry.plan {
                 // Other servers cannot forward heartbeats to an isolated leader.
-                Ok(Plan::Ttl(ttl)) if self.runners.is_leader_isolated => {
-                    entry.due = (entry.due + gap).min(now + ttl);
-                    entry.failing_since = entry.failing_since.map(|since| (since + gap).min(now));
-                }
+                Ok(Plan::Ttl(_)) if self.runners.ignores_failures() => entry.pause(gap, now),
                 Ok(Plan::Ttl(_)) => entry.expire(&self.settings, now),
                 Ok(Plan::Probe { .. }) => {
                     self.has_probes = true;
@@ -237,10 +241,12 @@ impl CheckScheduler {
         let stall = gap.saturating_sub(TICK);
         self.runners.all.values_mut().for_each(|runner| runner.postpone(stall, now));
         for entry in self.entries.values_mut() {
-            let Ok(Plan::Ttl(ttl)) = entry.plan else { continue };
-            let full = now + ttl;
-            entry.due = if gap > LONG_STALL { full } else { (entry.due + stall).min(full) };
-            entry.failing_since = entry.failing_since.map(|since| (since + stall).min(now));
+            entry.pause(stall, now);
+            if let Ok(Plan::Ttl(ttl)) = entry.plan
+                && gap > LONG_STALL
+            {
+                entry.due = now + ttl;
+            }
         }
     }
 
@@ -449,7 +455,7 @@ impl CheckScheduler {
             let problem = match &entry.plan {
                 Err(problem) => problem.to_string(),
                 Ok(Plan::Probe { .. }) if !has_runner => "no server reports as a runner".to_owned(),
-                Ok(_) if self.runners.is_leader_isolated && self.runners.are_known(now) => {
+                Ok(_) if self.runners.ignores_failures() && self.runners.are_known(now) => {
                     "most servers do not report to the leader, so failures do not count; check its RPC port".to_owned()
                 }
                 Ok(Plan::Probe { timeout, .. }) if now > entry.due + 2 * *timeout + LATE => {
@@ -535,7 +541,7 @@ fn conclude(
         return;
     };
     (entry.preferred, entry.rotation) = (None, entry.rotation.wrapping_add(1));
-    if status == Status::Critical && runners.is_leader_isolated {
+    if status == Status::Critical && runners.ignores_failures() {
         // A real failure must not stay hidden for a long interval after the isolation ends.
         entry.end_round(now);
         entry.due = entry.due.min(now + RUNNER_TIMEOUT);

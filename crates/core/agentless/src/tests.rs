@@ -15,7 +15,7 @@ use server::request::RequestError;
 use state::{CheckChanges, Command, Level, Store};
 
 use crate::limits::{JOBS_MAX, TICK};
-use crate::{Action, CheckScheduler, Settings, resolve};
+use crate::{Action, CheckScheduler, Isolation, Settings, resolve};
 
 const SECOND: i64 = 1_000_000_000;
 
@@ -83,7 +83,7 @@ impl World {
                 .iter()
                 .map(|&mode| Runner { mode, serial: 0, jobs: Vec::new() })
                 .collect(),
-            voters: 1,
+            voters: modes.len(),
             down: BTreeMap::new(),
             writes: 0,
         };
@@ -564,7 +564,7 @@ fn a_runner_that_dies_after_a_pause_of_the_leader_hides_no_failure() {
 
 /// Returns three voters with a healthy TTL check at address 1, and a healthy probe at address 100.
 fn three_voters() -> World {
-    let mut world = World { voters: 3, ..World::new(&[Mode::Working; 3]) };
+    let mut world = World::new(&[Mode::Working; 3]);
     world.register(&address(1), 1, None);
     world.register(&address(100), 100, Some(Counts::default()));
     world.pass(5);
@@ -606,6 +606,61 @@ fn a_failure_that_an_isolated_leader_ignores_is_checked_again_before_its_interva
         world.pass(20);
         assert_eq!(world.status(2), Some(status));
     }
+}
+
+#[test]
+fn an_election_is_not_a_confirmed_isolation() {
+    let mut world = three_voters();
+    world.elect();
+    world.step();
+    assert_eq!(world.scheduler.isolation(), Some(Isolation::Suspected));
+    for (mode, seconds, isolation) in [
+        (Mode::Working, 1, None),
+        (Mode::Dead, 7, Some(Isolation::Confirmed)),
+        (Mode::Dead, 60, Some(Isolation::Expired)),
+        (Mode::Working, 1, None),
+    ] {
+        (world.runners[1].mode, world.runners[2].mode) = (mode, mode);
+        world.pass(seconds);
+        assert_eq!(world.scheduler.isolation(), isolation);
+    }
+}
+
+#[test]
+fn a_stall_of_an_isolated_leader_extends_a_ttl_only_once() {
+    let mut world = three_voters();
+    world.pass(4);
+    // About 7 s of the TTL of 10 s have passed when the leader notices its isolation.
+    (world.runners[1].mode, world.runners[2].mode) = (Mode::Dead, Mode::Dead);
+    world.pass(10);
+    world.now += Duration::from_secs(4);
+    (world.runners[1].mode, world.runners[2].mode) = (Mode::Working, Mode::Working);
+    for status in [Status::Passing, Status::Critical] {
+        world.pass(2);
+        assert_eq!(world.status(1), Some(status));
+    }
+}
+
+#[test]
+fn an_isolated_leader_of_ten_thousand_instances_writes_nothing_and_catches_up() {
+    let mut world = World::new(&[Mode::Working; 3]);
+    for number in 100..10_100 {
+        world.register_as(&address(number), number, Some(Counts::default()), |it| {
+            let definition = CheckDefinition { interval: Nanos(10 * SECOND), ..Default::default() };
+            it.checks[0].check.definition = definition.into();
+        });
+    }
+    world.pass(15);
+    let writes = world.writes;
+    world.runners.iter_mut().for_each(|runner| runner.mode = Mode::Dead);
+    world.runners[0].mode = Mode::CutOff;
+    world.down.insert(target(5000), Duration::ZERO);
+    world.pass(15);
+    assert_eq!(world.writes, writes);
+    world.runners.iter_mut().for_each(|runner| runner.mode = Mode::Working);
+    world.pass(10);
+    let unhealthy = (100..10_100).filter(|it| world.status(*it) != Some(Status::Passing));
+    assert_eq!(Vec::from_iter(unhealthy), [5000]);
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use agentless::Notices;
-use agentless::limits::TICK;
+use agentless::limits::{ISOLATION_MAX, TICK};
+use agentless::{Isolation, Notices};
 use futures::future::BoxFuture;
 use raft::node::ProposeError;
 use server::request::Consistency;
@@ -75,7 +75,9 @@ async fn keep_time(server: &Server) {
                 next_comparison =
                     started + (started.elapsed() * COMPARE_DELAY_FACTOR).min(COMPARE_DELAY_MAX);
             }
+            let before = scheduler.isolation();
             scheduler.tick(voters, now());
+            report_isolation(before, scheduler.isolation(), scheduler.counts().1, voters);
             None
         });
         if let Some(watches) = unused {
@@ -93,6 +95,27 @@ fn report(before: Notices, now: Notices) {
     }
     if now.wants_pings && !before.wants_pings {
         tracing::warn!(target: "agent::checks", "a node has the metadata external-probe, but the servers send no pings; give it a TCP or HTTP check");
+    }
+}
+
+fn report_isolation(
+    before: Option<Isolation>,
+    now: Option<Isolation>,
+    reporting: usize,
+    voters: usize,
+) {
+    match (before, now) {
+        _ if before == now => {}
+        (_, Some(Isolation::Confirmed)) => {
+            tracing::warn!(target: "agent::checks", reporting, voters, "most servers do not report to this leader, so it ignores failures of shared and external checks for up to {ISOLATION_MAX:?}; check that they can reach its RPC port");
+        }
+        (_, Some(Isolation::Expired)) => {
+            tracing::warn!(target: "agent::checks", reporting, voters, "most servers still do not report to this leader, so failures of shared and external checks now count without their confirmation; check that they can reach its RPC port");
+        }
+        (Some(Isolation::Confirmed | Isolation::Expired), None) => {
+            tracing::info!(target: "agent::checks", reporting, voters, "most servers report to this leader again");
+        }
+        _ => {}
     }
 }
 
