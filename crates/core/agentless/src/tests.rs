@@ -549,7 +549,8 @@ fn a_replica_on_a_server_does_not_deregister_a_shared_one() {
 
 #[test]
 fn a_runner_that_dies_after_a_pause_of_the_leader_hides_no_failure() {
-    let mut world = World::new(&[Mode::Working, Mode::Dead]);
+    // The dead runner is a read replica, because one of two voters could not stay the leader.
+    let mut world = World { voters: 1, ..World::new(&[Mode::Working, Mode::Dead]) };
     world.step();
     // The leader does not tick while there are no checks.
     world.now += Duration::from_secs(3600);
