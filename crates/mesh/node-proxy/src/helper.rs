@@ -206,6 +206,10 @@ impl Helper {
                 return self.release(pod).map(|runs| (pod_state(runs), Vec::new()));
             }
             Task::Find(pod) => return Ok((pod_state(namespaces::has_process(pod)?), Vec::new())),
+            Task::HasProxy(pod) => {
+                let found = self.namespaces.enter_once(pod)? && has_proxy()?;
+                return Ok((found.to_string(), Vec::new()));
+            }
             Task::ReleaseNode => {
                 if let Some(network) = &self.refusing {
                     setns(&network.namespace, CloneFlags::CLONE_NEWNET)?;
@@ -342,8 +346,7 @@ impl Helper {
         if !self.namespaces.enter_once(pod)? {
             return Ok(false);
         }
-        // If the pod has never joined, a listener belongs to one of its programs.
-        if netfilter::was_served()? && listeners::count(netfilter::outgoing_port()?)? > 0 {
+        if has_proxy()? {
             return Err(io::Error::other("a proxy still serves the pod"));
         }
         netfilter::accept_all()?;
@@ -384,6 +387,12 @@ impl Plugin {
             AtFlags::empty(),
         )?)
     }
+}
+
+/// Returns whether a proxy takes the outgoing connections of the namespace of this thread.
+fn has_proxy() -> io::Result<bool> {
+    // If the pod has never joined, a listener belongs to one of its programs.
+    Ok(netfilter::was_served()? && listeners::count(netfilter::outgoing_port()?)? > 0)
 }
 
 /// Returns the text of a response about a pod.

@@ -36,6 +36,13 @@ pub const ADDRESSES_PER_MESSAGE: usize = 1000;
 /// Time for which a pod that has left the mesh still accepts connections of other proxies.
 pub const INBOUND_LINGER: Duration = Duration::from_secs(3);
 
+/// Longest time for which a new proxy leaves a pod to the old one, because it lacks the certificate
+/// or the intentions. It is limited so that one broken service cannot block an upgrade.
+pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Interval for checking that the old proxy still serves a pod that the new one cannot serve yet.
+pub const HANDOVER_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Time for a response of the helper.
 pub const HELPER_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -18,7 +18,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::destinations::PodDestinations;
 use crate::limits::{
-    AGENT_PORTS, CONNECT_TIMEOUT, EJECTION, ENDPOINT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER,
+    AGENT_PORTS, CONNECT_TIMEOUT, EJECTION, ENDPOINT_TIMEOUT, FAILURES_LOGGED, HANDOVER_INTERVAL,
+    HANDOVER_TIMEOUT, INBOUND_LINGER,
 };
 use crate::pods::{Pod, port_of};
 use crate::shared::NodeProxy;
@@ -36,6 +37,13 @@ pub(crate) async fn serve(
     left: DropGuard,
 ) {
     let Pod { service, namespace, ports, .. } = pod.read().clone();
+    if joining.is_some()
+        && stop.run_until_cancelled(prepare_handover(&node, &uid, &service)).await.is_none()
+    {
+        // The redirection belongs to the old proxy, so it must stay.
+        node.unserved.insert(&uid, &namespace);
+        return;
+    }
     let Some((ipv4, ipv6)) = stop.run_until_cancelled(join(&node, &uid, &pod, joining)).await
     else {
         // The helper may know the network namespace, which may exist no longer.
@@ -70,6 +78,25 @@ pub(crate) async fn serve(
     };
     let accept = |listeners| served.accept(listeners, &outgoing_ends, &incoming_ends);
     tokio::join!(accept(Some(ipv4)), accept(ipv6), leave);
+}
+
+/// Waits while an old proxy serves a pod and this one cannot, as when an upgrade restarts the agent
+/// of the node too. A pod without a proxy never waits, because it would stay unprotected.
+async fn prepare_handover(node: &NodeProxy, uid: &str, service: &str) {
+    let identity = node.identity(service);
+    let wait = async {
+        let mut is_logged = false;
+        while node.sockets.has_proxy(uid).await.unwrap_or(false)
+            && timeout(HANDOVER_INTERVAL, identity.wait_until_loaded()).await.is_err()
+        {
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::info!(target: "agent::proxy", service, pod = uid, "the old proxy keeps a pod until its certificate and intentions are loaded");
+            }
+        }
+    };
+    if timeout(HANDOVER_TIMEOUT, wait).await.is_err() {
+        tracing::warn!(target: "agent::proxy", service, pod = uid, "taking over a pod without its certificate or intentions, so its calls fail; check the agent of this node");
+    }
 }
 
 /// Redirects the connections of a pod. Retries until the pod runs.

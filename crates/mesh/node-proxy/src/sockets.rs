@@ -51,6 +51,8 @@ pub(crate) enum Task<'a> {
     Release(&'a str),
     /// Respond whether the pod has ended.
     Find(&'a str),
+    /// Respond `true` if a proxy serves the pod, or else `false`.
+    HasProxy(&'a str),
     /// Remove the rule in the network namespace of the node.
     ReleaseNode,
     /// Return the callers from outside of the mesh.
@@ -94,6 +96,7 @@ impl<'a> Task<'a> {
             "connect" => of_pod.and_then(|(pod, it)| Some(Self::Connect(pod, it.parse().ok()?))),
             "release" if is_uid => Some(Self::Release(argument)),
             "find" if is_uid => Some(Self::Find(argument)),
+            "has-proxy" if is_uid => Some(Self::HasProxy(argument)),
             "release-node" => Some(Self::ReleaseNode),
             "leave" if is_uid => Some(Self::Leave(argument)),
             "outside" if is_uid => Some(Self::Outside(argument)),
@@ -118,6 +121,7 @@ impl fmt::Display for Task<'_> {
             }
             Self::Release(pod) => write!(f, "release {pod}"),
             Self::Find(pod) => write!(f, "find {pod}"),
+            Self::HasProxy(pod) => write!(f, "has-proxy {pod}"),
             Self::ReleaseNode => f.write_str("release-node "),
             Self::Redirect(pod, rules) => write!(f, "redirect {pod} {}", serde_json::json!(rules)),
             Self::Destinations(pod, change) => {
@@ -256,6 +260,11 @@ impl Sockets {
     /// Returns whether a pod has processes.
     pub(crate) async fn runs(&self, pod: &str) -> io::Result<bool> {
         self.request(Task::Find(pod), Vec::new()).await.map(|(text, _)| text != ENDED)
+    }
+
+    /// Returns whether any proxy serves a pod.
+    pub(crate) async fn has_proxy(&self, pod: &str) -> io::Result<bool> {
+        self.request(Task::HasProxy(pod), Vec::new()).await?.0.parse().map_err(io::Error::other)
     }
 
     /// Removes the rule in the network namespace of the node.

@@ -106,6 +106,14 @@ impl Identity {
         &self.protections
     }
 
+    /// Waits until connections can be served without the agent: the certificate, the intentions and
+    /// the config entries are known.
+    pub async fn wait_until_loaded(&self) {
+        self.certificates.current().await;
+        self.intentions.wait_until_loaded().await;
+        self.protections.wait_until_loaded().await;
+    }
+
     async fn tls(&self) -> Result<Arc<Tls>, ConnectionError> {
         self.certificates.current().await.ok_or(ConnectionError::Stopping)
     }

@@ -96,6 +96,14 @@ impl Intentions {
         self.state.lock()
     }
 
+    /// Waits until the intentions are known.
+    pub(crate) async fn wait_until_loaded(&self) {
+        let loaded = self.loaded.notified();
+        if self.lock().policy.is_none() {
+            loaded.await;
+        }
+    }
+
     /// Admits a connection of a service; `None` if an intention denies it.
     ///
     /// # Errors

@@ -74,6 +74,11 @@ impl Protections {
         *self.state.lock() = State { registered, effective: None };
     }
 
+    /// Waits until the config entries are known.
+    pub(crate) async fn wait_until_loaded(&self) {
+        self.central.current().await;
+    }
+
     /// Returns the settings, which are decoded and merged once after each change. Settings that
     /// cannot be decoded refuse all connections.
     async fn current(&self) -> Result<Arc<Effective>, ConnectionError> {
