@@ -86,7 +86,8 @@ async fn prepare_handover(node: &NodeProxy, uid: &str, service: &str) {
     let identity = node.identity(service);
     let wait = async {
         let mut is_logged = false;
-        while node.sockets.has_proxy(uid).await.unwrap_or(false)
+        // While the helper fails, the pod cannot join anyway.
+        while node.sockets.has_proxy(uid).await.unwrap_or(true)
             && timeout(HANDOVER_INTERVAL, identity.wait_until_loaded()).await.is_err()
         {
             if !std::mem::replace(&mut is_logged, true) {

@@ -692,7 +692,7 @@ fn a_new_proxy_without_certificates_takes_only_pods_that_have_no_proxy() {
     let by_mesh = || call_in_mesh(&web, &format!("{}:8080", api.address));
 
     let alone = start("alone", reader);
-    assert!(!wait_for_both_pods("alone", "joined the mesh").contains("old proxy"));
+    assert!(!wait_for_both_pods("alone", "joined the mesh").contains("taking over"));
     drop(alone);
     let old = start("old", ROOT);
     wait_for_both_pods("old", "joined the mesh");
@@ -710,7 +710,7 @@ fn a_new_proxy_without_certificates_takes_only_pods_that_have_no_proxy() {
     }
     policy["Rules"] = rules(&["web", "api"]).into();
     put(&server, &format!("/v1/acl/policy/{}", policy["ID"].as_str().expect("an ID")), &policy);
-    wait_for_both_pods("new", "joined the mesh");
+    assert!(!wait_for_both_pods("new", "joined the mesh").contains("taking over"));
     old.terminate();
     by_mesh().expect("the new proxy has taken over");
 }
