@@ -84,6 +84,8 @@ pub struct Incidents {
     pub failed_lookups: u64,
     /// Sessions that ended while they held a lock.
     pub lost_locks: u64,
+    /// Locks whose watch has failed or has shown another session.
+    pub abandoned_locks: u64,
     /// Numbers of errors, by text.
     pub errors: BTreeMap<String, u64>,
 }
@@ -93,6 +95,7 @@ impl AddAssign for Incidents {
         self.incomplete_results += other.incomplete_results;
         self.failed_lookups += other.failed_lookups;
         self.lost_locks += other.lost_locks;
+        self.abandoned_locks += other.abandoned_locks;
         for (text, count) in other.errors {
             *self.errors.entry(text).or_default() += count;
         }

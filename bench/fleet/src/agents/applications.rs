@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, interval_at, sleep};
 
-use super::interface::{Agent, Reply, SESSION_TTL, Watch};
+use super::interface::{Agent, Reply, SESSION_TTL, Watch, lock_key};
 use crate::control::Incidents;
 use crate::layout::{INITIAL_TAG, Service, UPDATED_TAG, holds_lock};
 
@@ -164,7 +164,7 @@ impl Applications {
                         service.is_in_rollout() && text.contains(INITIAL_TAG);
                     self.shared.note_result(observed.is_complete);
                 }
-                Watch::Key => {
+                Watch::Key | Watch::Lock(_) => {
                     let entries: Value = serde_json::from_slice(&body).unwrap_or_default();
                     observed.generation = entries[0]["Flags"].as_u64().unwrap_or_default();
                 }
@@ -173,18 +173,46 @@ impl Applications {
     }
 
     async fn hold_lock(self: Arc<Self>) {
-        let key = format!("locks/{}", self.number);
+        let key = lock_key(self.number);
         loop {
             let session = self.retry("session", RETRY_MAX, || self.agent.create_session()).await;
-            let mut has_lock = false;
-            while self.retry("renewal", RETRY_FIRST, || self.agent.renew(&session)).await {
-                has_lock = has_lock || self.agent.acquire(&key, &session).await.unwrap_or(false);
-                self.observed.lock().has_lock = has_lock;
-                sleep(Duration::from_secs(SESSION_TTL) / 2).await;
+            let renew = async {
+                while self.retry("renewal", RETRY_FIRST, || self.agent.renew(&session)).await {
+                    sleep(Duration::from_secs(SESSION_TTL) / 2).await;
+                }
+            };
+            let hold = async {
+                loop {
+                    if self.agent.acquire(&key, &session).await.unwrap_or(false) {
+                        self.observed.lock().has_lock = true;
+                        self.monitor_lock(&session).await;
+                    }
+                    sleep(RETRY_MAX / 2).await;
+                }
+            };
+            tokio::select! {
+                () = renew => {}
+                () = hold => {}
             }
             self.observed.lock().has_lock = false;
-            self.shared.incidents.lock().lost_locks += u64::from(has_lock);
+            self.shared.incidents.lock().lost_locks += 1;
         }
+    }
+
+    /// Watches the lock as Consul's Go client does by default, and gives it up at the first error.
+    async fn monitor_lock(&self, session: &str) {
+        let mut index = 0;
+        while let Ok((next, body)) = self
+            .agent
+            .watch(Watch::Lock(self.number), index)
+            .await
+            .inspect_err(|error| self.shared.note_error("watch of a lock", error))
+            && String::from_utf8_lossy(&body).contains(session)
+        {
+            index = next;
+        }
+        self.observed.lock().has_lock = false;
+        self.shared.incidents.lock().abandoned_locks += 1;
     }
 
     /// Repeats a request until it succeeds, with exponential backoff and jitter.

@@ -25,7 +25,7 @@ use tokio::sync::broadcast;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::interface::{Agent, Reply, SESSION_TTL, Watch};
+use super::interface::{Agent, Reply, SESSION_TTL, Watch, lock_key};
 use crate::control::ServerMember;
 use crate::layout::{DATACENTER, Layout, SERVERS, Service, WATCHED_KEY, node_id, node_name};
 
@@ -198,6 +198,10 @@ impl Agent for HollowAgent {
         Box::pin(async move {
             let (consistency, query) = match watch {
                 Watch::Health(service) => (Consistency::Stale, health_query(service, true)),
+                Watch::Lock(agent) => (
+                    Consistency::Consistent,
+                    Query::KvGet { key: lock_key(agent).as_str().into(), times: false },
+                ),
                 Watch::Key => {
                     (Consistency::Default, Query::KvGet { key: WATCHED_KEY.into(), times: false })
                 }

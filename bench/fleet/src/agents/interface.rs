@@ -19,6 +19,13 @@ pub enum Watch {
     Health(Service),
     /// The watched key, from the leader.
     Key,
+    /// The lock of the agent with this number, with consistent reads.
+    Lock(usize),
+}
+
+/// Returns the key of the lock of an agent.
+pub fn lock_key(agent: usize) -> String {
+    format!("locks/{agent}")
 }
 
 /// A hollow or real client agent.

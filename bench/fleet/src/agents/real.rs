@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
-use super::interface::{Agent, Reply, SESSION_TTL, Watch};
+use super::interface::{Agent, Reply, SESSION_TTL, Watch, lock_key};
 use crate::http::Api;
 use crate::layout::{Service, WATCHED_KEY};
 
@@ -44,6 +44,7 @@ impl Agent for RealAgent {
             Watch::Health(service) => {
                 format!("/v1/health/service/{}?passing&stale&index={index}", service.name())
             }
+            Watch::Lock(agent) => format!("/v1/kv/{}?consistent&index={index}", lock_key(agent)),
             Watch::Key => format!("/v1/kv/{WATCHED_KEY}?index={index}"),
         };
         Box::pin(async move { self.0.send("GET", &path, b"").await.map(|it| (it.index, it.body)) })

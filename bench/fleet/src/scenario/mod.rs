@@ -73,6 +73,10 @@ async fn measure(scenario: &mut Scenario<'_>, phase: Phase) -> Result<PhaseResul
         checks.push((incidents.failed_lookups, "failed lookups"));
         checks.push((incidents.lost_locks, "lost locks"));
     }
+    // Without servers, no watch can show that a lock is still held.
+    if !matches!(phase, Phase::Outage | Phase::Restore) {
+        checks.push((incidents.abandoned_locks, "locks that their holders gave up"));
+    }
     checks.retain(|(count, _)| *count > 0);
     failures.extend(checks.iter().map(|(count, name)| format!("{name}: {count}")));
     let mut servers = Vec::new();
