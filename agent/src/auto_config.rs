@@ -342,8 +342,8 @@ async fn send_request(
     connection: &Connection,
     request: &AutoConfigRequest,
 ) -> Result<AutoConfigResponse> {
-    let call = connection.call(Method::AutoConfig as u8, message::encode(request));
-    let response = timeout(CALL_TIMEOUT, call).await.context("it did not answer in time")??;
+    let call = connection.call(Method::AutoConfig as u8, message::encode(request), CALL_TIMEOUT);
+    let response = call.await.context("it did not answer in time")??;
     Ok(message::decode::<Result<AutoConfigResponse, RequestError>>(&response)
         .context("its answer cannot be read")??)
 }

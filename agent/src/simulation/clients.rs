@@ -114,8 +114,10 @@ pub async fn send(server: usize, action: Action) -> Result<Response, NoResponse>
             }
             _ => NoResponse::Unknown,
         }),
-        Err(CallError::Lost(_) | CallError::TooLarge) => Err(NoResponse::Unknown),
-        Err(CallError::NotSent(_) | CallError::Refused) => Err(NoResponse::ProposeError),
+        Err(CallError::Lost(_) | CallError::Unread(_)) => Err(NoResponse::Unknown),
+        Err(CallError::NotSent(_) | CallError::Refused | CallError::Stopping) => {
+            Err(NoResponse::ProposeError)
+        }
     }
 }
 

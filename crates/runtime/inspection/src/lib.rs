@@ -146,8 +146,8 @@ impl Collector<'_> {
                 .await
             {
                 Ok(reply) => message::decode_response(&reply),
-                Err(CallError::NotSent(error) | CallError::Lost(error)) => {
-                    return Err(NoReport::Unreachable(error));
+                Err(error @ (CallError::NotSent(_) | CallError::Stopping | CallError::Lost(_))) => {
+                    return Err(NoReport::Unreachable(error.to_string()));
                 }
                 Err(error) => return Err(NoReport::Refused(error.to_string())),
             }

@@ -142,10 +142,10 @@ impl Client {
             tracing::error!(target: "agent::server::raft", peer = %address, ?method, %error, "failed to contact a server");
         }
         let response = response.map_err(|error| match error {
-            CallError::NotSent(_) | CallError::Refused => {
+            CallError::NotSent(_) | CallError::Refused | CallError::Stopping => {
                 RPCError::Unreachable(Unreachable::new(&error))
             }
-            CallError::Lost(_) | CallError::TooLarge => {
+            CallError::Lost(_) | CallError::Unread(_) => {
                 RPCError::Network(NetworkError::new(&error))
             }
         })?;

@@ -7,22 +7,24 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use budget::limits::{MESSAGE_FREE_BYTES, REQUEST_BYTES_MAX};
 use budget::{Account, Class, Overloaded, RequestContext, Reservation, Source};
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes};
 use parking_lot::Mutex;
 use server::request::RequestError;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::connection::{
-    ALL_CALLS, ReadError, fill, queue_capacity, read_frame, skip_frame, write_frames,
+use super::frame::{ALL_CALLS, ConnectionKind, Frame, FrameError, HEADER_BYTES, Kind, PING_CALL};
+use super::mux::{
+    FrameReader, Framing, Mux, Outbox, PartialMessage, ReadError, SERVED_CALL, ServedCall,
+    queue_capacity,
 };
-use super::frame::{ConnectionKind, Frame, FrameError, HEADER_BYTES, Kind};
-use super::wire::{Reader, Wire};
+use super::wire::Wire;
 use super::{decoded_size, limits, message};
 
 /// Response to a call.
@@ -108,53 +110,133 @@ impl Client {
 
 /// Next step for a frame.
 enum Received {
-    /// Handle the frame.
+    /// Handle this call.
     Admitted(Frame),
     /// Send this response instead.
     Rejected(Frame),
+    /// Cancel the call with this number.
+    Canceled(u64),
+    /// The frame needs no further step.
+    Consumed,
+}
+
+/// Call of which some chunks have arrived.
+struct PartialCall {
+    message: PartialMessage,
+    /// Time by which the next chunk must arrive.
+    deadline: Instant,
 }
 
 /// Reading side of a connection.
 struct Incoming<'a, H> {
-    reader: Reader,
-    buffer: BytesMut,
+    reader: FrameReader,
+    partial: HashMap<u64, PartialCall>,
+    mux: &'a Mux,
     client: &'a Client,
     handler: &'a H,
 }
 
 impl<H: Handler> Incoming<'_, H> {
-    /// Returns the next frame; `None` at the end of the connection.
+    /// Reads the next frame; `None` at the end of the connection.
     async fn next(&mut self) -> Result<Option<Received>, ReadError> {
-        if self.client.kind.is_of_raft() {
-            return self.next_of_any_size().await;
-        }
-        match read_frame(&mut self.reader, &mut self.buffer, HEADER_BYTES + REQUEST_BYTES_MAX).await
-        {
-            Ok(Some(frame)) => Ok(Some(self.admit(frame).await)),
-            Ok(None) => Ok(None),
-            Err(ReadError::Frame(FrameError::Length(length)))
-                if (HEADER_BYTES..=limits::FRAME_TO_SERVER_MAX).contains(&length)
-                    && self.client.kind == ConnectionKind::Requests =>
-            {
-                Box::pin(self.next_large(length)).await
+        let read = self.reader.next(self.unchecked_length_max());
+        let read = match self.partial.values().map(|it| it.deadline).min() {
+            Some(end) => Box::pin(timeout_at(end, read)).await.map_err(|_| ReadError::Slow)?,
+            None => read.await,
+        };
+        let frame = match read {
+            Ok(Some(frame)) => frame,
+            Ok(None) => return Ok(None),
+            Err(ReadError::Frame(FrameError::Length(length))) => {
+                return Box::pin(self.next_large(length)).await;
             }
-            Err(error) => Err(error),
+            Err(error) => return Err(error),
+        };
+        Ok(Some(match frame.kind {
+            Kind::Call if frame.call == PING_CALL => {
+                self.mux.update(|it| (it.framing, it.owes_ack) = (Framing::Chunks, true));
+                Received::Consumed
+            }
+            Kind::Call => self.admit(frame).await,
+            Kind::Begin | Kind::Chunk => Box::pin(self.add_chunk(frame)).await?,
+            Kind::Ack => {
+                self.mux.update(|outbox| outbox.note_ack(frame, Instant::now()))?;
+                Received::Consumed
+            }
+            Kind::Cancel => {
+                self.partial.remove(&frame.call);
+                Received::Canceled(frame.call)
+            }
+            Kind::Reply | Kind::Refused | Kind::Progress => {
+                return Err(ReadError::Unexpected(frame.kind));
+            }
+        }))
+    }
+
+    /// Returns the length up to which a frame is stored before its credentials are checked.
+    fn unchecked_length_max(&self) -> usize {
+        if self.client.kind.is_of_raft() {
+            limits::FRAME_TO_SERVER_MAX
+        } else {
+            HEADER_BYTES + REQUEST_BYTES_MAX
         }
     }
 
-    async fn next_of_any_size(&mut self) -> Result<Option<Received>, ReadError> {
-        let frame =
-            read_frame(&mut self.reader, &mut self.buffer, limits::FRAME_TO_SERVER_MAX).await?;
-        Ok(frame.map(Received::Admitted))
+    /// Checks the length of a frame that exceeds [`Self::unchecked_length_max`].
+    fn check_large(&self, length: usize) -> Result<(), FrameError> {
+        let is_valid = (HEADER_BYTES..=limits::FRAME_TO_SERVER_MAX).contains(&length)
+            && self.client.kind == ConnectionKind::Requests;
+        if is_valid { Ok(()) } else { Err(FrameError::Length(length)) }
+    }
+
+    /// Adds a chunk to its call. The chunks of a rejected call are discarded.
+    async fn add_chunk(&mut self, mut frame: Frame) -> Result<Received, ReadError> {
+        self.mux.update(|outbox| outbox.note_chunk(Instant::now()));
+        let is_of_raft = self.client.kind.is_of_raft();
+        let large_from = self.unchecked_length_max() - HEADER_BYTES;
+        let mut message = if frame.kind == Kind::Begin {
+            if self.partial.len() >= if is_of_raft { 1 } else { limits::SIZE_CLASSES } {
+                return Err(ReadError::Unexpected(frame.kind));
+            }
+            let length = frame.take_message_length()?;
+            let memory = if length > large_from {
+                self.check_large(HEADER_BYTES + length)?;
+                self.admit_large(&frame, length).await
+            } else if is_of_raft {
+                Ok(Reservation::default())
+            } else {
+                self.reserve(&frame, length)
+            };
+            match memory {
+                Ok(memory) => PartialMessage::new(length, memory),
+                Err(response) => return Ok(Received::Rejected(response)),
+            }
+        } else {
+            let Some(call) = self.partial.remove(&frame.call) else {
+                return Ok(Received::Consumed);
+            };
+            call.message
+        };
+        let Some((payload, memory)) = message.push(&frame.payload)? else {
+            let deadline = Instant::now() + limits::FRAME_TIMEOUT;
+            self.partial.insert(frame.call, PartialCall { message, deadline });
+            return Ok(Received::Consumed);
+        };
+        let frame = Frame { kind: Kind::Call, payload, ..frame };
+        if frame.payload.len() > large_from {
+            return Ok(admit_with(frame, memory));
+        }
+        drop(memory);
+        Ok(self.admit(frame).await)
     }
 
     fn is_authenticated(&self, head: &[u8]) -> bool {
         self.client.kind == ConnectionKind::Requests && self.handler.is_authenticated(head)
     }
 
-    /// Decides about a frame that is small enough for any caller.
+    /// Decides about a call that is small enough for any caller.
     async fn admit(&self, frame: Frame) -> Received {
-        if frame.kind != Kind::Call {
+        if self.client.kind.is_of_raft() {
             return Received::Admitted(frame);
         }
         // The payload would otherwise keep the whole read buffer, which is not charged.
@@ -198,37 +280,51 @@ impl<H: Handler> Incoming<'_, H> {
         }
     }
 
-    /// Reads a large frame if it has valid credentials, and skips it otherwise. The connection
-    /// stays open, because a client agent shares it between many callers.
+    /// Reserves `bytes` for a call of which `head` has the start. The error is the response.
+    fn reserve(&self, head: &Frame, bytes: usize) -> Result<Reservation, Frame> {
+        // The address of the caller is at the end of the call.
+        let account = self.handler.account(&head.payload, self.client.context(&[]).source);
+        account.try_reserve(Class::Request, bytes).map_err(|_| refusal(head.method, head.call))
+    }
+
+    /// Like [`Self::reserve`], for a call that needs valid credentials because of its size.
+    async fn admit_large(&self, head: &Frame, bytes: usize) -> Result<Reservation, Frame> {
+        if !self.is_authenticated(&head.payload)
+            && let Some(response) = self.rejection(head.method, head.call, &head.payload).await
+        {
+            return Err(response);
+        }
+        self.reserve(head, bytes)
+    }
+
+    /// Reads a large frame of an earlier version if it has valid credentials, and skips it otherwise.
+    /// The connection stays open, because a client agent shares it between many callers.
     async fn next_large(&mut self, length: usize) -> Result<Option<Received>, ReadError> {
-        fill(&mut self.reader, &mut self.buffer, 4 + HEADER_BYTES + limits::HEAD_BYTES).await?;
-        // The length and the kind precede the method.
-        let mut head = &self.buffer[5..];
-        let method = head.get_u8();
-        let call = head.get_u64_le();
-        let rejection = if self.is_authenticated(head) {
-            None
-        } else {
-            self.rejection(method, call, head).await
+        self.check_large(length)?;
+        self.reader.fill(4 + HEADER_BYTES + limits::HEAD_BYTES).await?;
+        let mut start = &self.reader.buffer[4..];
+        if start.get_u8() != Kind::Call as u8 {
+            return Err(FrameError::Length(length).into());
+        }
+        let head = Frame {
+            kind: Kind::Call,
+            method: start.get_u8(),
+            call: start.get_u64_le(),
+            payload: start.copy_to_bytes(limits::HEAD_BYTES),
         };
-        // The address of the caller is at the end of the frame.
-        let account = self.handler.account(head, self.client.context(&[]).source);
-        // With this capacity, `read_frame` never doubles the buffer.
+        // With this capacity, the reader never doubles the buffer.
         let capacity = length + length.min(limits::READ_BYTES_MAX);
-        let reserve =
-            || account.try_reserve(Class::Request, capacity).map_err(|_| refusal(method, call));
-        let response = match rejection.map_or_else(reserve, Err) {
+        match self.admit_large(&head, capacity).await {
             Ok(memory) => {
-                self.buffer.reserve(capacity);
-                let frame =
-                    read_frame(&mut self.reader, &mut self.buffer, limits::FRAME_TO_SERVER_MAX)
-                        .await?;
-                return Ok(frame.map(|frame| admit_with(frame, memory)));
+                self.reader.buffer.reserve(capacity);
+                let frame = self.reader.next(limits::FRAME_TO_SERVER_MAX).await?;
+                Ok(frame.map(|frame| admit_with(frame, memory)))
             }
-            Err(response) => response,
-        };
-        skip_frame(&mut self.reader, &mut self.buffer, length).await?;
-        Ok(Some(Received::Rejected(response)))
+            Err(response) => {
+                self.reader.skip(length).await?;
+                Ok(Some(Received::Rejected(response)))
+            }
+        }
     }
 }
 
@@ -295,6 +391,7 @@ struct Running {
     tasks: Arc<Mutex<HashMap<u64, RunningCall>>>,
     permits: Arc<Semaphore>,
     replies: mpsc::Sender<Frame>,
+    mux: Arc<Mux>,
 }
 
 impl Drop for Running {
@@ -312,7 +409,10 @@ impl Running {
     }
 
     fn cancel(&self, call: u64) {
-        forget(&self.tasks, call).inspect(RunningCall::abort);
+        match forget(&self.tasks, call) {
+            Some(running) => running.abort(),
+            None => self.mux.update(|outbox| outbox.discard(call)),
+        }
     }
 
     /// Cancels the reads, waits for the responses to the writes, and refuses all other calls. No
@@ -327,7 +427,7 @@ impl Running {
         let _all = self.permits.acquire_many(limits::CALLS_PER_CONNECTION_MAX as u32).await;
         self.send(refusal(0, ALL_CALLS)).await;
         // The client closes the connection. Closing it here could reset it and discard responses.
-        tokio::time::sleep(limits::CLOSE_TIMEOUT).await;
+        sleep(limits::CLOSE_TIMEOUT).await;
     }
 
     async fn begin<H: Handler>(&self, handler: &H, client: &Client, frame: Frame) {
@@ -345,6 +445,7 @@ impl Running {
         }
         let request = frame.clone();
         let response = client.context(&frame.payload).scope(response);
+        let response = SERVED_CALL.scope(ServedCall { mux: self.mux.clone(), call }, response);
         let replies = self.replies.clone();
         let on_list = self.tasks.clone();
         // The lock is held until the task is in the list. Otherwise a short task could try to
@@ -394,10 +495,16 @@ pub(crate) async fn serve_until_drained<H: Handler>(
     let closed = closed.child_token();
     let draining = draining.child_token();
     let _close = closed.clone().drop_guard();
-    tokio::spawn(write_frames(writer, queue, closed.clone()));
+    let mux = Mux::new(Outbox::new(Framing::Whole, false), closed.clone());
+    let writing = mux.clone();
+    tokio::spawn(async move {
+        let on_progress = |calls: Vec<u64>| writing.update(|it| it.owed_progress.extend(calls));
+        writing.write_frames(writer, queue, on_progress).await;
+    });
     let permits = Arc::new(Semaphore::new(limits::CALLS_PER_CONNECTION_MAX));
-    let running = Running { tasks: Arc::default(), permits, replies };
-    let mut incoming = Incoming { reader, buffer: BytesMut::new(), client, handler };
+    let running = Running { tasks: Arc::default(), permits, replies, mux: mux.clone() };
+    let reader = FrameReader::new(reader, mux.clone());
+    let mut incoming = Incoming { reader, partial: HashMap::new(), mux: &mux, client, handler };
     let drained = async {
         draining.cancelled().await;
         running.drain().await;
@@ -407,6 +514,27 @@ pub(crate) async fn serve_until_drained<H: Handler>(
         () = closed.cancelled() => {}
         () = drained => {}
         () = receive_calls(&mut incoming, &running, &draining) => {}
+        () = until_stuck(&mux) => {
+            tracing::info!(peer = %client.peer, "closed a server RPC connection: the client has stopped answering");
+        }
+    }
+}
+
+/// Waits until a client has stopped pinging, or acknowledging chunks. Its blocking queries and
+/// replies would otherwise stay in memory for as long as a relay keeps the connection open.
+async fn until_stuck(mux: &Mux) {
+    let mut silence = Duration::ZERO;
+    while silence < limits::CLIENT_SILENCE_MAX {
+        let before = mux.bytes_read();
+        sleep(limits::CLIENT_CHECK_INTERVAL).await;
+        if mux.inspect(Outbox::waiting_since).is_some_and(|it| it.elapsed() > limits::FRAME_TIMEOUT)
+        {
+            return;
+        }
+        // Earlier versions do not ping.
+        let is_silent =
+            mux.bytes_read() == before && mux.inspect(|it| it.framing == Framing::Chunks);
+        silence = if is_silent { silence + limits::CLIENT_CHECK_INTERVAL } else { Duration::ZERO };
     }
 }
 
@@ -431,22 +559,20 @@ async fn receive_calls<H: Handler>(
         }
         match incoming.next().await {
             Ok(Some(Received::Rejected(response))) => running.send(response).await,
-            Ok(Some(Received::Admitted(frame))) => match frame.kind {
-                Kind::Call if !client.may_serve && handler.is_for_servers(frame.method) => {
-                    let method = frame.method;
+            Ok(Some(Received::Admitted(frame))) => {
+                let method = frame.method;
+                if !client.may_serve && handler.is_for_servers(method) {
                     tracing::warn!(%peer, method, "closed a server RPC connection: the method needs a server certificate");
                     return;
                 }
-                Kind::Call if draining.is_cancelled() => {
-                    running.send(refusal(frame.method, frame.call)).await;
+                if draining.is_cancelled() {
+                    running.send(refusal(method, frame.call)).await;
+                } else {
+                    running.begin(handler, client, frame).await;
                 }
-                Kind::Call => running.begin(handler, client, frame).await,
-                Kind::Cancel => running.cancel(frame.call),
-                Kind::Reply | Kind::Refused => {
-                    tracing::info!(%peer, "closed a server RPC connection: unexpected frame from the client");
-                    return;
-                }
-            },
+            }
+            Ok(Some(Received::Canceled(call))) => running.cancel(call),
+            Ok(Some(Received::Consumed)) => {}
             Ok(None) => return,
             Err(error) => {
                 tracing::info!(%peer, %error, "closed a server RPC connection");

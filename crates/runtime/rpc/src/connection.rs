@@ -6,24 +6,30 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use budget::limits::MESSAGE_FREE_BYTES;
-use budget::{Account, AdmissionController, Permit, Principal, Queue, SizeLimits};
-use bytes::{Buf as _, Bytes, BytesMut};
+use budget::{Account, AdmissionController, Class, Permit, Principal, Queue, SizeLimits};
+use bytes::{Buf as _, Bytes};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{
-    ConnectionKind, Frame, FrameError, HANDSHAKE_RESPONSE_BYTES, HEADER_BYTES, HandshakeRequest,
-    HandshakeResponse, Kind,
+    ALL_CALLS, Frame, FrameError, HANDSHAKE_RESPONSE_BYTES, HEADER_BYTES, HandshakeRequest,
+    HandshakeResponse, Kind, PING_CALL,
 };
-use super::wire::{Reader, Wire, Writer};
+use super::mux::{
+    FrameReader, Framing, Mux, Outbox, PartialMessage, ReadError, SERVED_CALL, ServedCall,
+    queue_capacity,
+};
+use super::wire::Wire;
 use super::{decoded_size, limits};
 use crate::tls::{Dial, Refusal, reason};
 
@@ -40,66 +46,145 @@ pub enum CallError {
          memory or limits.request_memory_max_bytes"
     )]
     Refused,
+    /// The server worked until it began to stop. The call has changed nothing.
+    #[error("the server is stopping")]
+    Stopping,
     /// The connection broke, or the response timed out. The call may or may not have been executed.
     #[error("{0}")]
     Lost(String),
     /// The call was executed, but this agent has too little memory for its response.
+    #[error(transparent)]
+    Unread(#[from] UnreadReply),
+}
+
+/// Reason why this agent has discarded a response. Another server would send the same one.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum UnreadReply {
+    /// The response never fits.
     #[error("the response is too large for the memory of this agent")]
     TooLarge,
+    /// Other requests use the memory.
+    #[error(transparent)]
+    Overloaded(budget::Overloaded),
 }
 
 impl CallError {
     /// Returns whether the call was certainly not executed and can be retried on another server.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
-        matches!(self, Self::NotSent(_) | Self::Refused)
+        matches!(self, Self::NotSent(_) | Self::Refused | Self::Stopping)
     }
 }
-
-/// Number that no call has. A server that stops refuses it after the response to its last write: no
-/// call without a response has changed anything, and none will.
-pub(super) const ALL_CALLS: u64 = 0;
 
 /// Response to a call, with the memory for decoding it.
 type Outcome = Result<(Bytes, Permit), CallError>;
 
-type PendingCalls = HashMap<u64, oneshot::Sender<Outcome>>;
-
 /// Limits for the replies on a connection.
-enum Replies {
-    /// Replies of a server, which can need this many bytes when they are decoded. A larger one only
-    /// fails its call.
-    OfServer(usize, Account),
-    /// Replies up to this length. The caller limits their decoding.
-    UpTo(usize),
+struct Replies {
+    /// Maximum length of a reply. A longer one only fails its call.
+    length_max: usize,
+    /// Maximum memory of a decoded reply; `None` if the caller limits the decoding.
+    decoded_bytes_max: Option<usize>,
+    account: Account,
+}
+
+/// Call without a response.
+struct PendingCall {
+    sender: oneshot::Sender<Outcome>,
+    /// Start of the call, or a recent time at which its request or reply has progressed.
+    progressed_at: Instant,
+    /// Call of another agent for which this server makes the call.
+    served: Option<ServedCall>,
+    reply: Option<Box<PartialMessage>>,
+}
+
+impl PendingCall {
+    fn note_progress(&mut self) {
+        if self.progressed_at.elapsed() >= limits::PROGRESS_INTERVAL / 2 {
+            self.progressed_at = Instant::now();
+            self.served.iter().for_each(ServedCall::report_progress);
+        }
+    }
+}
+
+/// Calls of a connection.
+struct Calls {
+    pending: HashMap<u64, PendingCall>,
+    last_call: u64,
+    /// End of the last round trip.
+    answered_at: Instant,
+    /// Last call before `answered_at`. Only the reply to a later one is a new round trip: blocking
+    /// queries also return if nothing reaches the server any more.
+    answered_call: u64,
+}
+
+impl Calls {
+    fn note_round_trip(&mut self) {
+        (self.answered_at, self.answered_call) = (Instant::now(), self.last_call);
+    }
 }
 
 struct Shared {
-    /// Pending calls; `None` once the connection is closed.
-    waiting: Mutex<Option<PendingCalls>>,
-    next_call: AtomicU64,
-    closed: CancellationToken,
+    calls: Mutex<Calls>,
+    mux: Arc<Mux>,
+    /// Address of the server, for the log.
+    peer: SocketAddr,
 }
 
 impl Shared {
-    fn with_waiting<R>(&self, act: impl FnOnce(&mut Option<PendingCalls>) -> R) -> R {
-        // The map stays valid if a thread panics while holding the lock, because entries are only
-        // inserted and removed.
-        act(&mut self.waiting.lock())
+    fn close(&self, error: &CallError) {
+        self.mux.closed.cancel();
+        let pending = std::mem::take(&mut self.calls.lock().pending);
+        for call in pending.into_values() {
+            // The caller may have stopped waiting.
+            let _ = call.sender.send(Err(error.clone()));
+        }
     }
 
-    fn close(&self, reason: &str) {
-        self.close_with(&CallError::Lost(reason.to_owned()));
+    fn with_call<R>(&self, call: u64, act: impl FnOnce(&mut PendingCall) -> R) -> Option<R> {
+        self.calls.lock().pending.get_mut(&call).map(act)
     }
 
-    fn close_with(&self, error: &CallError) {
-        self.closed.cancel();
-        if let Some(waiting) = self.with_waiting(Option::take) {
-            for (_, sender) in waiting {
-                // The caller may have stopped waiting.
-                let _ = sender.send(Err(error.clone()));
+    fn answered_at(&self) -> Instant {
+        self.calls.lock().answered_at
+    }
+
+    /// Pings whenever there was no round trip for a while, until the connection closes.
+    async fn keep_alive(&self) {
+        while !self.mux.closed.is_cancelled() {
+            let answered_at = self.answered_at();
+            sleep_until(answered_at + limits::PING_INTERVAL).await;
+            if self.answered_at() == answered_at {
+                self.close_if_stuck(limits::PING_TIMEOUT).await;
             }
         }
+    }
+
+    /// See [`Connection::close_if_stuck`]. It counts single seconds, so that a pause of this process
+    /// is not taken for silence of the server.
+    async fn close_if_stuck(&self, wait: Duration) {
+        let start = Instant::now();
+        self.mux.update(|outbox| outbox.owes_ping = true);
+        let mut silent_seconds = 0;
+        while silent_seconds < wait.as_secs() {
+            let before = self.mux.bytes_read();
+            sleep(Duration::from_secs(1)).await;
+            if self.answered_at() >= start || self.mux.closed.is_cancelled() {
+                return;
+            }
+            let is_busy =
+                self.mux.bytes_read().wrapping_sub(before) >= limits::USABLE_BYTES_PER_SECOND;
+            silent_seconds += u64::from(!is_busy && !self.mux.delays_pings());
+        }
+        let peer = self.peer;
+        let silence = self.answered_at().elapsed().as_secs();
+        telemetry::count("rpc.stuck_connections", &[]);
+        tracing::warn!(
+            %peer,
+            "closed a connection that has not answered for {silence}s; if the server works, check the \
+             proxies and firewalls on the way"
+        );
+        self.close(&CallError::Lost(format!("the connection to {peer} has stopped answering")));
     }
 }
 
@@ -113,19 +198,16 @@ pub struct Connection {
 /// Guard that cancels a call if its future is dropped before the response arrives.
 struct CancelOnDrop<'a> {
     connection: &'a Connection,
-    is_sent: bool,
+    /// True while the server may work on the call.
+    is_running: bool,
     call: u64,
 }
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
-        let waited = self
-            .connection
-            .shared
-            .with_waiting(|it| it.as_mut().is_some_and(|it| it.remove(&self.call).is_some()));
-        if waited && self.is_sent {
-            let frame =
-                Frame { kind: Kind::Cancel, method: 0, call: self.call, payload: Bytes::new() };
+        self.connection.shared.calls.lock().pending.remove(&self.call);
+        if self.is_running {
+            let frame = Frame::empty(Kind::Cancel, self.call);
             // A lost frame would leave a blocking query in the memory of the server for minutes.
             if let Err(mpsc::error::TrySendError::Full(frame)) =
                 self.connection.frames.try_send(frame)
@@ -181,14 +263,7 @@ impl Connection {
             Err(_) => return Err(not_sent("no response to the handshake".to_owned())),
         };
         match HandshakeResponse::decode(response) {
-            Ok(HandshakeResponse::Accepted) => {
-                // A client agent has no state.
-                let factor = if hello.is_from_server { 1 } else { 2 };
-                let bytes_max = SizeLimits::get().decoded_reply_bytes_max.saturating_mul(factor);
-                let account = admission.account(Principal::Internal("replies of servers"));
-                let capacity = queue_capacity(hello.connection_kind, hello.is_from_server);
-                Ok(Self::run(wire, Replies::OfServer(bytes_max, account), capacity))
-            }
+            Ok(HandshakeResponse::Accepted) => Ok(Self::to_server(wire, address, hello, admission)),
             Ok(HandshakeResponse::WrongServer) => {
                 Err(not_sent("another server has this address now".to_owned()))
             }
@@ -214,30 +289,98 @@ impl Connection {
         }
     }
 
-    /// Runs calls over a connection whose handshake is complete, with a limit for the size of
-    /// responses, in bytes.
-    #[must_use]
-    pub fn run_limited(wire: Wire, frame_max: usize) -> Self {
-        Self::run(wire, Replies::UpTo(frame_max), limits::WRITE_QUEUE_FRAMES)
+    /// Runs calls to a server that has accepted the handshake `hello`.
+    pub(crate) fn to_server(
+        wire: Wire,
+        peer: SocketAddr,
+        hello: HandshakeRequest,
+        admission: &AdmissionController,
+    ) -> Self {
+        let sizes = SizeLimits::get();
+        // A client agent has no state.
+        let factor = if hello.is_from_server { 1 } else { 2 };
+        let replies = Replies {
+            length_max: sizes.reply_bytes_max.min(limits::FRAME_TO_CLIENT_MAX),
+            decoded_bytes_max: Some(sizes.decoded_reply_bytes_max.saturating_mul(factor)),
+            account: admission.account(Principal::Internal("replies of servers")),
+        };
+        let kind = hello.connection_kind;
+        Self::run(
+            wire,
+            peer,
+            replies,
+            queue_capacity(kind, hello.is_from_server),
+            kind.is_of_raft(),
+        )
     }
 
-    fn run(wire: Wire, replies: Replies, capacity: usize) -> Self {
-        let Wire { reader, writer } = wire;
+    /// Runs calls to a peered cluster, whose partial replies count for `account`. The caller limits
+    /// their decoding.
+    #[must_use]
+    pub fn to_peer(wire: Wire, peer: SocketAddr, account: Account) -> Self {
+        // A peer has the same limit whichever side dials.
+        let replies =
+            Replies { length_max: limits::FRAME_TO_SERVER_MAX, decoded_bytes_max: None, account };
+        Self::run(wire, peer, replies, limits::WRITE_QUEUE_FRAMES, false)
+    }
+
+    fn run(
+        wire: Wire,
+        peer: SocketAddr,
+        replies: Replies,
+        capacity: usize,
+        is_ordered: bool,
+    ) -> Self {
         let (frames, queue) = mpsc::channel(capacity);
-        let shared = Arc::new(Shared {
-            waiting: Mutex::new(Some(HashMap::new())),
-            next_call: AtomicU64::new(ALL_CALLS + 1),
-            closed: CancellationToken::new(),
+        let mux = Mux::new(Outbox::new(Framing::Unknown, is_ordered), CancellationToken::new());
+        mux.update(|outbox| outbox.owes_ping = true);
+        let reader = FrameReader::new(wire.reader, mux.clone());
+        let calls = Mutex::new(Calls {
+            pending: HashMap::new(),
+            last_call: ALL_CALLS,
+            answered_at: Instant::now(),
+            answered_call: ALL_CALLS,
         });
-        tokio::spawn(write_frames(writer, queue, shared.closed.clone()));
-        tokio::spawn(read_replies(reader, shared.clone(), replies));
+        let shared = Arc::new(Shared { calls, mux, peer });
+        let [writing, reading, pinging] = [(); 3].map(|()| shared.clone());
+        tokio::spawn(async move {
+            let on_progress = |calls: Vec<u64>| {
+                for call in calls {
+                    writing.with_call(call, PendingCall::note_progress);
+                }
+            };
+            writing.mux.write_frames(wire.writer, queue, on_progress).await;
+        });
+        tokio::spawn(async move {
+            let read = replies.receive(reader, &reading);
+            reading.close(&match reading.mux.closed.run_until_cancelled(read).await {
+                Some(Ok(end)) => end,
+                Some(Err(error)) => CallError::Lost(error.to_string()),
+                None => CallError::Lost("the connection was closed".to_owned()),
+            });
+        });
+        tokio::spawn(
+            async move { pinging.mux.closed.run_until_cancelled(pinging.keep_alive()).await },
+        );
         Self { frames, shared }
     }
 
     /// Returns whether the connection is closed.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.shared.closed.is_cancelled()
+        self.shared.mux.closed.is_cancelled()
+    }
+
+    /// Returns the end of the last round trip.
+    pub(crate) fn answered_at(&self) -> Instant {
+        self.shared.answered_at()
+    }
+
+    /// Sends a ping, and closes the connection if no round trip ends within `wait`. Seconds in which
+    /// data arrives at a usable rate do not count.
+    pub(crate) fn close_if_stuck(&self, wait: Duration) {
+        let shared = self.shared.clone();
+        tokio::spawn(async move { shared.close_if_stuck(wait).await });
     }
 
     /// Returns whether another clone exists, such as the clone of a pending call.
@@ -247,37 +390,65 @@ impl Connection {
 
     /// Closes the connection. All pending calls fail with [`CallError::Lost`].
     pub fn close(&self, reason: &str) {
-        self.shared.close(reason);
+        self.shared.close(&CallError::Lost(reason.to_owned()));
     }
 
-    /// Calls a method and waits for the response. There is no timeout; the caller sets one. Calls
-    /// are sent in the order in which their futures are first polled.
+    /// Calls a method and waits for the response. On the connections of Raft, calls arrive in the
+    /// order in which their futures are first polled.
     ///
     /// A large response counts toward the budget for replies until the task next waits. A caller
     /// that keeps it or its rows for longer needs another budget.
     ///
     /// # Errors
-    /// See [`CallError`].
-    pub async fn call(&self, method: u8, payload: Bytes) -> Result<Bytes, CallError> {
-        let closed = || CallError::NotSent("the connection was closed".to_owned());
-        let call = self.shared.next_call.fetch_add(1, Ordering::Relaxed);
+    /// Returns [`Elapsed`] if neither the request nor the reply has progressed for `limit`, here or
+    /// on a later hop. For the inner error, see [`CallError`].
+    pub async fn call(
+        &self,
+        method: u8,
+        payload: Bytes,
+        limit: Duration,
+    ) -> Result<Result<Bytes, CallError>, Elapsed> {
         let (sender, response) = oneshot::channel();
-        let open =
-            self.shared.with_waiting(|it| it.as_mut().map(|it| it.insert(call, sender)).is_some());
-        if !open {
-            return Err(closed());
+        let mut progressed_at = Instant::now();
+        let call = {
+            let served = SERVED_CALL.try_with(ServedCall::clone).ok();
+            let Calls { pending, last_call, .. } = &mut *self.shared.calls.lock();
+            *last_call += 1;
+            pending.insert(*last_call, PendingCall { sender, progressed_at, served, reply: None });
+            *last_call
+        };
+        let mut guard = CancelOnDrop { connection: self, call, is_running: false };
+        let mut exchange = pin!(async {
+            let is_large = payload.len() > limits::CHUNK_BYTES;
+            let frame = Frame { kind: Kind::Call, method, call, payload };
+            if self.is_closed() || self.frames.send(frame).await.is_err() {
+                return Err(CallError::NotSent("the connection was closed".to_owned()));
+            }
+            guard.is_running = true;
+            let outcome = response
+                .await
+                .unwrap_or_else(|_| Err(CallError::Lost("the connection was closed".to_owned())));
+            // Each side can refuse a large message at its first chunk, and does not need the rest.
+            guard.is_running = matches!(outcome, Err(CallError::Unread(_)));
+            if is_large {
+                self.shared.mux.update(|outbox| outbox.discard(call));
+            }
+            let (payload, memory) = outcome?;
+            memory.keep_until_task_waits();
+            Ok(payload)
+        });
+        loop {
+            let elapsed = match timeout_at(progressed_at + limit, &mut exchange).await {
+                Ok(response) => return Ok(response),
+                Err(elapsed) => elapsed,
+            };
+            let latest = self.shared.with_call(call, |it| it.progressed_at);
+            // A call that is no longer pending has its reply, which waits for memory.
+            let latest = latest.unwrap_or_else(Instant::now);
+            if std::mem::replace(&mut progressed_at, latest) == latest {
+                return Err(elapsed);
+            }
         }
-        let mut guard = CancelOnDrop { connection: self, call, is_sent: false };
-        let frame = Frame { kind: Kind::Call, method, call, payload };
-        if self.frames.send(frame).await.is_err() {
-            return Err(closed());
-        }
-        guard.is_sent = true;
-        let (payload, memory) = response
-            .await
-            .unwrap_or_else(|_| Err(CallError::Lost("the connection was closed".to_owned())))?;
-        memory.keep_until_task_waits();
-        Ok(payload)
     }
 }
 
@@ -310,229 +481,110 @@ pub fn tune(stream: &TcpStream) -> std::io::Result<()> {
     )
 }
 
-/// Returns the number of frames that can wait to be written to a connection.
-pub(super) fn queue_capacity(kind: ConnectionKind, is_between_servers: bool) -> usize {
-    if is_between_servers && kind == ConnectionKind::Requests {
-        limits::SERVER_WRITE_QUEUE_FRAMES
-    } else {
-        limits::WRITE_QUEUE_FRAMES
-    }
-}
-
-/// Writes frames until the queue or the connection closes. Queued frames are combined into one
-/// write.
-pub(super) async fn write_frames(
-    mut writer: Writer,
-    mut queue: mpsc::Receiver<Frame>,
-    closed: CancellationToken,
-) {
-    let mut buffer = BytesMut::new();
-    let mut has_backlog = false;
-    loop {
-        let frame = tokio::select! {
-            frame = queue.recv() => frame,
-            () = closed.cancelled() => None,
-        };
-        let Some(frame) = frame else { break };
-        let mut large = append(frame, &mut buffer);
-        // Let other tasks queue their frames first, so that one write carries all of them and wakes
-        // the peer only once. With a backlog, that would limit the connection to one batch for each
-        // pass of the scheduler, and a busy server makes only a few passes per second.
-        if !has_backlog {
-            tokio::task::yield_now().await;
-        }
-        while large.is_empty() && buffer.len() < limits::WRITE_BATCH_BYTES {
-            let Ok(frame) = queue.try_recv() else { break };
-            large = append(frame, &mut buffer);
-        }
-        has_backlog = buffer.len() >= limits::WRITE_BATCH_BYTES && !queue.is_empty();
-        let write = async {
-            writer.write_all(&buffer).await?;
-            writer.write_all(&large).await?;
-            writer.flush().await
-        };
-        let written = tokio::select! {
-            written = timeout(limits::FRAME_TIMEOUT, write) => matches!(written, Ok(Ok(()))),
-            () = closed.cancelled() => false,
-        };
-        if !written {
-            break;
-        }
-        buffer.clear();
-        if buffer.capacity() > limits::IDLE_BUFFER_BYTES && queue.is_empty() {
-            buffer = BytesMut::new();
-        }
-    }
-    closed.cancel();
-    // TLS signals the end of a connection (`close_notify`). It is not an error if this cannot be
-    // delivered.
-    let _ = timeout(limits::CLOSE_TIMEOUT, writer.shutdown()).await;
-}
-
-/// Adds a frame to a batch. A large payload is not copied but returned, and must follow the batch.
-fn append(frame: Frame, batch: &mut BytesMut) -> Bytes {
-    if frame.payload.len() > limits::WRITE_BATCH_BYTES {
-        frame.encode_header(batch);
-        return frame.payload;
-    }
-    frame.encode(batch);
-    Bytes::new()
-}
-
-/// Reads the next frame. Returns `Ok(None)` at the end of the connection.
-pub(super) async fn read_frame(
-    reader: &mut Reader,
-    buffer: &mut BytesMut,
-    max: usize,
-) -> Result<Option<Frame>, ReadError> {
-    loop {
-        if let Some(frame) = Frame::decode(buffer, max)? {
-            let kept_max = if buffer.is_empty() {
-                limits::IDLE_BUFFER_BYTES
-            } else {
-                limits::WRITE_BATCH_BYTES
-            };
-            if frame.payload.len() > kept_max {
-                // An idle connection would otherwise keep the memory of its largest frame.
-                *buffer = BytesMut::from(&buffer[..]);
-            }
-            return Ok(Some(frame));
-        }
-        // The buffer grows with the received data, by a factor of two at most, and not with the
-        // length that the peer announces.
-        buffer.reserve(buffer.len().clamp(limits::IDLE_BUFFER_BYTES, limits::READ_BYTES_MAX));
-        let count = if buffer.is_empty() {
-            match reader.read_buf(buffer).await {
-                // A killed process does not send the `close_notify` that TLS requires. Between
-                // frames, no data is lost.
-                Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => 0,
-                read => read?,
-            }
-        } else {
-            timeout(limits::FRAME_TIMEOUT, reader.read_buf(buffer))
-                .await
-                .map_err(|_| ReadError::Slow)??
-        };
-        if count == 0 {
-            return if buffer.is_empty() { Ok(None) } else { Err(ReadError::Cut) };
-        }
-    }
-}
-
-/// Reason why reading from a connection failed.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ReadError {
-    #[error(transparent)]
-    Frame(#[from] FrameError),
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
-    #[error("timed out waiting for the rest of a frame")]
-    Slow,
-    #[error("the connection ended in the middle of a frame")]
-    Cut,
-}
-
-/// Reads at least `count` bytes into the buffer.
-pub(super) async fn fill(
-    reader: &mut Reader,
-    buffer: &mut BytesMut,
-    count: usize,
-) -> Result<(), ReadError> {
-    while buffer.len() < count {
-        buffer.reserve(count);
-        let read = timeout(limits::FRAME_TIMEOUT, reader.read_buf(buffer)).await;
-        if read.map_err(|_| ReadError::Slow)?? == 0 {
-            return Err(ReadError::Cut);
-        }
-    }
-    Ok(())
-}
-
-/// Discards the frame with this length that starts the buffer.
-pub(super) async fn skip_frame(
-    reader: &mut Reader,
-    buffer: &mut BytesMut,
-    length: usize,
-) -> Result<(), ReadError> {
-    let buffered = buffer.len().min(4 + length);
-    buffer.advance(buffered);
-    let rest = (4 + length - buffered) as u64;
-    let skip = async { tokio::io::copy(&mut reader.take(rest), &mut tokio::io::sink()).await };
-    let skipped = timeout(limits::FRAME_TIMEOUT, skip).await.map_err(|_| ReadError::Slow)??;
-    if skipped < rest { Err(ReadError::Cut) } else { Ok(()) }
-}
+/// Complete reply, or the reason why a call gets none.
+type Arrival = Result<Bytes, CallError>;
 
 impl Replies {
-    /// Reads the next frame. Returns the number of its call in place of one that is too large.
-    async fn read(
+    /// Passes the replies to their calls until the connection ends. Returns the error for the calls
+    /// that are still pending.
+    async fn receive(
         &self,
-        reader: &mut Reader,
-        buffer: &mut BytesMut,
-    ) -> Result<Option<Result<Frame, u64>>, ReadError> {
-        let (kept_max, skipped_max) = match *self {
-            Self::OfServer(..) => {
-                (SizeLimits::get().reply_bytes_max.min(limits::FRAME_TO_CLIENT_MAX), usize::MAX)
+        mut reader: FrameReader,
+        shared: &Shared,
+    ) -> Result<CallError, ReadError> {
+        loop {
+            let (call, arrival) = match reader.next(self.length_max).await {
+                Ok(None) => {
+                    return Ok(CallError::Lost("the server closed the connection".to_owned()));
+                }
+                Ok(Some(Frame { kind: Kind::Refused, call: ALL_CALLS, .. })) => {
+                    return Ok(CallError::Stopping);
+                }
+                Ok(Some(frame)) => (frame.call, self.accept(frame, shared)?),
+                Err(ReadError::Frame(FrameError::Length(length))) if length >= HEADER_BYTES => {
+                    reader.fill(4 + HEADER_BYTES).await?;
+                    // The length, the kind and the method precede the number.
+                    let call = (&reader.buffer[6..]).get_u64_le();
+                    Box::pin(reader.skip(length)).await?;
+                    (call, Some(Err(UnreadReply::TooLarge.into())))
+                }
+                Err(error) => return Err(error),
+            };
+            let Some(arrival) = arrival else { continue };
+            let pending = {
+                let mut calls = shared.calls.lock();
+                if call > calls.answered_call {
+                    calls.note_round_trip();
+                }
+                calls.pending.remove(&call)
+            };
+            if let Some(PendingCall { sender, .. }) = pending {
+                let outcome = async { self.admit(arrival?, &shared.mux).await }.await;
+                // The caller may have stopped waiting.
+                let _ = sender.send(outcome);
             }
-            Self::UpTo(max) => (max, max),
-        };
-        match read_frame(reader, buffer, kept_max).await {
-            Err(ReadError::Frame(FrameError::Length(length)))
-                if (HEADER_BYTES..=skipped_max).contains(&length) =>
-            {
-                fill(reader, buffer, 4 + HEADER_BYTES).await?;
-                // The length, the kind and the method precede the number.
-                let call = (&buffer[6..]).get_u64_le();
-                skip_frame(reader, buffer, length).await.map(|()| Some(Err(call)))
-            }
-            read => read.map(|frame| frame.map(Ok)),
         }
+    }
+
+    /// Handles a frame. Returns `None` unless it ends a call.
+    fn accept(&self, mut frame: Frame, shared: &Shared) -> Result<Option<Arrival>, ReadError> {
+        let call = frame.call;
+        match frame.kind {
+            Kind::Reply | Kind::Refused if call == PING_CALL => {
+                shared.mux.update(|outbox| outbox.framing = Framing::Whole);
+                shared.calls.lock().note_round_trip();
+            }
+            Kind::Ack => {
+                shared.mux.update(|outbox| outbox.note_ack(frame, Instant::now()))?;
+                shared.calls.lock().note_round_trip();
+            }
+            Kind::Progress => {
+                shared.with_call(call, PendingCall::note_progress);
+            }
+            Kind::Reply => return Ok(Some(Ok(frame.payload))),
+            Kind::Refused => return Ok(Some(Err(CallError::Refused))),
+            Kind::Begin | Kind::Chunk => {
+                shared.mux.update(|outbox| outbox.note_chunk(Instant::now()));
+                let mut calls = shared.calls.lock();
+                let Some(pending) = calls.pending.get_mut(&call) else { return Ok(None) };
+                if frame.kind == Kind::Begin {
+                    match self.begin(frame.take_message_length()?) {
+                        Ok(reply) => pending.reply = Some(Box::new(reply)),
+                        Err(error) => return Ok(Some(Err(error))),
+                    }
+                }
+                pending.note_progress();
+                let reply = pending.reply.as_mut().ok_or(ReadError::Unexpected(frame.kind))?;
+                return Ok(reply.push(&frame.payload)?.map(|(payload, _)| Ok(payload)));
+            }
+            Kind::Call | Kind::Cancel => return Err(ReadError::Unexpected(frame.kind)),
+        }
+        Ok(None)
+    }
+
+    /// Reserves the memory for the chunks of a reply.
+    fn begin(&self, length: usize) -> Result<PartialMessage, CallError> {
+        if length > self.length_max {
+            return Err(UnreadReply::TooLarge.into());
+        }
+        let memory =
+            self.account.try_reserve(Class::Response, length).map_err(UnreadReply::Overloaded)?;
+        Ok(PartialMessage::new(length, memory))
     }
 
     /// Waits for the memory to decode a reply. Nothing is read meanwhile, so replies do not pile up;
     /// the wait is short, because no holder of that memory waits for anything.
-    async fn admit(&self, payload: Bytes) -> Outcome {
-        let (Self::OfServer(bytes_max, account), true) = (self, payload.len() > MESSAGE_FREE_BYTES)
+    async fn admit(&self, payload: Bytes, mux: &Mux) -> Outcome {
+        let Some(bytes_max) = self.decoded_bytes_max.filter(|_| payload.len() > MESSAGE_FREE_BYTES)
         else {
             return Ok((payload, Permit::default()));
         };
         let bytes = decoded_size::of_reply(&payload);
-        if bytes > *bytes_max {
-            return Err(CallError::TooLarge);
+        if bytes > bytes_max {
+            return Err(UnreadReply::TooLarge.into());
         }
-        let taken = account.enqueue(Queue::Replies, bytes + payload.len()).await;
-        taken.map(|permit| (payload, permit)).map_err(|error| CallError::Lost(error.to_string()))
+        let taken = self.account.enqueue(Queue::Replies, bytes + payload.len());
+        let permit = mux.delaying_pings(taken).await.map_err(UnreadReply::Overloaded)?;
+        Ok((payload, permit))
     }
-}
-
-async fn read_replies(mut reader: Reader, shared: Arc<Shared>, replies: Replies) {
-    let mut buffer = BytesMut::new();
-    let reason = loop {
-        let read = tokio::select! {
-            read = replies.read(&mut reader, &mut buffer) => read,
-            () = shared.closed.cancelled() => break "the connection was closed".to_owned(),
-        };
-        let (call, payload) = match read {
-            Ok(Some(Ok(frame))) => match frame.kind {
-                Kind::Reply => (frame.call, Ok(frame.payload)),
-                Kind::Refused if frame.call == ALL_CALLS => {
-                    let error = CallError::NotSent("the server is stopping".to_owned());
-                    return shared.close_with(&error);
-                }
-                Kind::Refused => (frame.call, Err(CallError::Refused)),
-                Kind::Call | Kind::Cancel => {
-                    break "the server sent an unexpected frame".to_owned();
-                }
-            },
-            Ok(Some(Err(call))) => (call, Err(CallError::TooLarge)),
-            Ok(None) => break "the server closed the connection".to_owned(),
-            Err(error) => break error.to_string(),
-        };
-        let sender = shared.with_waiting(|it| it.as_mut().and_then(|it| it.remove(&call)));
-        if let Some(sender) = sender {
-            let outcome = async { replies.admit(payload?).await }.await;
-            // The caller may have stopped waiting.
-            let _ = sender.send(outcome);
-        }
-    };
-    shared.close(&reason);
 }

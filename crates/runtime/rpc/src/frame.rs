@@ -24,6 +24,14 @@ pub const HANDSHAKE_RESPONSE_BYTES: usize = 4;
 /// Length of the header between the length field and the payload, in bytes.
 pub const HEADER_BYTES: usize = 10;
 
+/// Number that no call has. A server that stops refuses it after the response to its last write: no
+/// call without a response has changed anything, and none will.
+pub(crate) const ALL_CALLS: u64 = 0;
+
+/// Call number of a ping of the connection. A server answers with [`Kind::Ack`], and an earlier
+/// version as it does to any call of an unknown method.
+pub(crate) const PING_CALL: u64 = u64::MAX;
+
 /// Purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ConnectionKind {
@@ -37,8 +45,8 @@ pub enum ConnectionKind {
     Snapshots,
     /// Requests for `auto_encrypt` and `auto_config` from agents without a certificate.
     AutoConfig,
-    /// Health checks of servers in other datacenters. On a shared connection, large responses would
-    /// delay them.
+    /// Health checks of servers in other datacenters. On a shared connection, other calls would
+    /// distort their round-trip times.
     Probes,
     /// Probes with large packets, which block their connection if they are lost. The server takes
     /// them for [`Self::Probes`].
@@ -209,11 +217,21 @@ pub enum Kind {
     Cancel,
     /// Rejection of a call because too many are in flight.
     Refused,
+    /// First chunk of a large call or reply, after the length of the whole message (u32).
+    Begin,
+    /// Further chunk of the message with the same call number.
+    Chunk,
+    /// Answer to chunks and pings. The call number is the count of all received chunks, and the
+    /// payload the time from the first to the last of them, in microseconds (u64).
+    Ack,
+    /// Report of a server that a call waits for a transfer that progresses.
+    Progress,
 }
 
 impl Kind {
     fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Call, Self::Reply, Self::Cancel, Self::Refused]
+        use Kind::{Ack, Begin, Call, Cancel, Chunk, Progress, Refused, Reply};
+        [Call, Reply, Cancel, Refused, Begin, Chunk, Ack, Progress]
             .into_iter()
             .find(|kind| *kind as u8 == byte)
     }
@@ -233,16 +251,28 @@ pub struct Frame {
 }
 
 impl Frame {
+    /// Creates a frame without a method and a payload.
+    pub(crate) fn empty(kind: Kind, call: u64) -> Self {
+        Self { kind, method: 0, call, payload: Bytes::new() }
+    }
+
+    /// Removes the length of the message from the payload of [`Kind::Begin`], and returns it.
+    pub(crate) fn take_message_length(&mut self) -> Result<usize, FrameError> {
+        let length =
+            self.payload.try_get_u32_le().map_err(|it| FrameError::Length(it.available))?;
+        Ok(length as usize)
+    }
+
     /// Appends the encoded frame to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         out.reserve(4 + HEADER_BYTES + self.payload.len());
-        self.encode_header(out);
+        self.encode_header(self.payload.len(), out);
         out.put_slice(&self.payload);
     }
 
-    /// Appends the part of the frame that precedes its payload.
-    pub(crate) fn encode_header(&self, out: &mut BytesMut) {
-        out.put_u32_le((HEADER_BYTES + self.payload.len()) as u32);
+    /// Appends the part of the frame that precedes a payload of `length` bytes.
+    pub(crate) fn encode_header(&self, length: usize, out: &mut BytesMut) {
+        out.put_u32_le((HEADER_BYTES + length) as u32);
         out.put_u8(self.kind as u8);
         out.put_u8(self.method);
         out.put_u64_le(self.call);

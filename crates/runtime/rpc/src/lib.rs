@@ -5,7 +5,7 @@
 //! blocking queries can share one socket. Raft entries, heartbeats with votes, and snapshots use
 //! separate connections ([`frame::ConnectionKind`]), so they do not delay each other. This crate
 //! does not interpret the calls: `server-runtime` handles them on servers, and `router` sends the
-//! calls of clients.
+//! calls of clients. `mux` describes how a connection copes with slow and stuck links.
 
 pub mod auto_config;
 pub mod calls;
@@ -18,6 +18,7 @@ pub mod hold;
 pub mod limits;
 pub mod listener;
 pub mod message;
+mod mux;
 pub mod pool;
 pub mod router;
 mod selection;

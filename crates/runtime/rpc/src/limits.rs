@@ -115,6 +115,48 @@ pub const SERVER_WRITE_QUEUE_FRAMES: usize = 2048;
 /// Maximum size of a combined write, in bytes. No budget counts this buffer of each connection.
 pub const WRITE_BATCH_BYTES: usize = 32 * 1024;
 
+/// Size of a chunk, in bytes. Larger messages are sent in chunks. Both sides must agree on it.
+pub const CHUNK_BYTES: usize = 16 * 1024;
+
+/// Number of size classes, and so the maximum number of partial messages in one direction.
+pub const SIZE_CLASSES: usize = 8;
+
+/// Initial and minimum number of unacknowledged chunks on a connection.
+pub const WINDOW_CHUNKS_MIN: usize = 4;
+
+/// Maximum number of unacknowledged chunks: 1 Gbit/s with a round trip of 130 ms.
+pub const WINDOW_CHUNKS_MAX: usize = 1024;
+
+/// Time without chunks after which the window returns to its initial size.
+pub const WINDOW_IDLE_MAX: Duration = Duration::from_secs(1);
+
+/// Delay that chunks may add to other messages before the window shrinks.
+pub const QUEUING_DELAY_TARGET: Duration = Duration::from_millis(100);
+
+/// Interval at which the progress of a transfer is reported to its caller.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Average number of waiting messages that are reported in each [`PROGRESS_INTERVAL`], at most.
+pub const PROGRESS_REPORTS_MAX: usize = 512;
+
+/// Time without a round trip after which a client pings on a connection. It exceeds
+/// [`SERVER_CHECK_INTERVAL`], so that the connection of a client agent does not get both.
+pub const PING_INTERVAL: Duration = Duration::from_secs(6);
+
+/// Time without an answer to a ping after which a client closes the connection. Together with
+/// [`PING_INTERVAL`], it is below the default lock-delay.
+pub const PING_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Received bytes from which a second does not count toward [`PING_TIMEOUT`], because the answer
+/// may wait behind other data.
+pub const USABLE_BYTES_PER_SECOND: usize = 4 * 1024;
+
+/// Time after which a server closes the connection of a client that has stopped pinging.
+pub const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// Interval at which a server checks that its client still pings and acknowledges.
+pub const CLIENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Capacity that each buffer of an idle connection keeps, in bytes.
 pub const IDLE_BUFFER_BYTES: usize = 4 * 1024;
 
@@ -133,11 +175,11 @@ pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the TLS and RPC handshakes (`limits.rpc_handshake_timeout` on the server side).
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout for receiving the rest of a frame and for a single write.
+/// Timeout for the rest of a frame, the next chunk, an acknowledgment, and a single write.
 pub const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Idle time before the first TCP keepalive probe. It exceeds [`SERVER_CHECK_INTERVAL`], so that
-/// the connection of a client agent does not get both.
+/// Idle time before the first TCP keepalive probe. It exceeds [`PING_INTERVAL`], so that a
+/// connection does not get both.
 pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(7);
 
 /// Interval of TCP keepalive probes.
@@ -174,7 +216,7 @@ pub const FAILOVER_WAIT: Duration = Duration::from_secs(3);
 /// Delay between retries if the servers of another datacenter have just become unreachable.
 pub const ACROSS_RETRY: Duration = Duration::from_millis(100);
 
-/// Timeout for responses to non-blocking requests.
+/// Timeout for responses to non-blocking requests, from the last progress of their transfers.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time for which a server still waits for the response to a forwarded write after another server
@@ -191,6 +233,10 @@ pub const LAG_MAX: Duration = Duration::from_secs(5);
 /// Interval at which a client agent checks the servers that have its blocking queries, and those
 /// that do not respond.
 pub const SERVER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Time after its last round trip until blocking queries give up a server that fails its checks, if
+/// no other one is better.
+pub const SLOW_SERVER_WAIT: Duration = Duration::from_secs(10);
 
 /// Interval at which the leader asks all servers for their feature levels and digests.
 pub const STATUS_POLL_INTERVAL: Duration = Duration::from_secs(5);

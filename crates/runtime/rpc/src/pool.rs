@@ -26,6 +26,7 @@ use crate::limits::{
     RECONNECT_BACKOFF_PART,
 };
 use crate::tls::AgentTls;
+use crate::wire::Wire;
 
 /// Link to one target. It is locked while a connection is being opened.
 type Slot = Arc<tokio::sync::Mutex<Link>>;
@@ -83,6 +84,9 @@ pub type Transport = fn(
     Duration,
 ) -> Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send>>;
 
+/// Function that replaces only the socket and its handshake, in simulations of links.
+pub type Connector = fn(Target) -> Result<Wire, CallError>;
+
 /// Properties of the agent that opens connections.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Origin {
@@ -102,6 +106,7 @@ pub struct ConnectionPool {
     /// Addresses of servers that support TLS.
     take_tls: Arc<Mutex<HashSet<SocketAddr>>>,
     transport: Option<Transport>,
+    connector: Option<Connector>,
     origin: Origin,
     admission: AdmissionController,
     /// See [`Self::with_backoff`].
@@ -130,6 +135,7 @@ impl ConnectionPool {
             datacenter: None,
             take_tls: Arc::default(),
             transport: None,
+            connector: None,
             origin: Origin::default(),
             admission: AdmissionController::default(),
             has_backoff: false,
@@ -172,6 +178,12 @@ impl ConnectionPool {
     #[must_use]
     pub fn with_transport(transport: Transport) -> Self {
         Self { transport: Some(transport), ..Self::new() }
+    }
+
+    /// Creates a pool that runs real connections over simulated links.
+    #[must_use]
+    pub fn with_connector(connector: Connector) -> Self {
+        Self { connector: Some(connector), ..Self::new() }
     }
 
     /// Creates a pool for the servers of another datacenter.
@@ -244,7 +256,19 @@ impl ConnectionPool {
         let dial = dial.map_err(|cause| CallError::NotSent(cause.to_string()))?;
         let hello =
             HandshakeRequest { connection_kind, server, is_from_server: self.origin.is_server };
+        if let Some(connect) = self.connector {
+            return Ok(Connection::to_server(connect(target)?, address, hello, &self.admission));
+        }
         Connection::open(self.origin.address, address, hello, dial, &self.admission).await
+    }
+
+    /// Returns the end of the last round trip on the connection to a target, if there is one.
+    pub(crate) fn answered_at(&self, target: Target) -> Option<Instant> {
+        let slot = self.with_slots(|slots| slots.get(&target).cloned())?;
+        match &*slot.try_lock().ok()? {
+            Link::Open { connection, .. } => Some(connection.answered_at()),
+            Link::Closed | Link::Failed { .. } => None,
+        }
     }
 
     /// Closes the connections without a pending or recent call, except the one to `kept`.
@@ -257,7 +281,8 @@ impl ConnectionPool {
         });
     }
 
-    /// Calls a method and waits for the response. `limit` includes the time to connect.
+    /// Calls a method and waits for the response. `limit` includes the time to connect, and starts
+    /// again whenever a large request or reply progresses.
     ///
     /// # Errors
     /// See [`CallError`]. A timeout before the call was sent counts as not sent.
@@ -273,12 +298,8 @@ impl ConnectionPool {
         }
         let started = Instant::now();
         let connection = self.connection_within(target, limit).await?;
-        match timeout(limit.saturating_sub(started.elapsed()), connection.call(method, payload))
-            .await
-        {
-            Ok(response) => response,
-            Err(_) => Err(no_answer(target, limit)),
-        }
+        let response = connection.call(method, payload, limit.saturating_sub(started.elapsed()));
+        response.await.map_err(|_| no_answer(target, limit))?
     }
 
     async fn connection_within(
@@ -323,26 +344,30 @@ impl ConnectionPool {
 
     /// Returns the availability of a server; `None` if requests to it would fail.
     ///
-    /// If the connection of `target` does not respond, it is either busy, or stuck behind a packet
-    /// that is too large for the link. Only in the first case does a large probe on another
-    /// connection succeed. A link that `has_failed` before must pass that probe too.
+    /// If the connection of `target` does not respond, a large probe on another connection shows
+    /// whether the server and the link work. If they do, the first connection is either busy, or
+    /// stuck and then closed. A link that `has_failed` before must pass the large probe too.
     pub async fn check(&self, target: Target, has_failed: bool) -> Option<Availability> {
         if has_failed {
             return self.ping_large(target).await.ok();
         }
-        if self.transport.is_none() {
-            self.connection_within(target, PROBE_TIMEOUT).await.ok()?;
-        }
+        let connection = match self.transport {
+            None => Some(self.connection_within(target, PROBE_TIMEOUT).await.ok()?),
+            Some(_) => None,
+        };
         let mut small = pin!(self.ping(target, &[], 2 * PROBE_TIMEOUT));
         match timeout(PROBE_TIMEOUT, &mut small).await {
             Ok(Ok(availability)) => Some(availability),
-            Ok(Err(CallError::NotSent(_))) => None,
+            Ok(Err(CallError::NotSent(_) | CallError::Stopping)) => None,
             Ok(Err(_)) => self.ping_large(target).await.ok(),
             // A late response still counts, because a busy server is even slower to accept connections.
             Err(_) => tokio::select! {
                 biased;
                 Ok(availability) = small => Some(availability),
-                Ok(availability) = self.ping_large(target) => Some(availability),
+                Ok(availability) = self.ping_large(target) => {
+                    connection.inspect(|it| it.close_if_stuck(PROBE_TIMEOUT));
+                    Some(availability)
+                }
                 else => None,
             },
         }

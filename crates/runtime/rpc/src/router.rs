@@ -16,7 +16,7 @@ use server::request::{Availability, ErrorKind, Request, RequestError, Response};
 use telemetry::traces::{Kind, Span};
 use tokio::time::{Instant, sleep_until};
 
-use super::connection::CallError;
+use super::connection::{CallError, UnreadReply};
 use super::directory::Directory;
 use super::frame::ConnectionKind;
 use super::hold::Hold;
@@ -112,10 +112,8 @@ impl Router {
                     continue;
                 }
             };
-            // After a passed check, a stopping or silent server is a new fault.
             let has_worked = self.selection.has_passed_since(start);
-            let was_sent = !matches!(reply, Err(CallError::NotSent(_)));
-            if has_worked || (was_sent && !self.selection.is_silent(&server.id)) {
+            if is_blocking && (has_worked || self.is_new_fault(&reply, &server.id, start)) {
                 hold.renew_after(start);
             }
             if has_worked && is_blocking && reply.is_err() {
@@ -147,7 +145,7 @@ impl Router {
                         return response;
                     }
                 },
-                Err(CallError::TooLarge) => return Err(too_large(may_repeat)),
+                Err(CallError::Unread(cause)) => return Err(unread_reply(&cause, may_repeat)),
                 Err(error) => error,
             };
             // Later rounds would repeat the same error during the backoff of a connection.
@@ -165,6 +163,25 @@ impl Router {
                 return Err(failure);
             }
             failed.push(server.id);
+        }
+    }
+
+    /// Returns whether a server has worked since the `start` of an attempt, so that the end of the
+    /// attempt does not continue an earlier fault.
+    fn is_new_fault<T>(
+        &self,
+        reply: &Result<T, CallError>,
+        server: &ServerId,
+        start: Instant,
+    ) -> bool {
+        match reply {
+            Err(CallError::NotSent(_)) => false,
+            Err(CallError::Lost(_)) => {
+                !self.selection.is_silent(server)
+                    || self.selection.has_found_server_since(start)
+                    || self.selection.answered_at(server) > Some(start)
+            }
+            Ok(_) | Err(CallError::Stopping | CallError::Refused | CallError::Unread(_)) => true,
         }
     }
 
@@ -267,22 +284,27 @@ fn lacks_leader(response: &Result<Response, RequestError>) -> bool {
     }
 }
 
-/// Returns the error for [`CallError::TooLarge`]. Another server would send the same response.
+/// Returns the error for [`CallError::Unread`].
 #[must_use]
-pub fn too_large(is_read: bool) -> RequestError {
-    if !is_read {
-        return RequestError::lost_response();
+pub fn unread_reply(cause: &UnreadReply, is_read: bool) -> RequestError {
+    match cause {
+        _ if !is_read => RequestError::lost_response(),
+        UnreadReply::TooLarge => {
+            let text = format!("{cause}: {}", server::limits::RESPONSE.fix);
+            RequestError::new(ErrorKind::BadRequest, text)
+        }
+        UnreadReply::Overloaded(_) => RequestError::new(ErrorKind::Busy, cause.to_string()),
     }
-    let text = format!("{}: {}", CallError::TooLarge, server::limits::RESPONSE.fix);
-    RequestError::new(ErrorKind::BadRequest, text)
 }
 
 /// Converts a failed call to the error for the client.
 pub fn to_request_error(error: &CallError) -> RequestError {
     match error {
-        CallError::NotSent(cause) => RequestError::failed(format!("{NO_CONNECTION}: {cause}")),
+        CallError::NotSent(_) | CallError::Stopping => {
+            RequestError::failed(format!("{NO_CONNECTION}: {error}"))
+        }
         CallError::Refused => RequestError::new(ErrorKind::Busy, error.to_string()).over_rpc(),
-        CallError::TooLarge => too_large(false),
+        CallError::Unread(cause) => unread_reply(cause, false),
         CallError::Lost(cause) => RequestError::new(
             ErrorKind::Unknown,
             format!("{cause}; the outcome of the request is unknown"),

@@ -28,7 +28,7 @@ use crate::directory::{Directory, KnownServer};
 use crate::frame::ConnectionKind;
 use crate::limits::{
     HANDSHAKE_QUEUE_WAIT, PROBE_TIMEOUT, REBALANCE_DELAY, ROUTE_CHECK_INTERVAL,
-    SERVER_CHECK_INTERVAL, WATCH_BACKOFF_PART,
+    SERVER_CHECK_INTERVAL, SLOW_SERVER_WAIT, WATCH_BACKOFF_PART,
 };
 use crate::pool::{ConnectionPool, Target};
 
@@ -54,6 +54,8 @@ struct State {
     had_timeout: bool,
     /// Start of the last check that found the beginning of an outage.
     down_since: Option<Instant>,
+    /// End of the last check that found a server with a leader.
+    found_at: Option<Instant>,
     /// True once the task of the checks runs.
     is_checking: bool,
 }
@@ -236,6 +238,16 @@ impl Selection {
         *self.passed.borrow() > time
     }
 
+    /// Returns whether a check has found any server with a leader after `time`.
+    pub fn has_found_server_since(&self, time: Instant) -> bool {
+        self.with_state(|state| state.found_at > Some(time))
+    }
+
+    /// Returns the end of the last round trip to a server, even if it was too late for a check.
+    pub fn answered_at(&self, server: &ServerId) -> Option<Instant> {
+        self.pool.answered_at(target(&self.directory.server(server)?, ConnectionKind::Requests))
+    }
+
     /// Checks soon whether any server works.
     pub fn doubt_all(self: &Arc<Self>) {
         self.candidates().iter().for_each(|server| self.doubt(&server.id));
@@ -258,7 +270,13 @@ impl Selection {
         let mut is_check_valid = self.with_state(|state| state.had_timeout);
         loop {
             if is_blocking && may_repeat && is_check_valid && self.is_silent(server) {
-                return;
+                // Repeating the query would only add to the load of a server that answers late.
+                let end = self.answered_at(server).map(|at| at + SLOW_SERVER_WAIT);
+                let Some(end) = end.filter(|end| Instant::now() < *end) else { return };
+                if timeout_at(end, avoided.changed()).await.is_ok() && self.is_avoided(server) {
+                    return;
+                }
+                continue;
             }
             if !is_blocking {
                 self.urgent.notify_one();
@@ -320,6 +338,9 @@ impl Selection {
         }
         let silent = servers.iter().zip(&found).filter(|(_, found)| found.is_none());
         self.with_state(|state| {
+            if found.contains(&Some(Availability::Full)) {
+                state.found_at = Some(Instant::now());
+            }
             state.had_timeout = start.elapsed() >= PROBE_TIMEOUT;
             state.silent = silent.map(|(server, _)| server.id.clone()).collect();
         });

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::connection::{CallError, write_frames};
+use crate::connection::CallError;
 use crate::directory::Directory;
 use crate::directory::tests::server;
 use crate::frame::{
@@ -26,6 +26,7 @@ use crate::limits::{
     SERVER_CHECK_INTERVAL, WRITE_BATCH_BYTES,
 };
 use crate::message::{self, Method};
+use crate::mux::{Mux, Outbox};
 use crate::pool::{ConnectionPool, Target};
 use crate::router::Router;
 use crate::wire::Wire;
@@ -76,7 +77,7 @@ async fn respond(index: usize, method: u8, payload: Bytes) -> Result<Bytes, Call
         SERVERS.with_borrow_mut(|all| all[index].deadlines.push(deadline));
     }
     changes.wait_for(Option::is_none).await.unwrap();
-    Err(CallError::NotSent("the server is stopping".to_owned()))
+    Err(CallError::Stopping)
 }
 
 /// Starts three servers, and agents with one blocking query each.
@@ -161,6 +162,25 @@ async fn a_query_outlasts_two_frozen_servers_and_keeps_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_query_outlasts_faults_that_follow_each_other_faster_than_the_checks() {
+    for freezes in [false, true] {
+        start_agents(1).await;
+        for round in 0..12 {
+            let current = waiting_queries().iter().position(|count| *count == 1);
+            let current = current.unwrap_or_else(|| panic!("the query failed in round {round}"));
+            SERVERS.with_borrow_mut(|all| all[current].is_frozen = freezes);
+            set(current, freezes.then_some(Availability::Full));
+            while waiting_queries()[current] > 0 {
+                sleep(ROUTE_CHECK_INTERVAL / 10).await;
+            }
+            SERVERS.with_borrow_mut(|all| all[current].is_frozen = false);
+            set(current, Some(Availability::Full));
+            sleep(ROUTE_CHECK_INTERVAL * if freezes { 0 } else { 2 }).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_short_election_causes_no_connections_to_other_servers() {
     let routers = start_agents(1).await;
     let selection = &routers[0].selection;
@@ -224,6 +244,17 @@ async fn accept(listener: &TcpListener, response: HandshakeResponse) -> TcpStrea
     stream
 }
 
+/// Returns the next frame without a payload, and skips the pings of the connection.
+async fn next_call(stream: &mut TcpStream) -> std::io::Result<[u8; 4 + HEADER_BYTES]> {
+    loop {
+        let mut frame = [0; 4 + HEADER_BYTES];
+        stream.read_exact(&mut frame).await?;
+        if !frame.ends_with(&crate::frame::PING_CALL.to_le_bytes()) {
+            return Ok(frame);
+        }
+    }
+}
+
 /// Advances the clock. It must run otherwise, or timeouts would overtake the sockets.
 async fn skip(time: Duration) {
     tokio::time::pause();
@@ -242,8 +273,7 @@ async fn an_idle_connection_closes_unless_it_is_kept_or_has_a_call() {
     // The second call shows that the connection has stayed in the pool during the first.
     for _ in 0..2 {
         let reply_late = async {
-            let mut frame = [0; 4 + HEADER_BYTES];
-            stream.read_exact(&mut frame).await.unwrap();
+            let mut frame = next_call(&mut stream).await.unwrap();
             skip(CONNECTION_IDLE_MAX).await;
             pool.close_idle(None);
             frame[4] = Kind::Reply as u8;
@@ -252,7 +282,7 @@ async fn an_idle_connection_closes_unless_it_is_kept_or_has_a_call() {
         tokio::join!(pool.call(target, 0, Bytes::new(), WAIT), reply_late).0.unwrap();
     }
     pool.close_idle(None);
-    let end = tokio::time::timeout(CALL_TIMEOUT, stream.read_u8()).await.unwrap();
+    let end = tokio::time::timeout(CALL_TIMEOUT, next_call(&mut stream)).await.unwrap();
     assert_eq!(end.unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
 }
 
@@ -293,7 +323,8 @@ async fn a_backlog_is_written_without_yielding_for_each_batch() {
         frames.try_send(Frame { kind: Kind::Call, method: 0, call, payload }).unwrap();
     }
     let wire = Wire::plain(stream);
-    let mut writing = Box::pin(write_frames(wire.writer, queue, CancellationToken::new()));
+    let mux = Mux::new(Outbox::default(), CancellationToken::new());
+    let mut writing = Box::pin(mux.write_frames(wire.writer, queue, drop));
     // Only the first batch waits for further frames.
     for _ in 0..2 {
         assert!(futures::poll!(&mut writing).is_pending());

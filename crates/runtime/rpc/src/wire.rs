@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::AsFd as _;
 
-use tokio::io::{ReadHalf, WriteHalf};
+use tokio::io::{DuplexStream, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::runtime::Handle;
@@ -11,9 +11,9 @@ use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
 /// Reading half of a connection.
-pub type Reader = Either<OwnedReadHalf, ReadHalf<TlsStream<TcpStream>>>;
+pub type Reader = Either<OwnedReadHalf, ReadHalf<Either<TlsStream<TcpStream>, DuplexStream>>>;
 /// Writing half of a connection.
-pub type Writer = Either<OwnedWriteHalf, WriteHalf<TlsStream<TcpStream>>>;
+pub type Writer = Either<OwnedWriteHalf, WriteHalf<Either<TlsStream<TcpStream>, DuplexStream>>>;
 
 /// Connection that is ready for the handshake.
 pub struct Wire {
@@ -34,7 +34,17 @@ impl Wire {
     /// Creates a TLS connection, for the client or the server side.
     #[must_use]
     pub fn tls(stream: impl Into<TlsStream<TcpStream>>) -> Self {
-        let (reader, writer) = tokio::io::split(stream.into());
+        Self::split(Either::Left(stream.into()))
+    }
+
+    /// Creates a connection without a socket, for simulated links.
+    #[must_use]
+    pub fn in_memory(stream: DuplexStream) -> Self {
+        Self::split(Either::Right(stream))
+    }
+
+    fn split(stream: Either<TlsStream<TcpStream>, DuplexStream>) -> Self {
+        let (reader, writer) = tokio::io::split(stream);
         Self { reader: Either::Right(reader), writer: Either::Right(writer) }
     }
 
@@ -49,9 +59,11 @@ impl Wire {
             }
             (Either::Right(reader), Either::Right(writer)) => {
                 let mut stream = reader.unsplit(writer);
-                let socket = stream.get_mut().0;
-                *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
-                Ok(Self::tls(stream))
+                if let Either::Left(tls) = &mut stream {
+                    let socket = tls.get_mut().0;
+                    *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+                }
+                Ok(Self::split(stream))
             }
             _ => Err(io::Error::other("the halves belong to different connections")),
         }

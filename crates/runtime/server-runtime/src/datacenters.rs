@@ -22,7 +22,7 @@ use rpc::hold::Hold;
 use rpc::limits;
 use rpc::message::{self, Method};
 use rpc::pool::{ConnectionPool, Target};
-use rpc::router::{to_request_error, too_large};
+use rpc::router::{to_request_error, unread_reply};
 use rpc::tls::AgentTls;
 use serf::{Pool, coordinates, member_tags};
 use server::request::{ErrorKind, Request, RequestError, Response};
@@ -433,8 +433,8 @@ impl Datacenters {
             }
             // A link that loses packets holds each call for a while, although no server has it.
             let has_waited = match reply {
-                Ok(_) | Err(CallError::Refused) => true,
-                Err(CallError::TooLarge) => return Err(too_large(may_repeat)),
+                Ok(_) | Err(CallError::Refused | CallError::Stopping) => true,
+                Err(CallError::Unread(cause)) => return Err(unread_reply(&cause, may_repeat)),
                 Err(CallError::Lost(_)) => start.elapsed() > limits::LOSS_NOTICE_MAX,
                 Err(CallError::NotSent(_)) => false,
             };

@@ -12,7 +12,7 @@ use server::blocking::wait_time;
 use server::request::{
     Action, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response,
 };
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::metrics;
 use crate::server::Server;
@@ -76,7 +76,7 @@ impl Server {
             action,
         });
         let call = self.pool.call(target, Method::Request as u8, payload, OTHER_SERVER_TIMEOUT);
-        let reply = timeout(OTHER_SERVER_TIMEOUT, call).await.ok()?.ok()?;
+        let reply = call.await.ok()?;
         match message::decode_response(&reply).ok()? {
             Response::Read(meta, Body::Json { json, .. })
                 if Duration::from_millis(meta.last_contact_ms) < OTHER_SERVER_TIMEOUT =>

@@ -14,7 +14,7 @@ use rpc::hold::Hold;
 use rpc::limits;
 use rpc::message::{self, Method};
 use rpc::pool::Target;
-use rpc::router::{to_request_error, too_large};
+use rpc::router::{to_request_error, unread_reply};
 use server::acl::{self, Caller, server_secret};
 use server::request::{Action, Consistency, ErrorKind, Request, RequestError, Response};
 use telemetry::traces::{Kind, Span};
@@ -153,6 +153,7 @@ impl Server {
         let mut tries = 0;
         loop {
             let leader = leadership.current();
+            let tried_at = Instant::now();
             let tried = if leader.is_local {
                 self.try_as_leader(request).await
             } else {
@@ -168,7 +169,9 @@ impl Server {
                 return response;
             }
             let route = leader.next_hop().map(|hop| (hop.clone(), leader.leader.clone()));
-            if std::mem::replace(&mut known, route) != known && known.is_some() {
+            let is_new_route = std::mem::replace(&mut known, route) != known && known.is_some();
+            // A connection that has lasted through its pings has worked, so its loss is a new fault.
+            if is_new_route || tried_at.elapsed() > limits::LOSS_NOTICE_MAX {
                 hold.renew();
                 tries = 0;
             }
@@ -357,9 +360,9 @@ impl Server {
                 Err(error) if error.kind == ErrorKind::NoLeader => Attempt::Retry,
                 response => Attempt::Done(response),
             },
-            Err(CallError::NotSent(_)) => Attempt::Retry,
+            Err(CallError::NotSent(_) | CallError::Stopping) => Attempt::Retry,
             Err(CallError::Refused) => Attempt::Refused,
-            Err(CallError::TooLarge) => Attempt::Done(Err(too_large(may_repeat))),
+            Err(CallError::Unread(cause)) => Attempt::Done(Err(unread_reply(&cause, may_repeat))),
             Err(CallError::Lost(_)) if may_repeat => Attempt::Lost,
             Err(error) => Attempt::Done(Err(to_request_error(&error))),
         }

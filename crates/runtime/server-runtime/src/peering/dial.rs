@@ -67,7 +67,7 @@ pub async fn connect(
     addresses.shuffle(&mut rand::rng());
     let mut failures = Vec::new();
     for address in addresses {
-        let dialed = dial(&address, Dial::Tls(Arc::clone(&config), name.clone()));
+        let dialed = dial(&address, Dial::Tls(Arc::clone(&config), name.clone()), account.clone());
         match timeout(limits::CONNECT_TIMEOUT, Box::pin(dialed)).await {
             Ok(Ok(connection)) => {
                 return Ok(PeerConnection { connection, call: call_of(peering), account });
@@ -81,11 +81,11 @@ pub async fn connect(
     Err(DialError::Unreachable(failures))
 }
 
-async fn dial(address: &str, dial: Dial) -> anyhow::Result<Connection> {
+async fn dial(address: &str, dial: Dial, account: budget::Account) -> anyhow::Result<Connection> {
     let stream = host_lookup::connect(address).await?;
     tune(&stream)?;
-    // A peer has the same limit whichever side dials.
-    Ok(Connection::run_limited(dial.wrap(stream).await?, rpc::limits::FRAME_TO_SERVER_MAX))
+    let peer = stream.peer_addr()?;
+    Ok(Connection::to_peer(dial.wrap(stream).await?, peer, account))
 }
 
 fn call_of(peering: &Peering) -> PeerCall {
@@ -142,8 +142,7 @@ impl PeerConnection {
             Duration::ZERO
         };
         let payload = message::encode(&PeerCall { message, ..self.call.clone() });
-        let response =
-            timeout(wait + limits::RESPONSE_TIMEOUT, self.connection.call(CALL, payload)).await;
+        let response = self.connection.call(CALL, payload, wait + limits::RESPONSE_TIMEOUT).await;
         let response = response.map_err(|_| DialError::Timeout)??;
         let memory =
             self.account.enqueue(budget::Queue::Imports, message::decoded_bytes(&response)).await?;
