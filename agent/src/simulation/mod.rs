@@ -20,10 +20,12 @@ mod invariants;
 mod leaving;
 #[path = "../../../tests/src/linearizability.rs"]
 mod linear;
+mod links;
 mod liveness;
 mod probes;
 mod run;
 mod servers;
+mod streams;
 mod truth;
 mod views;
 mod world;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use backend::Backend;
 use model::{Key, KvChange};
 use rpc::directory::Directory;
-use rpc::pool::ConnectionPool;
 use rpc::router::Router;
 use rpc::views::Views;
 use server::request::{
@@ -66,10 +65,9 @@ pub fn client_agent(number: usize) -> Backend {
 /// Starts the client agents on the machine of the clients.
 pub fn start_agents() {
     world::on_machine(CLIENTS, || {
-        let pool = ConnectionPool::with_transport(world::transport);
-        let directory = Directory::new(pool.clone(), None);
+        let directory = Directory::new(servers::pool(), None);
         for _ in 0..AGENTS {
-            let router = Router::new("dc1", pool.clone(), directory.clone());
+            let router = Router::new("dc1", servers::pool(), directory.clone());
             let agent = Backend::new(Arc::new(Views::new(router, None)));
             let seen = start_watch(agent.clone());
             CLIENT_AGENTS.with_borrow_mut(|agents| agents.push((agent, seen)));

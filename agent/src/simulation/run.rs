@@ -14,8 +14,8 @@ use fault_injection::InjectedBug;
 use rand::Rng as _;
 
 use super::{
-    bootstrapping, clients, disk, faults, forgetting, host, leaving, liveness, servers, views,
-    world,
+    bootstrapping, clients, disk, faults, forgetting, host, leaving, links, liveness, servers,
+    views, world,
 };
 
 /// Minimum and maximum time with faults, and the time without faults after it.
@@ -120,6 +120,8 @@ fn simulate_liveness(seed: u64, root: &Path) -> Verdict {
         liveness::restart_during_catch_up(seed, root);
     } else if seed % 20 == 5 {
         views::follow_changes(seed, root);
+    } else if seed % 20 == 6 {
+        links::outlast_bad_links(seed, root);
     } else if seed % 20 >= 17 {
         liveness::keep_instances(seed, root);
     } else {
@@ -324,6 +326,11 @@ fn a_majority_works_beside_broken_links_and_bad_disks() {
 #[test]
 fn shared_instances_keep_their_true_status_beside_faulty_servers() {
     assert_no_violations(Mode::Liveness, [17, 97, 419]);
+}
+
+#[test]
+fn locks_and_discovery_outlast_slow_links_and_stuck_connections() {
+    assert_no_violations(Mode::Liveness, [6, 26]);
 }
 
 #[test]

@@ -57,6 +57,8 @@ pub struct Plan {
     pub shares_services: bool,
     /// True if the servers have ACLs, and record results for comparison with views.
     pub has_views: bool,
+    /// True if agents run the real RPC transport over `streams`, in place of simulated calls.
+    pub has_streams: bool,
 }
 
 impl Plan {
@@ -70,6 +72,7 @@ impl Plan {
             replica: None,
             shares_services: false,
             has_views: false,
+            has_streams: false,
         }
     }
 }
@@ -164,9 +167,18 @@ pub fn start(server: usize) {
     world::switch_on(server, serve(server, address, plan));
 }
 
+/// Creates the connection pool of an agent.
+pub fn pool() -> ConnectionPool {
+    if with(|fleet| fleet.plan.has_streams) {
+        ConnectionPool::with_connector(super::streams::connect)
+    } else {
+        ConnectionPool::with_transport(world::transport)
+    }
+}
+
 async fn serve(server: usize, address: SocketAddr, plan: Plan) {
     let dir = data_dir(server);
-    let pool = ConnectionPool::with_transport(world::transport);
+    let pool = pool();
     let directory = Directory::new(pool.clone(), Some(dir.join("servers.json")));
     let settings = RaftSettings {
         snapshot_threshold: plan.snapshot_threshold,

@@ -294,7 +294,7 @@ impl World {
     }
 
     /// Returns the machine whose task is currently running.
-    fn current(&self) -> usize {
+    pub fn current(&self) -> usize {
         self.current.expect("a machine runs")
     }
 

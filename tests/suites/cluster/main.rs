@@ -25,6 +25,7 @@ mod history;
 mod large_lists;
 mod lifetimes;
 mod linearizability;
+mod links;
 mod locks;
 mod log_files;
 mod mass_failure;
