@@ -40,6 +40,9 @@ pub const STATE_REUSE_MAX: Duration = Duration::from_secs(2);
 pub const BACKLOG_MESSAGES: usize = 256;
 /// Number of unanswered pings after which a server accepts the failure of a member.
 pub const VERIFICATION_PINGS: u32 = 4;
+/// Maximum number of suspects that a server pings. It verifies further ones once they are declared
+/// dead.
+pub const VERIFIED_SUSPECTS_MAX: usize = 64;
 /// Maximum distance of a new incarnation from the known one. A larger one is forged: if it were
 /// accepted, a single packet could prevent a node from refuting.
 pub const INCARNATION_JUMP_MAX: u32 = 1 << 20;

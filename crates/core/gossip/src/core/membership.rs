@@ -95,6 +95,9 @@ impl GossipCore {
         let changed =
             peer.addr != alive.addr || peer.tags != *tags || peer.versions != alive.versions;
         peer.suspicion = None;
+        if let Some(seq) = peer.verification.take() {
+            self.verifications.remove(&seq);
+        }
         peer.addr = alive.addr;
         peer.incarnation = alive.incarnation;
         peer.versions = alive.versions;
@@ -262,6 +265,7 @@ impl GossipCore {
             self.timers.insert((suspicion.deadline(), Timer::Suspicion(name.clone())));
         }
         self.broadcast_swim(&name, Message::Suspect(suspect.clone()).encode());
+        self.verify_suspicion(suspect);
     }
 
     pub(super) fn suspicion_expired(&mut self, name: &Arc<str>) {

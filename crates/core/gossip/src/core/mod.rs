@@ -1,6 +1,7 @@
 //! State machine for one node of one pool. This file contains the state and the public interface;
 //! the other files of this module implement it.
 
+mod absent;
 mod admission;
 mod conflict;
 mod dissemination;
@@ -58,7 +59,7 @@ use crate::wire::tags::Tags;
 use crate::wire::{WireError, packet};
 use ids::NodeIds;
 use peer::{Peer, Swim};
-use pending::{PendingQuery, Probe, Relay, StreamPurpose, Verification};
+use pending::{AbsentPing, PendingQuery, Probe, Relay, StreamPurpose, Verification};
 
 /// Identity of this node.
 #[derive(Clone, Debug)]
@@ -260,6 +261,10 @@ pub struct GossipCore {
     next_stream: u64,
     /// Failures that are being verified, by the sequence number of their pings.
     verifications: BTreeMap<u32, Verification>,
+    /// Unanswered pings of nodes that are not live members, by sequence number.
+    absent_pings: BTreeMap<u32, AbsentPing>,
+    /// Names of the nodes that have answered such a ping.
+    responders: BTreeSet<Arc<str>>,
     /// Response to push/pulls in a large pool, with its expiry.
     shared_response: Option<(Time, LazyFrame)>,
     /// A push/pull is adding members that are only new to this node, and are not gossiped.
@@ -327,6 +332,8 @@ impl GossipCore {
             streams: BTreeMap::new(),
             next_stream: 0,
             verifications: BTreeMap::new(),
+            absent_pings: BTreeMap::new(),
+            responders: BTreeSet::new(),
             shared_response: None,
             is_catching_up: false,
             forced: Vec::new(),

@@ -25,11 +25,20 @@ pub(super) struct Probe {
     pub stream_answered: bool,
 }
 
-/// Reported failure that this node checks with its own pings.
+/// Suspicion or failure that this node checks with its own pings.
 #[derive(Debug)]
 pub(super) struct Verification {
     pub report: FailureReport,
+    /// The member is more than a suspect: only the verification delays its failure.
+    pub is_declared_dead: bool,
     pub unanswered: u32,
+}
+
+/// Ping of a node that is not a live member.
+#[derive(Debug)]
+pub(super) struct AbsentPing {
+    pub name: Arc<str>,
+    pub sent: Time,
 }
 
 /// Ping on behalf of another member.

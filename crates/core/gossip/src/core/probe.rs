@@ -175,6 +175,8 @@ impl GossipCore {
         } else if let Some(relay) = self.relays.remove(&ack.seq) {
             let response = Ack { seq: relay.requester_seq, payload: Vec::new() };
             self.send(relay.requester, &[Message::Ack(response)]);
+        } else if let Some(ping) = self.absent_pings.remove(&ack.seq) {
+            self.absent_node_answered(ping.name);
         } else {
             self.verification_answered(ack.seq);
         }

@@ -238,7 +238,7 @@ impl GossipCore {
         }
     }
 
-    fn push_pull_with(&mut self, to: SocketAddr, join: bool) {
+    pub(super) fn push_pull_with(&mut self, to: SocketAddr, join: bool) {
         let bytes = self.state_frame(join);
         let deadline = self.now + self.timing.stream_timeout;
         self.connect(to, bytes, deadline, StreamPurpose::PushPull);

@@ -3,6 +3,7 @@
 mod encrypted;
 mod names;
 mod overload;
+mod returning;
 mod scale;
 mod world;
 

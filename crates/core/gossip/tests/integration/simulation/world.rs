@@ -26,6 +26,15 @@ const AGENT_TAGS: [(&str, &str); 8] = [
     ("vsn_min", "2"),
 ];
 
+/// Directions in which the network of a node works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    Up,
+    SendOnly,
+    ReceiveOnly,
+    Down,
+}
+
 /// Process of a node. A restart creates another `Node` with the same name.
 pub struct Node {
     pub name: String,
@@ -33,6 +42,7 @@ pub struct Node {
     pub core: Option<GossipCore>,
     /// Partition of the node. Nodes in different partitions cannot reach each other.
     pub side: u8,
+    pub link: Link,
     /// Delay of everything this node receives.
     pub lag: Duration,
     pub events: Vec<(Time, PoolEvent)>,
@@ -134,6 +144,7 @@ impl World {
             addr,
             core: Some(core),
             side: 0,
+            link: Link::Up,
             lag: Duration::ZERO,
             events: Vec::new(),
             left: false,
@@ -322,12 +333,13 @@ impl World {
     ) {
         let now = self.now;
         let frame = FrameReader::new().push(bytes).expect("our own frames are readable");
-        let Some(node) = self.node_at(self.nodes[from].addr, to) else {
+        let sender = self.nodes[from].addr;
+        // A stream needs both directions.
+        let Some(node) = self.node_at(to, sender).and(self.node_at(sender, to)) else {
             let reply = Err("timed out".to_owned());
             self.push(deadline, Event::Reply { to: from, stream, reply });
             return;
         };
-        let sender = self.nodes[from].addr;
         let response = match &mut self.nodes[node].core {
             Some(core) => core.on_frame(now, sender, frame.expect("frames are whole")),
             None => None,
@@ -350,7 +362,9 @@ impl World {
     fn node_at(&self, from: SocketAddr, to: SocketAddr) -> Option<usize> {
         let node = *self.positions.get(&to)?;
         let from = *self.positions.get(&from)?;
-        (self.nodes[from].side == self.nodes[node].side).then_some(node)
+        let passes = matches!(self.nodes[from].link, Link::Up | Link::SendOnly)
+            && matches!(self.nodes[node].link, Link::Up | Link::ReceiveOnly);
+        (passes && self.nodes[from].side == self.nodes[node].side).then_some(node)
     }
 
     fn settle(&mut self, node: usize) {
