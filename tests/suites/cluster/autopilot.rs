@@ -7,6 +7,8 @@ use tests::{Cluster, Program, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const QUICK: &str = "-hcl=autopilot { server_stabilization_time = \"1s\" }";
+/// Status of a member that has left.
+const LEFT: u8 = 3;
 
 fn name(number: usize) -> String {
     format!("n{}", number + 1)
@@ -201,6 +203,15 @@ fn dead_servers_are_removed_without_losing_the_quorum() {
     let left: Vec<(usize, bool)> =
         (0..5).filter(|number| !dead.contains(number)).map(|number| (number, true)).collect();
     wait_for(&cluster, "two dead of five to go", &rows(&left));
+    eventually("they have left both pools and the catalog", TIMEOUT, || {
+        let server = &cluster.servers[cluster.leader()];
+        let present = ["/v1/agent/members", "/v1/agent/members?wan=1", "/v1/catalog/nodes?stale"]
+            .map(|path| {
+                let rows = server.get_json(path);
+                rows.as_array().into_iter().flatten().filter(|it| it["Status"] != LEFT).count()
+            });
+        if present == [3; 3] { Ok(()) } else { Err(format!("{present:?}")) }
+    });
     writes(&cluster);
     // With three servers, one more can fail. Removing this server's vote would reduce the failure
     // tolerance, so it keeps the vote.

@@ -23,7 +23,7 @@ pub use ::gossip::{Admission, QueryRequest, QueryResponses};
 pub use ::gossip::{Coordinate, Member, PoolEvent, Status, Timing, UserEvent};
 pub use changes::{MemberChanges, differences};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -249,6 +249,16 @@ impl Pool {
         self.0.shared.write(|inner, now| inner.core.push_pull(now, member));
     }
 
+    /// Pings nodes that are not live members, by name and address.
+    pub fn ping_absent(&self, nodes: &[(Arc<str>, SocketAddr)]) {
+        self.0.shared.write(|inner, now| inner.core.ping_absent(now, nodes));
+    }
+
+    /// Returns the nodes that have answered [`Pool::ping_absent`] since the last call.
+    pub fn take_responders(&self) -> BTreeSet<Arc<str>> {
+        self.0.shared.write(|inner, _| inner.core.take_responders())
+    }
+
     /// Leaves gracefully and waits up to `timeout` until the leave has been broadcast. The sockets
     /// stay open until [`Pool::shutdown`].
     pub async fn leave(&self, timeout: Duration) {
@@ -294,6 +304,20 @@ impl Pool {
     #[expect(clippy::unused_async, reason = "the handle's commands look alike")]
     pub async fn set_tags(&self, tags: &BTreeMap<String, String>) -> Result<(), PoolError> {
         Ok(self.0.shared.write(|inner, now| inner.core.set_tags(now, tags))?)
+    }
+
+    /// Like [`Pool::set_tags`], but keeps all other tags.
+    pub fn set_tag(&self, name: &str, value: &str) -> Result<(), PoolError> {
+        Ok(self.0.shared.write(|inner, now| {
+            let local = inner.core.local();
+            let mut tags: BTreeMap<_, _> = local
+                .tags
+                .iter()
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect();
+            tags.insert(name.to_owned(), value.to_owned());
+            inner.core.set_tags(now, &tags)
+        })?)
     }
 
     /// Sends a user event to all members, including this node. Fails if name and payload are longer

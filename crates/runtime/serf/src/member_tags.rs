@@ -19,6 +19,9 @@ const PEERS_ADDRESS_TAG: &str = "grpc_tls_addr";
 /// Tag that replaces `role` on the servers of a migration.
 const ROLE_TAG: &str = "concord_role";
 
+/// Tag with the ID of a server's Raft cluster. Servers without data and older versions lack it.
+pub const CLUSTER_TAG: &str = "concord_cluster";
+
 /// Kind of agent in a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AgentKind {
@@ -150,6 +153,13 @@ pub fn known_servers(
         .collect()
 }
 
+/// Returns the ID of the Raft cluster that a server announces. `members` is sorted by name.
+#[must_use]
+pub fn cluster_of<'m>(members: &'m [Arc<Member>], server: &KnownServer) -> Option<&'m str> {
+    let index = members.binary_search_by(|it| (*it.name).cmp(server.name.as_str())).ok()?;
+    members[index].tags.get(CLUSTER_TAG)
+}
+
 /// Returns the address on which a server accepts peered clusters; `None` if it accepts none.
 #[must_use]
 pub fn peering_address(member: &Member) -> Option<SocketAddr> {
@@ -181,6 +191,7 @@ pub fn agent_member(member: &Member) -> AgentMember {
         member.versions.0;
     let mut tags: BTreeMap<_, _> =
         member.tags.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    tags.remove(CLUSTER_TAG);
     if let Some(role) = tags.remove(ROLE_TAG) {
         tags.insert("role".to_owned(), role);
     }

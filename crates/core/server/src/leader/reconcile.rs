@@ -19,6 +19,12 @@ use crate::request::Write;
 
 const ALIVE: &str = "Agent alive and reachable";
 const FAILED: &str = "Agent not live or unreachable";
+const SILENT: &str =
+    "Agent is not a member of the gossip pool, and does not answer the probes of the leader";
+
+/// ID of the critical check that takes a silent node out of discovery. Unlike `serfHealth`, it ends
+/// no sessions.
+pub const SILENCE_CHECK_ID: &str = "serfProbe";
 
 /// Returns the writes that synchronize the catalog with a member, which must be executed in order.
 /// `own` is the leader's name. The leader is never deregistered, even if it is leaving.
@@ -32,11 +38,15 @@ pub fn member_writes(
     if !is_ours(member, datacenter) || claims_external_node(view, member) {
         return Vec::new();
     }
+    let is_alive = member.status == MemberStatus::Alive.number();
     let writes = [
         mark_replaced(view, member, datacenter),
         move_node(view, member),
         end_server_role(view, member, datacenter),
         update_status(view, member, own, datacenter),
+        view.node(&member.name)
+            .filter(|_| is_alive)
+            .and_then(|it| end_silence(view, it, datacenter)),
     ];
     writes.into_iter().flatten().collect()
 }
@@ -56,6 +66,36 @@ pub fn reap_absent<'a>(
             && view.check(&node.node, SERF_CHECK_ID).is_some()
     });
     absent.map(|node| deregister(node, datacenter)).collect()
+}
+
+/// Returns the write that takes a node out of discovery but keeps its sessions, if it is necessary.
+#[must_use]
+pub fn mark_silent(view: &View, node: &Node, datacenter: &str) -> Option<Write> {
+    (!is_marked_silent(view, node)).then(|| {
+        let check = HealthCheck {
+            check_id: CheckId::new(SILENCE_CHECK_ID),
+            name: "Serf Probe Status".to_owned(),
+            ..serf_check(&node.node, Status::Critical, SILENT)
+        };
+        register_check(node, check, datacenter)
+    })
+}
+
+/// Returns the write that reverts [`mark_silent`], if it is necessary.
+#[must_use]
+pub fn end_silence(view: &View, node: &Node, datacenter: &str) -> Option<Write> {
+    is_marked_silent(view, node).then(|| {
+        Write::Deregister(Deregistration {
+            node: node.node.clone(),
+            datacenter: datacenter.to_owned(),
+            check_id: CheckId::new(SILENCE_CHECK_ID),
+            ..Deregistration::default()
+        })
+    })
+}
+
+fn is_marked_silent(view: &View, node: &Node) -> bool {
+    view.check(&node.node, SILENCE_CHECK_ID).is_some_and(|check| check.service_id.is_empty())
 }
 
 /// Returns the write that the status of a member requires, if any.
@@ -209,16 +249,20 @@ fn mark_failed(view: &View, node: &Node, datacenter: &str) -> Option<Write> {
     if check.is_some_and(|check| check.is_critical() && check.output == FAILED) {
         return None;
     }
+    Some(register_check(node, serf_check(&node.node, Status::Critical, FAILED), datacenter))
+}
+
+fn register_check(node: &Node, check: HealthCheck, datacenter: &str) -> Write {
     let registration = Registration {
         id: node.id.clone(),
         node: node.node.clone(),
         address: node.address.clone(),
         datacenter: datacenter.to_owned(),
-        check: Some(serf_check(&node.node, Status::Critical, FAILED)),
+        check: Some(check),
         skip_node_update: true,
         ..Registration::default()
     };
-    Some(registration.into())
+    registration.into()
 }
 
 fn deregister(node: &Node, datacenter: &str) -> Write {

@@ -2,24 +2,37 @@
 //!
 //! A member is compared after it has changed, and again until the catalog agrees with it. The work
 //! for an event therefore does not include the other members of the pool.
+//!
+//! The leader probes two kinds of nodes itself. A node that gossip does not know leaves discovery if
+//! it is silent. A member that had failed before the election only becomes critical if it is silent,
+//! because this server may have been the one without a network.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{AgentMember, NodeName, SERF_CHECK_ID, ServerId};
+use model::{AgentMember, MemberStatus, NodeName, SERF_CHECK_ID, ServerId};
 use serf::member_tags::{self, AgentKind};
 use serf::{Member, Status};
-use server::leader::reconcile::{member_writes, reap_absent};
+use server::leader::reconcile::{end_silence, mark_silent, member_writes, reap_absent};
 use server::leader::restarts::Restarts;
+use server::limits::UNKNOWN_NODE_GRACE;
 use server::request::Write;
 use state::View;
 
+use super::probes::{Probes, Verdict};
 use super::unknown_nodes::UnknownNodes;
 
 /// Maximum number of new members in one reconciliation, so that thousands of joins delay neither a
 /// failure nor the other tasks of the leader.
 const JOINS_MAX: usize = 1024;
+
+/// Maximum number of ports at which an unknown node is probed.
+const PORTS_MAX: usize = 4;
+
+/// Default of `ports.serf_lan`.
+const DEFAULT_PORT: u16 = 8301;
 
 /// Members during one term of leadership. All times are monotonic.
 pub(super) struct MemberTracker {
@@ -34,6 +47,13 @@ pub(super) struct MemberTracker {
     may_have_absent: bool,
     unknown: UnknownNodes,
     restarts: Restarts,
+    /// Addresses of the members that have been failed since before this term.
+    failed_earlier: BTreeMap<Arc<str>, SocketAddr>,
+    probes: Probes,
+    /// Names of the nodes whose probes are due.
+    due_probes: Vec<Arc<str>>,
+    /// The log has said that most nodes are silent.
+    has_reported_silence: bool,
 }
 
 impl MemberTracker {
@@ -47,6 +67,10 @@ impl MemberTracker {
             may_have_absent: true,
             unknown: UnknownNodes::default(),
             restarts: Restarts::default(),
+            failed_earlier: BTreeMap::new(),
+            probes: Probes::default(),
+            due_probes: Vec::new(),
+            has_reported_silence: false,
         }
     }
 
@@ -65,6 +89,11 @@ impl MemberTracker {
             if let Some(member) = new {
                 self.dirty.insert(member.name.clone());
                 self.unknown.note_present(&member.name, now);
+                if member.status != Status::Failed {
+                    self.failed_earlier.remove(&member.name);
+                } else if self.members.is_empty() {
+                    self.failed_earlier.insert(member.name.clone(), member.addr);
+                }
             } else if let Some(member) = old {
                 self.may_have_absent = true;
                 self.unknown.note_removed(&member.name);
@@ -108,19 +137,97 @@ impl MemberTracker {
             self.dirty.insert(name);
         }
         let restart_ends = self.restarts.excuse(&mut differing, now);
-        let mut writes = Vec::from_iter(
-            differing.iter().flat_map(|it| member_writes(view, it, &self.own, &self.datacenter)),
-        );
+        let mut absent = Vec::new();
         let mut grace_ends = None;
         if self.may_have_absent {
             let names = self.members.iter().filter(|it| self.is_agent(it)).map(|it| &*it.name);
-            let mut absent = reap_absent(view, names, &self.own, &self.datacenter);
+            absent = reap_absent(view, names, &self.own, &self.datacenter);
             self.may_have_absent = !absent.is_empty();
             grace_ends = self.unknown.hold_back(&mut absent, view, servers, now);
-            writes.append(&mut absent);
         }
+        let mut probed = self.apply_probes(view, &mut differing, now);
+        let mut writes = Vec::from_iter(
+            differing.iter().flat_map(|it| member_writes(view, it, &self.own, &self.datacenter)),
+        );
+        writes.append(&mut absent);
+        writes.append(&mut probed);
         let next_joins = (joins > JOINS_MAX).then_some(now);
-        (writes, [restart_ends, grace_ends, next_joins].into_iter().flatten().min())
+        let times = [restart_ends, grace_ends, next_joins, self.probes.next_round()];
+        (writes, times.into_iter().flatten().min())
+    }
+
+    /// Returns the writes for unknown nodes that follow from their probes. Changes members with an
+    /// unconfirmed failure to leaving ones, whose records stay as they are.
+    fn apply_probes(
+        &mut self,
+        view: &View,
+        members: &mut [AgentMember],
+        now: Duration,
+    ) -> Vec<Write> {
+        if now >= UNKNOWN_NODE_GRACE {
+            self.failed_earlier.clear();
+        }
+        let is_healthy =
+            |name: &&str| view.check(name, SERF_CHECK_ID).is_some_and(|it| !it.is_critical());
+        let unknown = self.unknown.in_grace(now).filter(is_healthy);
+        let unknown = Vec::from_iter(unknown.filter_map(|name| view.node(name)));
+        let failed = members.iter_mut().filter(|it| self.failed_earlier.contains_key(&*it.name));
+        let failed = Vec::from_iter(failed);
+        let names =
+            unknown.iter().map(|it| it.node.as_str()).chain(failed.iter().map(|it| &*it.name));
+        self.due_probes = self.probes.advance(names.map(Arc::from), now);
+        for member in failed {
+            if self.probes.verdict(&member.name) != Verdict::Silent {
+                member.status = MemberStatus::Leaving.number();
+            }
+        }
+        let are_most_silent = self.probes.are_most_silent(self.alive);
+        if are_most_silent
+            && unknown.iter().any(|it| self.probes.verdict(&it.node) == Verdict::Silent)
+            && !std::mem::replace(&mut self.has_reported_silence, true)
+        {
+            tracing::warn!(target: "agent::leader", "most nodes do not answer probes, so they stay in discovery for now; check the network of the servers");
+        }
+        let writes = unknown.into_iter().filter_map(|node| match self.probes.verdict(&node.node) {
+            Verdict::Responds => end_silence(view, node, &self.datacenter),
+            Verdict::Silent if !are_most_silent => mark_silent(view, node, &self.datacenter),
+            Verdict::Silent | Verdict::Pending => None,
+        });
+        writes.collect()
+    }
+
+    /// Records that these nodes have answered a probe.
+    pub fn note_responses(&mut self, names: &BTreeSet<Arc<str>>) {
+        self.probes.note_responses(names);
+    }
+
+    /// Returns the names and addresses for the probes that [`Self::writes`] has scheduled.
+    pub fn take_probes(&mut self, view: &View) -> Vec<(Arc<str>, SocketAddr)> {
+        let mut probes = Vec::new();
+        let mut ports = None;
+        for name in std::mem::take(&mut self.due_probes) {
+            if let Some(address) = self.failed_earlier.get(&name) {
+                probes.push((name, *address));
+            } else if let Some(ip) =
+                view.node(&name).and_then(|it| it.address.parse::<IpAddr>().ok())
+            {
+                let ports = ports.get_or_insert_with(|| self.usual_ports());
+                probes.extend(ports.iter().map(|port| (name.clone(), SocketAddr::new(ip, *port))));
+            }
+        }
+        probes
+    }
+
+    /// Returns the default gossip port and the most frequent ones, because the catalog has none.
+    fn usual_ports(&self) -> Vec<u16> {
+        let mut counts = BTreeMap::from([(DEFAULT_PORT, self.members.len())]);
+        for member in self.members.iter() {
+            *counts.entry(member.addr.port()).or_default() += 1;
+        }
+        let mut ports = Vec::from_iter(counts.keys().copied());
+        ports.sort_by_key(|port| std::cmp::Reverse(counts[port]));
+        ports.truncate(PORTS_MAX);
+        ports
     }
 
     fn is_agent(&self, member: &Member) -> bool {

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use model::TxnOp;
 use serf::member_tags::{self, AgentKind};
 use server::leader::failure_limiter::{FailureLimiter, Plan};
+use server::leader::reconcile::SILENCE_CHECK_ID;
 use server::request::{Consistency, Write};
 use telemetry::{Counter, Timer};
 use tokio::time::{Instant, sleep};
@@ -104,7 +105,9 @@ impl Members {
         }
         let view = context.raft.reader().view();
         let servers: Vec<_> = context.raft.members().into_iter().map(|member| member.id).collect();
+        self.tracker.note_responses(&context.lan.take_responders());
         let (writes, again_at) = self.tracker.writes(&view, &servers, self.started.elapsed()).await;
+        context.lan.ping_absent(&self.tracker.take_probes(&view));
         let plan = self.limiter.plan(writes, &view, self.tracker.alive(), self.started.elapsed());
         drop(view);
         self.report(&plan);
@@ -189,6 +192,8 @@ fn log_member_health(registration: &model::Registration) {
     for check in check.iter().chain(checks) {
         if check.is_passing() {
             tracing::info!(target: "agent::leader", %member, %peer, "member joined, marking health alive");
+        } else if check.check_id.as_str() == SILENCE_CHECK_ID {
+            tracing::warn!(target: "agent::leader", %member, %peer, "node is not in gossip and does not answer probes, taking it out of discovery");
         } else {
             tracing::info!(target: "agent::leader", %member, %peer, "member failed, marking health critical");
         }
@@ -200,7 +205,7 @@ async fn written(context: &LeaderContext, write: Write) -> Option<()> {
     let started = std::time::Instant::now();
     log_member_change(&write);
     let cause = match &write {
-        Write::Deregister(_) => "node left or was reaped",
+        Write::Deregister(it) if it.check_id.is_empty() => "node left or was reaped",
         Write::Register(it) if it.check.iter().chain(&it.checks).any(|it| it.is_critical()) => {
             "node failed"
         }

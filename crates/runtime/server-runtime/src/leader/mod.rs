@@ -4,10 +4,12 @@
 
 mod checks;
 mod context;
+mod dead_servers;
 mod member_tracker;
 mod members;
 mod mesh;
 mod peering;
+mod probes;
 mod replication;
 mod unknown_nodes;
 mod vault;
@@ -91,6 +93,7 @@ async fn run_tasks(context: &Arc<LeaderContext>) {
         () = peering::maintain_peerings(context) => {}
         () = mesh::follow_primary(context) => {}
         () = members::sync_with_servers(context) => {}
+        () = dead_servers::clean_up(context) => {}
         () = vault::maintain(context) => {}
     }
 }

@@ -36,6 +36,15 @@ impl UnknownNodes {
         self.since.insert(name.to_lowercase(), None);
     }
 
+    /// Returns the lowercase names of the nodes in their grace period.
+    pub fn in_grace(&self, now: Duration) -> impl Iterator<Item = &str> {
+        let lasts = move |since: Duration| now < since.max(self.last_return) + UNKNOWN_NODE_GRACE;
+        self.since
+            .iter()
+            .filter(move |(_, since)| since.is_some_and(lasts))
+            .map(|(name, _)| &**name)
+    }
+
     /// Removes the deregistrations of nodes in their grace period from `writes`, and returns the
     /// time at which the first one ends. `servers` is the Raft configuration, and `now` a monotonic
     /// time.
