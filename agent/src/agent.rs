@@ -225,9 +225,7 @@ async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
 
 /// Asks the leader to keep this node healthy for a while.
 async fn announce_restart(lan: &serf::Pool, grace: Duration) {
-    let mut tags = serf::member_tags::agent_member(&lan.local()).tags;
-    tags.insert(server::leader::restarts::TAG.to_owned(), grace.as_secs().to_string());
-    match lan.set_tags(&tags).await {
+    match lan.set_tag(server::leader::restarts::TAG, &grace.as_secs().to_string()) {
         Ok(()) => tokio::time::sleep(ANNOUNCEMENT_TIME).await,
         Err(error) => tracing::warn!(target: "agent::agent", %error, "cannot announce the restart"),
     }

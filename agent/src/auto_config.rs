@@ -275,7 +275,7 @@ impl AutoConfigClient<'_> {
         let config = self.config;
         config.data_dir.as_ref().filter(|dir| dir.join("serf/local.snapshot").exists())?;
         let id = local::load_node_id(config.data_dir.as_deref(), config.node_id.as_deref()).ok()?;
-        let pool = crate::serf_pools::start_lan(config, &id).await.ok()?;
+        let pool = crate::serf_pools::start_lan(config, &id, None).await.ok()?;
         if join_once(&pool, &Resolver::new(config.ports.serf_lan), &config.retry_join).await.0 == 0
         {
             pool.shutdown().await;

@@ -1,10 +1,11 @@
-//! Reaches all join addresses of a new server, so that a cluster can form although only some servers
-//! have `-bootstrap-expect`. Ordinary joining ends with the first address that responds, but any
+//! Reaches all join addresses of a new server before it forms a cluster alone, or with servers that
+//! lack `-bootstrap-expect`. Ordinary joining ends with the first address that responds, but any
 //! other address could lead to an existing cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft::node::RaftNode;
 use serf::Pool;
 use serf::join::{Resolver, join_every_address};
 use server_runtime::server::Server;
@@ -15,6 +16,32 @@ const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// Time after the start in which a cluster that had a member at this address can make itself known.
 const LISTEN_TIME: Duration = Duration::from_secs(4);
+/// Maximum time for which a server with `-bootstrap` tries its join addresses first.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
+
+/// Joins each entry, so that a server with `-bootstrap` knows the servers there before it decides.
+/// Ends early when the server belongs to a cluster, and at the latest after [`SEARCH_TIME`].
+pub(crate) async fn search_cluster(
+    raft: &RaftNode,
+    lan: &Pool,
+    resolver: &Resolver,
+    entries: &[String],
+) {
+    let joins = Vec::from_iter(entries.iter().map(|entry| async move {
+        while join_every_address(lan, resolver, entry).await.is_err() {
+            sleep(BACKOFF_MIN).await;
+        }
+    }));
+    tokio::select! {
+        biased;
+        _ = raft.wait_for_cluster() => {}
+        _ = futures::future::join_all(joins) => {}
+        () = sleep(SEARCH_TIME) => tracing::warn!(
+            target: "agent::join",
+            "not all join addresses respond; bootstrapping a new cluster unless a known server has one"
+        ),
+    }
+}
 
 /// Joins each entry, and reports that to the server. Ends early when the server belongs to a
 /// cluster. Sends nothing unless servers with and without the setting know each other.

@@ -6,6 +6,7 @@ pub mod agent;
 mod agent_info;
 pub mod auto_config;
 mod bootstrap;
+mod cluster_affinity;
 pub mod command;
 pub mod data_dir;
 mod memory;

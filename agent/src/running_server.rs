@@ -255,14 +255,27 @@ impl RunningServer {
         tasks.spawn(leader::run(Arc::new(context)));
         let resolver = Resolver::new(config.ports.serf_lan);
         let entries = config.retry_join.clone();
-        tasks.spawn(crate::bootstrap::join_all(self.local.clone(), lan.clone(), resolver, entries));
+        tasks.spawn(crate::bootstrap::join_all(
+            self.local.clone(),
+            lan.clone(),
+            resolver.clone(),
+            entries.clone(),
+        ));
         let expect = if config.bootstrap { 1 } else { config.bootstrap_expect };
         let membership = server_runtime::membership::MembershipManager::new(
             self.local.clone(),
             expect,
             raft::membership::Rules::default(),
         );
-        tasks.spawn(async move { membership.run().await });
+        let raft = self.raft.clone();
+        let pool = lan.clone();
+        tasks.spawn(async move {
+            if expect == 1 {
+                crate::bootstrap::search_cluster(&raft, &pool, &resolver, &entries).await;
+            }
+            membership.run().await;
+        });
+        tasks.spawn(crate::cluster_affinity::announce(self.raft.clone(), lan.clone()));
         let raft = self.raft.clone();
         let stop = tasks.stop.clone();
         tasks.spawn_critical(async move {

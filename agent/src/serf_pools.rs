@@ -20,8 +20,14 @@ use crate::tasks::Tasks;
 /// events.
 const FLOOD_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Starts the LAN pool.
-pub(crate) async fn start_lan(config: &Config, id: &NodeId) -> Result<Pool> {
+/// Starts the LAN pool. `cluster` is the Raft cluster of a server that has one.
+pub(crate) async fn start_lan(
+    config: &Config,
+    id: &NodeId,
+    cluster: Option<raft::ClusterId>,
+) -> Result<Pool> {
+    let mut tags = member_tags::lan_tags(config, id);
+    tags.extend(cluster.map(|id| (member_tags::CLUSTER_TAG.to_owned(), id.to_string())));
     let port = config.ports.serf_lan;
     let base = Timing { reconnect_timeout: config.reconnect_timeout, ..Timing::lan() };
     let snapshot = serf_file(config, "local.snapshot")?;
@@ -35,7 +41,7 @@ pub(crate) async fn start_lan(config: &Config, id: &NodeId) -> Result<Pool> {
         name: config.node_name.clone(),
         bind: SocketAddr::new(config.serf_lan_bind, port),
         advertise: SocketAddr::new(config.advertise_addr, config.ports.serf_lan_advertised),
-        tags: member_tags::lan_tags(config, id),
+        tags,
         timing: timing(&base, &config.gossip_lan),
         seed: rand::rng().random(),
         snapshot,

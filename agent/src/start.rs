@@ -42,6 +42,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use crate::auto_config::{self, AutoConfigResult};
+use crate::cluster_affinity::ClusterAffinity;
 use crate::running_server::{RunningServer, ServerNetwork};
 use crate::systemd::Notifier;
 use crate::tasks::Tasks;
@@ -165,7 +166,9 @@ pub(crate) async fn start(
     };
     let received = issued.as_ref().and_then(|issued| issued.settings.clone());
     follow_authority(&config, &tasks, &tls, &backend, &tokens, issued)?;
-    let lan = serf_pools::start_lan(&config, &id).await.inspect(|lan| watch_name(&tasks, lan))?;
+    let raft = server.as_ref().map(RunningServer::raft);
+    let lan = serf_pools::start_lan(&config, &id, raft.and_then(RaftNode::cluster)).await?;
+    watch_name(&tasks, &lan);
     let is_repairing = server.as_ref().is_some_and(RunningServer::is_repairing);
     let wan = serf_pools::start_wan(&config, &id, is_repairing).await?;
     if let Some((wan, server)) = wan.as_ref().zip(server.as_ref()) {
@@ -176,11 +179,11 @@ pub(crate) async fn start(
         tasks.spawn(auto_config::compare_settings(config.clone(), tls.clone(), used, lan.clone()));
     }
     let heard = lan.events();
-    follow_servers(&tasks, &lan, &directory, &config.datacenter);
+    follow_servers(&tasks, &lan, &directory, &connections, &config);
     if let Some(server) = &server {
         server.spawn_tasks(&tasks, &lan, &config, &tokens);
     }
-    collect_metrics(&tasks, &lan, server.as_ref().map(RunningServer::raft), &config.datacenter);
+    collect_metrics(&tasks, &lan, raft, &config.datacenter);
     let acl_resolver = AclResolver::new(
         (&config.acl).into(),
         NodeName::new(&config.node_name),
@@ -191,7 +194,6 @@ pub(crate) async fn start(
     let local = start_registrations(&config, &tasks, &lan, &backend, settings).await?;
     let events = Events::new(lan.clone(), local.clone(), backend.admission().clone());
     tasks.spawn(events.clone().run(heard, remote_exec(&config, &backend, &tokens)));
-    let raft = server.as_ref().map(RunningServer::raft);
     let sharing =
         server.as_ref().and_then(|it| crate::sharing::start(&config, &tasks, it.local(), &local));
     let handles = agent_info::Handles {
@@ -351,11 +353,19 @@ fn watch_name(tasks: &Tasks, lan: &Pool) {
 }
 
 /// Updates the server directory and its file from gossip.
-fn follow_servers(tasks: &Tasks, lan: &Pool, directory: &Directory, datacenter: &str) {
+fn follow_servers(
+    tasks: &Tasks,
+    lan: &Pool,
+    directory: &Directory,
+    connections: &ConnectionPool,
+    config: &Config,
+) {
     remember_servers(tasks, directory);
+    let affinity = (!config.server)
+        .then(|| ClusterAffinity::start(tasks, directory, connections, config.data_dir.as_deref()));
     let lan = lan.clone();
     let directory = directory.clone();
-    let datacenter = datacenter.to_owned();
+    let datacenter = config.datacenter.clone();
     let mut changes = lan.changes();
     tasks.spawn(async move {
         let mut members = lan.members();
@@ -366,6 +376,9 @@ fn follow_servers(tasks: &Tasks, lan: &Pool, directory: &Directory, datacenter: 
                 &directory.servers(),
                 Instant::now(),
             );
+            if let Some(affinity) = &affinity {
+                affinity.observe(&members, &known);
+            }
             directory.update_from_gossip(known);
             loop {
                 let before = std::mem::replace(&mut members, changes.next().await);

@@ -24,6 +24,17 @@ impl RaftNode {
         self.inbound().cluster.get().is_some() || !self.rejoin.allows_new_cluster()
     }
 
+    /// Returns the cluster of this server, if it has one.
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.inbound().cluster.get()
+    }
+
+    /// Waits until this server has a cluster, and returns it.
+    pub async fn wait_for_cluster(&self) -> ClusterId {
+        self.inbound().cluster.wait().await
+    }
+
     /// Returns the cluster whose data this server has lost.
     #[must_use]
     pub fn former_cluster(&self) -> Option<FormerCluster> {

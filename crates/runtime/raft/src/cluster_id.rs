@@ -62,6 +62,12 @@ impl ClusterId {
     }
 }
 
+impl std::fmt::Display for ClusterId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.0)
+    }
+}
+
 /// Request of a server of another cluster.
 #[derive(Debug, thiserror::Error)]
 #[error(

@@ -292,7 +292,10 @@ pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) ->
             }
         });
     }
-    if let Some(other) = alive().find(|server| server.expect != 0 && server.expect != expect) {
+    // As in Consul, `-bootstrap` overrides the `-bootstrap-expect` of other servers.
+    if expect > 1
+        && let Some(other) = alive().find(|server| server.expect != 0 && server.expect != expect)
+    {
         return BootstrapAction::Wait(format!(
             "server {} expects {} servers and this one {expect}: set the same -bootstrap-expect on all",
             other.name, other.expect
@@ -661,6 +664,8 @@ mod tests {
             BootstrapAction::Wait(_)
         ));
         assert_eq!(bootstrap_action(&"a".into(), 1, &[]), BootstrapAction::Offer(vec!["a".into()]));
+        let alone = BootstrapAction::Offer(vec!["c".into()]);
+        assert_eq!(bootstrap_action(&"c".into(), 1, &alive(&["a", "b"])), alone);
         let mut mixed = alive(&["a", "b", "c"]);
         mixed[2].expect = 5;
         assert!(matches!(bootstrap_action(&"a".into(), 3, &mixed), BootstrapAction::Wait(_)));

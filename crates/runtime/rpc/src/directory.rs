@@ -50,6 +50,8 @@ struct Table {
     configured: BTreeMap<ServerId, SocketAddr>,
     /// Members of the configuration that gossip has known, and knows no longer.
     pruned: BTreeSet<ServerId>,
+    /// Servers of other Raft clusters than the one that this client agent uses.
+    foreign: BTreeSet<ServerId>,
 }
 
 impl Table {
@@ -184,6 +186,27 @@ impl Directory {
     #[must_use]
     pub fn servers(&self) -> Vec<KnownServer> {
         self.with_table(|table| table.gossip.values().cloned().collect())
+    }
+
+    /// Like [`Self::servers`], without the servers of other clusters.
+    #[must_use]
+    pub fn own_servers(&self) -> Vec<KnownServer> {
+        self.with_table(|table| {
+            table.gossip.values().filter(|it| !table.foreign.contains(&it.id)).cloned().collect()
+        })
+    }
+
+    /// Sets the servers of other clusters, and ends the requests that wait for them.
+    pub fn set_foreign(&self, servers: &BTreeSet<ServerId>) {
+        let before =
+            self.with_table(|table| std::mem::replace(&mut table.foreign, servers.clone()));
+        if before == *servers {
+            return;
+        }
+        for server in servers.difference(&before).filter_map(|id| self.server(id)) {
+            self.pool.close_address(server.address, "the server belongs to another cluster");
+        }
+        self.changed.send_modify(|version| *version += 1);
     }
 
     /// Returns the members of the Raft configuration that gossip has known, and knows no longer.

@@ -190,7 +190,7 @@ impl Router {
     async fn failure_of(&self, id: &ServerId) {
         let mut changes = self.directory.changes();
         while changes.changed().await.is_ok() {
-            let servers = self.directory.servers();
+            let servers = self.directory.own_servers();
             let has_failed =
                 servers.iter().any(|it| it.id == *id && it.status == MemberStatus::Failed);
             if has_failed && servers.iter().any(|it| it.status == MemberStatus::Alive) {

@@ -101,7 +101,7 @@ impl Selection {
     /// Returns the available servers: those that are alive according to gossip or, if there are
     /// none, all that have not left.
     fn candidates(&self) -> Vec<KnownServer> {
-        let mut servers = self.directory.servers();
+        let mut servers = self.directory.own_servers();
         servers.retain(|server| server.status != MemberStatus::Left);
         prefer(&mut servers, |server| server.status == MemberStatus::Alive);
         servers

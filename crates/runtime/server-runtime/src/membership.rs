@@ -15,7 +15,7 @@ use rpc::directory::{Directory, KnownServer};
 use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use rpc::pool::{ConnectionPool, Target};
-use serf::member_tags::known_servers;
+use serf::member_tags::{cluster_of, known_servers};
 use server::request::{Action, Cluster, Request, RequestError};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
@@ -108,7 +108,11 @@ impl MembershipManager {
         let mut leadership = self.raft.leadership();
         while self.raft.is_running() && !self.raft.is_initialized() {
             changes.mark_unchanged();
-            let known = self.directory.servers();
+            let known = if self.expect == 1 {
+                self.local.current_servers()
+            } else {
+                self.directory.servers()
+            };
             match bootstrap_action(&self.raft.id(), self.expect, &known) {
                 BootstrapAction::Offer(servers) => {
                     let Err(reason) = self.offer(&servers, &known).await else { return };
@@ -144,13 +148,12 @@ impl MembershipManager {
             coordinator: own.id,
             servers: servers.iter().map(|server| server.id).collect(),
         };
-        // Any other server may have the data. `-bootstrap` on a new server overrides this.
+        // Any other server may have the data.
         let mut witnesses = servers.clone();
-        if self.expect > 1 || self.raft.former_cluster().is_some() {
-            let others =
-                known.iter().filter(|it| it.status == MemberStatus::Alive && !ids.contains(&it.id));
-            witnesses.extend(others.filter_map(|it| self.new_server(&it.id, known)));
-        }
+        let others =
+            known.iter().filter(|it| it.status == MemberStatus::Alive && !ids.contains(&it.id));
+        let others = Vec::from_iter(others.map(|it| self.witness(&offer, it, known)));
+        witnesses.extend(futures::future::join_all(others).await.into_iter().flatten());
         let responses = self.collect_acceptances(&offer, &witnesses).await?;
         if let Some(former) = surviving_cluster(&responses) {
             return Err(format!(
@@ -174,6 +177,27 @@ impl MembershipManager {
         let names: Vec<&str> = servers.iter().map(|server| &*server.name).collect();
         tracing::info!(target: "agent::server", servers = ?names, "Found expected number of peers, bootstrapped the cluster");
         Ok(())
+    }
+
+    /// Returns a server outside of an offer if it must confirm that it is empty. A new server with
+    /// `-bootstrap` does not wait for one that neither responds nor announces a cluster.
+    async fn witness(
+        &self,
+        offer: &Offer,
+        server: &KnownServer,
+        known: &[KnownServer],
+    ) -> Option<NewServer> {
+        let witness = self.new_server(&server.id, known)?;
+        let has_cluster = |lan: &serf::Pool| cluster_of(&lan.members(), server).is_some();
+        if self.expect == 1
+            && self.raft.former_cluster().is_none()
+            && !self.local.lan.get().is_some_and(has_cluster)
+        {
+            timeout(OFFER_TIMEOUT, self.send_offer(offer, witness.id, witness.address))
+                .await
+                .ok()??;
+        }
+        Some(witness)
     }
 
     /// Sends an offer to servers. Returns their responses in the same order if all of them accept
@@ -447,14 +471,17 @@ impl Server {
 
     /// Returns the servers that gossip knows, once all join addresses were reached.
     fn discovered_servers(&self) -> Option<BTreeSet<ServerId>> {
-        self.has_joined_all.load(Ordering::Acquire).then(|| {
-            // The directory follows the pool with a delay, and can lack the result of the last join.
-            let servers = match self.lan.get() {
-                Some(lan) => known_servers(&lan.members(), &self.datacenter, &[], Instant::now()),
-                None => self.directory.servers(),
-            };
-            servers.into_iter().map(|server| server.id).collect()
-        })
+        let has_joined_all = self.has_joined_all.load(Ordering::Acquire);
+        has_joined_all.then(|| self.current_servers().into_iter().map(|server| server.id).collect())
+    }
+
+    /// Returns the servers that gossip knows. The directory follows the pool with a delay, and can
+    /// lack the result of the last join.
+    fn current_servers(&self) -> Vec<KnownServer> {
+        match self.lan.get() {
+            Some(lan) => known_servers(&lan.members(), &self.datacenter, &[], Instant::now()),
+            None => self.directory.servers(),
+        }
     }
 
     /// Responds to an offer to bootstrap a cluster.
