@@ -1,7 +1,10 @@
 //! `consul validate`.
 
-use anyhow::{Context as _, bail};
-use config::Inputs;
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result, bail};
+use client::tls::{check_version, read_certificates};
+use config::{Config, Inputs, TlsProtocol};
 
 use super::agent::config_format;
 use super::command::{Command, Outcome, Report, Run, SharedFlags};
@@ -45,6 +48,7 @@ fn run(parsed: &Parsed) -> Outcome {
     if let Some(data_dir) = &loaded.config.data_dir {
         check_data_dir(data_dir).context(failed)?;
     }
+    warnings.extend(check_certificates(&loaded.config).context(failed)?);
     warnings.extend(loaded.warnings);
     let report = if parsed.is_set(QUIET) {
         Report::silent()
@@ -53,4 +57,19 @@ fn run(parsed: &Parsed) -> Outcome {
     };
     let err = warnings.into_iter().map(|warning| warning + "\n").collect();
     Ok(Report { err, ..report })
+}
+
+/// Returns warnings about certificates that only other programs can verify. Fails if agents must
+/// verify such a certificate. Unreadable files are skipped, because they may be installed later.
+fn check_certificates(config: &Config) -> Result<BTreeSet<String>> {
+    let defect = |settings: &TlsProtocol| {
+        let file = settings.cert_file.as_ref()?;
+        let error = check_version(read_certificates(file).ok()?.first()?).err()?;
+        Some(format!("{}: {error}", file.display()))
+    };
+    let rpc = &config.tls.internal_rpc;
+    if let Some(text) = defect(rpc).filter(|_| config.server || rpc.has_authorities()) {
+        bail!(text);
+    }
+    Ok([&config.tls.https, &config.tls.grpc].into_iter().filter_map(defect).collect())
 }

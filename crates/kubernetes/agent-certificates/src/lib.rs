@@ -50,6 +50,9 @@ pub enum Defect {
     /// The private key belongs to another certificate.
     #[error("has a {KEY} that is unsupported or does not belong to its {CHAIN}")]
     WrongKey,
+    /// The certificate is older than X.509 version 3.
+    #[error("has a certificate without X.509 version 3; issue it again with a subjectAltName")]
+    OldVersion,
     /// The certificate has expired.
     #[error("has an expired certificate; renew it")]
     Expired,
@@ -100,9 +103,12 @@ impl Identity {
             return Err(invalid(Defect::LongChain));
         }
         let mut expires = i64::MAX;
-        for certificate in &chain {
+        for (position, certificate) in chain.iter().enumerate() {
             let (_, parsed) =
                 x509_parser::parse_x509_certificate(certificate).map_err(|_| malformed(CHAIN))?;
+            if position == 0 && parsed.version() != x509_parser::x509::X509Version::V3 {
+                return Err(invalid(Defect::OldVersion));
+            }
             expires = expires.min(parsed.validity().not_after.timestamp());
         }
         let key = PrivateKeyDer::from_pem_slice(bytes(KEY)).map_err(|_| malformed(KEY))?;

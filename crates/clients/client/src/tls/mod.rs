@@ -5,6 +5,7 @@
 
 mod trust;
 mod validity;
+mod version;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 pub use trust::{Authorities, Names, ServerTrust};
 pub use validity::{Validity, validity};
+pub use version::{OldVersion, check_version, presenter};
 
 /// Maximum number of files in a directory of CA certificates; more are an error.
 pub const CA_FILES_MAX: usize = 1024;
@@ -202,9 +204,9 @@ impl TlsSettings {
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust));
         let mut config = match (&self.cert_file, &self.key_file) {
             (None, None) => builder.with_no_client_auth(),
-            (Some(cert), Some(key)) => builder
-                .with_client_auth_cert(read_certificates(cert)?, read_key(key)?)
-                .map_err(refused)?,
+            (Some(cert), Some(key)) => builder.with_client_cert_resolver(
+                presenter(read_certificates(cert)?, read_key(key)?).map_err(refused)?,
+            ),
             _ => return Err(TlsError::HalfAnIdentity),
         };
         config.alpn_protocols =

@@ -9,7 +9,10 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    CryptoProvider, verify_tls12_signature, verify_tls13_signature,
+    verify_tls13_signature_with_raw_key,
+};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
@@ -20,6 +23,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::TlsError;
 use super::validity::validity;
+use super::version::{explain, public_key};
 
 /// Trusted CA certificates.
 #[derive(Clone, Debug)]
@@ -90,7 +94,7 @@ impl Authorities {
     ) -> Result<(), Error> {
         let is_authority = refused.to_string().contains("CaUsedAsEndEntity");
         if !is_authority {
-            return Err(refused);
+            return Err(explain(refused, presented));
         }
         if !self.certificates.iter().any(|known| known == presented) {
             let text = "the certificate belongs to an authority, and it is not itself in ca_file; give the agent a \
@@ -145,6 +149,12 @@ impl ServerTrust {
     pub fn any(provider: Arc<CryptoProvider>) -> Self {
         Self { provider, policy: Policy::Anyone }
     }
+
+    /// Returns whether a certificate is accepted although webpki cannot parse it. Signatures are then
+    /// verified with its public key alone.
+    fn needs_raw_key(&self, certificate: &CertificateDer<'_>) -> bool {
+        matches!(self.policy, Policy::Anyone) && ParsedCertificate::try_from(certificate).is_err()
+    }
 }
 
 impl ServerCertVerifier for ServerTrust {
@@ -164,7 +174,7 @@ impl ServerCertVerifier for ServerTrust {
                 "no certificate authorities are known on this system; name a ca_file or a ca_path";
             return Err(Error::General(text.to_owned()));
         }
-        let parsed = ParsedCertificate::try_from(presented)?;
+        let parsed = ParsedCertificate::try_from(presented).map_err(|it| explain(it, presented))?;
         let algorithms = self.provider.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(
             &parsed,
@@ -187,12 +197,21 @@ impl ServerCertVerifier for ServerTrust {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(
-            message,
-            certificate,
-            signed,
-            &self.provider.signature_verification_algorithms,
-        )
+        let supported = &self.provider.signature_verification_algorithms;
+        if !self.needs_raw_key(certificate) {
+            return verify_tls12_signature(message, certificate, signed, supported);
+        }
+        // rustls only has this function for TLS 1.3.
+        let key = public_key(certificate)?;
+        let key = webpki::RawPublicKeyEntity::try_from(&key)
+            .map_err(|_| CertificateError::BadEncoding)?;
+        let of_scheme = supported.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let mut algorithms = of_scheme.flat_map(|(_, algorithms)| *algorithms);
+        if algorithms.any(|it| key.verify_signature(*it, message, signed.signature()).is_ok()) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
     }
 
     fn verify_tls13_signature(
@@ -201,12 +220,11 @@ impl ServerCertVerifier for ServerTrust {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            certificate,
-            signed,
-            &self.provider.signature_verification_algorithms,
-        )
+        let supported = &self.provider.signature_verification_algorithms;
+        if !self.needs_raw_key(certificate) {
+            return verify_tls13_signature(message, certificate, signed, supported);
+        }
+        verify_tls13_signature_with_raw_key(message, &public_key(certificate)?, signed, supported)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

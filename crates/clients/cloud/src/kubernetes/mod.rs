@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::fetch::{Authorities, Credential, FetchError, Sent, encoded, exchange};
-use client::tls::provider;
+use client::tls::{presenter, provider};
 use config::Provider;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
@@ -374,7 +374,7 @@ fn tls(api: &Api) -> Result<ClientConfig, ApiError> {
         .with_root_certificates(authorities);
     let Some((certificate, key)) = &api.identity else { return Ok(builder.with_no_client_auth()) };
     let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>()?;
-    Ok(builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(key)?)?)
+    Ok(builder.with_client_cert_resolver(presenter(chain, PrivateKeyDer::from_pem_slice(key)?)?))
 }
 
 async fn send_query(api: &Api, path: &str) -> Result<PodList, ApiError> {

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use client::tls::{
-    Authorities, Names, ServerTrust, TlsError, provider, read_authorities, read_certificates,
-    read_key, validity,
+    Authorities, Names, ServerTrust, TlsError, check_version, presenter, provider,
+    read_authorities, read_certificates, read_key, validity,
 };
 use config::{Tls, TlsProtocol};
 use rustls::crypto::CryptoProvider;
@@ -46,6 +46,11 @@ pub(super) fn all(
             Some(authorities(&settings.grpc, &[])?.of_clients(provider(), false)?);
     }
     let rpc = &settings.internal_rpc;
+    if let Some(file) = rpc.cert_file.as_ref().filter(|_| role.is_server || rpc.has_authorities()) {
+        // Other agents would refuse each connection.
+        check_version(&read_certificates(file)?[0])
+            .map_err(|error| refused(&format!("{}: {error}", file.display())))?;
+    }
     if role.is_server && rpc.has_identity() {
         let agents = (given, &given.of_agents[..], role.accepts_no_client_cert);
         current.rpc_in = Some(Arc::new(server_config(rpc, agents, &mut current.presented)?));
@@ -159,7 +164,8 @@ fn server_config(
         builder.with_no_client_auth()
     };
     let (chain, key) = identity(settings, given, presented)?.ok_or(TlsError::HalfAnIdentity)?;
-    builder.with_single_cert(chain, key).map_err(|error| unusable(settings, &error))
+    let resolver = presenter(chain, key).map_err(|error| unusable(settings, &error))?;
+    Ok(builder.with_cert_resolver(resolver))
 }
 
 fn client_config(
