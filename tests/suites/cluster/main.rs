@@ -8,6 +8,7 @@ mod bad_input;
 mod bad_requests;
 mod budgets;
 mod change_history;
+mod checks;
 mod compatibility;
 mod costs;
 mod damage;

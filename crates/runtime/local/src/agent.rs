@@ -670,10 +670,20 @@ impl LocalAgent {
             .refresh_ttl(id, &text, Instant::now())
             .ok_or_else(|| LocalError::NotTtl(id.clone()))?;
         author.context().enter(|| self.set_result(id, status, &text));
+        if let Some(store) = &self.store {
+            let now = SystemTime::now();
+            store.stage_state(StoredCheckState::new(
+                id.clone(),
+                status.to_string(),
+                text,
+                ttl,
+                now,
+            ));
+        }
+        // A slow disk must not delay the next heartbeat.
         drop(alone);
-        let state =
-            StoredCheckState::new(id.clone(), status.to_string(), text, ttl, SystemTime::now());
-        self.on_disk(move |store| store.put_state(&state)).await?;
+        let id = id.clone();
+        self.on_disk(move |store| store.flush_state(&id)).await?;
         Ok(())
     }
 

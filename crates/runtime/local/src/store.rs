@@ -14,10 +14,12 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use md5::{Digest as _, Md5};
 use model::{CheckId, HealthCheck, Json, NodeService, ServiceId, Token, hex};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 pub use stored_file::FileError as StoreError;
@@ -29,6 +31,9 @@ use super::spec::{CheckSpec, Source};
 /// Fields that Consul 1.8 lacks, and that responses contain even without a value.
 const NEWER_FIELDS: &[&str] =
     &["AccessLogs", "ExposedPort", "FailuresBeforeWarning", "Mode", "PeerName", "TransparentProxy"];
+
+/// Number of locks that the files with results of TTL checks share.
+const STATE_LOCKS: usize = 32;
 
 /// Stored service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -121,6 +126,9 @@ pub struct Store {
     services: PathBuf,
     checks: PathBuf,
     states: PathBuf,
+    /// Latest results of TTL checks that are not written yet.
+    staged: Arc<Mutex<BTreeMap<CheckId, StoredCheckState>>>,
+    state_locks: Arc<[Mutex<()>; STATE_LOCKS]>,
 }
 
 impl Store {
@@ -130,8 +138,13 @@ impl Store {
     /// If a directory cannot be created.
     pub fn open(data_dir: &Path) -> Result<Self, StoreError> {
         let checks = data_dir.join("checks");
-        let store =
-            Self { services: data_dir.join("services"), states: checks.join("state"), checks };
+        let store = Self {
+            services: data_dir.join("services"),
+            states: checks.join("state"),
+            checks,
+            staged: Arc::default(),
+            state_locks: Arc::default(),
+        };
         for dir in [&store.services, &store.states] {
             fs::DirBuilder::new()
                 .recursive(true)
@@ -174,14 +187,31 @@ impl Store {
         stored_file::write(&self.checks.join(file_name(&stored.check.check_id)), &to_json(&stored))
     }
 
-    /// Stores the result of a TTL check without syncing the file, because the result expires soon
-    /// anyway.
+    /// Sets the result that the next [`Self::flush_state`] stores. Does not wait for the disk.
+    pub fn stage_state(&self, state: StoredCheckState) {
+        self.staged.lock().insert(state.check_id.clone(), state);
+    }
+
+    /// Stores the latest result of a TTL check, unless a concurrent call has done so. It does not sync
+    /// the file, because the result expires soon anyway.
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn put_state(&self, state: &StoredCheckState) -> Result<(), StoreError> {
-        let path = self.states.join(file_name(&state.check_id));
-        stored_file::replace(&path, &to_json(state), stored_file::Durability::Unsynced)
+    pub fn flush_state(&self, id: &CheckId) -> Result<(), StoreError> {
+        let _writing = self.state_lock(id).lock();
+        let Some(state) = self.staged.lock().remove(id) else { return Ok(()) };
+        let path = self.states.join(file_name(id));
+        let written =
+            stored_file::replace(&path, &to_json(&state), stored_file::Durability::Unsynced);
+        if written.is_err() {
+            // Concurrent calls must not report success.
+            self.staged.lock().entry(id.clone()).or_insert(state);
+        }
+        written
+    }
+
+    fn state_lock(&self, id: &CheckId) -> &Mutex<()> {
+        &self.state_locks[usize::from(Md5::digest(id.as_bytes())[0]) % STATE_LOCKS]
     }
 
     /// Removes a service.
@@ -197,7 +227,10 @@ impl Store {
     /// # Errors
     /// If a file cannot be removed.
     pub fn remove_check(&self, id: &CheckId) -> Result<(), StoreError> {
+        let writing = self.state_lock(id).lock();
+        self.staged.lock().remove(id);
         stored_file::remove(&self.states.join(file_name(id)))?;
+        drop(writing);
         self.remove_definition(id)
     }
 
@@ -418,5 +451,30 @@ mod tests {
         );
         assert!(state.is_valid(now + Duration::from_secs(9)));
         assert!(!state.is_valid(now + Duration::from_secs(10)));
+    }
+
+    #[test]
+    fn a_late_write_stores_neither_an_older_result_nor_the_result_of_a_removed_check() {
+        let (_dir, store) = store();
+        let id = CheckId::from("ttl");
+        let state = |output: &str| {
+            StoredCheckState::new(
+                id.clone(),
+                "passing".into(),
+                output.into(),
+                Duration::ZERO,
+                UNIX_EPOCH,
+            )
+        };
+        store.stage_state(state("first"));
+        store.stage_state(state("second"));
+        for _ in 0..2 {
+            store.flush_state(&id).expect("written");
+            assert_eq!(store.load().expect("loads").states[&id], state("second"));
+        }
+        store.stage_state(state("third"));
+        store.remove_check(&id).expect("removed");
+        store.flush_state(&id).expect("nothing to write");
+        assert!(store.load().expect("loads").states.is_empty());
     }
 }
