@@ -335,6 +335,7 @@ impl Inbound {
     ) -> Result<Option<SnapshotResponse<TypeConfig>>, String> {
         let mut receiving = self.receiving.lock().await;
         if piece.offset == 0 {
+            tracing::info!(target: "agent::server::raft", "receiving a snapshot from the leader");
             *receiving = Some((
                 piece.transfer,
                 self.snapshots.receive().map_err(|error| error.to_string())?,
@@ -357,6 +358,7 @@ impl Inbound {
             return Ok(None);
         }
         let Some((_, target)) = receiving.take() else { return Ok(None) };
+        let bytes = target.length();
         let finished = blocking::run_blocking(move || {
             let data = target.finish()?;
             // A damaged snapshot would stop this server if it were installed.
@@ -367,11 +369,15 @@ impl Inbound {
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())?;
+        let index = snapshot.meta.last_log_id.map(|id| id.index);
         let response = self
             .raft
             .install_full_snapshot(piece.vote, snapshot)
             .await
             .map_err(|error| error.to_string())?;
+        if response.vote == piece.vote {
+            tracing::info!(target: "agent::server::raft", index, bytes, "installed a snapshot from the leader");
+        }
         Ok(Some(response))
     }
 }

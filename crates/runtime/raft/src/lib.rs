@@ -27,6 +27,7 @@ pub mod codec;
 pub mod compaction;
 mod contact;
 mod elections;
+mod followers;
 mod group_commit;
 mod health;
 pub mod inbound;

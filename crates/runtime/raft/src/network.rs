@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use super::cluster_id::OwnCluster;
 use super::codec::put_append;
 use super::contact::Contact;
+use super::followers::Followers;
 use super::snapshot::SnapshotData;
 use super::state_machine::Snapshot;
 use super::types::{Peer, PeerId, TypeConfig, Vote};
@@ -75,6 +76,7 @@ pub struct Network {
     directory: Directory,
     pub(crate) cluster: OwnCluster,
     pub(crate) contact: Arc<Contact>,
+    pub(crate) followers: Arc<Followers>,
     /// Has a receiver for each transfer of a snapshot of which a chunk has arrived.
     transfers: tokio::sync::watch::Sender<()>,
 }
@@ -87,7 +89,14 @@ impl Network {
         cluster: OwnCluster,
         contact: Arc<Contact>,
     ) -> Self {
-        Self { pool, directory, cluster, contact, transfers: tokio::sync::watch::Sender::new(()) }
+        Self {
+            pool,
+            directory,
+            cluster,
+            contact,
+            followers: Arc::default(),
+            transfers: tokio::sync::watch::Sender::new(()),
+        }
     }
 
     /// Returns whether this server is sending a snapshot, and a chunk of it has arrived.
@@ -165,7 +174,15 @@ impl Client {
         request.leader_commit =
             self.network.contact.newest_commit(request.vote, request.leader_commit);
         let payload = put_append(&request, self.network.contact.overdue_for_request(request.vote));
-        let response = self.call_on(self.connection_kind, Method::Append, payload, limit).await?;
+        let response = self.call_on(self.connection_kind, Method::Append, payload, limit).await;
+        match (&response, request.entries.last()) {
+            (Ok(AppendResponse::Success), Some(last)) => {
+                self.network.followers.advance(self.target, last.log_id.index);
+            }
+            (Err(RPCError::Unreachable(_)), Some(_)) => self.network.followers.forget(self.target),
+            _ => {}
+        }
+        let response = response?;
         metrics::replicated(self.target, request.entries.len(), started);
         let previous = request.prev_log_id;
         Ok(match response {
@@ -280,7 +297,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tokio::select! {
-            sent = self.send_snapshot(vote, snapshot.snapshot) => sent,
+            sent = self.send_snapshot(vote, snapshot) => sent,
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }
@@ -290,11 +307,13 @@ impl Client {
     async fn send_snapshot(
         &self,
         vote: Vote,
-        data: SnapshotData,
+        Snapshot { meta, snapshot: data }: Snapshot,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let unreadable =
             |error: std::io::Error| StreamingError::Unreachable(Unreachable::new(&error));
         let length = data.length().map_err(unreadable)?;
+        let index = meta.last_log_id.map_or(0, |id| id.index);
+        let mut report = self.network.followers.start_transfer(self.target, index, length);
         let transfer = rand::random();
         let mut offset = 0;
         let mut progress = None;
@@ -309,7 +328,11 @@ impl Client {
             let response: Option<SnapshotResponse<TypeConfig>> = self
                 .call_on(ConnectionKind::Snapshots, Method::SnapshotPiece, piece, limit)
                 .await?;
+            report.advance(next);
             if let Some(response) = response {
+                if response.vote == vote {
+                    report.finish();
+                }
                 return Ok(response);
             }
             progress.get_or_insert_with(|| self.network.transfers.subscribe());

@@ -201,6 +201,7 @@ impl RaftNode {
                     raft.clone(),
                     Storage { log: log.clone(), snapshots: snapshots.clone() },
                     replay_ms,
+                    network.followers.clone(),
                     &settings,
                 ),
                 raft,

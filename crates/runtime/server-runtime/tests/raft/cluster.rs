@@ -252,6 +252,53 @@ async fn a_server_that_lags_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn writes_during_the_transfer_of_a_snapshot_cause_no_second_one() {
+    let options = Options {
+        snapshot_threshold: Some(10),
+        trailing_logs: Some(1),
+        multiplier: Some(MULTIPLIER_MAX),
+        ..Options::default()
+    };
+    let mut cluster = TestCluster::start(options).await;
+    let at = cluster.position(false).unwrap();
+    let server = cluster.servers.remove(at);
+    let id = server.id;
+    server.stop().await;
+    let leader = cluster.leader().await;
+    let compact = async |leader: &TestServer| {
+        for _ in 0..4 {
+            let snapshot = || leader.raft.stats()["last_snapshot_index"].clone();
+            let before = snapshot();
+            while snapshot() == before {
+                put(&leader.backend, "k", "old").await.unwrap();
+            }
+        }
+    };
+    compact(&cluster.servers[leader]).await;
+
+    let transfers = Arc::new(AtomicUsize::new(0));
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let (counter, released) = (transfers.clone(), std::sync::Mutex::new(released));
+    let hold = move |method| {
+        if method == rpc::message::Method::SnapshotPiece as u8 {
+            counter.fetch_add(1, Ordering::Relaxed);
+            tokio::task::block_in_place(|| released.lock().unwrap().recv().unwrap_err());
+        }
+        false
+    };
+    let options =
+        Options { loses: Some(Arc::new(hold)), ..on(&cluster.options, &cluster.dir_of(at)) };
+    cluster.servers.push(TestServer::start(id, &options).await);
+    cluster.gossip();
+    until("the transfer starts", || transfers.load(Ordering::Relaxed) > 0).await;
+    compact(&cluster.servers[leader]).await;
+    drop(release);
+    let applied = |at: usize| cluster.servers[at].raft.reader().load().index();
+    until("the follower catches up", || applied(2) >= applied(leader)).await;
+    assert_eq!(transfers.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn servers_join_and_leave() {
     let mut cluster = TestCluster::start(stable()).await;
     let leader = cluster.leader().await;
