@@ -117,7 +117,7 @@ fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result
         Some(name) => client.with_basic_auth(&format!("{name}:")),
         None => Ok(client),
     };
-    Ok(client?.with_timeout(TIMEOUT).with_proxies(Proxies::from_env()))
+    Ok(client?.with_stall_timeout(TIMEOUT).with_proxies(Proxies::from_env()))
 }
 
 #[cfg(test)]

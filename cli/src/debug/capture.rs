@@ -94,7 +94,7 @@ async fn interval(
 async fn cpu_profile(client: &Client, until: Instant) -> Result<Vec<u8>, client::Error> {
     let duration = until.saturating_duration_since(Instant::now());
     let seconds = duration.as_secs().max(1);
-    let client = client.clone().with_timeout(duration + RECORDING_REST_MAX);
+    let client = client.clone().with_stall_timeout(duration + RECORDING_REST_MAX);
     Ok(client.fetch(&format!("/debug/pprof/profile?seconds={seconds}")).await?.to_vec())
 }
 

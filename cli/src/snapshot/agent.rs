@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result};
+use client::progress::stall_timeout;
 use client::{Client, Contender, LockOptions, QueryOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -22,7 +23,7 @@ use crate::flags::Parsed;
 const LOCK_RETRY: Duration = Duration::from_secs(5);
 /// Timeout for releasing the lock when the agent is stopped.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after which a snapshot counts as failed, unless the interval is longer.
+/// Time without progress after which a snapshot counts as failed, unless the interval is longer.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Name, help text and entry point of this command.
@@ -199,7 +200,7 @@ impl Worker {
                 sleep(delay).await;
             }
             let started_at = Instant::now();
-            match timeout(self.plan.interval.max(SAVE_TIMEOUT), self.save()).await {
+            match stall_timeout(self.plan.interval.max(SAVE_TIMEOUT), Box::pin(self.save())).await {
                 Ok(Ok(text)) => log_line(&text),
                 Ok(Err(error)) => break error_text(&error),
                 Err(_) => break "timed out".to_owned(),

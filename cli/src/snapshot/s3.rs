@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::fetch::{self, Authorities};
+use client::progress::{self, stall_timeout};
 use client::tls::TlsSettings;
 use futures::TryStreamExt as _;
 use http::{Method, Request, Response};
@@ -30,7 +31,7 @@ use super::credentials::{Provider, Source};
 
 /// Timeout of a request that uploads nothing.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout for the download of a snapshot, and for the upload of one part.
+/// Timeout for a stalled download of a snapshot, and for the upload of one part.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Retries of a request while the store is unavailable.
 const RETRIES: RetryConfig = RetryConfig {
@@ -152,7 +153,9 @@ impl Bucket {
         let mut upload = self.store.put_multipart(&key).await?;
         let send = async {
             while !part.is_empty() {
+                let bytes = part.len();
                 upload.put_part(part.into()).await?;
+                progress::record(bytes);
                 part = read_part(&mut source).await.map_err(reading)?;
             }
             Ok(upload.complete().await.map(drop)?)
@@ -177,11 +180,14 @@ impl Bucket {
             options.write(true).create(true).truncate(true).mode(0o600);
             let mut target = options.open(file).await.map_err(writing)?;
             while let Some(chunk) = chunks.try_next().await? {
+                progress::record(chunk.len());
                 target.write_all(&chunk).await.map_err(writing)?;
             }
             target.flush().await.map_err(writing)
         };
-        timeout(TRANSFER_TIMEOUT, download).await.map_err(|_| S3Error::Timeout(name.to_owned()))?
+        stall_timeout(TRANSFER_TIMEOUT, Box::pin(download))
+            .await
+            .map_err(|_| S3Error::Timeout(name.to_owned()))?
     }
 
     /// Returns the names of the objects directly below the prefix, without it. Those that do not

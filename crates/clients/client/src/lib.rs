@@ -22,6 +22,7 @@ mod lock;
 pub mod lookup;
 mod monitor;
 mod operator;
+pub mod progress;
 pub mod proxy;
 mod query;
 mod read;

@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 
 use crate::dial::{DialError, Wire, dial_http, dial_unix, start_tls};
 use crate::error::{AddressError, Error, LARGER_THAN, connection_error_text};
+use crate::progress::{self, stall_timeout};
 use crate::proxy::{Proxies, Proxy, ProxyError};
 use crate::query::{QueryOptions, QueryResponse, Target};
 use crate::shared_token::SharedToken;
@@ -140,6 +141,8 @@ pub struct Client {
     headers: http::HeaderMap,
     token: Option<SharedToken>,
     timeout: Duration,
+    /// True if the timeout also ends transfers that make progress.
+    is_timeout_fixed: bool,
     pub(crate) response_bytes_max: usize,
     proxies: Option<&'static Proxies>,
 }
@@ -222,6 +225,7 @@ impl Client {
             headers,
             token: None,
             timeout: TIMEOUT_DEFAULT,
+            is_timeout_fixed: false,
             response_bytes_max: BODY_SIZE_MAX,
             proxies: None,
         })
@@ -281,11 +285,17 @@ impl Client {
             == (two.way.scheme(), &two.authority, &two.prefix, &other.headers)
     }
 
-    /// Sets the request timeout. For blocking queries, the wait time is added.
+    /// Sets the longest time of a request, whatever its size. For blocking queries, the wait time is
+    /// added.
     #[must_use]
-    pub fn with_timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
-        self
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, is_timeout_fixed: true, ..self }
+    }
+
+    /// Like [`Self::with_timeout`], but a transfer continues while it makes [`progress`].
+    #[must_use]
+    pub fn with_stall_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, is_timeout_fixed: false, ..self }
     }
 
     /// Sends one request and returns the response with any status. `path` starts with `/v1/` and
@@ -344,8 +354,15 @@ impl Client {
     ) -> Result<Reply, Error> {
         let call = Call { client: self, method, path };
         let token = self.token.as_ref().map(|token| (token, token.current()));
-        let run = async { call.start(whole(body)).await?.collect().await };
-        match tokio::time::timeout(limit, run).await {
+        // The buffers of the system hide the progress of an upload.
+        let upload = progress::transfer_time(body.len());
+        let run = std::pin::pin!(async { call.start(whole(body)).await?.collect().await });
+        let outcome = if self.is_timeout_fixed {
+            tokio::time::timeout(limit, run).await
+        } else {
+            stall_timeout(limit + upload, run).await
+        };
+        match outcome {
             Ok(outcome) => {
                 if let (Ok(reply), Some((token, used))) = (&outcome, token) {
                     token.check(used, reply);
@@ -435,6 +452,7 @@ impl Receiving<'_> {
         while let Some(frame) = self.body.frame().await {
             let frame = frame.map_err(|error| self.broken(&connection_error_text(&error)))?;
             if let Ok(bytes) = frame.into_data() {
+                progress::record(bytes.len());
                 return Ok(Some(bytes));
             }
         }

@@ -22,7 +22,9 @@ use crate::arguments::Arguments;
 
 /// Timeout for the start of a response.
 const RESPONSE_MAX: Duration = Duration::from_secs(20);
-/// Timeout for a restore.
+/// Lowest rate at which the upload of a snapshot succeeds, in bytes per second.
+const UPLOAD_RATE_MIN: u32 = 16 * 1024;
+/// Timeout for a restore, besides the upload.
 const RESTORE_MAX: Duration = Duration::from_secs(600);
 /// Timeout for an operation. The operation continues after it.
 const OPERATION_MAX: Duration = Duration::from_secs(900);
@@ -122,7 +124,8 @@ impl Cluster {
         if let Some(token) = &self.token {
             request = request.header("X-Consul-Token", token);
         }
-        let limit = if is_read { RESPONSE_MAX } else { RESTORE_MAX };
+        let upload = Duration::from_secs(body.len() as u64) / UPLOAD_RATE_MIN;
+        let limit = if is_read { RESPONSE_MAX } else { RESTORE_MAX + upload };
         // The client would retry for a long time when the API server cannot forward the request.
         let reply =
             tokio::time::timeout(limit, self.kube.send(request.body(Body::from(body))?)).await;

@@ -16,7 +16,7 @@ pub const DELAY_MAX: Duration = Duration::from_secs(60);
 /// timeout.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Timeout for the download of a snapshot.
+/// Timeout for a stalled download of a snapshot.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Number of times that the data must fit into the memory for restores: the copy, Consul's state,

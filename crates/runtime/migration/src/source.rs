@@ -8,13 +8,14 @@ use budget::limits::MESSAGE_FREE_BYTES;
 use budget::{Account, FairQueue, Overloaded, Queue, SizeLimits};
 use bytes::Bytes;
 use client::fetch::encoded;
+use client::progress::stall_timeout;
 use client::tls::TlsSettings;
 use client::{AddressError, Client, Error, Method, Receiving, Reply};
 use model::{ANONYMOUS_SECRET, Token};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use server::request::migration::{Forwarded, is_forwarded};
 use tokio::sync::{Notify, Semaphore, mpsc};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::facts::{AgentSelf, Protection};
@@ -143,7 +144,7 @@ impl Source {
         };
         let connect = |address: &String| {
             Client::with_tls(address, &tls)?
-                .with_timeout(limits::REQUEST_TIMEOUT)
+                .with_stall_timeout(limits::REQUEST_TIMEOUT)
                 .with_header(LOOP_HEADER, "1")
         };
         Ok(Some(Self {
@@ -315,7 +316,9 @@ impl Source {
             let exchange = async {
                 receive(server.start(method, target, request.body.clone()).await?, account).await
             };
-            match timeout(limits::REQUEST_TIMEOUT + wait + wait / 16, exchange).await {
+            match stall_timeout(limits::REQUEST_TIMEOUT + wait + wait / 16, Box::pin(exchange))
+                .await
+            {
                 Ok(Ok(received)) => Ok(received),
                 Ok(Err(error @ Error::Connect { .. })) => Err(ForwardError::Unreachable(error)),
                 Ok(Err(error)) => Err(ForwardError::Lost(error)),
@@ -410,7 +413,7 @@ pub(crate) async fn download(
         {}
         Ok::<(), SourceError>(())
     };
-    timeout(limits::SNAPSHOT_TIMEOUT, receive).await.map_err(|_| Stalled)??;
+    stall_timeout(limits::SNAPSHOT_TIMEOUT, Box::pin(receive)).await.map_err(|_| Stalled)??;
     match opened.await.map_err(|error| SourceError::Snapshot(error.to_string()))? {
         Err(archive::ArchiveError::State(state::SnapshotError::TooLarge(max))) => {
             Err(SourceError::TooLarge(max))

@@ -27,7 +27,9 @@ use super::shared::PoolState;
 
 /// Limits of incoming streams. A regular stream takes milliseconds.
 const STREAMS: PendingLimits =
-    PendingLimits { per_address: 128, total: 128, time: Duration::from_secs(10) };
+    PendingLimits { per_address: 128, total: 128, time: Duration::from_secs(120) };
+/// Time after which an incoming stream without progress is closed.
+const STALL_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of bytes in the frames of all incoming streams.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Size of a received frame above which it is decoded on a separate thread, in bytes.
@@ -35,8 +37,8 @@ const BULK_BYTES: usize = 64 * 1024;
 /// Number of responses that newer streams do not displace. Without them, no response would be
 /// completed while thousands of agents join.
 const PROTECTED_RESPONSES: usize = 64;
-/// Time by which each byte extends the deadline of a stream, for a rate of at least 1 MB/s.
-const TIME_PER_BYTE: Duration = Duration::from_micros(1);
+/// Time by which each byte extends the deadline of a stream, for a rate of at least 500 kbit/s.
+const TIME_PER_BYTE: Duration = Duration::from_micros(16);
 /// Maximum number of bytes that are discarded after a rejection, so that the peer receives it.
 const DISCARDED_BYTES_MAX: u64 = 1024 * 1024;
 /// Buffer size for reading.
@@ -84,23 +86,24 @@ async fn serve(
     protected: &Semaphore,
 ) -> io::Result<()> {
     let mut first = [0];
-    if stream.peek(&mut first).await? == 0 {
+    let deadline = Instant::now() + STALL_MAX;
+    if timeout_at(deadline, stream.peek(&mut first)).await?? == 0 {
         return Ok(());
     }
     if let Err(error) = shared.read(|core| core.check_stream_start(first[0])) {
-        return refuse(shared, stream, from, &error).await;
+        return timeout_at(deadline, refuse(shared, stream, from, &error)).await?;
     }
-    let bytes = read_frame(&mut stream, Some(&reservation), Instant::now() + STREAMS.time).await?;
+    let bytes = read_frame(&mut stream, Some(&reservation), deadline).await?;
     let frame = match decode(shared, bytes).await? {
         Ok(frame) => frame,
-        Err(error) => return refuse(shared, stream, from, &error).await,
+        Err(error) => return timeout_at(deadline, refuse(shared, stream, from, &error)).await?,
     };
     let response = shared.write(|inner, now| inner.core.on_opened_frame(now, from, frame));
     drop(reservation);
     if let Some(response) = response {
         let _permit = protected.try_acquire().inspect(|_| pending.authenticate());
         let len = encode(shared, &response).await?;
-        timeout(STREAMS.time + transfer_time(len), stream.write_all(&response)).await??;
+        timeout(STALL_MAX + transfer_time(len), stream.write_all(&response)).await??;
         metrics::TCP_SENT.add(len as u64);
     }
     stream.shutdown().await
@@ -161,7 +164,8 @@ async fn read_frame(
     let mut buffer = vec![0; READ_BYTES];
     loop {
         let len = timeout_at(deadline, stream.read(&mut buffer)).await??;
-        deadline += transfer_time(len);
+        // A fast start does not pay for a long pause.
+        deadline = deadline.max((deadline + transfer_time(len)).min(Instant::now() + STALL_MAX));
         if len == 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,

@@ -74,7 +74,7 @@ impl Watches {
         if planned.is_empty() {
             return Ok(());
         }
-        let client = connect()?.with_timeout(RESPONSE_TIMEOUT);
+        let client = connect()?.with_stall_timeout(RESPONSE_TIMEOUT);
         for WatchPlan { watch, handler } in planned {
             let client = client.clone().with_token(&Token::new(&watch.token))?;
             let task = tokio::spawn(follow(Follower::new(watch, client), handler, tls.clone()));

@@ -113,3 +113,21 @@ async fn garbage_does_not_stop_the_pool() {
     assert!(ended.is_ok() && response.is_empty(), "{ended:?} {response:?}");
     target.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_stream_stays_open_as_long_as_it_makes_progress() {
+    let target = pool("target").await;
+    let connect = async || TcpStream::connect(target.local().addr).await.unwrap();
+    let (mut silent, mut slow) = (connect().await, connect().await);
+    // A push/pull with a state of 16 MiB.
+    slow.write_all(b"\x06\x83\xa5Nodes\x00\xacUserStateLen\xce\x01\0\0\0\xa4Join\xc3")
+        .await
+        .unwrap();
+    let mut ticks = tokio::time::interval(Duration::from_millis(100));
+    for _ in 0..130 {
+        ticks.tick().await;
+        slow.write_all(&[0; 10_000]).await.expect("an open stream");
+    }
+    assert_eq!(timeout(TIMEOUT, silent.read(&mut [0])).await.unwrap().unwrap(), 0);
+    target.shutdown().await;
+}
