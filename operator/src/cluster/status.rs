@@ -522,6 +522,10 @@ impl StatusInputs<'_> {
                 format!("no server of {primary} responds; using replicated data"),
             ),
             None if self.observed.raft.is_none() => (false, "NoLeader", NO_REPORT.to_owned()),
+            // A list of the servers always has their own datacenter.
+            None if self.observed.datacenters.is_empty() => {
+                (false, "NoReport", "the servers did not list the datacenters".to_owned())
+            }
             None => (false, "NeverJoined", format!("no server of {primary} is known")),
         }
     }

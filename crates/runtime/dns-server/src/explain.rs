@@ -245,17 +245,18 @@ impl Explainer<'_> {
     }
 
     /// Returns the usable instances of the real lookup, with its cache, and the nearest of them.
+    /// Both are `None` if the lookup fails.
     async fn selection(
         &self,
         query: Query,
         port: Option<&str>,
-    ) -> (InstanceSet, Option<InstanceSet>) {
+    ) -> (Option<InstanceSet>, Option<InstanceSet>) {
         let Lookup { datacenter, target } = self.lookup;
-        let rows = self.server.health(datacenter, query).await.unwrap_or_default();
+        let Ok(rows) = self.server.health(datacenter, query).await else { return (None, None) };
         let mut usable = port.map_or_else(|| rows.to_vec(), |port| answer::with_port(&rows, port));
         drop(rows);
         usable.retain(|row| dns::is_usable(row, self.server.settings.only_passing));
-        let all = InstanceSet::of(&usable);
+        let all = Some(InstanceSet::of(&usable));
         let (Target::Service { service, .. } | Target::Mesh { service }) = target else {
             return (all, None);
         };
@@ -289,7 +290,9 @@ impl Explainer<'_> {
             }
             if !found.is_empty() {
                 found
-            } else if !usable.contains(row) {
+            } else if usable.is_none() {
+                vec![Exclusion::new(Kind::Lookup, "the lookup fails")]
+            } else if usable.as_ref().is_some_and(|it| !it.contains(row)) {
                 vec![Exclusion::new(Kind::Lookup, "the agent has cached an older result")]
             } else if nearest.as_ref().is_some_and(|it| !it.contains(row)) {
                 vec![Exclusion::new(

@@ -97,6 +97,18 @@ pub(crate) struct AgentSelf {
     pub(crate) config: Identity,
     debug_config: DebugConfig,
     member: AgentMember,
+    #[serde(default)]
+    stats: Stats,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct Stats {
+    serf_lan: Option<PoolStats>,
+}
+
+#[derive(Debug, Deserialize)]
+struct PoolStats {
+    encrypted: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -129,6 +141,11 @@ struct ResolverSettings {
 }
 
 impl AgentSelf {
+    /// Returns whether the agent reports that gossip is not encrypted.
+    pub(crate) fn has_plain_gossip(&self) -> bool {
+        self.stats.serf_lan.as_ref().and_then(|it| it.encrypted.as_deref()) == Some("false")
+    }
+
     pub(crate) fn is_concord(&self) -> bool {
         self.member.tags.get("build").is_some_and(|build| gossip::is_concord(build))
     }

@@ -59,8 +59,15 @@ pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, Sourc
         );
         return Ok(plan);
     }
-    // Consul returns an error if gossip is not encrypted.
-    let pools = agent.keyring(0, true).await.unwrap_or_default();
+    let pools = match agent.keyring(0, true).await {
+        Ok(pools) => pools,
+        // Consul returns an error if gossip is not encrypted.
+        Err(_) if source.has_plain_gossip() => Vec::new(),
+        Err(error) => {
+            plan.blockers.push(format!("the gossip key cannot be checked: {error}"));
+            return Ok(plan);
+        }
+    };
     let keys: Vec<&String> =
         pools.iter().filter(|pool| !pool.wan).flat_map(|pool| pool.keys.keys()).collect();
     plan.check_keys(&keys, config.gossip_encryption.key.as_deref().map(model::encode_base64));

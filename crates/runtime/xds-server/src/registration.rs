@@ -69,17 +69,22 @@ impl Registration {
         if let Source::Agent(_) = self.source {
             return self.shared.local_proxy(&self.id);
         }
+        let mut missing = None;
         let registered = async {
             loop {
                 match self.next().await {
-                    Err(status) if status.code() == Code::NotFound => {}
+                    Err(status) if status.code() == Code::NotFound => missing = Some(status),
                     found => return found,
                 }
             }
         };
         match timeout(REGISTRATION_TIMEOUT, registered).await {
             Ok(found) => found,
-            Err(_) => Err(self.missing()),
+            Err(_) => Err(missing.unwrap_or_else(|| {
+                let text =
+                    "cannot read the registration of the proxy; the agent's log has the cause";
+                Status::new(Code::Unavailable, text)
+            })),
         }
     }
 
