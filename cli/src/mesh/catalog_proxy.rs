@@ -24,10 +24,11 @@ pub(super) async fn find(
     let deadline = Instant::now() + wait;
     let filter = format!("ID == {id:?}");
     let mut index = 0;
+    let mut stale = false;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let options =
-            QueryOptions { filter: filter.clone(), ..QueryOptions::blocking(index, left) };
+            QueryOptions { filter: filter.clone(), stale, ..QueryOptions::blocking(index, left) };
         let cause = match client.node(node, &options).await {
             Ok(found) => {
                 index = found.index;
@@ -43,6 +44,11 @@ pub(super) async fn find(
                 anyhow!(
                     "the catalog has no service with the ID {id:?} on the node {node:?} that this token may read"
                 )
+            }
+            Err(error) if error.is_unavailable() && !stale => {
+                eprintln!("{error}; will ask any server");
+                stale = true;
+                continue;
             }
             Err(error) if left > RETRY => {
                 eprintln!("{error}; will retry");

@@ -9,8 +9,8 @@ use std::process;
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, QueryOptions};
 use model::protection::decode;
-use model::{CaRoots, ServiceKind};
-use proxy::registration::{Registration, merged, sidecar_of};
+use model::{CaRoots, ProxySettings, ServiceKind};
+use proxy::registration::{CentralSettings, Registration, central_settings, sidecar_of};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use xds::bootstrap::{Bootstrap, Prometheus, PrometheusTls, bind_address};
@@ -274,11 +274,36 @@ pub(super) async fn registration(
         .with_context(|| format!("the agent has no service with the ID {id:?}"))
 }
 
+/// Returns the settings of a proxy with its config entries. The inner error means that no server
+/// answers, and that the agent does not know the entries.
+pub(super) async fn merged(
+    client: &Client,
+    registration: &Registration,
+) -> Result<Result<ProxySettings, client::Error>> {
+    Ok(
+        match Box::pin(central_settings(client, registration)).await.map_err(anyhow::Error::msg)? {
+            CentralSettings::Current(settings) => Ok(settings),
+            CentralSettings::LastKnown(settings) => {
+                eprintln!("warning: no leader answers; using the last known config entries");
+                Ok(settings)
+            }
+            CentralSettings::Unknown(error) => Err(error),
+        },
+    )
+}
+
 async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap> {
     let proxy_id = proxy_id(parsed, client).await?;
     let mut registration = registration(parsed, client, &proxy_id).await?;
     if !parsed.is_set(NO_CENTRAL_CONFIG) {
-        registration.proxy = merged(client, &registration).await.map_err(anyhow::Error::msg)?;
+        match merged(client, &registration).await? {
+            Ok(settings) => registration.proxy = settings,
+            // Envoy has no listeners of the mesh until the agent knows the entries and the intentions.
+            Err(error) => eprintln!(
+                "warning: cannot read proxy-defaults and service-defaults: {error}; starting without their \
+                 bootstrap settings, such as metrics and tracing. Restart the proxy when the servers are back"
+            ),
+        }
     }
     let is_gateway = registration.kind != ServiceKind::ConnectProxy;
     let service = if is_gateway {

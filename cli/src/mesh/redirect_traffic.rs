@@ -9,10 +9,9 @@ use std::process::{self, Stdio};
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::Client;
 use model::protection::{decode, setting};
-use proxy::registration::merged;
 use serde::Deserialize;
 
-use super::envoy::{read, registration};
+use super::envoy::{merged, read, registration};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -159,7 +158,8 @@ async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<
     if registration.kind != model::ServiceKind::ConnectProxy {
         bail!("the service {id:?} is not a sidecar proxy");
     }
-    let proxy = merged(client, &registration).await.map_err(anyhow::Error::msg)?;
+    // Rules with guessed ports would outlast an outage.
+    let proxy = merged(client, &registration).await??;
     let config = &model::to_value(&proxy.config);
     let open = |port: i64| u16::try_from(port).ok().filter(|port| *port > 0);
     let metrics = ["envoy_prometheus_bind_addr", "envoy_stats_bind_addr"].into_iter();

@@ -10,6 +10,7 @@ mod instances;
 mod intentions;
 mod locality;
 mod nomad;
+mod outage;
 mod peering;
 mod protections;
 mod random;

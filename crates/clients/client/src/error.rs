@@ -90,6 +90,12 @@ impl Error {
         }
     }
 
+    /// Returns whether the agent could not answer for now, for example because it reaches no server.
+    #[must_use]
+    pub fn is_unavailable(&self) -> bool {
+        matches!(self, Self::TimedOut { .. } | Self::Status { status: 429 | 500..=599, .. })
+    }
+
     /// Returns the reason if this client did not accept the certificate of the agent.
     #[must_use]
     pub fn invalid_certificate(&self) -> Option<&str> {

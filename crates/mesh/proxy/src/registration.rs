@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::central::decode_text;
 use crate::follow::backoff;
@@ -18,6 +18,11 @@ use crate::{DecodeError, ProxyConfig, ProxyError};
 
 /// Interval after which a proxy that registers itself does so again, for agents that have lost it.
 const REGISTER_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Time for which the start of a proxy waits for current config entries, if it has earlier ones.
+const CURRENT_WAIT: Duration = Duration::from_secs(3);
+/// Timeout for these entries. It exceeds the default time for which an agent waits for a leader.
+const ENTRIES_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Fields of `/v1/agent/service/:id` that a proxy needs.
 #[derive(Default, Deserialize)]
@@ -70,7 +75,13 @@ pub async fn services(client: &Client, kind: &str) -> Result<Vec<String>, ProxyE
 
 /// Returns the services of the agent by their IDs.
 async fn registered(client: &Client) -> Result<BTreeMap<String, ListedService>, ProxyError> {
-    let found = client.read_text("/v1/agent/services", "", &[], &QueryOptions::default()).await;
+    let mut options = QueryOptions::default();
+    let mut found = client.read_text("/v1/agent/services", "", &[], &options).await;
+    if found.as_ref().is_err_and(client::Error::is_unavailable) {
+        // An agent that shares registrations asks the leader for them.
+        options.stale = true;
+        found = client.read_text("/v1/agent/services", "", &[], &options).await;
+    }
     let services: Option<_> = serde_json::from_slice(&found.map_err(ProxyError::Services)?.rows)
         .map_err(DecodeError::new)?;
     Ok(services.unwrap_or_default())
@@ -137,31 +148,72 @@ async fn read_datacenter(client: &Client) -> Result<String, ProxyError> {
     Ok(agent.config.datacenter)
 }
 
-/// Returns the settings of a proxy together with the entries `service-defaults` and `proxy-defaults`.
+/// Settings of a proxy together with the entries `service-defaults` and `proxy-defaults`.
+pub enum CentralSettings {
+    /// The leader has sent the entries.
+    Current(ProxySettings),
+    /// The leader has not answered, and the entries are the last ones that the agent knows.
+    LastKnown(ProxySettings),
+    /// No server has answered, and the agent does not know the entries.
+    Unknown(client::Error),
+}
+
+/// Returns the settings with which a proxy starts, also during an outage of the servers.
 ///
 /// # Errors
-/// Fails when the entries cannot be read.
-pub async fn merged(
+/// Fails when the agent is unreachable or refuses the token, or an entry is invalid.
+pub async fn central_settings(
     client: &Client,
     registration: &Registration,
+) -> Result<CentralSettings, ProxyError> {
+    let client = &client.clone().with_timeout(ENTRIES_TIMEOUT);
+    let mut current = std::pin::pin!(merged(client, registration, &[]));
+    // This also fills the cache for the next start. A connected Envoy keeps the entries there.
+    let cached = merged(client, registration, &[("cached", ""), ("stale", "")]);
+    let (early, cached) = tokio::join!(timeout(CURRENT_WAIT, &mut current), cached);
+    let (current, cached) = match (early, cached) {
+        (Ok(current), cached) => (current, cached),
+        (Err(_), Ok(settings)) => return Ok(CentralSettings::LastKnown(settings)),
+        (Err(_), cached) => (current.await, cached),
+    };
+    match current {
+        Err(ProxyError::Agent(error)) if error.is_unavailable() => match cached {
+            Err(ProxyError::Agent(other)) if other.is_unavailable() => {
+                Ok(CentralSettings::Unknown(error))
+            }
+            cached => cached.map(CentralSettings::LastKnown),
+        },
+        current => current.map(CentralSettings::Current),
+    }
+}
+
+/// Returns the settings of a proxy together with its config entries.
+async fn merged(
+    client: &Client,
+    registration: &Registration,
+    parameters: &[(&str, &str)],
 ) -> Result<ProxySettings, ProxyError> {
     let service = match registration.proxy.destination_service_name.as_str() {
         "" => &registration.service,
         destination => destination,
     };
-    let own = entry(client, &format!("service-defaults/{service}")).await?;
-    let all = entry(client, "proxy-defaults/global").await?;
+    let own = entry(client, &format!("service-defaults/{service}"), parameters).await?;
+    let all = entry(client, "proxy-defaults/global", parameters).await?;
     Ok(model::merge_central_config(&registration.proxy, &own, &all).proxy)
 }
 
 /// Reads the config entry `kind/name`; one with default values if it does not exist.
-async fn entry<T: DeserializeOwned>(client: &Client, name: &str) -> Result<T, ProxyError> {
-    let found = client.read_text("/v1/config", name, &[], &QueryOptions::default()).await?;
+async fn entry<T: DeserializeOwned>(
+    client: &Client,
+    name: &str,
+    parameters: &[(&str, &str)],
+) -> Result<T, ProxyError> {
+    let found = client.read_text("/v1/config", name, parameters, &QueryOptions::default()).await?;
     Ok(decode_text(&found.rows)?)
 }
 
 /// Reads the settings of a registered proxy, and follows them until the receiver is dropped.
-/// Changed config entries apply within a minute.
+/// Changed config entries apply within a minute. During an outage, it waits for the servers.
 ///
 /// # Errors
 /// Fails when the proxy does not exist or requires features of Envoy.
@@ -169,7 +221,17 @@ pub async fn settings_of(
     client: &Client,
     id: &str,
 ) -> Result<watch::Receiver<ProxyConfig>, ProxyError> {
-    let (registration, registered) = read(client, id, "").await?;
+    let mut failures = 0;
+    let (registration, registered) = loop {
+        match read(client, id, "").await {
+            Err(ProxyError::Agent(error)) if error.is_unavailable() => {
+                failures += 1;
+                tracing::warn!(target: "agent::proxy", %error, "cannot read the settings of this proxy, will retry");
+                sleep(backoff(failures)).await;
+            }
+            found => break found?,
+        }
+    };
     let mut hash = registration.content_hash.clone();
     let (sender, receiver) =
         watch::channel(ProxyConfig { registered, ..ProxyConfig::of_registration(registration)? });
@@ -221,7 +283,7 @@ async fn read(
         return Err(ProxyError::UnknownService(id.to_owned()));
     }
     let mut registration: Registration = decode_text(&found.rows)?;
-    let merged = merged(&client, &registration).await?;
+    let merged = merged(&client, &registration, &[]).await?;
     let registered = std::mem::replace(&mut registration.proxy, merged);
     Ok((registration, Arc::new(registered)))
 }

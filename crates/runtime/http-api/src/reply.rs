@@ -167,6 +167,17 @@ impl Reply {
         self.with_contact(meta)
     }
 
+    /// Replaces the body `null` with status 404 and a text. The headers stay.
+    #[must_use]
+    pub fn or_not_found(self, text: String) -> Self {
+        match &self.body {
+            Payload::Whole(json) if json == "null" => {
+                Self { headers: self.headers, ..Self::text(StatusCode::NOT_FOUND, text) }
+            }
+            Payload::Whole(_) | Payload::Stream(_) => self,
+        }
+    }
+
     /// Adds the headers about the contact with the leader, for responses without an index.
     #[must_use]
     pub fn with_contact(mut self, meta: &ReadMeta) -> Self {

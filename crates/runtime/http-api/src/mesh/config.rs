@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::StatusCode;
 use model::EntryKind;
-use server::request::{MeshQuery, MeshWrite};
+use server::request::{MeshQuery, MeshWrite, Query};
 
 use super::send_request;
 use crate::extract::{Call, parse_u64};
@@ -50,11 +50,13 @@ pub async fn get(call: &mut Call<'_>) -> HttpResult {
             .with_read(&meta));
     };
     let query = MeshQuery::ConfigEntry { kind: kind_of(kind)?, name: name.to_owned() };
+    let text = format!("Config entry not found for \"{kind}\" / \"{name}\"");
+    if call.query.has("cached") {
+        let reply = call.cached_read(call.read_options()?, Query::Mesh(query)).await?;
+        return Ok(reply.or_not_found(text));
+    }
     let (meta, reply) = send_request(call, query).await?;
-    let missing = || {
-        let text = format!("Config entry not found for \"{kind}\" / \"{name}\"");
-        Reply::text(StatusCode::NOT_FOUND, text)
-    };
+    let missing = || Reply::text(StatusCode::NOT_FOUND, text);
     Ok(reply.unwrap_or_else(missing).with_read(&meta))
 }
 

@@ -502,7 +502,7 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Writes a config entry.";
     GET "/v1/config/{kind}" [LIST] Nothing => json::<Vec<Entry>>(),
         "Lists the config entries of a kind.";
-    GET "/v1/config/{kind}/{name}" [READ] Nothing => json::<Entry>(),
+    GET "/v1/config/{kind}/{name}" ["dc index wait stale consistent cached"] Nothing => json::<Entry>(),
         "Reads a config entry.";
     DELETE "/v1/config/{kind}/{name}" ["dc cas"] Nothing => json::<Json>(),
         "Deletes a config entry; with `cas`, the result is a boolean.";
