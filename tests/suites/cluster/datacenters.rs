@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use serde_json::json;
 use tests::dns::Question;
 use tests::{Agent, Datacenters, Program, eventually};
@@ -349,4 +350,49 @@ fn the_wan_pool_is_shared_with_consul() {
     assert!(left.contains("Graceful leave complete"), "{left}");
     sees(&ours, "theirs.dc2", 3);
     assert_eq!(ours.get_json("/v1/catalog/datacenters"), json!(["dc1"]));
+}
+
+#[test]
+fn a_failover_passes_silent_datacenters_and_does_not_take_them_for_empty() {
+    let datacenters = Datacenters::start(&Program::ours(), &[1, 1, 1, 1], &[]);
+    let client = client(&datacenters);
+    for (service, datacenter) in [("db", 2), ("web", 4)] {
+        let instance =
+            json!({"Node": "x", "Address": "192.0.2.1", "Service": {"Service": service}});
+        datacenters
+            .server(datacenter)
+            .put_with_retry("/v1/catalog/register", &instance.to_string());
+    }
+    for name in ["db", "web", "none"] {
+        let failover = json!({"Datacenters": ["dc2", "dc3", "dc4"]});
+        let query = json!({"Name": name, "Service": {"Service": name, "Failover": failover}});
+        client.request_with_retry("POST", "/v1/query", query.to_string().as_bytes());
+    }
+    let resolve = |name: &str| {
+        Question::parse(&format!("{name}.query.consul A")).send_request(client.address().port(8600))
+    };
+    let expect = |name: &str, wanted: &str| {
+        eventually(name, TIMEOUT, || {
+            let text = resolve(name)?;
+            text.contains(wanted).then_some(()).ok_or(text)
+        });
+    };
+    expect("none", "NXDomain");
+    expect("db", "192.0.2.1");
+    for silent in [2, 3] {
+        datacenters.server(silent).signal(Signal::SIGSTOP);
+    }
+    expect("web", "192.0.2.1");
+    // The HTTP API skips such datacenters, as in Consul.
+    let cached = || client.request("GET", "/v1/query/db/execute?cached", b"");
+    assert_eq!(eventually("a result", TIMEOUT, cached).json()["Failovers"], 3);
+    let text = resolve("db").expect("a response");
+    assert!(text.starts_with("ServFail"), "{text}");
+    for silent in [2, 3] {
+        datacenters.server(silent).signal(Signal::SIGCONT);
+    }
+    eventually("the empty result was not cached", TIMEOUT, || {
+        let text = cached()?.text();
+        text.contains("192.0.2.1").then_some(()).ok_or(text)
+    });
 }

@@ -384,6 +384,100 @@ fn discovery_survives_the_loss_of_all_servers_within_its_limits() {
 }
 
 /// Returns the value of a metric; 0 if it does not exist yet.
+#[test]
+fn prepared_queries_and_srv_targets_survive_the_loss_of_all_servers() {
+    let mut datacenter = Datacenter::start(1, 2);
+    for (node, service) in [("db-1", "db"), ("queue-1", "queue")] {
+        let instance =
+            json!({"Node": node, "Address": "192.0.2.7", "Service": {"Service": service}});
+        datacenter.put("catalog/register", &instance);
+    }
+    for (name, token) in [("queue", ""), ("web", ROOT)] {
+        let query = json!({"Name": name, "Token": token, "Service": {"Service": name}});
+        datacenter.manage("POST", "query", query.to_string().as_bytes());
+    }
+    let client = datacenter.client("client", "");
+    let strict = datacenter.client("strict", r#"acl { down_policy = "deny" }"#);
+    let expect = |agent: &Agent, question: &str, wanted: &str| {
+        eventually(question, LIMIT, || {
+            let text = Question::parse(question).send_request(agent.address().port(8600))?;
+            text.contains(wanted).then_some(()).ok_or(text)
+        });
+    };
+    let used = [
+        ("db.service.consul SRV", "db-1.node.dc1.consul"),
+        ("queue.query.consul SRV", "queue-1.node.dc1.consul"),
+        ("7.2.0.192.in-addr.arpa PTR", "db-1.node.dc1.consul"),
+        ("web.query.consul A", "10.0.0.0"),
+    ];
+    for (question, wanted) in used {
+        expect(&client, question, wanted);
+        expect(&strict, question, wanted);
+    }
+    datacenter.servers[0].kill();
+    for (question, wanted) in used {
+        expect(&client, question, wanted);
+    }
+    expect(&client, "db-1.node.dc1.consul A", "192.0.2.7");
+    expect(&client, "queue-1.node.dc1.consul A", "192.0.2.7");
+    std::thread::scope(|scope| {
+        for (agent, question) in [
+            // Only the token of the query can read this node.
+            (&client, "row-0.node.dc1.consul A"),
+            (&client, "db-1.node.dc2.consul A"),
+            (&strict, "db-1.node.dc1.consul A"),
+            (&strict, "queue.query.consul SRV"),
+        ] {
+            scope.spawn(move || expect(agent, question, "ServFail"));
+        }
+    });
+}
+
+#[test]
+fn envoy_gets_its_bootstrap_configuration_without_servers() {
+    let mut datacenter = Datacenter::start(1, 0);
+    let config = json!({"envoy_prometheus_bind_addr": "127.0.0.1:9102"});
+    datacenter
+        .put("config", &json!({"Kind": "proxy-defaults", "Name": "global", "Config": config}));
+    let [used, unused] = ["used", "unused"].map(|name| {
+        let client = datacenter.client(name, "");
+        let service = json!({"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}});
+        client.put(&format!("/v1/agent/service/register?token={ROOT}"), &service.to_string());
+        client
+    });
+    let bootstrap = |agent: &Agent, token: &str| {
+        let output = agent.command(&[
+            "connect",
+            "envoy",
+            "-sidecar-for=web",
+            "-bootstrap",
+            "-grpc-addr=127.0.0.1:8502",
+            "-token",
+            token,
+        ]);
+        let has_metrics = String::from_utf8_lossy(&output.stdout).contains("9102");
+        (
+            output.status.success().then_some(has_metrics),
+            String::from_utf8_lossy(&output.stderr).into_owned(),
+        )
+    };
+    assert_eq!(bootstrap(&used, ROOT).0, Some(true));
+    assert_eq!(get(&used, "config/service-defaults/web?cached", ROOT).map(|it| it.status), Ok(404));
+    datacenter.servers[0].kill();
+    std::thread::scope(|scope| {
+        for (agent, token, expected, message) in [
+            (&used, ROOT, Some(true), "last known"),
+            (&unused, ROOT, Some(false), "starting without"),
+            (&used, "unknown", None, "403"),
+        ] {
+            scope.spawn(move || {
+                let (found, text) = bootstrap(agent, token);
+                assert!(found == expected && text.contains(message), "{found:?}: {text}");
+            });
+        }
+    });
+}
+
 fn metric(agent: &Agent, name: &str) -> u64 {
     let text = get(agent, "agent/metrics?format=prometheus", ROOT).expect("metrics").text();
     let prefix = format!("consul_{name} ");

@@ -302,7 +302,10 @@ impl<'a> Read<'a> {
         let expiration = || caller.token().and_then(|token| token.expiration_time);
         let valid_until = self.held.map(|_| expiration().unwrap_or(Timestamp(u64::MAX)));
         let is_resolution = matches!(self.query, Query::Acl(AclQuery::CallerPermissions));
-        let permissions = (self.held.is_some() || is_resolution).then(|| caller.policies_hash());
+        // The token of a prepared query says nothing about the policies of the caller.
+        let is_callers_view =
+            self.held.is_some() && endpoint::own_token(view, &self.query).is_none();
+        let permissions = (is_callers_view || is_resolution).then(|| caller.policies_hash());
         Ok(Reading { index, body, fencing_token, is_filtered, valid_until, permissions })
     }
 

@@ -423,6 +423,9 @@ impl DnsServer {
                 cache.failed(datacenter, &token, &wanted, !is_refusal(&error));
                 cached().map(|execution| execution.found).ok_or_else(|| failure(&error))
             }
+            Ok((meta, _)) if meta.is_incomplete => Err(Failure::Request(RequestError::failed(
+                "the query found no instances, and a datacenter of its failover did not answer",
+            ))),
             Ok((meta, Rows::Execution(found))) => {
                 let found = Arc::new(found);
                 if uses_cache {
@@ -583,6 +586,7 @@ impl DnsServer {
             max_stale_ms: self.freshness.allows_stale.then_some(self.freshness.stale_ms_max),
             // The cache has its own limit for the age.
             survives_outage: !self.freshness.uses_cache || self.freshness.cache_age_max.is_none(),
+            needs_only_node: true,
             form: Form::Rows,
             ..ReadOptions::default()
         };

@@ -140,9 +140,9 @@ impl Call<'_> {
         self.cached_execution(query)
     }
 
-    /// Caches the result of a prepared query, if the client uses the cache.
+    /// Caches the result of a prepared query, if it is complete and the client uses the cache.
     pub fn cache_execution(&self, query: &ExecuteQuery, execution: &Execution) {
-        if self.query.has("cached") && self.state.use_cache {
+        if self.query.has("cached") && self.state.use_cache && !execution.meta.is_incomplete {
             self.state.query_cache.insert(
                 self.query.text("dc"),
                 &self.token(),

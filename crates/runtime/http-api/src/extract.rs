@@ -159,6 +159,7 @@ impl Call<'_> {
             needs_source: false,
             view: None,
             survives_outage: !self.query.has("cached"),
+            needs_only_node: false,
         })
     }
 

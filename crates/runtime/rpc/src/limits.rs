@@ -210,9 +210,6 @@ pub const LOSS_NOTICE_MAX: Duration = Duration::from_secs(20);
 /// Size of a probe that tests whether large packets pass, in bytes. It exceeds a jumbo frame.
 pub const LARGE_PROBE_BYTES: usize = 10_000;
 
-/// Timeout for failover requests of prepared queries to other datacenters.
-pub const FAILOVER_WAIT: Duration = Duration::from_secs(3);
-
 /// Delay between retries if the servers of another datacenter have just become unreachable.
 pub const ACROSS_RETRY: Duration = Duration::from_millis(100);
 

@@ -190,12 +190,13 @@ impl Server {
         let mut response = self.read_now(token, options, query, done)?;
         if let (
             Query::ExecuteQuery(executed),
-            Response::Read(_, Body::Rows(Rows::Execution(found))),
+            Response::Read(meta, Body::Rows(Rows::Execution(found))),
         ) = (query, &mut response)
             && found.nodes.is_empty()
         {
             let here = std::mem::take(found);
-            *found = Box::pin(self.fail_over(token, done, executed, here)).await;
+            let outcome = Box::pin(self.fail_over(token, done, executed, here)).await;
+            (*found, meta.is_incomplete) = (outcome.found, outcome.is_incomplete);
         }
         Ok(response)
     }

@@ -282,12 +282,14 @@ struct Last {
     is_large: bool,
     /// It has instances of another datacenter, and is no longer up to date.
     is_old: bool,
+    /// It has instances from the failover of a prepared query.
+    has_failed_over: bool,
 }
 
 /// Result of a query.
 enum Found {
     Json(Bytes),
-    Execution(Box<QueryExecution>),
+    Execution { found: Box<QueryExecution>, is_incomplete: bool },
 }
 
 impl Drop for InputQuery {
@@ -360,7 +362,14 @@ impl InputQuery {
         let (found, index) = self.read(last).await?;
         last.index = index;
         let document = match found {
-            Found::Execution(found) => Document::of_query(*found),
+            // The instances of a silent datacenter may still work.
+            Found::Execution { is_incomplete: true, .. } if last.has_failed_over => {
+                return Ok(Vec::new());
+            }
+            Found::Execution { found, .. } => {
+                last.has_failed_over = found.failovers > 0 && !found.nodes.is_empty();
+                Document::of_query(*found)
+            }
             Found::Json(json) => {
                 last.is_large = json.len() > LARGE_DOCUMENT_BYTES;
                 let hash = Some(self.shared.inputs.hasher.hash_one(&json));
@@ -571,11 +580,11 @@ impl InputQuery {
         let request =
             Request { datacenter: datacenter.to_owned(), token: self.source.token.clone(), action };
         let document = match self.shared.backend.call(request).await? {
-            Response::Read(_, Body::Rows(Rows::Execution(mut found))) => {
+            Response::Read(meta, Body::Rows(Rows::Execution(mut found))) => {
                 found.nodes.sort_by_cached_key(|row| {
                     (row.node.node.to_string(), row.service.id.to_string())
                 });
-                Found::Execution(Box::new(found))
+                Found::Execution { found: Box::new(found), is_incomplete: meta.is_incomplete }
             }
             Response::Names(names) => Found::Json(
                 serde_json::to_vec(&BTreeSet::from_iter(names)).map_err(|_| unexpected())?.into(),

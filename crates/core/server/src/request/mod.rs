@@ -107,6 +107,10 @@ pub struct ReadOptions {
     /// True if a client agent that reaches no server may answer a stale read from its view.
     #[serde(skip)]
     pub survives_outage: bool,
+    /// For [`Query::NodeServices`]: the caller ignores the services, so that a client agent without
+    /// servers can take the node from any view.
+    #[serde(skip)]
+    pub needs_only_node: bool,
 }
 
 /// Part of a list, and additions to its rows.
@@ -593,6 +597,9 @@ pub struct ReadMeta {
     /// For a read with a view or of the caller's permissions: hash of the caller's policies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permissions: Option<u64>,
+    /// For [`Query::ExecuteQuery`]: no instance was found, but a failover target did not answer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_incomplete: bool,
 }
 
 /// Body of a read.

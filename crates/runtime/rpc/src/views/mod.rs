@@ -24,6 +24,7 @@
 //!   table. They also run on servers, which have no views. They answer without asking a server, so
 //!   their queries must be neither delayed nor shed like the subscription.
 
+mod nodes;
 mod subscription;
 mod table;
 #[cfg(test)]
@@ -44,8 +45,8 @@ use server::acl::{AclQuery, Caller, not_found};
 use server::blocking::wait_time;
 use server::request::views::Base;
 use server::request::{
-    Action, Body, Consistency, ErrorKind, Page, Query, ReadMeta, ReadOptions, Request,
-    RequestError, Response, Rows, Write,
+    Action, Body, Consistency, ErrorKind, ExecuteQuery, MeshQuery, Page, Query, QuerySource,
+    ReadMeta, ReadOptions, Request, RequestError, Response, Rows, Write,
 };
 use server::views::{has_deltas, is_narrow};
 use telemetry::Counter;
@@ -77,6 +78,28 @@ pub struct Views {
 /// Returns whether a view may answer a read without a server.
 fn accepts_view(options: &ReadOptions) -> bool {
     options.survives_outage && options.consistency == Consistency::Stale
+}
+
+/// Returns whether a query is a lookup whose whole result is worth keeping for an outage.
+fn is_discovery(query: &Query) -> bool {
+    match query {
+        Query::Imported { query, .. } => is_discovery(query),
+        Query::NodeServices { .. }
+        | Query::Services { .. }
+        | Query::NodesByAddress { .. }
+        | Query::ServicesByAddress { .. }
+        | Query::ExecuteQuery(_)
+        | Query::Mesh(MeshQuery::VirtualIp { .. }) => true,
+        _ => is_narrow(query),
+    }
+}
+
+/// Returns the query that identifies a view. Executions of a prepared query share one if they only
+/// differ in the order of their results.
+fn identity(query: &Query) -> Query {
+    let Query::ExecuteQuery(wanted) = query else { return query.clone() };
+    let query_source = QuerySource { ip: String::new(), ..wanted.query_source.clone() };
+    Query::ExecuteQuery(ExecuteQuery { seed: 0, query_source, ..wanted.clone() })
 }
 
 /// Returns whether `ACL not found` can only mean the caller's token. The ACL API also returns it to
@@ -142,14 +165,13 @@ impl Views {
             _ if has_deltas(options, query) => true,
             _ if !accepts_view(options) || options.page != Page::default() => return None,
             Query::KvGet { .. } => options.min_index > 0,
-            Query::NodeServices { .. } | Query::Services { .. } => true,
-            _ if is_narrow(query) => true,
+            _ if is_discovery(query) => true,
             _ => return None,
         };
         let key = ViewKey {
             datacenter: self.datacenter_of(request),
             token: request.token.clone(),
-            query: query.clone(),
+            query: identity(query),
             filter: options.filter.clone(),
             form: options.form,
         };
@@ -181,18 +203,35 @@ impl Views {
         Ok(response)
     }
 
-    /// Executes the read of a caller.
-    async fn read(&self, open: OpenView, options: ReadOptions) -> Result<Response, RequestError> {
+    /// Handles a request, with its view if it has one.
+    fn route(&self, request: Request) -> Pending<'_, Response> {
+        match (self.open(&request), request) {
+            (Some(view), Request { action: Action::Read(options, query), .. }) => {
+                let exact = (query != view.0.key.query).then(|| Box::new(query));
+                Box::pin(self.read(view, exact, options))
+            }
+            (_, request) => Box::pin(self.send(request)),
+        }
+    }
+
+    /// Executes the read of a caller. `exact` is its query, if that differs from the query of the view.
+    async fn read(
+        &self,
+        open: OpenView,
+        exact: Option<Box<Query>>,
+        options: ReadOptions,
+    ) -> Result<Response, RequestError> {
         let view = &open.0;
+        let query = exact.as_deref().unwrap_or(&view.key.query);
         if options.min_index > 0 {
             view.watched.notify_waiters();
         }
         let (meta, body) = if accepts_view(&options) {
-            let found = Box::pin(self.read_stale(view, options)).await?;
+            let found = Box::pin(self.read_stale(view, query, options)).await?;
             self.start_following(view);
             found
         } else {
-            self.refresh(view, options, Contents::body).await?
+            self.refresh(view, query, options, Contents::body).await?
         };
         Ok(Response::Read(meta, body))
     }
@@ -201,6 +240,7 @@ impl Views {
     async fn refresh<T>(
         &self,
         view: &CachedView,
+        query: &Query,
         mut options: ReadOptions,
         take: fn(&mut Contents) -> T,
     ) -> Result<(ReadMeta, T), RequestError> {
@@ -212,10 +252,8 @@ impl Views {
                 // All rows fit any view.
                 (held.version, held.summary) = (Default::default(), Some(Default::default()));
             }
-            let action = Action::Read(
-                ReadOptions { view: Some(held), ..options.clone() },
-                key.query.clone(),
-            );
+            let action =
+                Action::Read(ReadOptions { view: Some(held), ..options.clone() }, query.clone());
             let request =
                 Request { datacenter: key.datacenter.clone(), token: key.token.clone(), action };
             let sent = Instant::now();
@@ -267,6 +305,7 @@ impl Views {
     async fn read_stale(
         &self,
         view: &Arc<CachedView>,
+        query: &Query,
         options: ReadOptions,
     ) -> Result<(ReadMeta, Body), RequestError> {
         let start = Instant::now();
@@ -275,7 +314,7 @@ impl Views {
         let from_servers = async {
             let mut options = options.clone();
             loop {
-                let error = match self.refresh(view, options.clone(), Contents::body).await {
+                let error = match self.refresh(view, query, options.clone(), Contents::body).await {
                     Err(error)
                         if matches!(
                             error.kind,
@@ -320,11 +359,13 @@ impl Views {
         if options.min_index > 0 && index <= options.min_index {
             sleep_until(end).await;
         }
+        // A prepared query can wait for other datacenters, because its local instances have failed.
+        let is_local =
+            view.key.datacenter.is_empty() && !matches!(view.key.query, Query::ExecuteQuery(_));
         loop {
             let is_down = timeout(VIEW_PATIENCE, self.router.selection.down()).await.is_ok();
             // Any caller can make servers slow, so that must not extend the life of a token.
-            let may_answer = is_down
-                || (self.acl.is_none() && options.min_index == 0 && view.key.datacenter.is_empty());
+            let may_answer = is_down || (self.acl.is_none() && options.min_index == 0 && is_local);
             let found = {
                 let mut contents = view.contents.lock();
                 let meta = self.offline_meta(&contents, options).filter(|_| may_answer);
@@ -353,7 +394,8 @@ impl Views {
         let view = Arc::clone(view);
         tokio::spawn(async move {
             // After a failure, the view ages and the next read tries again.
-            drop(view.removed.run_until_cancelled(this.refresh(&view, options, |_| ())).await);
+            let refresh = this.refresh(&view, &view.key.query, options, |_| ());
+            drop(view.removed.run_until_cancelled(refresh).await);
             view.usage.lock().is_catching_up = false;
         });
     }
@@ -470,7 +512,7 @@ impl Views {
             form: view.key.form,
             ..ReadOptions::default()
         };
-        self.refresh(view, options, |_| ()).await.map(drop)
+        self.refresh(view, &view.key.query, options, |_| ()).await.map(drop)
     }
 }
 
@@ -484,11 +526,9 @@ impl RequestHandler for Views {
     }
 
     fn call(&self, request: Request) -> Pending<'_, Response> {
-        match (self.open(&request), request) {
-            (Some(view), Request { action: Action::Read(options, _), .. }) => {
-                Box::pin(self.read(view, options))
-            }
-            (_, request) => Box::pin(self.send(request)),
+        match self.node_lookup(&request) {
+            Some(lookup) => Box::pin(self.read_node(lookup, self.route(request))),
+            None => self.route(request),
         }
     }
 

@@ -240,6 +240,9 @@ impl Contents {
         match &self.whole {
             None => self.rows.version().rows == 0,
             Some((Body::Json { json, .. }, _)) => matches!(&**json, b"[]" | b"null"),
+            Some((Body::Rows(Rows::Execution(found)), _)) => found.nodes.is_empty(),
+            Some((Body::Rows(Rows::Nodes(rows)), _)) => rows.is_empty(),
+            Some((Body::Rows(Rows::ServiceNodes(rows)), _)) => rows.is_empty(),
             Some((Body::Rows(_), bytes)) => *bytes == 0,
         }
     }
@@ -356,6 +359,11 @@ impl ViewTable {
                 self.remove(&view.key);
             }
         }
+    }
+
+    /// Returns the views whose keys meet a condition.
+    pub fn select(&self, condition: impl Fn(&ViewKey) -> bool) -> Vec<Arc<CachedView>> {
+        self.views.values().filter(|view| condition(&view.key)).cloned().collect()
     }
 
     /// Removes a view.
