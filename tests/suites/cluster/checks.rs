@@ -25,6 +25,7 @@ fn concurrent_heartbeats_succeed_and_the_last_one_is_stored() {
     let last = output(&agent);
     agent.kill();
     agent.restart();
+    agent.wait_for_leader();
     assert_eq!(output(&agent), last);
 }
 
