@@ -53,6 +53,7 @@ mod service_manager;
 mod setups;
 mod snapshot_agent;
 mod stalls;
+mod tenancy;
 mod tls;
 mod upgrades;
 mod views;

@@ -12,7 +12,6 @@ use super::{audit_log, decode};
 
 /// Registers a node with an optional service and checks.
 pub async fn register(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let mut registration: Registration = local_change(call).await?;
     call.audit(|| audit_log::of_registration(&registration));
     if let Some(service) = &mut registration.service {
@@ -29,7 +28,6 @@ pub async fn register(call: &mut Call<'_>) -> HttpResult {
 
 /// Deregisters a check, a service or a node.
 pub async fn deregister(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let deregistration: Deregistration = local_change(call).await?;
     call.audit(|| [audit_log::of_deregistration(&deregistration)]);
     let datacenter = deregistration.datacenter.clone();
@@ -75,14 +73,12 @@ pub async fn nodes(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the names of all services with their tags.
 pub async fn services(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     call.cached_read(options, Query::Services { meta: call.node_meta() }).await
 }
 
 /// Returns the instances of a service.
 pub async fn service(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
     let tags = call.tags();
@@ -93,7 +89,6 @@ pub async fn service(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the mesh endpoints of a service (proxies or native instances).
 pub async fn connect(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
     let near = call.near();
@@ -103,7 +98,6 @@ pub async fn connect(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the services associated with a gateway.
 pub async fn gateway_services(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let gateway = ServiceName::new(call.name("Missing gateway name")?);
     call.catalog_read(options, Query::Mesh(MeshQuery::GatewayServices { gateway })).await
@@ -111,7 +105,6 @@ pub async fn gateway_services(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns a node with a map of its service instances.
 pub async fn node(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let node = NodeName::new(call.name("Missing node name")?);
     call.catalog_read(options, Query::NodeServices { node }).await
@@ -125,7 +118,6 @@ pub async fn node_services(call: &mut Call<'_>) -> HttpResult {
         node: Option<&'a model::Node>,
         services: Option<Vec<&'a NodeService>>,
     }
-    call.refuse_namespace()?;
     let mut options = call.read_options()?;
     options.form = Form::Rows;
     let node = NodeName::new(call.name("Missing node name")?);

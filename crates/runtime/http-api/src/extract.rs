@@ -25,15 +25,13 @@ use super::HttpState;
 use super::accept::preferred;
 use super::admission::{ConnectionMemory, RequestMemory};
 use super::budgets::{Allowance, require_authentication};
-use super::decode::{DecodeError, is_default_tenancy};
+use super::decode::DecodeError;
 use super::forwarding::Forwarding;
 use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX};
 use super::query::Query;
 use super::reply::{Failure, HttpResult, Reply};
 
 const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
-const NAMESPACE: HeaderName = HeaderName::from_static("x-consul-namespace");
-const PARTITION: HeaderName = HeaderName::from_static("x-consul-partition");
 
 /// Sender of a request. A client of a Unix socket has neither field.
 #[derive(Clone, Default)]
@@ -93,28 +91,6 @@ impl Call<'_> {
             return Err(Failure::bad_request(missing));
         }
         Ok(String::from_utf8_lossy(self.path_suffix))
-    }
-
-    /// Rejects namespaces and partitions other than the default one, which only exist in Consul
-    /// Enterprise.
-    pub fn refuse_namespace(&self) -> Result<(), Failure> {
-        let units = [
-            ("ns", NAMESPACE, "X-Consul-Namespace", "Namespaces"),
-            ("partition", PARTITION, "X-Consul-Partition", "Partitions"),
-        ];
-        for (parameter, name, header, what) in units {
-            if !is_default_tenancy(self.query.text(parameter)) {
-                return Err(enterprise("query parameter", parameter, what));
-            }
-            if self
-                .headers
-                .get(name)
-                .is_some_and(|value| !value.to_str().is_ok_and(is_default_tenancy))
-            {
-                return Err(enterprise("header", header, what));
-            }
-        }
-        Ok(())
     }
 
     /// Returns whether the client requests text instead of JSON, with `?format` or else with the
@@ -451,12 +427,6 @@ impl From<DecodeError> for Failure {
     fn from(error: DecodeError) -> Self {
         Self::bad_request(format!("Request decode failed: {error}"))
     }
-}
-
-fn enterprise(kind: &str, name: &str, what: &str) -> Failure {
-    Failure::bad_request(format!(
-        "Bad request: Invalid {kind}: {name:?} - {what} are a Consul Enterprise feature"
-    ))
 }
 
 /// Buffer for a complete body. A body with a single frame is not copied.

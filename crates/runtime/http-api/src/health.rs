@@ -10,7 +10,6 @@ use super::stream;
 
 /// Returns the instances of a service with their checks.
 pub async fn service(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
     let passing = passing(call)?;
@@ -26,7 +25,6 @@ pub async fn service(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the instances of all services with their checks, optionally filtered with `?filter`.
 pub async fn services(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let query =
         Query::AllHealth { tags: call.tags(), passing: passing(call)?, meta: call.node_meta() };
@@ -38,7 +36,6 @@ pub async fn services(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the last runs of the checks that the cluster runs.
 pub async fn runs(call: &Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let service = call.query.text("service").into();
     let node = call.query.text("node").into();
     match call
@@ -63,7 +60,6 @@ fn passing(call: &Call<'_>) -> Result<bool, Failure> {
 
 /// Returns the mesh endpoints of a service with their checks.
 pub async fn connect(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
     // An empty response would look like a service without instances.
@@ -76,7 +72,6 @@ pub async fn connect(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the ingress gateways of a service with their checks.
 pub async fn ingress(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
     // An empty response would look like a service without instances.
@@ -89,7 +84,6 @@ pub async fn ingress(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the checks of a node and its services.
 pub async fn node(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let node = NodeName::new(call.name("Missing node name")?);
     call.catalog_read(options, Query::NodeChecks { node }).await
@@ -97,7 +91,6 @@ pub async fn node(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the checks of all instances of a service.
 pub async fn checks(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
     let near = call.near();
@@ -107,7 +100,6 @@ pub async fn checks(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the checks with a status.
 pub async fn state(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let state = call.name("Missing check state")?.into_owned();
     let near = call.near();

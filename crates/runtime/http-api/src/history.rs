@@ -9,7 +9,6 @@ use super::reply::{Failure, HttpResult, Reply};
 
 /// Returns a page of the history of changes.
 pub async fn list(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let query = Query::History(Box::new(parse(call).map_err(Failure::bad_request)?));
     match call.read(call.read_options_of_all()?, query).await.map_err(explain_upgrade)? {
         (meta, Body::Json { json, .. }) => Ok(Reply::json(json).with_read(&meta)),

@@ -16,7 +16,6 @@ const MISSING_KEY: &str = "Missing key name";
 /// unencoded value (`?raw`).
 pub async fn get(call: &mut Call<'_>) -> HttpResult {
     let mut options = call.read_options()?;
-    call.refuse_namespace()?;
     let key = Key::new(call.path_suffix);
     let is_root = key.is_empty();
     if call.query.has("stream") {
@@ -72,7 +71,6 @@ pub async fn get(call: &mut Call<'_>) -> HttpResult {
 /// `PUT`: writes a key, optionally only if it has not changed (`?cas`), or together with acquiring
 /// or releasing its lock (`?acquire`, `?release`).
 pub async fn put(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     if call.query.has("copy-from") || call.query.has("move-from") {
         return copy(call).await;
     }
@@ -135,7 +133,6 @@ async fn copy(call: &mut Call<'_>) -> HttpResult {
 /// `DELETE`: deletes one key, optionally only if it has not changed (`?cas`), or all keys with a
 /// prefix (`?recurse`).
 pub async fn delete(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let is_recurse = call.query.has("recurse");
     let key = if is_recurse { Key::new(call.path_suffix) } else { key(call)? };
     refuse_conflicts(call, &[("cas", "recurse")])?;

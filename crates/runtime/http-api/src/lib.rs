@@ -58,6 +58,7 @@ mod sockets;
 mod standalone;
 mod status;
 mod stream;
+mod tenancy;
 mod txn;
 mod txn_body;
 mod ui;

@@ -55,7 +55,6 @@ pub async fn create(call: &mut Call<'_>) -> HttpResult {
         #[serde(rename = "ID")]
         id: &'a str,
     }
-    call.refuse_namespace()?;
     let body = call.take_body().await?;
     let given: CreateFields =
         if body.is_empty() { CreateFields::default() } else { read_body(&body)? };
@@ -132,7 +131,6 @@ fn lock_delay(given: &Json) -> Result<i64, lenient::Error> {
 
 /// Destroys a session if it exists.
 pub async fn destroy(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let id = SessionId::new(call.name(MISSING_SESSION)?);
     Ok(Reply::boolean(call.write_in(call.query.text("dc"), Write::SessionDestroy(id)).await?))
 }
@@ -140,7 +138,6 @@ pub async fn destroy(call: &mut Call<'_>) -> HttpResult {
 /// Renews the TTL of a session.
 pub async fn renew(call: &mut Call<'_>) -> HttpResult {
     call.read_options()?;
-    call.refuse_namespace()?;
     let id = SessionId::new(call.name(MISSING_SESSION)?);
     match call.cluster(Cluster::RenewSession { id: id.clone() }).await? {
         Response::Renewed(Some(session)) => Reply::json_of(&[session]),
@@ -173,7 +170,6 @@ pub async fn node(call: &mut Call<'_>) -> HttpResult {
 
 async fn read(call: &mut Call<'_>, query: Query) -> HttpResult {
     const TTL: HeaderName = HeaderName::from_static("x-concord-session-ttl");
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let (meta, body) = call.read(options, query).await.map_err(Failure::with_read_headers)?;
     let Body::Json { json, .. } = body else {

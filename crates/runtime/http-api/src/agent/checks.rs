@@ -55,7 +55,6 @@ pub fn filter_of(
 
 /// `GET /v1/agent/checks`
 pub async fn checks(call: &Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let caller = call.caller().await?;
     let filter = filter_of(call, &filter::CHECK, "")?;
     let unusable = shared::unusable_ids(call, List::Checks).await?;
@@ -80,7 +79,6 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
 
 /// `PUT /v1/agent/check/register`
 pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let body = call.take_body().await?;
     let mut body = lenient::Node::parse(&body)?;
     let service_id = decode::take(&mut body, "ServiceID")?;
@@ -100,7 +98,6 @@ pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
 
 /// `PUT /v1/agent/check/deregister/:id`
 pub async fn deregister_check(call: &Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let id = CheckId::from(Key::of(call).id);
     if shared::change(call, Named::Check(&id), || SharedChange::DeregisterCheck(id.clone())).await?
     {
@@ -113,13 +110,11 @@ pub async fn deregister_check(call: &Call<'_>) -> HttpResult {
 
 /// `PUT /v1/agent/check/{pass,warn,fail}/:id`
 pub async fn set_check(call: &Call<'_>, status: &'static str) -> HttpResult {
-    call.refuse_namespace()?;
     heartbeat(call, status, call.query.text("note")).await
 }
 
 /// `PUT /v1/agent/check/update/:id`
 pub async fn update_check(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let update: CheckUpdate = call.json().await?;
     heartbeat(call, &update.status, &update.output).await
 }

@@ -31,7 +31,6 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// `GET /v1/agent/services`
 pub async fn services(call: &Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let caller = call.caller().await?;
     let filter = super::checks::filter_of(
         call,
@@ -66,7 +65,6 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
 
 /// `GET /v1/agent/service/:id`. With `?hash` it waits until the service has changed.
 pub async fn service(call: &Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let id = Key::of(call).id;
     let wanted = call.query.text("hash");
     let wait = match call.query.text("wait") {
@@ -129,7 +127,6 @@ async fn read_service(call: &Call<'_>, id: &str, known: Option<&str>) -> Result<
 
 /// `PUT /v1/agent/service/register`
 pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let mut spec: ServiceSpec =
         crate::decode::read_definition(&lenient::Node::parse(&call.take_body().await?)?)?;
     if spec.token == Token::default() {
@@ -148,7 +145,6 @@ pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
 
 /// `PUT /v1/agent/service/deregister/:id`
 pub async fn deregister_service(call: &Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let id = ServiceId::from(Key::of(call).id);
     let removal = || SharedChange::DeregisterService(id.clone());
     if shared::change(call, Named::Service(&id), removal).await? {
@@ -161,7 +157,6 @@ pub async fn deregister_service(call: &Call<'_>) -> HttpResult {
 
 /// `PUT /v1/agent/service/maintenance/:id`
 pub async fn service_maintenance(call: &Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let id = ServiceId::from(Key::of(call).id);
     if id.is_empty() {
         return Err(Failure::bad_request("Missing service ID"));
@@ -200,7 +195,6 @@ pub async fn maintenance(call: &Call<'_>) -> HttpResult {
 
 /// `GET /v1/agent/health/service/id/:id`
 pub async fn service_health_by_id(call: &Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let id = Key::of(call).id;
     if id.is_empty() {
         return Err(Failure::internal("Bad request: Missing serviceID"));
@@ -234,7 +228,6 @@ pub async fn service_health_by_id(call: &Call<'_>) -> HttpResult {
 
 /// `GET /v1/agent/health/service/name/:name`
 pub async fn service_health_by_name(call: &Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let name = tail_text(call);
     if name.is_empty() {
         return Err(Failure::internal("Bad request: Missing service Name"));

@@ -267,6 +267,7 @@ async fn handle_or_forward(endpoint: &Endpoint, call: &mut Call<'_>, head: &Part
 async fn permitted(state: &HttpState, endpoint: &Endpoint, call: &mut Call<'_>) -> HttpResult {
     state.policy.check_writer(&endpoint.method, call.client)?;
     authorize::check(call, endpoint.access).await?;
+    endpoint.scope.check(call)?;
     // The servers limit the filters that they evaluate.
     if endpoint.access == Access::Objects && filter::is_expensive(call.query.text("filter")) {
         Box::pin(state.acl_resolver.identify(&call.token())).await;

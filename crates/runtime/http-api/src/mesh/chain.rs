@@ -11,7 +11,6 @@ use crate::reply::{Failure, HttpResult};
 
 /// Returns the discovery chain of a service. An optional body contains overrides.
 pub async fn compile(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Bad request: Missing chain name")?);
     let body = call.take_body().await?;

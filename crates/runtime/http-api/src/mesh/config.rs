@@ -11,7 +11,6 @@ use crate::reply::{Failure, HttpResult, Reply};
 
 /// Writes a config entry.
 pub async fn put(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let wrong = |error: String| {
         Failure::bad_request(format!("Bad request: Request decoding failed: {error}"))
     };
@@ -37,7 +36,6 @@ fn cas_of(call: &Call<'_>) -> Result<Option<u64>, Failure> {
 
 /// Returns one config entry, all of a kind, or all.
 pub async fn get(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let path = String::from_utf8_lossy(call.path_suffix).into_owned();
     let kind_of = |text: &str| {
         text.parse::<EntryKind>().map_err(|error| Failure::internal(error.to_string()))
@@ -62,7 +60,6 @@ pub async fn get(call: &mut Call<'_>) -> HttpResult {
 
 /// Deletes a config entry.
 pub async fn delete(call: &mut Call<'_>) -> HttpResult {
-    call.refuse_namespace()?;
     let path = String::from_utf8_lossy(call.path_suffix).into_owned();
     let Some((kind, name)) = path.split_once('/') else {
         return Err(Failure::new(
