@@ -5,13 +5,17 @@
 %global _buildhost reproducible
 %global use_source_date_epoch_as_buildtime 1
 %global clamp_mtime_to_source_date_epoch 1
+# Facts about the replaced package consul, from the start to the end of the transaction.
+%global replaced /run/concord-replaces-consul
+%global stop_guard /run/systemd/system/consul.service.d/concord-installation.conf
 
 Name: concord
 Version: %{concord_version}
 Release: 1
 Summary: Service catalog, key-value store and service mesh, compatible with Consul
 License: Apache-2.0 OR MIT
-Conflicts: consul
+Provides: consul
+Obsoletes: consul
 AutoReqProv: no
 Requires(pre): /usr/sbin/useradd
 
@@ -26,10 +30,48 @@ cp -a %{concord_files}/. %{buildroot}
 getent group consul >/dev/null || groupadd --system consul
 getent passwd consul >/dev/null ||
     useradd --system --gid consul --home-dir /etc/consul.d --no-create-home --shell /sbin/nologin consul
+# rpm removes the package consul later in this transaction. Its scripts stop and disable the unit, and
+# delete the user.
+if [ "$1" = 1 ] && rpm --quiet --query consul; then
+    mkdir -p %{replaced}
+    getent passwd consul >%{replaced}/user
+    getent group consul | cut -d: -f3 >%{replaced}/group
+    getent group consul | cut -d: -f4 >%{replaced}/members
+    id -G consul | tr ' ' , >%{replaced}/groups
+    if [ "$(systemctl is-enabled consul.service 2>/dev/null)" = enabled ]; then touch %{replaced}/enabled; fi
+    unit=/usr/lib/systemd/system/consul.service
+    if [ ! -e /etc/systemd/system/consul.service ] && rpm --verify --nodeps --noscripts consul | grep -q "^..5.* $unit\$"; then
+        cp -p $unit /etc/systemd/system/
+        echo "Your edited unit is now /etc/systemd/system/consul.service."
+    fi
+fi
 
 %post
+if [ "$1" = 1 ]; then sh /usr/share/concord/create-configuration.sh; fi
+if [ -d %{replaced} ] && [ -d /run/systemd/system ]; then
+    mkdir -p "$(dirname %{stop_guard})"
+    printf '[Unit]\nRefuseManualStop=yes\n' >%{stop_guard}
+    echo "The package consul may now report that it cannot stop the agent or delete its user. That is intended."
+fi
 # Never starts or restarts the agent: servers must restart one at a time.
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
+
+%posttrans
+if [ -d %{replaced} ]; then
+    rm -f %{stop_guard}
+    IFS=: read -r _ _ uid gid comment home shell <%{replaced}/user
+    if ! getent group consul >/dev/null; then
+        groupadd --system --gid "$(cat %{replaced}/group)" consul
+        gpasswd --members "$(cat %{replaced}/members)" consul
+    fi
+    getent passwd consul >/dev/null ||
+        useradd --system --uid "$uid" --gid "$gid" --groups "$(cat %{replaced}/groups)" \
+            --comment "$comment" --home-dir "$home" --no-create-home --shell "$shell" consul
+    if [ -e %{replaced}/enabled ]; then systemctl --quiet enable consul.service; fi
+    if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
+    rm -r %{replaced}
+    cat /usr/share/concord/next-step.txt
+fi
 
 %preun
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now consul.service; fi
@@ -40,4 +82,6 @@ if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now cons
 /usr/share/concord
 %doc /usr/share/doc/concord
 %dir %attr(750, root, consul) /etc/consul.d
-%config(noreplace) /etc/consul.d/consul.hcl
+# rpm neither writes these files nor removes them with the package consul.
+%ghost %config(noreplace) /etc/consul.d/consul.hcl
+%ghost %config(noreplace) /etc/consul.d/consul.env

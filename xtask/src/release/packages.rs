@@ -12,7 +12,10 @@ use crate::tools;
 
 /// Files of the project, with their paths in a package.
 const FILES: &[(&str, &str)] = &[
-    ("packaging/consul.hcl", "etc/consul.d/consul.hcl"),
+    ("packaging/consul.hcl", "usr/share/concord/consul.hcl"),
+    ("packaging/create-configuration.sh", "usr/share/concord/create-configuration.sh"),
+    ("packaging/next-step.txt", "usr/share/concord/next-step.txt"),
+    ("docs/operations/migrating.md", "usr/share/doc/concord/migrating.md"),
     ("packaging/systemd/consul.service", "usr/lib/systemd/system/consul.service"),
     ("packaging/prometheus/alerts.yaml", "usr/share/concord/alerts.yaml"),
     ("charts/concord/dashboards/concord.json", "usr/share/concord/dashboard.json"),
@@ -28,6 +31,10 @@ fn stage(release: &Release, architecture: Architecture, root: &Path) -> Result<(
     FILES
         .iter()
         .try_for_each(|(from, to)| install(&tools::root().join(from), &root.join(to), "644"))?;
+    // The installation keeps existing files in their place, or fills `consul.hcl` with the example.
+    for name in ["consul.hcl", "consul.env"] {
+        install(Path::new("/dev/null"), &root.join("etc/consul.d").join(name), "644")?;
+    }
     // Configuration files contain keys and tokens. The installation gives the directory to the
     // group `consul`.
     Ok(std::fs::set_permissions(root.join("etc/consul.d"), std::fs::Permissions::from_mode(0o750))?)
@@ -43,7 +50,14 @@ pub(super) fn deb(release: &Release, architecture: Architecture) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let root = dir.path().join("root");
     stage(release, architecture, &root)?;
-    for (name, mode) in [("conffiles", "644"), ("postinst", "755"), ("prerm", "755")] {
+    for (name, mode) in [
+        ("conffiles", "644"),
+        ("triggers", "644"),
+        ("preinst", "755"),
+        ("postinst", "755"),
+        ("prerm", "755"),
+        ("postrm", "755"),
+    ] {
         install(
             &tools::root().join("packaging/deb").join(name),
             &root.join("DEBIAN").join(name),

@@ -1,0 +1,164 @@
+#!/bin/bash
+# The part of test-packages.sh that runs in its container.
+set -eEu
+[ "$(systemd-detect-virt --container)" = systemd-nspawn ]
+trap 'echo "FAILED in line $LINENO: $BASH_COMMAND"; cat output; journalctl -n 15 -u consul' ERR
+cd /test
+unit=/usr/lib/systemd/system/consul.service
+files=(/etc/consul.d/consul.hcl /etc/consul.d/consul.env)
+
+# Builds packages with the paths of HashiCorp's, and with scripts that have the same effects.
+build_stand_ins() {
+    install -D consul old/usr/bin/consul
+    for file in "${files[@]}" $unit /usr/share/doc/consul/LICENSE.txt; do install -D -m 644 /dev/null "old$file"; done
+    echo 'data_dir = "/opt/consul"' > old/etc/consul.d/consul.hcl
+    printf '%s\n' '[Service]' User=consul 'ExecStart=/usr/bin/consul agent -config-dir=/etc/consul.d' \
+        '[Install]' WantedBy=multi-user.target > old$unit
+    local preinst='getent passwd consul || useradd --system --uid 777 --user-group consul'
+    local postinst='install -d /opt/consul; chown -R consul: /opt/consul /etc/consul.d; systemctl daemon-reload'
+    local prerm='case $1 in remove | 0) systemctl --no-reload disable consul; systemctl stop consul; esac; true'
+    local postrm='systemctl daemon-reload; case $1 in purge | 0) userdel consul ;; upgrade) systemctl restart consul; esac; true'
+    printf '%s\n' 'Name: consul' 'Version: 1.20.0' 'Release: 1' 'Summary: stand-in' 'License: none' 'AutoReqProv: no' \
+        %description %install 'cp -a /test/old/. %{buildroot}' \
+        %pre "$preinst" %post "$postinst" %preun "$prerm" %postun "$postrm" \
+        %files /usr/bin/consul /usr/share/doc/consul '%config(noreplace) /etc/consul.d/*' "%config(noreplace) $unit" > consul.spec
+    rpmbuild -bb --quiet -D '_rpmdir /test' -D '_rpmfilename consul.rpm' -D '_binary_payload w0.gzdio' \
+        -D '__os_install_post %{nil}' -D '_build_id_links none' consul.spec
+    mkdir old/DEBIAN
+    for name in preinst postinst prerm postrm; do printf '#!/bin/sh\n%s\n' "${!name}" | install /dev/stdin old/DEBIAN/$name; done
+    printf '%s\n' "${files[@]}" $unit > old/DEBIAN/conffiles
+    for version in 1.20.0:consul 1.21.0:newer; do
+        printf '%s\n' 'Package: consul' "Version: ${version%:*}" "Architecture: $(dpkg --print-architecture)" \
+            'Maintainer: none' 'Description: stand-in' > old/DEBIAN/control
+        dpkg-deb -Znone --build old "${version#*:}.deb" > output
+    done
+}
+
+# The database of rpm does not know Debian's programs, so it cannot check dependencies.
+add() {
+    if [ $format = deb ]; then apt-get install -y "${@:2}" "./$1.deb"; else rpm --upgrade --replacepkgs --nodeps "$1.rpm"; fi &> output
+}
+
+remove() {
+    if [ $format = deb ]; then apt-get remove -y "$1"; else rpm --erase "$1"; fi &> output
+}
+
+eventually() {
+    for _ in $(seq 300); do if eval "$1" &> /dev/null; then return; fi; sleep 0.2; done
+    false
+}
+
+# Prints everything that a change of packages must keep.
+state() {
+    md5sum "${files[@]}" || true
+    stat -c '%u %g %a' "${files[@]}" || true
+    id consul || true
+    systemctl show consul -p MainPID -p RefuseManualStop -p LoadState
+    systemctl is-enabled consul || true
+}
+
+data() {
+    find /opt/consul -printf '%p %m %u %s %T@\n' | sort
+}
+
+start_consul() {
+    echo "bind_addr = \"127.0.0.1\" disable_update_check = true $1" > /etc/consul.d/own.hcl
+    systemctl --quiet enable --now consul
+    eventually 'curl -f 127.0.0.1:8500/v1/agent/self'
+}
+
+replace() {
+    state > before
+    add concord
+    state | diff before -
+    grep -q 'consul migrate plan' output
+    md5sum /usr/bin/consul $unit > ours
+    if [ $format = deb ]; then
+        if [ "${1-}" = with-upgrade ]; then add newer; fi
+        apt-get purge -y consul &> output
+    fi
+    state | diff before -
+    md5sum --quiet --check ours
+}
+
+go_back() {
+    remove concord
+    add consul --reinstall -o Dpkg::Options::=--force-confold -o Dpkg::Options::=--force-confmiss
+    cmp consul /usr/bin/consul
+    systemctl --quiet enable --now consul
+}
+
+a_client_keeps_its_identity_and_services() {
+    add consul
+    start_consul ''
+    curl -fs -X PUT -d '{"Name": "web"}' 127.0.0.1:8500/v1/agent/service/register
+    local is_same="curl 127.0.0.1:8500/v1/agent/self | grep $(cat /opt/consul/node-id) && curl -f 127.0.0.1:8500/v1/agent/service/web"
+    replace with-upgrade
+    systemctl kill --signal=SIGKILL consul
+    systemctl restart consul
+    eventually "$is_same && curl -f 127.0.0.1:8500/v1/openapi.json"
+    systemctl reload consul
+    go_back
+    eventually "$is_same"
+}
+
+the_data_of_a_server_stays_untouched() {
+    add consul
+    echo 'server = true bootstrap = true' >> /etc/consul.d/consul.hcl
+    start_consul ''
+    eventually 'consul kv put key value'
+    replace
+    systemctl stop consul
+    data > before
+    systemctl start --no-block consul
+    eventually "journalctl -u consul --since @$(date +%s -r before) | grep migrating.md"
+    data | diff before -
+    go_back
+    eventually 'consul kv get key | grep value'
+}
+
+a_stopped_agent_keeps_its_user_and_its_edited_files() {
+    add consul
+    usermod --append --groups adm consul
+    for file in "${files[@]}" $unit; do echo '# edited' >> "$file"; done
+    chmod 600 "${files[@]}"
+    systemctl daemon-reload
+    replace
+    systemctl cat consul | grep -q '# edited'
+}
+
+a_data_directory_in_another_file_stays_in_use() {
+    add consul
+    mv /etc/consul.d/consul.hcl /etc/consul.d/agent.hcl
+    add concord
+    [ "$(grep -rh ^data_dir /etc/consul.d)" = 'data_dir = "/opt/consul"' ]
+}
+
+a_new_installation_gets_the_example_and_runs_in_a_sandbox() {
+    add concord
+    cmp /usr/share/concord/consul.hcl /etc/consul.d/consul.hcl
+    [ "$(systemctl is-enabled consul || true)" = disabled ]
+    printf '%s\n' '[Service]' {AmbientCapabilities,CapabilityBoundingSet}=CAP_NET_BIND_SERVICE ProtectSystem=strict \
+        {NoNewPrivileges,ProtectHome,PrivateTmp,PrivateDevices}=yes SystemCallFilter=@system-service |
+        install -D -m 644 /dev/stdin /etc/systemd/system/consul.service.d/override.conf
+    start_consul 'server = true bootstrap = true ports { dns = 53 }'
+    eventually 'consul kv put key value'
+    state > before 2> /dev/null
+    add concord --reinstall
+    state 2> /dev/null | diff before -
+}
+
+build_stand_ins
+for format in deb rpm; do
+    for case in a_client_keeps_its_identity_and_services the_data_of_a_server_stays_untouched \
+        a_stopped_agent_keeps_its_user_and_its_edited_files a_data_directory_in_another_file_stays_in_use \
+        a_new_installation_gets_the_example_and_runs_in_a_sandbox; do
+        echo "$format: $case"
+        $case
+        { dpkg --purge concord consul; rpm --erase concord; rpm --erase consul; userdel consul; } &> /dev/null || true
+        rm -rf /etc/consul.d /opt/consul /var/lib/consul /etc/systemd/system/consul.service* $unit*
+        systemctl daemon-reload
+    done
+done
+touch passed
+echo "the packages work"
