@@ -248,8 +248,8 @@ fn root_of_unknown_version() -> String {
     format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
 }
 
-#[test]
-fn a_root_of_a_peer_that_envoy_rejects_does_not_stop_local_callers() {
+/// Returns a cluster that trusts a further root for its peer `east`.
+fn with_root_of_peer(root: &str) -> Agent {
     let [east, west] = [(); 2].map(|()| Agent::server(&Program::ours(), &["-node=n1", GRPC]));
     let token = eventually("a peering token", TIMEOUT, || {
         let response = east.request("POST", "/v1/peering/token", br#"{"PeerName": "west"}"#)?;
@@ -259,10 +259,68 @@ fn a_root_of_a_peer_that_envoy_rejects_does_not_stop_local_callers() {
     drop(east);
     let token = model::decode_base64(token["PeeringToken"].as_str().expect("a token"));
     let mut token: Value = serde_json::from_slice(&token.expect("base64")).expect("JSON");
-    token["CA"].as_array_mut().expect("roots").push(root_of_unknown_version().into());
+    token["CA"].as_array_mut().expect("roots").push(root.into());
     let token = model::encode_base64(token.to_string().as_bytes());
     let establish = json!({"PeerName": "east", "PeeringToken": token}).to_string();
     west.request_with_retry("POST", "/v1/peering/establish", establish.as_bytes());
+    west
+}
+
+#[test]
+fn a_certificate_of_a_peer_shows_the_service_only_the_authorized_identity() {
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let mut root = rcgen::CertificateParams::default();
+    root.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let west = with_root_of_peer(&root.self_signed(&key).expect("a root").pem());
+    let issuer = rcgen::Issuer::new(root, key);
+    http_at(west.address().port(5000), "api");
+    set_entry(&west, &entry("service-defaults", "api", json!({"Protocol": "http"})));
+    let sources = json!([{"Name": "web", "Peer": "east", "Action": "allow"}, {"Name": "*", "Action": "deny"}]);
+    set_entry(&west, &entry("service-intentions", "api", json!({"Sources": sources})));
+    register(&west, "api", 5000, 21000, &[]);
+    export(&west, &["api"], "east");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let _api = RunningEnvoy::start(&west, "api", 19000, dir.path());
+    let call = |subject: &str, uris: &[&str], host: &str| {
+        let mut leaf = rcgen::CertificateParams::new([host.to_owned()]).expect("a name");
+        leaf.distinguished_name.push(rcgen::DnType::CommonName, subject);
+        let uri = |it: &&str| rcgen::SanType::URI((*it).try_into().expect("ASCII"));
+        leaf.subject_alt_names.extend(uris.iter().map(uri));
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let pair = leaf.signed_by(&key, &issuer).expect("a leaf").pem() + &key.serialize_pem();
+        let file = dir.path().join("leaf.pem");
+        std::fs::write(&file, pair).expect("a file");
+        let roots = west.get_json("/v1/connect/ca/roots");
+        let domain = roots["TrustDomain"].as_str().unwrap_or_default();
+        let name = model::PeerMeta::server_name("api", "east", domain);
+        let output = std::process::Command::new("curl")
+            .args(["--silent", "--insecure", "--max-time", "30", "--connect-to"])
+            .args([format!("::{}:", west.address()), format!("https://{name}:21000/")])
+            .arg("--cert")
+            .arg(file)
+            .output();
+        String::from_utf8_lossy(&output.expect("curl").stdout).into_owned()
+    };
+    let web = "spiffe://east.consul/ns/default/dc/dc1/svc/web";
+    let admin = "spiffe://north.consul/ns/default/dc/dc1/svc/admin";
+    eventually("web is admitted", TIMEOUT, || match call("web", &[web], "web.test") {
+        body if body == "api /" => Ok(()),
+        body => Err(body),
+    });
+    let forged = [
+        call("web", &[admin, web], "web.test"),
+        call("web", &["urn:admin", web], "web.test"),
+        call("web", &[&format!("{admin};URI={web}")], "web.test"),
+        call("web", &[admin], web),
+        call("web", &["urn:admin"], web),
+        call(web, &[admin], "web.test"),
+    ];
+    assert_eq!(forged, ["RBAC: access denied"; 6]);
+}
+
+#[test]
+fn a_root_of_a_peer_that_envoy_rejects_does_not_stop_local_callers() {
+    let west = with_root_of_peer(&root_of_unknown_version());
     echo_at(west.address().port(5000));
     register(&west, "db", 5000, 21000, &[]);
     export(&west, &["db"], "east");

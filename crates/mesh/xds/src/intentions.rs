@@ -43,6 +43,7 @@ pub(crate) struct Policy {
     decided_by_service: Vec<String>,
     /// The callers have certificates of a peer.
     is_of_peer: bool,
+    is_http: bool,
 }
 
 impl Policy {
@@ -74,6 +75,7 @@ impl Policy {
             general_tokens,
             decided_by_service,
             is_of_peer: false,
+            is_http,
         };
         for intention in Intention::effective(intentions) {
             let rule = match intention.rule() {
@@ -150,7 +152,8 @@ impl Policy {
                     .iter()
                     .filter(|_| !self.decided_by_service.iter().any(|it| it == name));
                 let tokens = self.tokens.iter().chain(general).map(meter::copy);
-                let all = all_of(tokens.chain([permission]).collect());
+                let identity = (self.is_of_peer && self.is_http).then(single_identity);
+                let all = all_of(tokens.chain(identity).chain([permission]).collect());
                 Some(with(json!({}), "permissions", vec![all]))
             };
             if let Some(policy) = meter::scope(permission, |it| it.as_ref().map_or(0, meter::size))
@@ -255,6 +258,24 @@ fn caller(trust_domain: &str, name: Option<&str>, is_of_peer: bool) -> Json {
         }
         None => of_mesh,
     }
+}
+
+/// Matches the requests that show the service no other identity than the one that was authorized.
+///
+/// A peer signs what it likes. Envoy admits a certificate if any of its URIs, its DNS names or its
+/// subject matches, and lists them all in a header. Without that header, the service sees none.
+fn single_identity() -> Json {
+    let header = |regex: &str, invert| {
+        let name = "x-forwarded-client-cert".to_owned();
+        let header =
+            HeaderPermission { name, regex: regex.to_owned(), invert, ..Default::default() };
+        json!({"header": header_matcher(&header)})
+    };
+    let has_two_uris = header(r"\C*(?i:URI=\C*URI=)\C*", false);
+    // The identity of this proxy precedes `Hash`.
+    let has_two_services = header(r"\C*;Hash=\C*(?i:/svc/\C*svc/)\C*", false);
+    let lacks_service_uri = header(r#"\C*;URI=[^;,"]*/svc/[^;,"]*(?:;DNS=[^;,"]*)*"#, true);
+    json!({"not_rule": any_of(vec![has_two_uris, has_two_services, lacks_service_uri])})
 }
 
 /// Matches the requests that a permission is about.
