@@ -1,11 +1,13 @@
 //! Traffic to another datacenter while its instances and its servers fail.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpListener;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use serde_json::{Value, json};
-use tests::proxies::{RunningEnvoy, http_at, register};
+use tests::proxies::{RunningEnvoy, echo_at, http_at, register};
 use tests::{Agent, Datacenters, Program, eventually};
 
 use crate::{GRPC, TIMEOUT, entry, response, set_entry, until_response};
@@ -143,4 +145,43 @@ fn proxies_keep_the_endpoints_of_a_silent_datacenter_when_their_agent_restarts()
         gateway.metric("cluster.later.*.membership_total")
     });
     until_all("200 api /");
+}
+
+/// Each long stream of a caller can have its own connection, and Envoy's default limit is 1,024.
+#[test]
+fn a_mesh_gateway_carries_more_connections_than_the_default_of_envoy() {
+    let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max).unwrap();
+    let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
+    let dir = tempfile::tempdir().unwrap();
+    // The gateway reads only the first message of TLS, so an echo can stand in for the proxy.
+    echo_at(agent.address().port(21009));
+    agent.put("/v1/agent/service/register", r#"{"ID": "web-1", "Name": "web"}"#);
+    register_web(&agent, &[]);
+    let _gateway = start_gateway(&agent, 19000, dir.path());
+    let domain = eventually("the trust domain", TIMEOUT, || {
+        let roots = agent.get_json("/v1/connect/ca/roots");
+        let domain = roots["TrustDomain"].as_str().filter(|it| !it.is_empty());
+        domain.map(str::to_owned).ok_or_else(|| roots.to_string())
+    });
+    let config =
+        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(RootCertStore::empty())
+            .with_no_client_auth();
+    let name = format!("web.default.dc1.internal.{domain}").try_into().unwrap();
+    let mut hello = Vec::new();
+    ClientConnection::new(config.into(), name).unwrap().write_tls(&mut hello).unwrap();
+    let open = || -> std::io::Result<TcpStream> {
+        let mut stream = TcpStream::connect(agent.address().port(8443))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.write_all(&hello)?;
+        stream.read_exact(&mut [0])?;
+        Ok(stream)
+    };
+    let mut all = vec![eventually("a connection", TIMEOUT, || open().map_err(|it| it.to_string()))];
+    while all.len() < 1100 {
+        all.push(open().unwrap_or_else(|error| panic!("after {} connections: {error}", all.len())));
+    }
 }

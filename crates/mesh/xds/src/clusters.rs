@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use model::entry::{BalancerPolicy, LeastRequest, LoadBalancer, RingHash};
+use model::entry::{BalancerPolicy, LeastRequest, LoadBalancer, Protocol, RingHash};
 use model::protection::limit;
 use model::{ChainResolver, ChainTarget, DiscoveryChain, Json, LocalityPolicy};
 
@@ -20,7 +20,7 @@ use crate::knowledge::Knowledge;
 use crate::limits::RESULTS_PART;
 use crate::meter::{self, Part, Plan};
 use crate::peers::{self, Imported};
-use crate::settings::{DnsDiscovery, PassiveHealthCheck, UpstreamConfig, milliseconds};
+use crate::settings::{DnsDiscovery, Limits, PassiveHealthCheck, UpstreamConfig, milliseconds};
 use crate::snapshot::{Role, Snapshot, Upstream};
 use crate::targets::{
     Endpoint, Render, TargetCluster, healthy, healthy_from, limits, load_assignment,
@@ -398,7 +398,7 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
         // Without a healthy instance, requests fail or go to the next target; unhealthy instances
         // are never tried.
         "common_lb_config": {"healthy_panic_threshold": {"value": 0.0}},
-        "circuit_breakers": limits(&config.limits),
+        "circuit_breakers": limits(&effective_limits(snapshot, target, &config.limits)),
         "outlier_detection": config.passive_health_check.as_ref().map_or_else(|| json!({}), outlier_detection),
         "transport_socket": tls,
         "upstream_connection_options": options,
@@ -433,6 +433,25 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
         .as_ref()
         .map(|own| overrides::cluster(&own.0, &cluster))
         .unwrap_or(cluster)
+}
+
+/// Returns the limits of a cluster. Through mesh gateways, each long HTTP/2 stream can keep an aged
+/// connection open, so Envoy's default of 1,024 connections must not limit the streams.
+fn effective_limits(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>, given: &Limits) -> Limits {
+    let unlimited = Some(i64::from(u32::MAX));
+    let mut limits = given.clone();
+    if snapshot.role == Role::MeshGateway {
+        // All callers share these clusters. Each connection belongs to one inbound connection, which
+        // `max_inbound_connections` limits.
+        limits.max_connections = unlimited;
+        limits.max_pending_requests = unlimited;
+    } else if target.is_behind_gateways
+        && target.protocol.is_some_and(Protocol::is_http2)
+        && given.max_concurrent_requests.is_some()
+    {
+        limits.max_connections = given.max_connections.or(unlimited);
+    }
+    limits
 }
 
 fn add_load_balancer(cluster: &mut Json, settings: &LoadBalancer) {

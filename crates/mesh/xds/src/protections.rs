@@ -96,7 +96,7 @@ impl Snapshot<'_> {
             }
             Kind::Cluster => {
                 !is_default(&self.mesh.outgoing_tls())
-                    || is_set(&document["circuit_breakers"])
+                    || (self.role != Role::MeshGateway && is_set(&document["circuit_breakers"]))
                     || self.role == Role::TerminatingGateway
                     || self.config.envoy_local_cluster_json.is_some()
                     || document["name"]
