@@ -3,6 +3,7 @@
 //! `cargo xtask test mesh` fetches Envoy and names it in `CONCORD_ENVOY`.
 
 mod datacenters;
+mod gateway_isolation;
 mod gateways;
 mod grpc;
 mod hostile;
@@ -12,6 +13,7 @@ mod locality;
 mod nomad;
 mod outage;
 mod peering;
+mod precedence;
 mod protections;
 mod random;
 mod rejections;

@@ -55,20 +55,32 @@ pub struct GatewayLink {
     pub modify_index: u64,
 }
 
+/// Returns the host name of a listener or route as gateways compare it: in lower case, without a
+/// port or a final dot, and `*` for all hosts.
+#[must_use]
+pub fn canonical_host(host: &str) -> String {
+    if host.is_empty() {
+        return "*".to_owned();
+    }
+    let parts = host.split_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    parts.map_or(host, |(name, _)| name).trim_end_matches('.').to_ascii_lowercase()
+}
+
+/// Returns whether a [canonical](canonical_host) host name stands for all hosts of another one.
+#[must_use]
+pub fn host_includes(wide: &str, name: &str) -> bool {
+    wide == name || wide.strip_prefix('*').is_some_and(|suffix| name.ends_with(suffix))
+}
+
 /// Returns the host name that both a listener and a route serve; `None` if there is none. Both may
 /// have a wildcard.
 #[must_use]
 pub fn common_host(listener: &str, route: &str) -> Option<String> {
-    let includes = |wide: &str, name: &str| {
-        matches!(wide, "" | "*")
-            || wide == name
-            || wide.strip_prefix('*').is_some_and(|suffix| name.ends_with(suffix))
-    };
-    let listener = listener.to_ascii_lowercase();
-    let route = route.to_ascii_lowercase();
-    if includes(&listener, &route) {
+    let listener = canonical_host(listener);
+    let route = canonical_host(route);
+    if host_includes(&listener, &route) {
         Some(route)
     } else {
-        includes(&route, &listener).then_some(listener)
+        host_includes(&route, &listener).then_some(listener)
     }
 }

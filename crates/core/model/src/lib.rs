@@ -92,7 +92,7 @@ pub use documents::{
 pub use duration::{InvalidDuration, Nanos, format_duration, parse_duration, parse_nanos};
 pub use entry::{ConfigEntry, EntryKind, IntentionSource, UnknownEntryKind};
 pub use field::{Decimal, FreeForm, Keyword, List, Open, Sparse, is_default, null_as_default};
-pub use gateway::{GatewayLink, Named, common_host};
+pub use gateway::{GatewayLink, Named, canonical_host, common_host, host_includes};
 pub use hex::hex;
 pub use ids::{CheckId, Key, NodeId, NodeName, ServerId, ServiceId, ServiceName, SessionId, Token};
 pub use instance_checks::{CheckList, InstanceChecks};

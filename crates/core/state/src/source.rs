@@ -96,6 +96,8 @@ pub enum Source<'a> {
     Ingress(&'a ServiceName),
     /// Services behind a gateway.
     Gateway(&'a ServiceName),
+    /// Status of an API gateway: the config entries, and its instances with their checks.
+    GatewayStatus(&'a str),
     /// Node with its instances: the higher index of both tables, or 0 if the node does not exist.
     Node(&'a NodeName),
     /// Single session: the index of all sessions.

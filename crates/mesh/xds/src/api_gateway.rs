@@ -1,7 +1,6 @@
 //! Listeners of `api-gateway` entries. The entries `http-route` and `tcp-route` name the listeners
 //! they belong to.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::entry::{
@@ -11,7 +10,7 @@ use model::entry::{
     Reference, RequestFilters, ResponseFilters, RetryFilter, RouteDestination, RuleMatch,
     ServiceTls, TcpRoute, TimeoutFilter, TlsParameters, TrafficChanges,
 };
-use model::{ConfigEntry, EntryKind, Json, common_host, is_default};
+use model::{ConfigEntry, EntryKind, Json, canonical_host, common_host, host_includes, is_default};
 
 use crate::document::{Entry, text_bytes, texts_bytes};
 use crate::envoy::{
@@ -23,11 +22,14 @@ use crate::inputs::InputKey;
 use crate::intentions::{HTTP_FILTER, is_host};
 use crate::limits::{HOST_BYTES, RESULTS_PART};
 use crate::paths::{PathRule, query_spellings};
+use crate::precedence::{Rank, Restriction};
 use crate::snapshot::Snapshot;
 use crate::{jwt, meter, nested_routes, routes};
 
 /// Name of the filter that checks the tokens which a route requires.
 const CLAIMS_FILTER: &str = "jwt_claims";
+/// Response to a request for the host of another listener.
+const MISDIRECTED: &str = "this host needs a TLS connection with its own server name";
 
 /// Returns whether a route belongs to a listener, or to any listener of the gateway.
 fn is_bound(snapshot: &Snapshot<'_>, parents: &[Reference], listener: Option<&str>) -> bool {
@@ -119,74 +121,101 @@ fn token_of(policy: Option<&ListenerPolicy>) -> Option<&JwtRequirement> {
     JwtRequirement::given(policy?.jwt.as_ref())
 }
 
+/// Returns the listeners for Envoy. Those that accept the same connections become one, in which the
+/// host name of a request tells them apart.
 pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
     let gateway: ApiGateway = gateway::entry(snapshot);
-    let mut listeners = Vec::new();
     let tcp = tcp_routes(snapshot);
-    // Listeners without TLS share their port: only the host name in a request tells them apart.
-    let mut plain: BTreeMap<i64, (Vec<&ApiListener>, Vec<Binding>)> = BTreeMap::new();
-    for (listener, bindings) in gateway.listeners.iter().zip(bindings(snapshot, &gateway)) {
+    let hosts = ListenerHosts::new(&gateway);
+    let mut groups: BTreeMap<usize, (Vec<&ApiListener>, Vec<Binding>)> = BTreeMap::new();
+    let all = gateway.listeners.iter().zip(bindings(snapshot, &gateway));
+    for ((listener, mut bindings), owner) in all.zip(gateway.connection_owners()) {
+        let narrower = hosts.narrower(listener);
+        for binding in &mut bindings {
+            meter::compare(binding.hosts.len() * narrower.len());
+            binding.hosts.retain(|(host, _)| !narrower.iter().any(|it| host_includes(it, host)));
+        }
+        let (members, all) = groups.entry(owner).or_default();
+        members.push(listener);
+        all.extend(bindings);
+    }
+    let merged = |(members, mut bindings): (Vec<&ApiListener>, Vec<Binding>)| {
+        let first = *members.first()?;
         let ApiListener {
             name,
-            hostname,
+            hostname: _,
             port,
             protocol: _,
             tls,
             enforced,
             default,
             max_request_headers_kb: _,
-        } = listener;
+        } = first;
         let tls = server_tls(snapshot, tls, &gateway);
-        let blocked_by = tls.as_ref().err().copied();
-        let tls = tls.unwrap_or_default();
-        let (host_names, traffic, blocked_by) = if !listener.is_http() {
-            let route = tcp.iter().find(|it| is_bound(snapshot, &it.parents, Some(name)));
-            let route = route.and_then(|it| it.entry.decode::<TcpRoute>());
-            let Some(service) = route.as_ref().and_then(|route| route.services.first()) else {
-                continue;
-            };
+        let (traffic, refused) = if first.is_http() {
+            bindings.push(hosts.reserved(&members));
+            (requests(snapshot, bindings), None)
+        } else {
+            let route = tcp.iter().find(|it| is_bound(snapshot, &it.parents, Some(name)))?;
+            let route = route.entry.decode::<TcpRoute>()?;
+            let service = route.services.first()?;
             let needs_token = token_of(enforced.as_ref()).or(token_of(default.as_ref())).is_some();
             let refused = refusal(&gateway, &[], &[&service.tls])
                 .or(needs_token.then_some("JWT of a TCP listener"));
-            (Vec::new(), Traffic::Connections(service.name.clone()), blocked_by.or(refused))
-        } else if tls.is_none() && blocked_by.is_none() {
-            let (group, all) = plain.entry(*port).or_default();
-            group.push(listener);
-            all.extend(bindings);
-            continue;
-        } else {
-            let host_names =
-                Some(hostname.clone()).filter(|name| !matches!(name.as_str(), "" | "*"));
-            (Vec::from_iter(host_names), requests(snapshot, bindings), blocked_by)
+            (Traffic::Connections(service.name.clone()), refused)
         };
-        let name = name.clone();
-        let port = *port;
-        let headers_kb_max = headers_kb_max(listener);
-        listeners.push(GatewayListener {
-            name,
-            port,
-            host_names,
-            tls,
+        Some(GatewayListener {
+            name: name.clone(),
+            port: *port,
+            host_names: Vec::from_iter(gateway.server_name(first)),
+            blocked_by: tls.as_ref().err().copied().or(refused),
+            tls: tls.unwrap_or_default(),
             traffic,
-            headers_kb_max,
-            blocked_by,
-        });
-    }
-    listeners.extend(plain.into_iter().map(|(port, (group, bindings))| {
-        let name = group.first().map(|listener| listener.name.clone()).unwrap_or_default();
-        let traffic = requests(snapshot, bindings);
-        let headers_kb_max = group.iter().copied().filter_map(headers_kb_max).min();
-        GatewayListener {
-            name,
-            port,
-            host_names: Vec::new(),
-            tls: None,
-            traffic,
-            headers_kb_max,
-            blocked_by: None,
+            headers_kb_max: members.iter().copied().filter_map(headers_kb_max).min(),
+        })
+    };
+    groups.into_values().filter_map(merged).collect()
+}
+
+/// Host names of the HTTP listeners on each port. A request belongs to the listener with the most
+/// specific name, so that a wider listener cannot bypass its requirements.
+struct ListenerHosts(BTreeMap<i64, BTreeSet<String>>);
+
+impl ListenerHosts {
+    fn new(gateway: &ApiGateway) -> Self {
+        let mut ports = BTreeMap::<i64, BTreeSet<String>>::new();
+        for listener in gateway.listeners.iter().filter(|it| it.is_http()) {
+            ports.entry(listener.port).or_default().insert(canonical_host(&listener.hostname));
         }
-    }));
-    listeners
+        Self(ports)
+    }
+
+    /// Returns the names that other listeners take out of the wildcard of a listener.
+    fn narrower(&self, listener: &ApiListener) -> Vec<&str> {
+        let own = canonical_host(&listener.hostname);
+        let Some(all) = self.0.get(&listener.port).filter(|_| own.starts_with('*')) else {
+            return Vec::new();
+        };
+        meter::compare(all.len());
+        all.iter().map(String::as_str).filter(|it| *it != own && host_includes(&own, it)).collect()
+    }
+
+    /// Returns the hosts that must not get the wildcard routes of listeners with the same
+    /// connections. Status 421 tells a client to open a connection with the right server name.
+    fn reserved(&self, members: &[&ApiListener]) -> Binding {
+        let served = BTreeSet::from_iter(members.iter().map(|it| canonical_host(&it.hostname)));
+        let mut names = BTreeSet::new();
+        names.extend(members.iter().flat_map(|it| self.narrower(it)));
+        let host = |name: &str| {
+            meter::charge(HOST_BYTES + name.len());
+            let misdirected = (!served.contains(name)).then(|| Rule {
+                rank: Rank::FIRST,
+                route: routes::response(&HttpMatch::default(), 421, MISDIRECTED),
+            });
+            (name.to_owned(), Vec::from_iter(misdirected))
+        };
+        Binding { providers: BTreeSet::new(), hosts: names.into_iter().map(host).collect() }
+    }
 }
 
 /// Returns the TLS settings of a listener, or the setting that it cannot serve.
@@ -247,16 +276,21 @@ fn bindings(snapshot: &Snapshot<'_>, gateway: &ApiGateway) -> Vec<Vec<Binding>> 
             pairs.push((at, listener, route));
         }
     }
-    let compute = |(_, listener, route): &(usize, &ApiListener, &Route<'_>)| {
+    let conflicts = gateway.conflicts();
+    let compute = |(at, listener, route): &(usize, &ApiListener, &Route<'_>)| {
         let mut rules = Vec::new();
         let mut providers = BTreeSet::new();
         let Some(decoded) = route.entry.decode::<HttpRoute>() else {
             return Binding::closed(listener, route);
         };
         for rule in &decoded.rules {
-            let tokens = required_tokens(listener, rule);
-            providers.extend(tokens.iter().copied().flat_map(jwt::provider_names));
-            rules.extend(envoy_routes(snapshot, gateway, rule, &tokens));
+            let access = Access::new(gateway, listener, rule, conflicts[*at].is_some());
+            let Some(access) = access else { continue };
+            providers.extend(access.tokens.iter().copied().flat_map(jwt::provider_names));
+            rules.extend(envoy_routes(snapshot, rule, &access));
+        }
+        for rule in &mut rules {
+            rule.route["name"] = json!(route.entry.name);
         }
         Binding::new(listener, route, providers, &rules)
     };
@@ -287,7 +321,7 @@ impl Binding {
 
     /// Refuses all requests for the hosts of a route.
     fn closed(listener: &ApiListener, route: &Route<'_>) -> Self {
-        let first = Rule { rank: FIRST, route: gateway::closed_route() };
+        let first = Rule { rank: Rank::FIRST, route: gateway::closed_route() };
         Self::new(listener, route, BTreeSet::new(), &[first])
     }
 
@@ -337,47 +371,66 @@ fn host_names(listener: &str, route: &[String]) -> Vec<String> {
     route.iter().filter_map(|route| common_host(listener, route)).collect()
 }
 
-type Rank = (u8, Reverse<usize>, bool, Reverse<usize>, Reverse<usize>, bool);
-
-/// Rank before all others.
-const FIRST: Rank = (0, Reverse(usize::MAX), false, Reverse(0), Reverse(0), false);
-
-/// A route of Envoy. The lowest rank comes first: exact paths, patterns, the longest prefix, and
-/// then the route with more conditions, as in the Gateway API of Kubernetes.
+/// A route of Envoy, with the rank of its rule.
 struct Rule {
     rank: Rank,
     route: Json,
 }
 
+/// Requirements on the requests of a rule at one listener.
+struct Access<'e> {
+    tokens: Vec<&'e JwtRequirement>,
+    /// Status and text with which all requests are refused.
+    refused: Option<(u16, &'static str)>,
+    restriction: Restriction,
+}
+
+impl<'e> Access<'e> {
+    /// Returns `None` if the rule is left out. A listener with a conflict serves nothing, but its
+    /// restricted requests must not get the open rules of the listener that has its connections.
+    fn new(
+        gateway: &ApiGateway,
+        listener: &'e ApiListener,
+        rule: &'e HttpRule,
+        has_conflict: bool,
+    ) -> Option<Self> {
+        let filters = rule.services.iter().map(|it| &it.filters).chain([&rule.filters]);
+        let filters: Vec<_> = filters.collect();
+        let tls: Vec<_> = rule.services.iter().map(|it| &it.tls).collect();
+        let unsupported = refusal(gateway, &filters, &tls).map(|cause| (501, cause));
+        let tokens = required_tokens(listener, rule);
+        let has_token = filters.iter().any(|it| JwtRequirement::given(it.jwt.as_ref()).is_some());
+        let restriction = if has_token || unsupported.is_some() {
+            Restriction::OfRule
+        } else if tokens.is_empty() {
+            Restriction::Open
+        } else {
+            Restriction::OfListener
+        };
+        let conflict = has_conflict.then_some((503, "the listener of this route has a conflict"));
+        let access = Self { tokens, refused: conflict.or(unsupported), restriction };
+        (!has_conflict || restriction != Restriction::Open).then_some(access)
+    }
+}
+
 /// Returns the routes of a rule: the routes of each of its services, for each way to match it.
-fn envoy_routes(
-    snapshot: &Snapshot<'_>,
-    gateway: &ApiGateway,
-    rule: &HttpRule,
-    tokens: &[&JwtRequirement],
-) -> Vec<Rule> {
-    let services = &*rule.services;
-    let filters: Vec<_> =
-        services.iter().map(|service| &service.filters).chain([&rule.filters]).collect();
-    let refused = refusal(
-        gateway,
-        &filters,
-        &services.iter().map(|service| &service.tls).collect::<Vec<_>>(),
-    );
-    let claims = claims(tokens);
+fn envoy_routes(snapshot: &Snapshot<'_>, rule: &HttpRule, access: &Access<'_>) -> Vec<Rule> {
+    let claims = claims(&access.tokens);
     let everything = [RuleMatch::default()];
     let mut all = Vec::new();
     for condition in
         Some(&*rule.matches).filter(|matches| !matches.is_empty()).unwrap_or(&everything)
     {
-        for Share { service, bound } in shares(services) {
+        let rank = Rank::new(condition, access.restriction);
+        let whole = conditions(condition, "").remove(0);
+        let is_valid = whole.header.len() == condition.headers.len()
+            && whole.query_param.len() == condition.query.len();
+        let refused = access.refused.or((!is_valid).then_some((503, routes::INVALID)));
+        for Share { service, bound } in shares(&rule.services) {
             let destination = destination(rule, service.map(|it| &it.filters));
-            let whole = conditions(condition, "").remove(0);
             for http in conditions(condition, &destination.prefix_rewrite) {
-                // The shares of a rule must stay in their order.
-                let rank = rank(if bound.is_some() { &whole } else { &http });
                 let compute = || match refused {
-                    Some(cause) => vec![routes::response(&http, 501, cause)],
+                    Some((status, cause)) => vec![routes::response(&http, status, cause)],
                     None => service
                         .and_then(|it| service_routes(snapshot, it, &http, &destination))
                         .unwrap_or_else(|| {
@@ -392,8 +445,9 @@ fn envoy_routes(
                 }
             }
         }
-        if refused.is_some() || claims.is_some() {
-            all.extend(other_spellings(&conditions(condition, "")[0]));
+        if access.restriction != Restriction::Open {
+            let rank = Rank::new(condition, Restriction::OtherSpellings);
+            all.extend(other_spellings(&whole).map(|route| Rule { rank, route }));
         }
     }
     all
@@ -401,11 +455,8 @@ fn envoy_routes(
 
 /// Returns the route that keeps other spellings of a protected request away from more general
 /// routes.
-fn other_spellings(http: &HttpMatch) -> Option<Rule> {
-    let mut rank = rank(http);
+fn other_spellings(http: &HttpMatch) -> Option<Json> {
     let path = PathRule::of(http);
-    // It follows the routes of its rule, which take the usual spelling.
-    rank.5 = true;
     let path_regex = match (path, path.other_spellings()) {
         (PathRule::Pattern(own), Some(others)) => format!("(?:{own})|{others}"),
         (_, others) => others.unwrap_or_default(),
@@ -415,11 +466,15 @@ fn other_spellings(http: &HttpMatch) -> Option<Rule> {
         regex: query_spellings(parameter),
         ..HeaderMatch::default()
     });
-    let header = http.header.iter().map(repeated_header).chain(of_query).collect();
-    let others =
-        HttpMatch { path_regex, header, methods: http.methods.clone(), ..HttpMatch::default() };
+    let of_method = http.methods.iter().map(|method| HeaderMatch {
+        name: ":method".to_owned(),
+        regex: format!("(?i){}", literal_pattern(method)),
+        ..HeaderMatch::default()
+    });
+    let header = http.header.iter().map(repeated_header).chain(of_query).chain(of_method).collect();
+    let others = HttpMatch { path_regex, header, ..HttpMatch::default() };
     (!others.path_regex.is_empty() || others.header != http.header)
-        .then(|| Rule { rank, route: routes::ambiguous(routes::matcher(&others)) })
+        .then(|| routes::ambiguous(routes::matcher(&others)))
 }
 
 /// Returns the condition that also matches one of several values, which Envoy joins with commas,
@@ -461,19 +516,22 @@ struct Share<'e> {
     bound: Option<u32>,
 }
 
-/// Divides the requests of a rule by the weights of its services.
+/// Divides the requests of a rule by the weights of its services. Without any weight, all have the
+/// same share. As in Consul, a negative weight counts as 1.
 fn shares<'e>(services: &'e [HttpService]) -> Vec<Share<'e>> {
+    let has_weights = services.iter().any(|it| it.weight != 0);
+    let services = Vec::from_iter(services.iter().filter(|it| it.weight != 0 || !has_weights));
     if services.len() <= 1 {
-        return vec![Share { service: services.first(), bound: None }];
+        return vec![Share { service: services.first().copied(), bound: None }];
     }
-    let total = services.iter().map(weight).sum::<f64>();
+    let total = services.iter().copied().map(weight).sum::<f64>();
     let mut sum = 0.0;
     let share = |service: &'e HttpService| {
         sum += weight(service);
         let bound = Some((sum / total * 1e6).round() as u32);
         Share { service: Some(service), bound }
     };
-    services.iter().map(share).collect()
+    services.into_iter().map(share).collect()
 }
 
 fn set<T: Default + PartialEq>(filter: Option<&T>) -> Option<&T> {
@@ -536,15 +594,27 @@ fn query_match(QueryCondition { comparison, name, value }: QueryCondition) -> Qu
 }
 
 /// Returns a match in the form of `service-router` entries. A replaced prefix needs two: `/api/x`
-/// must become `/x`, not `//x`.
+/// must become `/x`, not `//x`. Conditions whose names Envoy would reject are left out.
 fn conditions(
     RuleMatch { headers, method, path, query }: &RuleMatch,
     rewrite: &str,
 ) -> Vec<HttpMatch> {
     let http = HttpMatch {
-        header: headers.iter().cloned().map(header_match).collect(),
-        query_param: query.iter().cloned().map(query_match).collect(),
-        methods: Vec::from_iter(Some(method.clone()).filter(|method| !method.is_empty())),
+        header: headers
+            .iter()
+            .filter(|it| !it.name.is_empty())
+            .cloned()
+            .map(header_match)
+            .collect(),
+        query_param: query
+            .iter()
+            .filter(|it| it.has_valid_name())
+            .cloned()
+            .map(query_match)
+            .collect(),
+        methods: Vec::from_iter(
+            Some(method.to_ascii_uppercase()).filter(|method| !method.is_empty()),
+        ),
         ..HttpMatch::default()
     };
     let value = path.value.clone();
@@ -560,23 +630,6 @@ fn conditions(
         PathComparison::Regex => vec![HttpMatch { path_regex: value, ..http }],
         PathComparison::Unset => vec![http],
     }
-}
-
-fn rank(http: &HttpMatch) -> Rank {
-    let (kind, length) =
-        match [&http.path_exact, &http.path_regex, &http.path_prefix].map(String::len) {
-            [0, 0, prefix] => (2, prefix),
-            [0, pattern, _] => (1, pattern),
-            [exact, ..] => (0, exact),
-        };
-    (
-        kind,
-        Reverse(length),
-        http.methods.is_empty(),
-        Reverse(http.header.len()),
-        Reverse(http.query_param.len()),
-        false,
-    )
 }
 
 /// Returns the changes of a rule in the form of `service-router` entries.
@@ -672,12 +725,12 @@ mod tests {
 
     #[test]
     fn the_most_specific_route_comes_first() {
-        let exact = json!({"PathExact": "/a"});
-        let long = json!({"PathPrefix": "/abc"});
-        let short = json!({"PathPrefix": "/"});
-        let with_method = json!({"PathPrefix": "/", "Methods": ["GET"]});
+        let exact = json!({"Path": {"Match": "exact", "Value": "/a"}});
+        let long = json!({"Path": {"Match": "prefix", "Value": "/abc"}});
+        let short = json!({"Path": {"Match": "prefix", "Value": "/"}});
+        let with_method = json!({"Method": "GET"});
         let mut all = [&short, &long, &with_method, &exact];
-        all.sort_by_key(|http| rank(&decode(http).unwrap()));
+        all.sort_by_key(|it| Rank::new(&decode(it).unwrap(), Restriction::Open));
         assert_eq!(all, [&exact, &long, &with_method, &short]);
     }
 }

@@ -20,8 +20,8 @@ use crate::settings::milliseconds;
 pub(crate) const PROVIDERS: InputKey = InputKey::ConfigEntries { kind: EntryKind::JwtProvider };
 /// Start of the names of the clusters with keys.
 pub(crate) const CLUSTER_PREFIX: &str = "jwks_cluster_";
-/// Namespace of the metadata with the claims of verified tokens.
-const METADATA: &str = "envoy.filters.http.jwt_authn";
+/// Name of the filter, and namespace of the metadata with the claims of verified tokens.
+pub(crate) const METADATA: &str = "envoy.filters.http.jwt_authn";
 /// CA certificates of the system in Envoy's images.
 const SYSTEM_CA_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
 const CLOCK_SKEW_SECONDS_DEFAULT: u32 = 30;

@@ -79,6 +79,7 @@ mod output;
 mod overrides;
 mod paths;
 mod peers;
+mod precedence;
 mod protections;
 mod rate_limits;
 mod report;

@@ -101,8 +101,11 @@ pub(crate) const GATEWAY_CONNECTION_AGE: &str = "5s";
 pub(crate) const HEADERS_KB_MAX: u64 = 8192;
 /// Longest server name for TLS that Envoy accepts, in bytes.
 pub(crate) const SERVER_NAME_MAX: usize = 255;
-/// Number of groups into which the hosts of a gateway are divided to find those that Envoy rejects.
-pub(crate) const HOST_GROUPS_MAX: usize = 16;
+/// Number of groups into which the hosts, routes or listeners of a gateway are divided to find those
+/// that Envoy rejects.
+pub(crate) const SUSPECT_GROUPS_MAX: usize = 16;
+/// Length of Envoy's reasons in the status of a gateway, in characters.
+pub const REJECTION_REPORT_CHARS_MAX: usize = 1024;
 /// Attempts of Envoy to choose an instance that a repeated request has not used yet.
 pub(crate) const HOST_SELECTIONS_MAX: u32 = 32;
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::identity;
 
+use model::protection::setting;
 use model::{ExposedPath, Json, PeerMeta};
 
 use crate::callers::{self, Callers};
@@ -14,12 +15,12 @@ use crate::envoy::{
 use crate::filters::{self, Inbound, upstream_filters};
 use crate::gateway::{self, GatewayListener, Traffic};
 use crate::inputs::InputKey;
-use crate::limits::RESULTS_PART;
+use crate::limits::{RESULTS_PART, SUSPECT_GROUPS_MAX};
 use crate::meter::{self, Part, Plan};
 use crate::settings::Balance;
 use crate::snapshot::{Bind, Role, Snapshot, Upstream};
 use crate::{
-    cluster_names, edge, mesh_gateway, overrides, routes, terminating_gateway, transparent,
+    cluster_names, edge, jwt, mesh_gateway, overrides, routes, terminating_gateway, transparent,
 };
 
 /// Name of the listener for callers, also in metrics.
@@ -121,6 +122,52 @@ fn of_edge(snapshot: &Snapshot<'_>) -> Vec<Json> {
     ports.into_iter().flat_map(listeners).collect()
 }
 
+/// Returns what an API gateway tries, in order, so that one mistake does not close a whole port.
+///
+/// First, a group of filter chains verifies no tokens, which denies the routes that need one. Then a
+/// group is left out, and the other chains refuse its hosts.
+pub(crate) fn replacements(listener: &Json) -> impl DoubleEndedIterator<Item = Json> {
+    let chains = list(listener, "filter_chains");
+    let groups = chains.len().min(SUSPECT_GROUPS_MAX);
+    let without_tokens = move |selected: Option<usize>| {
+        let mut changed = listener.clone();
+        let chains = changed["filter_chains"].as_array_mut()?.iter_mut().enumerate();
+        let suspects = chains.filter(|(at, _)| selected.is_none_or(|group| at % groups == group));
+        let filters = suspects.filter_map(|(_, chain)| chain["filters"].as_array_mut()).flatten();
+        for filters in filters.filter_map(|it| it.pointer_mut("/typed_config/http_filters")) {
+            filters.as_array_mut()?.retain(|filter| filter["name"] != jwt::METADATA);
+        }
+        (changed != *listener).then_some(changed)
+    };
+    let without_chains = move |group| {
+        let kept = chains.iter().enumerate().filter(|(at, _)| at % groups != group);
+        with(listener.clone(), "filter_chains", Json::from_iter(kept.map(|(_, it)| it.clone())))
+    };
+    let each = 0..if groups > 1 { groups } else { 0 };
+    // A route can bring its provider to all chains.
+    let each_and_all = each.clone().map(Some).chain([None]);
+    each_and_all.filter_map(without_tokens).chain(each.map(without_chains))
+}
+
+/// Sets how far a gateway believes the headers that load balancers add. Callers can never control
+/// Envoy with its own headers.
+fn trust_load_balancers(snapshot: &Snapshot<'_>, manager: &mut Json) {
+    // The default is one load balancer, but an invalid value trusts none.
+    let is_unset = setting(&snapshot.settings.proxy.config, "envoy_gateway_trusted_hops").is_null();
+    let hops = snapshot.config.envoy_gateway_trusted_hops.unwrap_or(is_unset.into());
+    manager["use_remote_address"] = true.into();
+    manager["xff_num_trusted_hops"] = hops.into();
+    manager["preserve_external_request_id"] = (hops > 0).into();
+    if hops == 0 {
+        // Envoy would append to the caller's addresses, and many services read the first one.
+        let message =
+            "envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation";
+        let removal = json!({"mutations": [{"remove": "x-forwarded-for"}]});
+        manager["early_header_mutation_extensions"] =
+            vec![extension("untrusted_addresses", message, removal)].into();
+    }
+}
+
 fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Json> {
     let mut filters = Vec::from_iter(filters::connection_limit(&snapshot.settings));
     match &listener.traffic {
@@ -131,11 +178,7 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
                 &listener.name,
                 guards.clone(),
             );
-            // Callers cannot control Envoy with its headers, but the headers of a load balancer are
-            // passed on.
-            manager["use_remote_address"] = true.into();
-            manager["xff_num_trusted_hops"] = 1.into();
-            manager["preserve_external_request_id"] = true.into();
+            trust_load_balancers(snapshot, &mut manager);
             if let Some(limit) = listener.headers_kb_max {
                 manager["max_request_headers_kb"] = limit.min(crate::limits::HEADERS_KB_MAX).into();
             }

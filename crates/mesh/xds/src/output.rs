@@ -97,10 +97,11 @@ impl Snapshot<'_> {
     fn encode(&self, kind: Kind, name: &str, document: &Json) -> Result<Resource, EncodeError> {
         let last = self.on_rejection(kind, document);
         let resource = Resource::new(kind, name, document)?;
+        // Each replacement is about as large as the resource.
+        let count = meter::space(RESULTS_PART) / resource.bytes.len().max(1);
         // Envoy keeps routes that are removed.
         if kind == Kind::Routes && last == OnRejection::Remove {
-            // Each is about as large as the routes. The last one has none.
-            let count = meter::space(RESULTS_PART) / resource.bytes.len().max(1);
+            // The last replacement has no routes.
             let replacements = route_tables::replacements(name, document).rev().take(count.max(1));
             return with_replacements(kind, resource, replacements, last);
         }
@@ -111,7 +112,10 @@ impl Snapshot<'_> {
         let logs = &self.settings.proxy.access_logs;
         let without_logs =
             (kind == Kind::Listener).then(|| access_log::without_logs(logs, document));
-        with_replacements(kind, resource, without_logs.flatten().into_iter(), last)
+        let isolates = kind == Kind::Listener && self.role == Role::ApiGateway;
+        let smaller = isolates.then(|| listeners::replacements(document).rev().take(count));
+        let replacements = smaller.into_iter().flatten().chain(without_logs.flatten());
+        with_replacements(kind, resource, replacements, last)
     }
 
     /// Encodes a filter with its replacements. If Envoy rejects them all, it is removed, and Envoy

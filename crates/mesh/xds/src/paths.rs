@@ -49,7 +49,7 @@ pub(crate) fn query_spellings(
 }
 
 /// Returns the directories with which all matches of a pattern start.
-fn start(pattern: &str) -> &str {
+pub(crate) fn start(pattern: &str) -> &str {
     let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
     let rest = pattern.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "/-_".contains(c));
     let literal = &pattern[..pattern.len() - rest.len()];

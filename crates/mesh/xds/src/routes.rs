@@ -13,6 +13,9 @@ use crate::paths::{PathRule, dot_segment};
 
 use crate::cluster_names::{self, cluster_of};
 
+/// Response to the requests of a route that Envoy cannot use.
+pub(crate) const INVALID: &str = "this route is invalid";
+
 /// Returns routes that apply to all hosts.
 pub(crate) fn configuration(name: &str, routes: &[Json]) -> Json {
     json!({"name": name, "virtual_hosts": [{"name": name, "domains": ["*"], "routes": routes}]})

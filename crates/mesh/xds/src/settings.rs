@@ -33,6 +33,8 @@ pub(crate) struct ProxyConfig {
     pub envoy_gateway_no_default_bind: bool,
     pub envoy_gateway_bind_tagged_addresses: bool,
     pub envoy_gateway_bind_addresses: BTreeMap<String, BindAddress>,
+    /// Number of load balancers in front of an API or ingress gateway.
+    pub envoy_gateway_trusted_hops: Option<u32>,
     /// Timeout of a mesh or terminating gateway for services whose resolver has none.
     pub connect_timeout_ms: u64,
     pub envoy_gateway_remote_tcp_enable_keepalive: bool,

@@ -312,3 +312,46 @@ fn a_terminating_gateway_denies_callers_without_the_defaults_or_the_resolver() {
     assert_ne!(filters(None), closed);
     assert_eq!(filters(Some(EntryKind::ServiceResolver)), closed);
 }
+
+#[test]
+fn stored_mistakes_of_an_api_gateway_close_only_their_own_paths() {
+    let mut mesh = Mesh::new(ServiceKind::ApiGateway, json!({}));
+    let listener = |name: &str| {
+        let tls = json!({"SDS": {"ClusterName": "sds", "CertResource": name}});
+        json!({"Name": name, "Port": 443, "Protocol": "http", "TLS": tls})
+    };
+    let listeners = json!({"Listeners": [listener("first"), listener("second")]});
+    mesh.entry(EntryKind::ApiGateway, "own", listeners);
+    let route = |path: &str, listener: &str, headers: Json, filters: Json| {
+        let matches = json!([{"Path": {"Match": "exact", "Value": path}, "Headers": headers}]);
+        let rules =
+            json!([{"Matches": matches, "Filters": filters, "Services": [{"Name": "web"}]}]);
+        let parents = json!([{"Name": "own", "SectionName": listener}]);
+        json!({"Kind": "http-route", "Name": path, "Parents": parents, "Rules": rules})
+    };
+    let routes = json!([
+        route("/good", "", json!([]), json!({})),
+        route("/nameless", "first", json!([{"Match": "present"}]), json!({})),
+        route("/private", "second", json!([]), json!({"JWT": {"Providers": [{"Name": "login"}]}})),
+        route("/unserved", "second", json!([]), json!({})),
+    ]);
+    mesh.set(InputKey::ConfigEntries { kind: EntryKind::HttpRoute }, &routes);
+    let chain = json!({"Chain": {
+        "ServiceName": "web", "Protocol": "http", "StartNode": "t",
+        "Nodes": {"t": {"Resolver": {"Target": "t"}}},
+        "Targets": {"t": {"Service": "web", "Name": "web", "Datacenter": "dc1"}},
+    }});
+    mesh.set(chain_key("web"), &chain);
+    let snapshot = Snapshot::new(&mesh.proxy, &mesh.inputs);
+    let (_, listener) = snapshot.documents(Kind::Listener).remove(0);
+    assert_eq!(crate::envoy::list(&listener, "filter_chains").len(), 1);
+    let (_, table) = snapshot.documents(Kind::Routes).remove(0);
+    let routes = crate::envoy::list(&table["virtual_hosts"][0], "routes").iter();
+    let statuses = routes.filter_map(|it| {
+        Some((it["match"]["path"].as_str()?, it["direct_response"]["status"].as_u64()))
+    });
+    assert_eq!(
+        Vec::from_iter(statuses),
+        [("/nameless", Some(503)), ("/private", Some(503)), ("/good", None)]
+    );
+}

@@ -26,6 +26,7 @@ mod load;
 mod maintenance;
 mod probe;
 mod registry;
+mod rejections;
 pub mod remote_exec;
 mod sharing;
 mod sidecar;

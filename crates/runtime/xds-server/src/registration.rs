@@ -64,9 +64,14 @@ impl Registration {
         Ok(Self { shared: Arc::clone(shared), id: proxy.id.clone(), source })
     }
 
+    /// Returns whether the proxy is registered with this agent.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.source, Source::Agent(_))
+    }
+
     /// Returns the registration. Waits until a proxy is in the catalog.
     pub(crate) async fn first(&mut self) -> Result<Proxy, Status> {
-        if let Source::Agent(_) = self.source {
+        if self.is_local() {
             return self.shared.local_proxy(&self.id);
         }
         let mut missing = None;

@@ -1,5 +1,7 @@
 //! The entries `api-gateway`, `http-route` and `tcp-route`.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +9,7 @@ use super::{
     CertificateService, GatewayTls, JwtRequirement, ServiceTls, TlsVersion, UpstreamLimits,
 };
 use crate::field::is_default;
-use crate::{EntryKind, List, Nanos, ServiceKind, TextMap};
+use crate::{EntryKind, List, Nanos, ServiceKind, TextMap, canonical_host};
 
 /// Gateway into the mesh whose routes are separate entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -449,7 +451,7 @@ pub enum QueryComparison {
 pub struct HttpService {
     /// Name of the service.
     pub name: String,
-    /// Share of the requests; 1 if it is not positive.
+    /// Share of the requests. With 0, it gets none, unless all services of the rule have 0.
     pub weight: i64,
     /// Treatment of its requests.
     pub filters: RequestFilters,
@@ -490,6 +492,71 @@ pub struct TcpService {
     /// Limits on its traffic.
     #[serde(skip_serializing_if = "is_default")]
     pub limits: Option<UpstreamLimits>,
+}
+
+impl ApiGateway {
+    /// Type of the check with which an agent reports the configuration that an instance of a gateway
+    /// has rejected. The notes of the check have Envoy's reasons.
+    pub const REJECTION_CHECK: &str = "rejected-configuration";
+
+    /// Returns, for each listener, the position of the first listener that accepts the same
+    /// connections. Only the port and the server name of TLS distinguish connections.
+    #[must_use]
+    pub fn connection_owners(&self) -> Vec<usize> {
+        let mut first = BTreeMap::new();
+        let owner = |(at, listener): (usize, &ApiListener)| {
+            *first.entry((listener.port, self.server_name(listener))).or_insert(at)
+        };
+        self.listeners.iter().enumerate().map(owner).collect()
+    }
+
+    /// Returns, for each listener, the earlier listener because of which it cannot be served.
+    #[must_use]
+    pub fn conflicts(&self) -> Vec<Option<&ApiListener>> {
+        let conflict = |(at, owner): (usize, usize)| {
+            let (own, first) = (&self.listeners[at], &self.listeners[owner]);
+            let can_share =
+                at == owner || own.is_http() && first.is_http() && own.tls.is_same(&first.tls);
+            (!can_share).then_some(first)
+        };
+        self.connection_owners().into_iter().enumerate().map(conflict).collect()
+    }
+
+    /// Returns the server name that selects a listener; `None` if it accepts any connection.
+    #[must_use]
+    pub fn server_name(&self, listener: &ApiListener) -> Option<String> {
+        let has_tls = !listener.tls.is_empty() || self.tls.enabled || self.tls.sds.is_some();
+        Some(canonical_host(&listener.hostname))
+            .filter(|name| has_tls && listener.is_http() && name != "*")
+    }
+}
+
+impl ListenerTls {
+    fn is_empty(&self) -> bool {
+        self.is_same(&Self::default())
+    }
+
+    /// Compares the meaning of two settings, in which defaults may be written or left out.
+    fn is_same(&self, other: &Self) -> bool {
+        fn entry(reference: &Reference) -> (Option<EntryKind>, &str) {
+            (reference.certificate_kind(), &reference.name)
+        }
+        let Self { certificates, sds, max_version, min_version, cipher_suites } = self;
+        certificates.iter().map(entry).eq(other.certificates.iter().map(entry))
+            && (sds, max_version, min_version, cipher_suites)
+                == (&other.sds, &other.max_version, &other.min_version, &other.cipher_suites)
+    }
+}
+
+impl QueryCondition {
+    /// Longest name that Envoy accepts, in bytes.
+    pub const NAME_BYTES_MAX: usize = 1024;
+
+    /// Returns whether Envoy accepts the name.
+    #[must_use]
+    pub fn has_valid_name(&self) -> bool {
+        (1..=Self::NAME_BYTES_MAX).contains(&self.name.len())
+    }
 }
 
 impl ApiListener {

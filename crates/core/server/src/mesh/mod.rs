@@ -12,6 +12,7 @@ mod chain_output;
 mod entry_rules;
 mod envoy_rules;
 pub mod exports;
+mod gateway_rules;
 mod graph;
 mod intentions;
 mod merge;
@@ -44,6 +45,10 @@ use crate::request::RequestError;
 /// Returns the data that a query depends on.
 pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
     match query {
+        MeshQuery::ConfigEntry { kind: EntryKind::ApiGateway, name } => Source::GatewayStatus(name),
+        MeshQuery::ConfigEntries { kind: Some(EntryKind::ApiGateway) } => {
+            Source::Tables(&[Table::ConfigEntries, Table::Checks])
+        }
         MeshQuery::ConfigEntry { .. } | MeshQuery::ConfigEntries { .. } => {
             Source::Tables(&[Table::ConfigEntries])
         }

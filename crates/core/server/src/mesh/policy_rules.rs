@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use connect_ca::check_pair;
 use model::entry::{
-    ApiGateway, EntryBody, ExportedServices, GroupMember, JwtProvider, KeySet, LimitMode,
-    ListenerProtocol, Mesh, ServiceDefaults, TlsVersion, TokenLocation,
+    EntryBody, ExportedServices, GroupMember, JwtProvider, KeySet, LimitMode, Mesh,
+    ServiceDefaults, TlsVersion, TokenLocation,
 };
 use model::{ConfigEntry, WILDCARD};
 
@@ -23,12 +23,8 @@ pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
         EntryBody::Mesh(mesh) => check_mesh(mesh),
         EntryBody::ExportedServices(exports) => check_exports(exports),
         EntryBody::SamenessGroup(group) => check_members(&group.members),
-        EntryBody::ApiGateway(gateway) => check_api_gateway(gateway),
-        EntryBody::HttpRoute(route) if route.hostnames.iter().any(String::is_empty) => {
-            Err(failure!("Hostnames cannot contain an empty name"))
-        }
-        EntryBody::TcpRoute(route) if route.services.len() > 1 => {
-            Err(failure!("tcp-route currently only supports one service"))
+        EntryBody::ApiGateway(_) | EntryBody::HttpRoute(_) | EntryBody::TcpRoute(_) => {
+            super::gateway_rules::check(entry)
         }
         EntryBody::InlineCertificate(it) => {
             check_pair(&it.certificate, &it.private_key).map_err(|error| failure!("{error}"))
@@ -138,34 +134,6 @@ fn check_members(members: &[GroupMember]) -> Result<(), RequestError> {
         }
         None => Ok(()),
     }
-}
-
-fn check_api_gateway(gateway: &ApiGateway) -> Result<(), RequestError> {
-    let listeners = &gateway.listeners;
-    if listeners.is_empty() {
-        return Err(failure!("api gateway must have at least one listener"));
-    }
-    let mut names = BTreeSet::new();
-    for listener in listeners {
-        let name = listener.name.as_str();
-        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-        {
-            return Err(failure!(
-                "listener name \"{name}\" is invalid, must be at least 1 character and contain only letters, numbers, or dashes"
-            ));
-        }
-        if !names.insert(name) {
-            return Err(failure!("found multiple listeners with the name \"{name}\""));
-        }
-        if listener.protocol == ListenerProtocol::Unset {
-            return Err(failure!("listener \"{name}\" has no Protocol: use 'http' or 'tcp'"));
-        }
-        let port = listener.port;
-        if !(1..=65_535).contains(&port) {
-            return Err(failure!("listener port {port} not in the range 1-65535"));
-        }
-    }
-    Ok(())
 }
 
 fn check_jwt_provider(provider: &JwtProvider) -> Result<(), RequestError> {

@@ -130,6 +130,10 @@ impl View {
             }
             Source::Ingress(name) => self.gateways_index(EntryKind::IngressGateway, name),
             Source::Gateway(_) => tables.tables_index(GATEWAY_TABLES),
+            Source::GatewayStatus(name) => {
+                let instances = self.named_index(&service_key(name), EXTINCTION);
+                instances.max(tables.table_index(Table::ConfigEntries))
+            }
             Source::Node(name) if tables.node(name).is_none() => 0,
             Source::Node(_) => tables.tables_index(NODE_TABLES),
             Source::Session(_) | Source::NodeSessions(_) => tables.table_index(Table::Sessions),
@@ -163,6 +167,11 @@ impl View {
                 watches
             }
             Source::Gateway(_) => self.table_watches(GATEWAY_TABLES),
+            Source::GatewayStatus(name) => {
+                let mut watches = self.named_watches(&service_key(name), EXTINCTION);
+                watches.extend(self.table_watches(&[Table::ConfigEntries]));
+                watches
+            }
             Source::Node(_) => self.table_watches(NODE_TABLES),
             Source::Session(id) => Watches::one(tables.sessions.watch_key(&key([id]))),
             Source::NodeSessions(node) => {

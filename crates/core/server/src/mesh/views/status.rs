@@ -2,6 +2,7 @@
 //! of Consul.
 //!
 //! It is computed for each read, so it is never outdated, and has no time of its last change.
+//! Agents report what Envoy has rejected through checks of the gateway's instances.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeSet, HashMap};
@@ -23,6 +24,7 @@ enum ConditionKind {
     Accepted,
     Bound,
     Conflicted,
+    Programmed,
     ResolvedRefs,
 }
 
@@ -39,11 +41,14 @@ enum Reason {
     Bound,
     FailedToBind,
     GatewayNotFound,
+    Invalid,
     InvalidCertificateRef,
     InvalidCertificates,
+    ListenerConflict,
     NoConflict,
     NoUpstreamServicesTargeted,
     Pending,
+    Rejected,
     ResolvedRefs,
     RouteConflict,
     UnsupportedValue,
@@ -125,9 +130,17 @@ impl<'v> Statuses<'v> {
     }
 }
 
-/// Returns the condition `Accepted` of an entry that has no other problem than an unsupported
-/// setting.
+/// Returns the condition `Accepted` of an entry that has no other problem than an invalid or
+/// unsupported setting.
 fn accepted(entry: &ConfigEntry) -> Condition {
+    if let Err(error) = crate::mesh::gateway_rules::check(entry) {
+        return condition(
+            ConditionKind::Accepted,
+            Truth::False,
+            Reason::Invalid,
+            error.to_string(),
+        );
+    }
     match model::protection::denying_field(entry) {
         Some(field) => condition(
             ConditionKind::Accepted,
@@ -152,7 +165,7 @@ fn of_gateway(
     let view = statuses.view;
     let mut first = accepted(entry);
     let mut others = Vec::new();
-    for listener in &gateway.listeners {
+    for (listener, earlier) in gateway.listeners.iter().zip(gateway.conflicts()) {
         let is_missing = |it: &&Reference| {
             it.certificate_kind().and_then(|kind| view.config_entry(kind, &it.name)).is_none()
         };
@@ -180,6 +193,12 @@ fn of_gateway(
             ),
         };
         let conflict = match statuses.tcp_routes(&entry.name, listener)[..] {
+            _ if earlier.is_some() => condition(
+                ConditionKind::Conflicted,
+                Truth::True,
+                Reason::ListenerConflict,
+                "an earlier listener accepts the same connections with other settings",
+            ),
             [used, _, ..] => {
                 let text = format!("a TCP listener has one route; it uses {used:?}");
                 condition(ConditionKind::Conflicted, Truth::True, Reason::RouteConflict, text)
@@ -200,7 +219,13 @@ fn of_gateway(
             [references, conflict].map(|it| Condition { resource: Some(resource.clone()), ..it }),
         );
     }
-    std::iter::once(first).chain(others).collect()
+    std::iter::once(first).chain(others).chain(rejection(view, &entry.name)).collect()
+}
+
+/// Returns the condition of a gateway whose instances have rejected a part of their configuration.
+fn rejection(view: &View, gateway: &str) -> Option<Condition> {
+    let report = view.checks_of(gateway).find(|it| it.kind == ApiGateway::REJECTION_CHECK)?;
+    Some(condition(ConditionKind::Programmed, Truth::False, Reason::Rejected, &report.notes))
 }
 
 fn of_route(

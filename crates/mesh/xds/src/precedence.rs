@@ -1,0 +1,74 @@
+//! Order of the rules of an API gateway. It depends only on the conditions that the user wrote, and
+//! never on the routes of Envoy that rewrites, weights and routers turn them into.
+
+use std::cmp::Reverse;
+
+use model::entry::{PathComparison, PathCondition, RuleMatch};
+
+/// Ends of regular expressions that stand for the rest of a path.
+const ANY_REST: [&str; 8] = [".*", ".+", ".*?", ".+?", "(.*)", "(.+)", "(/.*)?", "(/|$)(.*)"];
+
+/// Position of a rule among the rules of a host. The lowest comes first, and earlier fields decide.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    is_inexact: bool,
+    path_length: Reverse<usize>,
+    has_any_method: bool,
+    headers: Reverse<usize>,
+    parameters: Reverse<usize>,
+    restriction: Restriction,
+}
+
+/// Restriction of the requests of a rule. Among equally specific rules, the stricter one wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Restriction {
+    /// The rule requires a token or an external check.
+    OfRule,
+    /// Only its listener requires a token.
+    OfListener,
+    /// The route refuses the other spellings of a restricted request.
+    OtherSpellings,
+    Open,
+}
+
+impl Rank {
+    /// Rank before all others.
+    pub(crate) const FIRST: Self = Self {
+        is_inexact: false,
+        path_length: Reverse(usize::MAX),
+        has_any_method: false,
+        headers: Reverse(0),
+        parameters: Reverse(0),
+        restriction: Restriction::OfRule,
+    };
+
+    pub(crate) fn new(condition: &RuleMatch, restriction: Restriction) -> Self {
+        let RuleMatch { headers, method, path, query } = condition;
+        Self {
+            is_inexact: path.comparison != PathComparison::Exact || path.value.is_empty(),
+            path_length: Reverse(path_length(path)),
+            has_any_method: method.is_empty(),
+            headers: Reverse(headers.len()),
+            parameters: Reverse(query.len()),
+            restriction,
+        }
+    }
+}
+
+/// Returns the length by which Consul compares paths. No path counts as `/`, and an expression
+/// such as `/api/.*` as the prefix that it is.
+fn path_length(PathCondition { comparison, value }: &PathCondition) -> usize {
+    let path = match comparison {
+        PathComparison::Unset => "",
+        PathComparison::Exact | PathComparison::Prefix => value.as_str(),
+        PathComparison::Regex => plain_prefix(value).unwrap_or(value),
+    };
+    path.len().max(1)
+}
+
+fn plain_prefix(pattern: &str) -> Option<&str> {
+    let pattern = pattern.trim_start_matches('^').trim_end_matches('$');
+    let end = pattern.find(|it: char| !it.is_ascii_alphanumeric() && !"/-_".contains(it))?;
+    let (prefix, rest) = pattern.split_at(end);
+    ANY_REST.contains(&rest).then_some(prefix)
+}
