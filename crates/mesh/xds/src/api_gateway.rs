@@ -22,7 +22,7 @@ use crate::inputs::InputKey;
 use crate::intentions::{HTTP_FILTER, is_host};
 use crate::limits::{HOST_BYTES, RESULTS_PART};
 use crate::paths::{PathRule, query_spellings};
-use crate::precedence::{Rank, Restriction};
+use crate::precedence::{self, Rank, Restriction};
 use crate::snapshot::Snapshot;
 use crate::{jwt, meter, nested_routes, routes};
 
@@ -347,7 +347,7 @@ fn requests(snapshot: &Snapshot<'_>, bindings: Vec<Binding>) -> Traffic {
     let claims = extension(CLAIMS_FILTER, HTTP_FILTER, json!({}));
     let guards = jwt::filter(snapshot.inputs, &providers).into_iter().chain([claims]).collect();
     let virtual_host = |(host, mut rules): (String, Vec<Rule>)| {
-        rules.sort_by_key(|rule| rule.rank);
+        precedence::sort(&mut rules, |rule| rule.rank);
         let routes: Vec<Json> = rules.into_iter().map(|rule| rule.route).collect();
         with(json!({"name": host, "domains": [host]}), "routes", routes)
     };

@@ -17,6 +17,8 @@ pub(crate) struct Rank {
     headers: Reverse<usize>,
     parameters: Reverse<usize>,
     restriction: Restriction,
+    /// True for a regular expression that is more than a prefix.
+    is_expression: bool,
 }
 
 /// Restriction of the requests of a rule. Among equally specific rules, the stricter one wins.
@@ -40,6 +42,7 @@ impl Rank {
         headers: Reverse(0),
         parameters: Reverse(0),
         restriction: Restriction::OfRule,
+        is_expression: false,
     };
 
     pub(crate) fn new(condition: &RuleMatch, restriction: Restriction) -> Self {
@@ -51,8 +54,24 @@ impl Rank {
             headers: Reverse(headers.len()),
             parameters: Reverse(query.len()),
             restriction,
+            is_expression: path.comparison == PathComparison::Regex
+                && plain_prefix(&path.value).is_none(),
         }
     }
+}
+
+/// Sorts the rules of a host.
+///
+/// The length of an expression such as `.*/admin` does not say how specific it is, so no prefix may
+/// hide its protection. It comes before all prefixes, together with the expressions that outrank it.
+pub(crate) fn sort<T>(rules: &mut [T], rank: impl Fn(&T) -> Rank) {
+    let is_protected = |it: &Rank| it.is_expression && it.restriction == Restriction::OfRule;
+    let shortest = rules.iter().map(&rank).filter(is_protected).map(|it| it.path_length).max();
+    rules.sort_by_key(|rule| {
+        let rank = rank(rule);
+        let precedes_prefixes = rank.is_expression && Some(rank.path_length) <= shortest;
+        (rank.is_inexact, !precedes_prefixes, rank)
+    });
 }
 
 /// Returns the length by which Consul compares paths. No path counts as `/`, and an expression
@@ -71,4 +90,28 @@ fn plain_prefix(pattern: &str) -> Option<&str> {
     let end = pattern.find(|it: char| !it.is_ascii_alphanumeric() && !"/-_".contains(it))?;
     let (prefix, rest) = pattern.split_at(end);
     ANY_REST.contains(&rest).then_some(prefix)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_longer_prefix_does_not_hide_a_protected_expression() {
+        let expected = [
+            (PathComparison::Exact, "/", Restriction::Open),
+            (PathComparison::Regex, ".*/admin/help", Restriction::Open),
+            (PathComparison::Regex, ".*/admin.*", Restriction::OfRule),
+            (PathComparison::Prefix, "/api/v1/customers", Restriction::Open),
+            (PathComparison::Regex, "/[a-z]*", Restriction::Open),
+        ]
+        .map(|(comparison, value, restriction)| {
+            let path = PathCondition { comparison, value: value.into() };
+            Rank::new(&RuleMatch { path, ..RuleMatch::default() }, restriction)
+        });
+        let mut ranks = expected;
+        ranks.reverse();
+        sort(&mut ranks, |rank| *rank);
+        assert_eq!(ranks, expected);
+    }
 }
