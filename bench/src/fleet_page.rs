@@ -20,7 +20,7 @@ A run marked as dilated exceeds that machine: the clock of its agents slows down
 ";
 
 const CHECKS: &str = "\
-During each phase, the benchmark checks that no lookup fails, that no result lacks a healthy instance, that no lock is lost, and that only the loss of a leader causes an election. The restore may remove instances and locks, but agents must register again [in time](../operations/snapshots.md).";
+During each phase, the benchmark checks that no lookup fails, that no result lacks a healthy instance, that the servers release no lock, and that only the loss of a leader causes an election. The restore may remove instances and locks, but agents must register again [in time](../operations/snapshots.md).";
 
 const RECOVERY: &str = "\
 ### Recovery
