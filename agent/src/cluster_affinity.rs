@@ -2,7 +2,7 @@
 //!
 //! Another cluster has other keys, locks and services, or none. Servers therefore announce their
 //! cluster in a tag, and an agent only uses the servers of its own one, and those without the tag.
-//! A recovery or a rebuild replaces a cluster on purpose, so the agent moves once its own is silent.
+//! A recovery or a rebuild replaces a cluster on purpose, so the agent can move: see [`Reason`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use model::{MemberStatus, ServerId};
 use parking_lot::Mutex;
+use raft::ClusterId;
 use raft::node::RaftNode;
 use rpc::directory::{Directory, KnownServer};
 use rpc::frame::ConnectionKind;
@@ -48,10 +49,23 @@ pub(crate) async fn announce(raft: RaftNode, lan: Pool) {
 /// Servers by the ID of the cluster that they announce.
 type Clusters = BTreeMap<Option<String>, Vec<KnownServer>>;
 
+/// Reason to move to another cluster, which must have a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    /// It is the recovered form of the agent's cluster, which must have no leader.
+    Recovery,
+    /// The agent has left it during a silence, and it has more live servers.
+    Return,
+    /// The agent's cluster has no live server, and must not respond at this time or later.
+    Silence(Instant),
+}
+
 /// Cluster of an agent, and the servers that it knows.
 #[derive(Default)]
 struct Choice {
     own: Option<String>,
+    /// Cluster that the agent has left because it was silent.
+    former: Option<String>,
     clusters: Clusters,
     /// Gossip has listed a server of the agent's cluster since the start of the agent.
     has_seen_own: bool,
@@ -66,7 +80,7 @@ impl Choice {
         if (self.own.is_none() || is_replaced)
             && let Some(largest) = self.largest()
         {
-            self.adopt(largest);
+            self.adopt(largest, "all servers were replaced");
         }
         let own = self.clusters.get(&self.own).filter(|_| self.own.is_some());
         self.has_seen_own |= own.is_some();
@@ -82,11 +96,11 @@ impl Choice {
         sizes.max().filter(|(alive, ..)| *alive > 0)?.2.clone()
     }
 
-    fn adopt(&mut self, cluster: String) {
+    fn adopt(&mut self, cluster: String, cause: &str) {
         if let Some(from) = &self.own {
             tracing::warn!(
                 target: "agent::client", from, to = cluster,
-                "no server of this agent's cluster responds, moving to another cluster, which can have other data"
+                "moving to another cluster, which can have other data, because {cause}"
             );
         }
         self.own = Some(cluster);
@@ -111,11 +125,44 @@ impl Choice {
         ids
     }
 
-    /// Returns the cluster to move to if gossip has no live server for this agent, and the earliest
-    /// time for that.
-    fn successor(&self) -> Option<(String, Instant)> {
+    fn live_servers(&self, cluster: Option<&String>) -> usize {
+        self.clusters.get(&cluster.cloned()).into_iter().flatten().filter(|it| is_alive(it)).count()
+    }
+
+    /// Returns a cluster that a recovery has made of the agent's cluster.
+    fn recovered(&self) -> Option<String> {
+        let own: ClusterId = self.own.as_ref()?.parse().ok()?;
+        self.clusters.iter().find_map(|(id, servers)| {
+            let cluster = id.as_ref()?.parse::<ClusterId>().ok().filter(|it| *it != own)?;
+            // The list of the recovery can have servers that have not started again.
+            let listed =
+                servers.iter().chain(self.own_servers()).filter_map(|it| it.id.parse().ok());
+            id.clone().filter(|_| servers.iter().any(is_alive) && cluster.continues(own, listed))
+        })
+    }
+
+    /// Returns the cluster to move to according to gossip.
+    fn successor(&self) -> Option<(String, Reason)> {
+        if let Some(cluster) = self.recovered() {
+            return Some((cluster, Reason::Recovery));
+        }
+        if let Some(former) = &self.former
+            && self.live_servers(Some(former)) > self.live_servers(self.own.as_ref())
+        {
+            return Some((former.clone(), Reason::Return));
+        }
         let since = self.silent_since.filter(|_| !self.own_servers().any(is_alive))?;
-        Some((self.largest()?, since + SILENCE))
+        Some((self.largest()?, Reason::Silence(since + SILENCE)))
+    }
+
+    fn move_to(&mut self, cluster: String, reason: Reason) {
+        self.former = self.own.clone().filter(|_| matches!(reason, Reason::Silence(_)));
+        let cause = match reason {
+            Reason::Recovery => "it was recovered from this agent's cluster",
+            Reason::Return => "this agent's former cluster is back",
+            Reason::Silence(_) => "no server of this agent's cluster responds",
+        };
+        self.adopt(cluster, cause);
     }
 }
 
@@ -191,30 +238,35 @@ impl ClusterAffinity {
                 }
             }
             let successor = self.choice.lock().successor();
-            let Some((cluster, due)) = successor else {
+            let Some((cluster, reason)) = successor else {
                 self.changed.notified().await;
                 continue;
             };
-            if Instant::now() < due || !self.try_move(cluster, due).await {
+            let is_early = matches!(reason, Reason::Silence(due) if Instant::now() < due);
+            if is_early || !self.try_move(cluster, reason).await {
                 sleep(RETRY_INTERVAL).await;
             }
         }
     }
 
-    /// Moves to a cluster if it works and the agent's own does not respond. The own one is asked
+    /// Moves to a cluster if it works and the reason holds. The agent's own cluster is asked
     /// last, because the network of this agent may just have returned.
-    async fn try_move(&self, cluster: String, due: Instant) -> bool {
+    async fn try_move(&self, cluster: String, reason: Reason) -> bool {
         let others = self.choice.lock().clusters.get(&Some(cluster.clone())).cloned();
         let own = Vec::from_iter(self.choice.lock().own_servers().cloned());
         if self.availability(&others.unwrap_or_default()).await != Some(Availability::Full)
-            || self.availability(&own).await.is_some()
+            || match reason {
+                Reason::Recovery => self.availability(&own).await == Some(Availability::Full),
+                Reason::Return => false,
+                Reason::Silence(_) => self.availability(&own).await.is_some(),
+            }
         {
             return false;
         }
         let mut choice = self.choice.lock();
-        let is_still_due = choice.successor() == Some((cluster.clone(), due));
+        let is_still_due = choice.successor() == Some((cluster.clone(), reason));
         if is_still_due {
-            choice.adopt(cluster);
+            choice.move_to(cluster, reason);
             self.directory.set_foreign(&choice.foreign());
         }
         is_still_due
@@ -266,9 +318,22 @@ mod tests {
         assert_eq!(choice.successor(), None);
         for status in [Failed, Left] {
             assert_eq!(observe(choice, &[("a", status), ("b", Alive)], now), 1);
-            assert_eq!(choice.successor(), Some(("b".to_owned(), now + SILENCE)));
+            assert_eq!(choice.successor(), Some(("b".to_owned(), Reason::Silence(now + SILENCE))));
         }
         assert_eq!(observe(choice, &[("b", Alive), ("b", Alive)], now), 0);
+    }
+
+    #[test]
+    fn an_agent_returns_to_a_larger_cluster_unless_that_was_recovered() {
+        let now = Instant::now();
+        for (reason, returns) in [(Reason::Silence(now), true), (Reason::Recovery, false)] {
+            let choice = &mut Choice { own: Some("a".to_owned()), ..Choice::default() };
+            choice.move_to("b".to_owned(), reason);
+            observe(choice, &[("a", Alive), ("a", Failed), ("b", Alive)], now);
+            assert_eq!(choice.successor(), None);
+            observe(choice, &[("a", Alive), ("a", Alive), ("b", Alive)], now);
+            assert_eq!(choice.successor(), returns.then(|| ("a".to_owned(), Reason::Return)));
+        }
     }
 
     #[test]
@@ -277,7 +342,7 @@ mod tests {
         let now = Instant::now();
         observe(choice, &[], now);
         assert_eq!(observe(choice, &[("b", Alive)], now + SILENCE), 1);
-        assert_eq!(choice.successor(), Some(("b".to_owned(), now + 2 * SILENCE)));
+        assert_eq!(choice.successor(), Some(("b".to_owned(), Reason::Silence(now + 2 * SILENCE))));
     }
 
     #[test]

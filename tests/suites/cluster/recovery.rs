@@ -76,6 +76,33 @@ fn refusal(agent: &mut Agent, list: &str) -> String {
 }
 
 #[test]
+fn a_client_agent_follows_a_recovery_although_a_lost_server_returns() {
+    let mut cluster = lost();
+    let join = format!("-retry-join={}", cluster.servers[0].address());
+    let client = Agent::start(&Program::ours(), &["-node=client", &join]);
+    let read = |path: &str| {
+        eventually(path, TIMEOUT, || match client.request("GET", path, b"")? {
+            response if response.status == 200 => Ok(()),
+            response => Err(response.text()),
+        });
+    };
+    read("/v1/kv/kept?stale");
+    cluster.servers[0].kill();
+    cluster.servers[1].restart();
+    eventually("the lost server", TIMEOUT, || {
+        let path = format!("/v1/agent/join/{}", cluster.servers[1].address());
+        let response = client.request("PUT", &path, b"")?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
+    let survivor = &mut cluster.servers[0];
+    fs::write(peers_file(survivor), format!("[{}]", entry(survivor))).expect("it is written");
+    survivor.restart();
+    survivor.wait_for_leader();
+    survivor.put_with_retry("/v1/kv/after", "1");
+    read("/v1/kv/after");
+}
+
+#[test]
 fn a_peers_file_is_applied_once() {
     let mut cluster = lost();
     let agent = &mut cluster.servers[0];

@@ -18,6 +18,9 @@ use crate::types::{Membership, PeerId};
 /// MessagePack nor the length of an envelope.
 const MARKER: [u8; 4] = [0xc1; 4];
 
+/// Maximum number of servers whose subsets [`ClusterId::continues`] tries.
+const CANDIDATES_MAX: usize = 10;
+
 /// Identity of a cluster. Clusters that were bootstrapped before version 0.1 have the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -43,6 +46,18 @@ impl ClusterId {
         Self(Uuid::from_u128(hash.as_ref().get_u128()))
     }
 
+    /// Returns whether this cluster comes from a recovery of `earlier` with some of these servers.
+    /// Only the first ten servers count.
+    #[must_use]
+    pub fn continues(self, earlier: Self, servers: impl Iterator<Item = Uuid>) -> bool {
+        let servers =
+            std::collections::BTreeSet::from_iter(servers.take(CANDIDATES_MAX).map(PeerId));
+        (1..1usize << servers.len()).any(|subset| {
+            let chosen = servers.iter().enumerate().filter(|(bit, _)| subset >> bit & 1 == 1);
+            earlier.continued_by(chosen.map(|(_, id)| *id)) == self
+        })
+    }
+
     /// Returns a request with this ID in front of it.
     pub(crate) fn attach(self, request: Bytes) -> Bytes {
         if self == Self::default() {
@@ -59,6 +74,14 @@ impl ClusterId {
         };
         request.advance(MARKER.len() + id.len());
         Self(Uuid::from_bytes(id))
+    }
+}
+
+impl std::str::FromStr for ClusterId {
+    type Err = uuid::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(Self)
     }
 }
 
