@@ -96,7 +96,7 @@ pub fn connect(target: Target) -> Result<Wire, CallError> {
         let peer = ([10, 0, 0, from as u8], 1).into();
         let client = Client { kind, may_serve: is_server, peer, is_server };
         tokio::spawn(async move {
-            serve_calls(wire, &client, &service, &CancellationToken::new()).await
+            serve_calls(wire, &client, &service, &CancellationToken::new()).await;
         });
     });
     Ok(socket(flow, to_server, at_client))

@@ -299,7 +299,13 @@ impl ConnectionPool {
         let started = Instant::now();
         let connection = self.connection_within(target, limit).await?;
         let response = connection.call(method, payload, limit.saturating_sub(started.elapsed()));
-        response.await.map_err(|_| no_answer(target, limit))?
+        response.await.map_err(|_| {
+            // Elections and routes cannot wait for the regular ping, and few agents have such a connection.
+            if target.connection_kind.is_of_raft() {
+                connection.close_if_stuck(PROBE_TIMEOUT);
+            }
+            no_answer(target, limit)
+        })?
     }
 
     async fn connection_within(
