@@ -167,7 +167,7 @@ fn the_watch_of_a_lock_resumes_when_a_relay_drops_the_flows_between_datacenters(
 }
 
 #[test]
-#[ignore = "compares with the real Consul"]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn slow_and_stuck_links_beside_the_real_consul() {
     for program in [Some(Program::ours()), Program::oracle()].into_iter().flatten() {
         // 20 MB at 10 Mbit/s.
