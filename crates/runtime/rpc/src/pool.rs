@@ -262,11 +262,11 @@ impl ConnectionPool {
         Connection::open(self.origin.address, address, hello, dial, &self.admission).await
     }
 
-    /// Returns the end of the last round trip on the connection to a target, if there is one.
-    pub(crate) fn answered_at(&self, target: Target) -> Option<Instant> {
+    /// Returns the last connection to a target, without opening one.
+    pub(crate) fn existing(&self, target: Target) -> Option<Connection> {
         let slot = self.with_slots(|slots| slots.get(&target).cloned())?;
         match &*slot.try_lock().ok()? {
-            Link::Open { connection, .. } => Some(connection.answered_at()),
+            Link::Open { connection, .. } => Some(connection.clone()),
             Link::Closed | Link::Failed { .. } => None,
         }
     }
@@ -354,13 +354,17 @@ impl ConnectionPool {
     /// whether the server and the link work. If they do, the first connection is either busy, or
     /// stuck and then closed. A link that `has_failed` before must pass the large probe too.
     pub async fn check(&self, target: Target, has_failed: bool) -> Option<Availability> {
-        if has_failed {
-            return self.ping_large(target).await.ok();
-        }
-        let connection = match self.transport {
-            None => Some(self.connection_within(target, PROBE_TIMEOUT).await.ok()?),
-            Some(_) => None,
+        let ping_beside = || async {
+            let availability = self.ping_large(target).await.ok()?;
+            self.existing(target).inspect(|it| it.close_if_stuck(PROBE_TIMEOUT));
+            Some(availability)
         };
+        if has_failed {
+            return ping_beside().await;
+        }
+        if self.transport.is_none() {
+            self.connection_within(target, PROBE_TIMEOUT).await.ok()?;
+        }
         let mut small = pin!(self.ping(target, &[], 2 * PROBE_TIMEOUT));
         match timeout(PROBE_TIMEOUT, &mut small).await {
             Ok(Ok(availability)) => Some(availability),
@@ -370,10 +374,7 @@ impl ConnectionPool {
             Err(_) => tokio::select! {
                 biased;
                 Ok(availability) = small => Some(availability),
-                Ok(availability) = self.ping_large(target) => {
-                    connection.inspect(|it| it.close_if_stuck(PROBE_TIMEOUT));
-                    Some(availability)
-                }
+                Some(availability) = ping_beside() => Some(availability),
                 else => None,
             },
         }

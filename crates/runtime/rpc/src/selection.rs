@@ -245,7 +245,8 @@ impl Selection {
 
     /// Returns the end of the last round trip to a server, even if it was too late for a check.
     pub fn answered_at(&self, server: &ServerId) -> Option<Instant> {
-        self.pool.answered_at(target(&self.directory.server(server)?, ConnectionKind::Requests))
+        let target = target(&self.directory.server(server)?, ConnectionKind::Requests);
+        Some(self.pool.existing(target)?.answered_at())
     }
 
     /// Checks soon whether any server works.

@@ -22,6 +22,7 @@ use crate::frame::{ConnectionKind, Frame, HandshakeRequest, Kind};
 use crate::limits::{
     CHUNK_BYTES, CLIENT_SILENCE_MAX, FRAME_TIMEOUT, PING_INTERVAL, PING_TIMEOUT, SIZE_CLASSES,
 };
+use crate::pool::{ConnectionPool, Target};
 use crate::wire::{Reader, Wire, Writer};
 
 const PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
@@ -293,6 +294,32 @@ async fn a_message_that_is_refused_at_its_first_chunk_only_fails_its_call() {
     sleep(FRAME_TIMEOUT).await;
     assert!(link.bytes() < 10 << 20);
     echo(&link.connection, 1 << 20).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_or_a_timeout_of_raft_closes_a_stuck_connection_early() {
+    use ConnectionKind::{Heartbeats, LargeProbes, Requests};
+    for (connection_kind, has_failed) in [(Requests, false), (Requests, true), (Heartbeats, false)]
+    {
+        let pool = ConnectionPool::with_connector(|target| {
+            let (client, mut server) = pipe();
+            if target.connection_kind == LargeProbes {
+                serve(server, Requests, &Service::default());
+            } else {
+                tokio::spawn(async move {
+                    tokio::io::copy(&mut server.reader, &mut tokio::io::sink()).await
+                });
+            }
+            Ok(client)
+        });
+        let target = Target { address: PEER, server: None, connection_kind };
+        assert!(pool.call(target, ECHO, Bytes::new(), SECOND).await.is_err());
+        if connection_kind == Requests {
+            assert!(pool.check(target, has_failed).await.is_some());
+        }
+        sleep(3 * SECOND).await;
+        assert!(pool.existing(target).unwrap().is_closed(), "{connection_kind:?} {has_failed}");
+    }
 }
 
 fn frames_of(reader: Reader) -> FrameReader {
