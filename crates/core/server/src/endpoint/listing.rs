@@ -16,6 +16,7 @@ use crate::acl::Caller;
 use crate::acl::rows::{can_read, can_read_check, can_read_imports};
 use crate::acl::visibility::can_read_instance;
 use crate::filter_rows::{CheckRow, NodeRow, ServiceInstanceRow};
+use crate::mesh::workers;
 use crate::request::{Form, Query, RequestError, failure};
 
 static NO_META: TextMap = TextMap::new();
@@ -115,6 +116,11 @@ impl<'a> Listing<'a> {
         match (row, self.query) {
             (StoredRow::Instance(it), Query::ServiceNodes { .. } | Query::MeshNodes { .. }) => {
                 self.instances.wants(it) && self.matches(&ServiceInstanceRow(&catalog::flat(it)))
+            }
+            (StoredRow::Instance(it), Query::MeshHealth { .. })
+                if matches!(self.source, RowSource::Mesh(_)) =>
+            {
+                self.instances.wants(it) && workers::is_listed(it, self.filter)
             }
             (StoredRow::Instance(it), _) => self.instances.wants(it),
             (StoredRow::Node(it), Query::Nodes { meta, .. })

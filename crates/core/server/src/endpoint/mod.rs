@@ -279,8 +279,11 @@ fn rows(
             instances(near),
             &health::InstanceSelection::new(tags, *passing, meta, filter),
         ),
-        Query::MeshHealth { passing, meta, near, .. }
-        | Query::IngressHealth { passing, meta, near, .. } => health::rows(
+        Query::MeshHealth { passing, meta, near, .. } => health::rows(
+            instances(near).filter(|instance| mesh::workers::is_listed(instance, filter)),
+            &health::InstanceSelection::new(&[], *passing, meta, filter),
+        ),
+        Query::IngressHealth { passing, meta, near, .. } => health::rows(
             instances(near),
             &health::InstanceSelection::new(&[], *passing, meta, filter),
         ),

@@ -19,6 +19,7 @@ mod merge;
 mod policy_rules;
 pub(crate) mod sameness;
 pub(crate) mod views;
+pub(crate) mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -14,6 +14,7 @@ use crate::acl::{Caller, visibility};
 use crate::endpoint::matching::{TagSelection, has_meta};
 use crate::limits::NEAREST_SEARCHED_MAX;
 use crate::mesh::sameness;
+use crate::mesh::workers::is_worker;
 use crate::near::Near;
 use crate::request::{ExecuteQuery, QuerySource, RequestError, Rows, ServeQuery};
 
@@ -83,7 +84,7 @@ fn instances<'a>(
     let name = ServiceName::new(&wanted.service);
     let imported = || view.imported_service(&wanted.peer, &name);
     let all: Vec<&Arc<Instance>> = match (wanted.peer.is_empty(), connect) {
-        (true, true) => view.mesh_instances_of(&name).collect(),
+        (true, true) => view.mesh_instances_of(&name).filter(|it| !is_worker(it)).collect(),
         (true, false) => view.instances_of(&name).collect(),
         (false, true) => imported().into_iter().flat_map(|found| &found.mesh_instances).collect(),
         (false, false) => imported().into_iter().flat_map(|found| &found.instances).collect(),

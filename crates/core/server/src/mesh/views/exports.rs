@@ -104,6 +104,7 @@ impl<'a> Exporter<'a> {
     fn proxies(&self, service: &str) -> impl Iterator<Item = &'a Arc<Instance>> {
         self.view
             .mesh_instances_of(service)
+            .filter(|instance| !crate::mesh::workers::is_worker(instance))
             .chain(self.view.gateway_instances(EntryKind::TerminatingGateway, service))
     }
 
