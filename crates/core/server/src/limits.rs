@@ -70,8 +70,8 @@ pub const FEED_IDLE_SWEEPS: u32 = 180;
 /// The same number while feeds take half of their capacity.
 pub const FEED_UNUSED_SWEEPS: u32 = 10;
 
-/// Maximum memory of a view on a client agent, in bytes. Larger results are sent as a whole.
-pub const VIEW_BYTES_MAX: usize = 48 << 20;
+/// Maximum size of a delta with all rows of a view, in bytes. It must fit into one RPC reply.
+pub const DELTA_BYTES_MAX: usize = 256 << 20;
 
 /// Memory of a row in a view without its key and data, in bytes.
 pub const VIEW_ROW_BYTES: usize = 256;

@@ -296,6 +296,10 @@ pub const VIEW_BYTES: usize = 1024;
 /// Maximum size of a result without deltas that is followed in the background, in bytes.
 pub const VIEW_FOLLOWED_WHOLE_BYTES_MAX: usize = 16 << 10;
 
+/// Size from which an agent reports a whole result in place of a delta, in bytes. Servers always
+/// send a single row as a whole.
+pub const VIEW_REPORTED_WHOLE_BYTES: usize = 1 << 20;
+
 /// Time after which an unused view expires.
 pub const VIEW_IDLE_MAX: Duration = Duration::from_secs(600);
 

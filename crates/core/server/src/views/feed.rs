@@ -22,6 +22,16 @@ struct Step {
     bytes: usize,
 }
 
+/// Row of a result without its data.
+#[derive(Clone, Copy)]
+struct Row {
+    hash: u128,
+    /// Memory that an agent needs for it, in bytes.
+    size: usize,
+    /// Memory that it needs in a delta, in bytes.
+    delta_bytes: usize,
+}
+
 /// Result of a query as hashes, with its recent changes.
 #[derive(Default)]
 pub(super) struct Feed {
@@ -31,12 +41,14 @@ pub(super) struct Feed {
     /// Keys of the stored rows that have changed since the last evaluation.
     pending: BTreeSet<Bytes>,
     /// Hashes and sizes of the rows of the result.
-    rows: BTreeMap<Bytes, (u128, usize)>,
+    rows: BTreeMap<Bytes, Row>,
     /// Keys of the rows that ACLs hide.
     hidden: BTreeSet<Bytes>,
     version: Version,
     /// Sum of the sizes of the rows.
     size: usize,
+    /// Memory of a delta with all rows.
+    delta_bytes: usize,
     /// Memory of `pending`, `rows` and `hidden`.
     key_bytes: usize,
     log: VecDeque<Step>,
@@ -47,7 +59,7 @@ pub(super) struct Feed {
 pub(super) struct Draft {
     delta: Delta,
     stored: Arc<RowSet>,
-    missing: Vec<(Bytes, (u128, usize))>,
+    missing: Vec<(Bytes, Row)>,
 }
 
 fn key_bytes(key: &[u8]) -> usize {
@@ -102,13 +114,13 @@ impl Feed {
         self.key_bytes <= bytes_max
     }
 
-    /// Evaluates the changed rows. Returns false if the result exceeds `size_max`; the feed is then
-    /// unusable, as after an error.
+    /// Evaluates the changed rows. Returns false if a delta with all rows would exceed
+    /// `delta_bytes_max`; the feed is then unusable, as after an error.
     pub(super) fn evaluate(
         &mut self,
         listing: &Listing<'_>,
         index: u64,
-        size_max: usize,
+        delta_bytes_max: usize,
     ) -> Result<bool, RequestError> {
         let mut step = Step { from: self.version, changes: Vec::new(), bytes: FEED_ROW_BYTES };
         let is_logged = |step: &Step| step.from.index > 0 && step.bytes <= FEED_STEP_BYTES_MAX;
@@ -116,7 +128,7 @@ impl Feed {
             self.key_bytes -= key_bytes(&key);
             let before = self.remove(&key);
             let row = self.add(listing, &key)?;
-            if self.size > size_max {
+            if self.delta_bytes > delta_bytes_max {
                 return Ok(false);
             }
             if before != row.as_ref().map(|row| row.hash) && is_logged(&step) {
@@ -146,9 +158,10 @@ impl Feed {
         if self.hidden.remove(key) {
             self.key_bytes -= key_bytes(key);
         }
-        let (hash, size) = self.rows.remove(key)?;
+        let Row { hash, size, delta_bytes } = self.rows.remove(key)?;
         self.key_bytes -= key_bytes(key);
         self.size -= size;
+        self.delta_bytes -= delta_bytes;
         self.version.remove(hash);
         Some(hash)
     }
@@ -171,9 +184,11 @@ impl Feed {
         let data = listing.encode(stored)?.into_boxed_slice();
         let hash = hash(key, &data);
         let size = VIEW_ROW_BYTES + key.len() + listing.size(stored, &data);
-        self.rows.insert(key.clone(), (hash, size));
+        let delta_bytes = key_bytes(key) + data.len();
+        self.rows.insert(key.clone(), Row { hash, size, delta_bytes });
         self.key_bytes += key_bytes(key);
         self.size += size;
+        self.delta_bytes += delta_bytes;
         self.version.add(hash);
         Ok(Some(EncodedRow { hash, size, data: data.into() }))
     }
@@ -207,10 +222,10 @@ impl Feed {
             None => return draft(Base::Unknown, Vec::new(), Vec::new()),
         };
         let buckets = (theirs.len() / DIGEST_BYTES).min(SUMMARY_BUCKETS_MAX);
-        let ours = summarize(self.rows.values().map(|(hash, _)| *hash), buckets);
+        let ours = summarize(self.rows.values().map(|row| row.hash), buckets);
         let pairs = ours.chunks(DIGEST_BYTES).zip(theirs.chunks(DIGEST_BYTES));
         let equal: Bytes = pairs.map(|(ours, theirs)| u8::from(ours == theirs)).collect();
-        let missing = self.rows.iter().filter(|(_, (hash, _))| !is_kept(*hash, &equal));
+        let missing = self.rows.iter().filter(|(_, row)| !is_kept(row.hash, &equal));
         let missing = Vec::from_iter(missing.map(|(key, row)| (key.clone(), *row)));
         let base =
             if missing.len() == self.rows.len() { Base::Empty } else { Base::Buckets(equal) };
@@ -221,7 +236,7 @@ impl Feed {
 impl Draft {
     /// Encodes the remaining rows.
     pub(super) fn finish(mut self, listing: &Listing<'_>) -> Result<Delta, RequestError> {
-        for (key, (hash, size)) in self.missing {
+        for (key, Row { hash, size, .. }) in self.missing {
             let data = self.stored.get(&key).map(|row| listing.encode(row)).transpose()?;
             let row = data.map(|data| EncodedRow { hash, size, data: data.into() });
             self.delta.changes.push((key, row));

@@ -12,7 +12,7 @@ use state::{Source, StoredRow, View};
 use super::feed::Feed;
 use crate::endpoint::listing::{Listing, row_source};
 use crate::limits::{
-    FEED_BYTES, FEED_IDLE_SWEEPS, FEED_UNUSED_SWEEPS, FEEDS_BYTES_MAX, FEEDS_MAX, VIEW_BYTES_MAX,
+    DELTA_BYTES_MAX, FEED_BYTES, FEED_IDLE_SWEEPS, FEED_UNUSED_SWEEPS, FEEDS_BYTES_MAX, FEEDS_MAX,
 };
 use crate::request::views::HeldView;
 use crate::request::{Body, Form, Query, RequestError, Rows};
@@ -75,8 +75,8 @@ pub(crate) struct Feeds {
     slots: Mutex<HashMap<Arc<FeedKey>, Arc<Mutex<FeedSlot>>>>,
     bytes: Arc<AtomicUsize>,
     bytes_max: usize,
-    /// Maximum memory of one view on an agent, which also bounds a reply.
-    view_bytes_max: usize,
+    /// Maximum size of a delta with all rows. Each agent limits the memory of its views itself.
+    delta_bytes_max: usize,
 }
 
 impl Feeds {
@@ -86,7 +86,7 @@ impl Feeds {
             slots: Mutex::default(),
             bytes: Arc::default(),
             bytes_max: FEEDS_BYTES_MAX.min(result_bytes_max / 2),
-            view_bytes_max: VIEW_BYTES_MAX.min(result_bytes_max / 2),
+            delta_bytes_max: DELTA_BYTES_MAX.min(result_bytes_max / 2),
         }
     }
 
@@ -129,7 +129,7 @@ impl Feeds {
         }
         slot.change(self.bytes_max, |feed, capacity| {
             feed.rebase(view, listing.source, source, capacity)
-                && feed.evaluate(listing, index, self.view_bytes_max) == Ok(true)
+                && feed.evaluate(listing, index, self.delta_bytes_max) == Ok(true)
         });
     }
 

@@ -411,6 +411,30 @@ fn feeds_stay_within_their_memory_release_old_rows_and_expire() {
     assert_eq!(shared.feed_bytes(), 0);
 }
 
+/// Uses the limit of a server with 512 MiB, and rows like those of the pods in a mesh.
+#[test]
+fn a_change_among_ten_thousand_pods_sends_one_row() {
+    let mut cluster = Cluster::new();
+    let shared = ResultCache::new("dc1").with_result_bytes_max((512 << 20) / 10);
+    cluster.servers[0].fixture.shared = Arc::new(shared);
+    let meta = TextMap::from_iter((0..16).map(|it| (format!("key-{it}"), "v".repeat(24))));
+    let pod = |number: usize, port: u16| {
+        let id = format!("{number:050}");
+        let service = json!({"ID": id, "Service": "web", "Port": port, "Meta": meta});
+        let node = format!("n{}", number / 40);
+        Write::Register(from(json!({"Node": node, "Address": "10.0.0.1", "Service": service})))
+    };
+    (0..10_000).for_each(|number| cluster.write(&pod(number, 80)));
+    let mut subscriber = Subscriber::new(health("web", false), Form::Rows, "");
+    assert_eq!(
+        subscriber.update(&cluster.servers[0], false).expect("a view").changes.len(),
+        10_000
+    );
+    assert!(subscriber.view.bytes() > 32 << 20, "{}", subscriber.view.bytes());
+    cluster.write(&pod(7, 81));
+    assert_eq!(subscriber.update(&cluster.servers[0], false).expect("a view").changes.len(), 1);
+}
+
 #[test]
 fn a_change_of_an_imported_instance_sends_one_row() {
     let mut cluster = Cluster::new();

@@ -9,21 +9,22 @@ use bounded_cache::{KEY_BYTES_MAX, key_bytes};
 use model::Token;
 use parking_lot::Mutex;
 use server::request::views::{Base, HeldView, ViewWatch};
-use server::request::{Body, Form, Query, ReadMeta, RequestError, Rows};
-use server::views::LocalView;
+use server::request::{Body, Form, Query, ReadMeta, ReadOptions, RequestError, Rows};
+use server::views::{LocalView, has_deltas};
 use telemetry::Counter;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::limits::{
-    VIEW_BYTES, VIEW_EVICTION_INTERVAL, VIEW_FOLLOWED_WHOLE_BYTES_MAX, VIEW_IDLE_MAX, VIEW_UNUSED,
-    VIEWS_MAX,
+    VIEW_BYTES, VIEW_EVICTION_INTERVAL, VIEW_FOLLOWED_WHOLE_BYTES_MAX, VIEW_IDLE_MAX,
+    VIEW_REPORTED_WHOLE_BYTES, VIEW_UNUSED, VIEWS_MAX,
 };
 
 static DELTAS: Counter = Counter::new("client.view.differences");
 static RESUMES: Counter = Counter::new("client.view.resumes");
 static RESETS: Counter = Counter::new("client.view.resets");
+static FALLBACKS: Counter = Counter::new("client.view.fallbacks");
 static BYTES: Counter = Counter::new("client.view.bytes");
 
 /// Identity of a view. Tokens never share one.
@@ -135,17 +136,29 @@ pub(super) struct Contents {
     own_bytes: usize,
     /// Part of `total` that belongs to this view.
     counted: usize,
-    total: Arc<AtomicUsize>,
+    total: Arc<Memory>,
+    /// The log has reported that the view gets whole results, and no delta has followed.
+    pub has_fallen_back: bool,
 }
 
 impl Drop for Contents {
     fn drop(&mut self) {
-        self.total.fetch_sub(self.counted, Ordering::Relaxed);
+        self.total.used.fetch_sub(self.counted, Ordering::Relaxed);
     }
 }
 
-fn bytes_max() -> usize {
-    budget::SizeLimits::get().cache_bytes_max
+/// Memory of all views, in bytes.
+struct Memory {
+    used: AtomicUsize,
+    max: usize,
+}
+
+impl Default for Memory {
+    /// Allows an eighth of the agent's memory. A fixed cap would save nothing, because a result
+    /// without a view is decoded again after each change.
+    fn default() -> Self {
+        Self { used: 0.into(), max: budget::SizeLimits::get().decoded_reply_bytes_max / 2 }
+    }
 }
 
 impl Contents {
@@ -153,7 +166,16 @@ impl Contents {
     pub fn new(key: &ViewKey) -> Self {
         let rows = LocalView::new(&key.query, key.form);
         let (permissions, total) = Default::default();
-        Self { rows, whole: None, meta: None, permissions, own_bytes: 0, counted: 0, total }
+        Self {
+            rows,
+            whole: None,
+            meta: None,
+            permissions,
+            own_bytes: 0,
+            counted: 0,
+            total,
+            has_fallen_back: false,
+        }
     }
 
     /// Returns whether a server has reported other permissions than the permissions of the result.
@@ -169,11 +191,11 @@ impl Contents {
 
     /// Describes the view for a server.
     pub fn held(&self, with_summary: bool) -> HeldView {
-        let others = self.total.load(Ordering::Relaxed) - self.counted;
+        let others = self.total.used.load(Ordering::Relaxed) - self.counted;
         HeldView {
             version: self.rows.version(),
             summary: with_summary.then(|| self.rows.summary()),
-            bytes_max: bytes_max().saturating_sub(others + self.own_bytes),
+            bytes_max: self.total.max.saturating_sub(others + self.own_bytes),
             can_forward: false,
             permissions: self.meta.and_then(|(meta, _)| meta.permissions),
         }
@@ -202,21 +224,38 @@ impl Contents {
             if !self.rows.apply(*delta)? {
                 return Ok(false);
             }
-            self.whole = None;
+            (self.whole, self.has_fallen_back) = (None, false);
         } else {
             let bytes = match &body {
                 Body::Json { json, .. } => json.len(),
                 Body::Rows(rows) => server::cost::weight(rows) as usize,
             };
+            if bytes >= VIEW_REPORTED_WHOLE_BYTES {
+                self.report_whole(key, bytes);
+            }
             (self.rows, self.whole) = (LocalView::new(&key.query, key.form), Some((body, bytes)));
         }
         self.meta = Some((meta, Instant::now()));
         Ok(true)
     }
 
+    /// Reports a large result if it could have been a delta.
+    fn report_whole(&mut self, key: &ViewKey, bytes: usize) {
+        let options =
+            ReadOptions { filter: key.filter.clone(), form: key.form, ..ReadOptions::default() };
+        if !has_deltas(&options, &key.query) {
+            return;
+        }
+        FALLBACKS.count();
+        if !std::mem::replace(&mut self.has_fallen_back, true) {
+            let free_bytes = self.held(false).bytes_max;
+            tracing::warn!(query = ?key.query, bytes, free_bytes, "a result does not fit into a view, so each change sends all of it; add memory to this agent, or to the servers if free_bytes exceeds three times its size");
+        }
+    }
+
     /// Counts the result, and drops it if it must not be kept or there is no space.
     pub fn settle(&mut self, view: &CachedView) {
-        if self.count() > bytes_max() || view.removed.is_cancelled() {
+        if self.count() > self.total.max || view.removed.is_cancelled() {
             self.clear(&view.key);
         }
     }
@@ -224,8 +263,8 @@ impl Contents {
     /// Updates the memory of all views, and returns it.
     fn count(&mut self) -> usize {
         let bytes = self.own_bytes + self.rows.bytes() + self.whole.as_ref().map_or(0, |it| it.1);
-        self.total.fetch_sub(std::mem::replace(&mut self.counted, bytes), Ordering::Relaxed);
-        self.total.fetch_add(bytes, Ordering::Relaxed) + bytes
+        self.total.used.fetch_sub(std::mem::replace(&mut self.counted, bytes), Ordering::Relaxed);
+        self.total.used.fetch_add(bytes, Ordering::Relaxed) + bytes
     }
 
     fn clear(&mut self, key: &ViewKey) {
@@ -281,13 +320,19 @@ impl Contents {
 #[derive(Default)]
 pub(super) struct ViewTable {
     views: HashMap<Arc<ViewKey>, Arc<CachedView>>,
-    bytes: Arc<AtomicUsize>,
+    bytes: Arc<Memory>,
     /// Latest hashes of policies, by datacenter and token.
     permissions: HashMap<(String, Token), Arc<AtomicU64>>,
     evicted_at: Option<Instant>,
 }
 
 impl ViewTable {
+    /// Creates a table with another limit than the limit of the process.
+    #[cfg(test)]
+    pub fn with_bytes_max(max: usize) -> Self {
+        Self { bytes: Arc::new(Memory { used: 0.into(), max }), ..Self::default() }
+    }
+
     /// Returns the view of a read; `None` if there is none, and none may or can be created.
     pub fn open(&mut self, key: ViewKey, may_create: bool) -> Option<OpenView> {
         if self.evicted_at.is_none_or(|at| at.elapsed() >= VIEW_EVICTION_INTERVAL) {
@@ -310,7 +355,7 @@ impl ViewTable {
         let own_bytes = VIEW_BYTES + key_bytes(&key);
         if self.views.len() >= VIEWS_MAX
             || own_bytes > VIEW_BYTES + KEY_BYTES_MAX
-            || self.bytes.load(Ordering::Relaxed) + own_bytes > bytes_max()
+            || self.bytes.used.load(Ordering::Relaxed) + own_bytes > self.bytes.max
         {
             return None;
         }
@@ -335,7 +380,7 @@ impl ViewTable {
     }
 
     fn lacks_memory(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) > bytes_max() / 4 * 3
+        self.bytes.used.load(Ordering::Relaxed) > self.bytes.max / 4 * 3
     }
 
     fn is_crowded(&self) -> bool {

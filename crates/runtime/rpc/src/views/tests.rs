@@ -93,10 +93,28 @@ async fn an_outage_does_not_revive_a_token_that_another_request_found_revoked() 
     read(&agent, "a", 0).await.expect_err("no view");
 }
 
+#[test]
+fn views_grow_with_the_memory_and_report_whole_results() {
+    let list = Query::Nodes { near: "".into(), meta: model::TextMap::new() };
+    let without_deltas = Query::NodeServices { node: "a".into() };
+    for (query, bytes, is_reported) in
+        [(list.clone(), 100, false), (list, 6 << 20, true), (without_deltas, 6 << 20, false)]
+    {
+        let (datacenter, token, filter) = Default::default();
+        let key = ViewKey { datacenter, token, query, filter, form: Form::Json };
+        let mut contents = Contents::new(&key);
+        assert_eq!(contents.held(false).bytes_max, 1 << 30, "an eighth of the default of 8 GiB");
+        let body = Body::Json { found: true, json: vec![b'1'; bytes].into() };
+        contents.update(&key, ReadMeta::default(), body).expect("a valid reply");
+        assert_eq!(contents.has_fallen_back, is_reported);
+    }
+}
+
 #[tokio::test]
 async fn a_result_without_space_is_returned_but_not_kept() {
     let agent = agent();
-    reply_with(budget::SizeLimits::get().cache_bytes_max / 2, NEVER);
+    *agent.table.lock() = ViewTable::with_bytes_max(2 << 20);
+    reply_with(1 << 20, NEVER);
     for node in ["a", "b"] {
         read(&agent, node, 0).await.expect("a result");
     }
