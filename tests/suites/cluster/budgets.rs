@@ -309,12 +309,13 @@ fn rows_from_a_server_must_fit_into_the_memory_of_the_agent() {
     let server = Agent::server(&Program::ours(), &[]);
     let client = small_client(&server);
     register_tagged(&server, 0..150, 0);
-    let open = || {
+    let open_with = |filter: &str| {
         let mut stream = TcpStream::connect(client.address().port(8500)).unwrap();
-        write!(stream, "GET /v1/health/service/web?stream HTTP/1.0\r\n\r\n").unwrap();
+        write!(stream, "GET /v1/health/service/web?stream&filter={filter} HTTP/1.0\r\n\r\n").unwrap();
         std::io::BufRead::lines(std::io::BufReader::new(stream)).map(Result::unwrap)
     };
-    // Each result is several times as large as the share of a stream, and arrives in batches.
+    // This filter has no deltas, so the agent decodes whole results.
+    let open = || open_with("Service.Service+matches+web");
     let unread: Vec<_> = (0..3).map(|_| open()).collect();
     let events = open().take_while(|line| line != "event: current");
     assert_eq!(events.filter(|line| line == "event: put").count(), 150);
@@ -327,6 +328,9 @@ fn rows_from_a_server_must_fit_into_the_memory_of_the_agent() {
         let is_refused = reason.contains("too large for the memory of this agent");
         if is_refused { Ok(()) } else { Err(format!("{reason:.200}")) }
     });
+    // The rows of a delta are decoded one by one, and arrive in several batches.
+    let events = open_with("").take_while(|line| line != "event: current");
+    assert_eq!(events.filter(|line| line == "event: put").count(), 200);
     let page = client.request_with_retry("GET", "/v1/health/service/web?limit=2", b"");
     assert_eq!(page.json().as_array().map(Vec::len), Some(2));
 }

@@ -117,11 +117,17 @@ pub const QUERY_PAIRS_MAX: usize = 1000;
 pub const STREAM_ROWS_MAX: usize = 100_000;
 
 /// Memory with which a stream remembers an instance, without its names, in bytes.
-pub const STREAM_ROW_BYTES: usize = 176;
+pub const STREAM_ROW_BYTES: usize = 336;
+
+/// Number of instances from which a stream logs that it gets whole results in place of deltas.
+pub const STREAM_REPORTED_ROWS: usize = 500;
 
 /// Pause of a health stream after each result, for each of its rows, so that frequent changes of a
 /// large result are combined.
 pub const STREAM_PAUSE_PER_ROW: Duration = Duration::from_micros(20);
+
+/// Limit on that pause after a delta, whose cost does not depend on the number of rows.
+pub const STREAM_DELTA_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Maximum number of queued events per stream.
 pub const STREAM_FRAMES_MAX: usize = 64;

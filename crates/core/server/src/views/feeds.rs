@@ -86,7 +86,7 @@ impl Feeds {
             slots: Mutex::default(),
             bytes: Arc::default(),
             bytes_max: FEEDS_BYTES_MAX.min(result_bytes_max / 2),
-            delta_bytes_max: DELTA_BYTES_MAX.min(result_bytes_max / 2),
+            delta_bytes_max: DELTA_BYTES_MAX.min(result_bytes_max),
         }
     }
 

@@ -1,18 +1,13 @@
 //! View of a result on a client agent.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use model::CheckServiceNode;
 
-use super::summary::{is_kept, summarize};
-use crate::limits::SUMMARY_BUCKETS_MAX;
-use crate::request::views::{Base, Delta, EncodedRow, Version};
-use crate::request::{Body, Form, Query, RequestError, Rows, failure};
-
-/// Limit on the nesting of a row, which wraps a service that is within the limit for commands.
-const ROW_NESTING_MAX: usize = 2 * state::limits::NESTING_MAX;
+use super::rows::{VersionedRows, decode_instance};
+use crate::request::views::{Delta, EncodedRow, Version};
+use crate::request::{Body, Form, Query, RequestError, Rows};
 
 enum Data {
     Json(Bytes),
@@ -20,7 +15,6 @@ enum Data {
 }
 
 struct Row {
-    hash: u128,
     size: usize,
     data: Data,
 }
@@ -30,8 +24,7 @@ pub struct LocalView {
     form: Form,
     /// True if an empty result means that nothing was found.
     needs_rows: bool,
-    rows: BTreeMap<Bytes, Row>,
-    version: Version,
+    rows: VersionedRows<Row>,
     bytes: usize,
     /// Body for the current rows, once a caller has asked for it.
     body: Option<Body>,
@@ -42,20 +35,13 @@ impl LocalView {
     #[must_use]
     pub fn new(query: &Query, form: Form) -> Self {
         let needs_rows = matches!(query, Query::KvList { .. } | Query::KvKeys { .. });
-        Self {
-            form,
-            needs_rows,
-            rows: BTreeMap::new(),
-            version: Version::default(),
-            bytes: 0,
-            body: None,
-        }
+        Self { form, needs_rows, rows: VersionedRows::default(), bytes: 0, body: None }
     }
 
     /// Returns the version of its contents.
     #[must_use]
     pub fn version(&self) -> Version {
-        self.version
+        self.rows.version()
     }
 
     /// Returns the memory of the rows and the body, in bytes.
@@ -67,8 +53,7 @@ impl LocalView {
     /// Returns the summary for a server that does not know the version.
     #[must_use]
     pub fn summary(&self) -> Bytes {
-        let buckets = self.rows.len().min(SUMMARY_BUCKETS_MAX);
-        summarize(self.rows.values().map(|row| row.hash), buckets).into()
+        self.rows.summary()
     }
 
     /// Applies a delta. Returns false and changes nothing if that would not yield its version,
@@ -77,54 +62,28 @@ impl LocalView {
     /// # Errors
     /// Returns an error if a row cannot be decoded. Nothing is changed.
     pub fn apply(&mut self, delta: Delta) -> Result<bool, RequestError> {
-        let dropped = |equal: &[u8]| {
-            let rows = self.rows.iter().filter(|(_, row)| !is_kept(row.hash, equal));
-            rows.map(|(key, _)| (key.clone(), None)).collect()
-        };
-        let mut changes: BTreeMap<Bytes, Option<EncodedRow>> = match &delta.base {
-            _ if delta.version == self.version => return Ok(true),
-            Base::Unknown => return Ok(false),
-            Base::Held => BTreeMap::new(),
-            Base::Buckets(equal) => dropped(equal),
-            Base::Empty => dropped(&[]),
-        };
-        changes.extend(delta.changes);
-        let mut version = Version { index: delta.version.index, ..self.version };
+        let index = delta.version.index;
+        let Some(changes) = self.rows.changes(delta) else { return Ok(false) };
         let mut decoded = Vec::new();
         for (key, row) in changes {
-            let old = self.rows.get(&key).map(|it| it.hash);
-            let new = row.as_ref().map(|it| it.hash);
-            if old != new {
-                old.into_iter().for_each(|hash| version.remove(hash));
-                new.into_iter().for_each(|hash| version.add(hash));
-                decoded.push((key, row.map(|row| self.decode(row)).transpose()?));
-            }
+            decoded.push((key, row.map(|row| self.decode(row)).transpose()?));
         }
-        if version != delta.version {
-            return Ok(false);
-        }
-        self.version = version;
+        self.rows.set_index(index);
         for (key, row) in decoded {
-            self.bytes += row.as_ref().map_or(0, |row| row.size);
-            let old = match row {
-                Some(row) => self.rows.insert(key, row),
-                None => self.rows.remove(&key),
-            };
+            self.bytes += row.as_ref().map_or(0, |(_, row)| row.size);
+            let old = self.rows.set(key, row);
             self.bytes -= old.map_or(0, |row| row.size);
             self.body = None;
         }
         Ok(true)
     }
 
-    fn decode(&self, row: EncodedRow) -> Result<Row, RequestError> {
+    fn decode(&self, row: EncodedRow) -> Result<(u128, Row), RequestError> {
         let data = match self.form {
             Form::Json => Data::Json(row.data),
-            Form::Rows => Data::Health(
-                msgpack::decode(&row.data, ROW_NESTING_MAX)
-                    .map_err(|error| failure!("failed to decode a row from the server: {error}"))?,
-            ),
+            Form::Rows => Data::Health(decode_instance(&row)?),
         };
-        Ok(Row { hash: row.hash, size: row.size, data })
+        Ok((row.hash, Row { size: row.size, data }))
     }
 
     /// Returns the body that a server would send without a view. All callers share it until a row
@@ -149,7 +108,7 @@ impl LocalView {
             }
         }
         json.push(b']');
-        let found = !self.needs_rows || !self.rows.is_empty();
+        let found = !self.needs_rows || self.version().rows > 0;
         match self.form {
             Form::Json => Body::Json { found, json: json.into_boxed_slice().into() },
             Form::Rows => Body::Rows(Rows::Health(Arc::new(instances))),

@@ -12,12 +12,14 @@
 mod feed;
 mod feeds;
 mod local;
+mod rows;
 mod summary;
 mod topic;
 
 pub use feeds::FeedHold;
 pub(crate) use feeds::{FeedKey, Feeds};
 pub use local::LocalView;
+pub use rows::{VersionedRows, decode_instance};
 pub use topic::{Dependencies, Topic, is_narrow};
 
 use crate::request::{Page, Query, ReadOptions};

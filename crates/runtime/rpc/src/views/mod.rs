@@ -1,7 +1,7 @@
 //! Views of a client agent: it keeps the results of reads, so that servers only send deltas
 //! (see [`server::views`]), and so that discovery survives the loss of all servers.
 //!
-//! This layer is below `Backend::call`, so it serves HTTP, DNS, streams and proxies alike. Each read
+//! This layer is below `Backend::call`, so it serves HTTP, DNS and proxies alike. Each read
 //! still goes to a server, which checks its token and its consistency.
 //!
 //! # Design: views of client agents
@@ -16,6 +16,8 @@
 //! - A version is the index and a sum of the hashes of the rows. If a feed does not know it, both
 //!   sides compare digests of buckets of rows. So servers keep no history of states, and a restore
 //!   or new permissions need no special case.
+//! - A stream of instances only passes rows on, so it keeps their hashes itself. Its reads already
+//!   name a version, and get the delta unchanged.
 //! - A server can always send the ordinary result instead. That covers full budgets,
 //!   and queries whose rows depend on each other.
 //! - Between the reads of their callers, views share one subscription (see `subscription`), which
@@ -216,6 +218,15 @@ impl Views {
 
     /// Handles a request, with its view if it has one.
     fn route(&self, request: Request) -> Pending<'_, Response> {
+        if matches!(&request.action, Action::Read(options, _) if options.view.is_some()) {
+            return Box::pin(async move {
+                let response = self.send(request).await?;
+                if let Response::Read(_, body) = &response {
+                    table::count_update(body);
+                }
+                Ok(response)
+            });
+        }
         match (self.open(&request), request) {
             (Some(view), Request { action: Action::Read(options, query), .. }) => {
                 let exact = (query != view.0.key.query).then(|| Box::new(query));

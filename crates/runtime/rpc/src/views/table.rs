@@ -8,7 +8,7 @@ use std::time::Duration;
 use bounded_cache::{KEY_BYTES_MAX, key_bytes};
 use model::Token;
 use parking_lot::Mutex;
-use server::request::views::{Base, HeldView, ViewWatch};
+use server::request::views::{Base, Delta, HeldView, ViewWatch};
 use server::request::{Body, Form, Query, ReadMeta, ReadOptions, RequestError, Rows};
 use server::views::{LocalView, has_deltas};
 use telemetry::Counter;
@@ -26,6 +26,33 @@ static RESUMES: Counter = Counter::new("client.view.resumes");
 static RESETS: Counter = Counter::new("client.view.resets");
 static FALLBACKS: Counter = Counter::new("client.view.fallbacks");
 static BYTES: Counter = Counter::new("client.view.bytes");
+
+fn count_delta(delta: &Delta) {
+    match delta.base {
+        Base::Held if !delta.changes.is_empty() => DELTAS.count(),
+        Base::Held | Base::Unknown => return,
+        Base::Buckets(_) => RESUMES.count(),
+        Base::Empty => RESETS.count(),
+    }
+    let rows = delta.changes.iter().filter_map(|(_, row)| row.as_ref());
+    BYTES.add(rows.map(|row| row.data.len() as u64).sum());
+}
+
+/// Counts the update of a view that its caller keeps.
+pub(super) fn count_update(body: &Body) {
+    match body {
+        Body::Rows(Rows::Delta(delta)) => count_delta(delta),
+        whole if bytes_of(whole) >= VIEW_REPORTED_WHOLE_BYTES => FALLBACKS.count(),
+        _ => {}
+    }
+}
+
+fn bytes_of(body: &Body) -> usize {
+    match body {
+        Body::Json { json, .. } => json.len(),
+        Body::Rows(rows) => server::cost::weight(rows) as usize,
+    }
+}
 
 /// Identity of a view. Tokens never share one.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -210,26 +237,13 @@ impl Contents {
         body: Body,
     ) -> Result<bool, RequestError> {
         if let Body::Rows(Rows::Delta(delta)) = body {
-            let counter = match delta.base {
-                Base::Held if !delta.changes.is_empty() => Some(&DELTAS),
-                Base::Held | Base::Unknown => None,
-                Base::Buckets(_) => Some(&RESUMES),
-                Base::Empty => Some(&RESETS),
-            };
-            if let Some(counter) = counter {
-                counter.count();
-                let rows = delta.changes.iter().filter_map(|(_, row)| row.as_ref());
-                BYTES.add(rows.map(|row| row.data.len() as u64).sum());
-            }
+            count_delta(&delta);
             if !self.rows.apply(*delta)? {
                 return Ok(false);
             }
             (self.whole, self.has_fallen_back) = (None, false);
         } else {
-            let bytes = match &body {
-                Body::Json { json, .. } => json.len(),
-                Body::Rows(rows) => server::cost::weight(rows) as usize,
-            };
+            let bytes = bytes_of(&body);
             if bytes >= VIEW_REPORTED_WHOLE_BYTES {
                 self.report_whole(key, bytes);
             }

@@ -8,22 +8,22 @@
 //! The rows that are being sent share one budget. A stream can drop them after any event and read
 //! the rest again, so a slow client never keeps that memory from other streams.
 
-use std::collections::hash_map::DefaultHasher;
-use std::collections::{BTreeSet, HashMap};
-use std::hash::{Hash, Hasher};
+mod instances;
+mod known;
+
+use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body as HttpBody, Bytes};
 use backend::Backend;
-use budget::{Account, Class, FairQueue, Permit, Principal, Queue, RequestContext, Reservation};
+use budget::{
+    Account, Class, FairQueue, Overloaded, Permit, Principal, Queue, RequestContext, Reservation,
+};
 use futures::stream::{self, Stream, StreamExt as _};
 use http::header::{CACHE_CONTROL, HeaderValue};
-use model::{
-    CheckServiceNode, HealthCheck, Key, KvEntry, KvPosition, KvSince, Node, NodeService, Timestamp,
-    Token,
-};
+use model::{Key, KvEntry, KvPosition, KvSince, Timestamp, Token};
 use serde::Serialize;
 use serde_json::json;
 use server::operation::{self, Instances, TypedQuery};
@@ -33,9 +33,8 @@ use tokio::time::{Instant, timeout};
 
 use super::extract::{Call, parse_u64};
 use super::limits::{
-    STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_KEY_BYTES, STREAM_PAUSE_PER_ROW,
-    STREAM_PERMIT_TIME, STREAM_QUEUED_FRAME_BYTES_MAX, STREAM_RESET_AFTER_RESTORE,
-    STREAM_ROW_BYTES, STREAM_ROWS_MAX, STREAM_STALL_MAX,
+    STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_KEY_BYTES, STREAM_PERMIT_TIME,
+    STREAM_QUEUED_FRAME_BYTES_MAX, STREAM_RESET_AFTER_RESTORE, STREAM_ROWS_MAX, STREAM_STALL_MAX,
 };
 use super::reply::{Failure, HttpResult, Reply};
 
@@ -56,7 +55,7 @@ pub async fn health(call: &Call<'_>, query: TypedQuery<Instances>) -> HttpResult
     let resume = resume_index(call)?;
     let query = call.of_peer(query);
     let memory = call.admit_stream(0).await?;
-    Ok(reply(start(memory, move |frames| watch_health(source, frames, query, resume))))
+    Ok(reply(start(memory, move |frames| instances::watch(source, frames, query, resume))))
 }
 
 /// Returns the index from which to continue: `Last-Event-ID`, otherwise `?index`; 0 for everything.
@@ -116,6 +115,12 @@ impl From<RequestError> for End {
     }
 }
 
+impl From<Overloaded> for End {
+    fn from(error: Overloaded) -> Self {
+        Self::Because(format!("{error}; resume from the last event ID"))
+    }
+}
+
 /// Sender of events to the client.
 struct Frames {
     sender: mpsc::Sender<Bytes>,
@@ -158,8 +163,7 @@ impl Frames {
     }
 
     fn reserve(&self, class: Class, bytes: usize) -> Result<Reservation, End> {
-        let taken = self.account.try_reserve(class, bytes);
-        taken.map_err(|error| End::Because(format!("{error}; resume from the last event ID")))
+        Ok(self.account.try_reserve(class, bytes)?)
     }
 
     /// Takes memory for rows to send, if it is free.
@@ -294,15 +298,19 @@ impl StreamSource {
         Ok((meta, rows, permit))
     }
 
-    async fn read<T>(&self, query: TypedQuery<T>, min_index: u64) -> Result<(ReadMeta, T), End> {
-        let options = ReadOptions {
+    fn options(&self, min_index: u64) -> ReadOptions {
+        ReadOptions {
             consistency: self.consistency,
             max_stale_ms: self.max_stale_ms,
             min_index,
             wait_ms: u64::try_from(STREAM_KEEPALIVE.as_millis()).unwrap_or(u64::MAX),
             filter: self.filter.clone(),
             ..ReadOptions::default()
-        };
+        }
+    }
+
+    async fn read<T>(&self, query: TypedQuery<T>, min_index: u64) -> Result<(ReadMeta, T), End> {
+        let options = self.options(min_index);
         Ok(self.backend.send(&self.datacenter, self.token.clone(), query.with(options)).await?)
     }
 
@@ -313,14 +321,6 @@ impl StreamSource {
         let from = Some(KvPosition::after(seen));
         let read = leader.read(operation::key_changes(prefix.clone(), seen, from), 0);
         read.await.is_ok_and(|(_, changes)| changes.index < seen)
-    }
-
-    /// Returns whether a result below an index that this stream has seen came from a server that is
-    /// behind, which is assumed unless the leader is below that index too.
-    async fn is_behind(&self, query: &TypedQuery<Instances>, seen: u64) -> bool {
-        let leader = Self { consistency: Consistency::Default, ..self.clone() };
-        self.consistency == Consistency::Stale
-            && !leader.read(query.clone(), 0).await.is_ok_and(|(meta, _)| meta.index < seen)
     }
 
     async fn known_keys(&self, prefix: &Key) -> Result<BTreeSet<Key>, End> {
@@ -595,224 +595,5 @@ impl KeyEvent {
             Self::Put(entry) => Some(entry),
             Self::Delete { .. } => None,
         }
-    }
-}
-
-/// Service, node and ID of an instance.
-type InstanceName = (String, String, String);
-
-/// Instances that a client has.
-type KnownInstances = HashMap<InstanceName, Fingerprint>;
-
-/// Means to recognize an unchanged row.
-struct Fingerprint {
-    hash: u64,
-    /// Set if the state or a view shares the row, so that the next result can have the same parts.
-    parts: Option<Parts>,
-    /// The row is in the result that is being compared.
-    is_seen: bool,
-}
-
-/// Addresses of the parts of a row. Weak references keep them from being reused.
-struct Parts(Weak<Node>, Weak<NodeService>, [Weak<[Arc<HealthCheck>]>; 2]);
-
-impl Fingerprint {
-    fn of(row: &CheckServiceNode) -> Self {
-        let mut hasher = DefaultHasher::new();
-        model::to_json(row).unwrap_or_default().hash(&mut hasher);
-        let parts = (Arc::strong_count(&row.service) > 1).then(|| {
-            let checks = [row.checks.shared(), row.checks.own()].map(Arc::downgrade);
-            Parts(Arc::downgrade(&row.node), Arc::downgrade(&row.service), checks)
-        });
-        Self { hash: hasher.finish(), parts, is_seen: true }
-    }
-
-    /// Returns whether a row has the same parts, so that it need not be encoded for a comparison.
-    fn has_parts_of(&self, row: &CheckServiceNode) -> bool {
-        self.parts.as_ref().is_some_and(|Parts(node, service, [shared, own])| {
-            node.as_ptr() == Arc::as_ptr(&row.node)
-                && service.as_ptr() == Arc::as_ptr(&row.service)
-                && std::ptr::addr_eq(shared.as_ptr(), Arc::as_ptr(row.checks.shared()))
-                && std::ptr::addr_eq(own.as_ptr(), Arc::as_ptr(row.checks.own()))
-        })
-    }
-}
-
-async fn watch_health(
-    source: StreamSource,
-    frames: Frames,
-    query: TypedQuery<Instances>,
-    resume: u64,
-) -> Result<(), End> {
-    let mut known = KnownInstances::new();
-    let mut memory = Reservation::default();
-    let mut index = 0;
-    let mut seen = resume;
-    let mut resume = Some(resume);
-    // True if the leader has confirmed that the state is older than the last result.
-    let mut is_replaced = false;
-    let mut start = 0;
-    let mut awaited = None;
-    loop {
-        let (permit, bytes_max) = awaited.take().unzip();
-        let (meta, rows) = source.read(query.clone(), index).await?;
-        within_limit(rows.len())?;
-        // The rows must be gone before any wait, because the permit may only cover a part of them.
-        if meta.index == index || (meta.index < seen && !is_replaced) {
-            drop((rows, permit));
-            is_replaced = meta.index != index && !source.is_behind(&query, seen).await;
-            index = if is_replaced { 0 } else { seen };
-            frames.send(Bytes::from_static(NOTHING_NEW)).await?;
-            continue;
-        }
-        // The new names add to the known ones until the deletions are sent.
-        let names = rows
-            .iter()
-            .map(|it| it.service.service.len() + it.node.node.len() + it.service.id.len());
-        let previous = std::mem::replace(
-            &mut memory,
-            frames.take(names.sum::<usize>() + rows.len() * STREAM_ROW_BYTES)?,
-        );
-        // Deleted instances are not stored, so a stream can only be resumed if the client has
-        // missed nothing.
-        let last = resume.filter(|last| *last != 0);
-        if last == Some(meta.index) {
-            known = rows.iter().map(|row| (name_of(row), Fingerprint::of(row))).collect();
-        }
-        let bytes_max = bytes_max.unwrap_or(frames.queue().weight_max());
-        let mut next_start = start;
-        let batch = Batch::of(&mut known, &rows, &mut next_start, bytes_max);
-        let bytes = batch.bytes;
-        let pause = STREAM_PAUSE_PER_ROW * rows.len() as u32;
-        drop(rows);
-        let Some(permit) = permit.or_else(|| frames.try_permit(bytes)) else {
-            drop(batch);
-            // The rows are read again, and more of them may have changed by then.
-            let bytes = bytes.saturating_mul(2).min(bytes_max);
-            (awaited, index) = (Some((frames.wait_for_permit(bytes).await, bytes)), 0);
-            continue;
-        };
-        (start, resume) = (next_start, None);
-        if last.is_some_and(|last| last != meta.index) {
-            frames.event("reset", None, &json!({"Index": meta.index})).await?;
-        }
-        let Some(gone) = batch.send(&frames, &mut known, permit).await? else {
-            // The old instances are only removed after all new ones are sent.
-            within_limit(known.len() / 2)?;
-            frames.drained().await?;
-            index = 0;
-            continue;
-        };
-        for name in gone {
-            known.remove(&name);
-            let (service, node, id) = name;
-            frames
-                .event("delete", None, &json!({"Service": service, "Node": node, "ServiceID": id}))
-                .await?;
-        }
-        (index, seen, is_replaced) = (meta.index, meta.index, false);
-        frames.event("current", Some(index), &json!({"Index": index})).await?;
-        drop(previous);
-        tokio::time::sleep(pause).await;
-    }
-}
-
-fn name_of(row: &CheckServiceNode) -> InstanceName {
-    (row.service.service.to_string(), row.node.node.to_string(), row.service.id.to_string())
-}
-
-/// Part of a result that a client lacks.
-struct Batch {
-    /// New and changed instances, with their fingerprints.
-    changed: Vec<(Fingerprint, CheckServiceNode)>,
-    /// Memory of these instances.
-    bytes: usize,
-    /// Instances that are gone; `None` if further changes did not fit.
-    gone: Option<Vec<InstanceName>>,
-}
-
-impl Batch {
-    /// Selects changes up to `bytes_max` of memory, and at least one. The search begins at the row
-    /// `start` and moves it, so that early rows cannot keep later ones from being sent.
-    fn of(
-        known: &mut KnownInstances,
-        rows: &[CheckServiceNode],
-        start: &mut usize,
-        bytes_max: usize,
-    ) -> Self {
-        known.values_mut().for_each(|it| it.is_seen = false);
-        let mut changed = Vec::new();
-        let mut bytes = 0;
-        let mut name = InstanceName::default();
-        let skipped = std::mem::take(start);
-        for (number, row) in rows.iter().enumerate().cycle().skip(skipped).take(rows.len()) {
-            row.service.service.as_str().clone_into(&mut name.0);
-            row.node.node.as_str().clone_into(&mut name.1);
-            row.service.id.as_str().clone_into(&mut name.2);
-            let mut old = known.get_mut(&name);
-            if let Some(old) = &mut old {
-                old.is_seen = true;
-                if old.has_parts_of(row) {
-                    continue;
-                }
-            }
-            let new = Fingerprint::of(row);
-            if let Some(old) = old.filter(|old| old.hash == new.hash) {
-                *old = new;
-                continue;
-            }
-            let weight = server::cost::weight(std::slice::from_ref(row)) as usize;
-            if bytes + weight > bytes_max && !changed.is_empty() {
-                *start = number;
-                return Self { changed, bytes, gone: None };
-            }
-            bytes += weight;
-            changed.push((new, row.clone()));
-        }
-        let gone = known.iter().filter(|(_, it)| !it.is_seen).map(|(name, _)| name.clone());
-        Self { changed, bytes, gone: Some(gone.collect()) }
-    }
-
-    /// Sends the instances. Returns those that are gone, or `None` if changes remain.
-    async fn send(
-        self,
-        frames: &Frames,
-        known: &mut KnownInstances,
-        permit: RowPermit,
-    ) -> Result<Option<Vec<InstanceName>>, End> {
-        for (fingerprint, row) in self.changed {
-            if !frames.offer(frame("put", None, &row), &permit).await? {
-                return Ok(None);
-            }
-            known.insert(name_of(&row), fingerprint);
-        }
-        Ok(self.gone)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_rows_with_new_parts_are_encoded() {
-        let row = |id: &str| CheckServiceNode {
-            node: Arc::default(),
-            service: Arc::new(NodeService { id: id.into(), ..NodeService::default() }),
-            checks: Vec::new().into(),
-        };
-        let stored = ["same", "node", "service", "checks", "gone"].map(row);
-        let mut rows = stored.to_vec();
-        // With a wrong hash, each row that is encoded counts as changed.
-        let known =
-            rows.iter().map(|it| (name_of(it), Fingerprint { hash: 0, ..Fingerprint::of(it) }));
-        let mut known: KnownInstances = known.collect();
-        rows[1].node = Arc::default();
-        rows[2].service = row("service").service;
-        rows[3].checks = vec![Arc::default()].into();
-        let batch = Batch::of(&mut known, &rows[..4], &mut 0, usize::MAX);
-        let changed = Vec::from_iter(batch.changed.iter().map(|(_, it)| it.service.id.as_str()));
-        assert_eq!(changed, ["node", "service", "checks"]);
-        assert_eq!(batch.gone, Some(vec![name_of(&stored[4])]));
     }
 }
