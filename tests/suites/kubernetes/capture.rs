@@ -28,11 +28,13 @@ const QUEUE_BYTES: usize = 64 << 20;
 
 /// Result of a capture.
 #[derive(Default, Deserialize, Serialize)]
-struct Captured {
+pub struct Captured {
     /// Number of packets. Each interface on the way counts.
-    packets: u64,
+    pub packets: u64,
     /// UUIDs in plain text.
-    uuids: BTreeSet<String>,
+    pub uuids: BTreeSet<String>,
+    /// True if a packet had a private key in PEM format.
+    pub has_private_key: bool,
 }
 
 /// Captures in the current network namespace until stdin is closed, and prints the result.
@@ -57,6 +59,7 @@ pub fn run() -> Result<()> {
         captured.packets += 1;
         let mut rest = packet;
         while rest.skip_until(b'-')? > 0 {
+            captured.has_private_key |= packet[..length - rest.len()].ends_with(b"PRIVATE KEY-");
             let start = (length - rest.len()).saturating_sub(9);
             if let Some(uuid) =
                 packet.get(start..start + 36).filter(|it| it[13] == b'-' && it[18] == b'-')
@@ -139,11 +142,13 @@ impl Capture {
         Ok(())
     }
 
-    fn stop(self) -> Result<Captured> {
+    /// Ends the capture, and returns the results of all nodes.
+    pub fn stop(self) -> Result<Captured> {
         let mut all = Captured::default();
         for child in self.0 {
             let one: Captured = serde_json::from_slice(&child.wait_with_output()?.stdout)?;
             all.packets += one.packets;
+            all.has_private_key |= one.has_private_key;
             all.uuids.extend(one.uuids);
         }
         Ok(all)

@@ -5,6 +5,7 @@
 //! the environment variables. With the argument `load`, `application`, `calls`, `http`, `exchange`, `capture`,
 //! `control`, `faults`, `named` or `caller`, the same program runs inside the cluster's network.
 
+mod adverse;
 mod application;
 mod campaign;
 mod capture;
@@ -65,6 +66,8 @@ const SIDECARS: &str = "sidecars";
 const SWITCHING: &str = "switching";
 /// Group that checks the answers of discovery. Its kubelets use the default intervals too.
 const DISCOVERY: &str = "discovery";
+/// Group on the oldest supported Kubernetes, with routed pods and a node that joins late.
+const ADVERSE: &str = "adverse";
 /// Group with new and broken nodes in the mesh.
 const NODES: &str = "nodes";
 /// Groups that run on `examples/production.yaml`.
@@ -74,7 +77,7 @@ const PRODUCTION: &[&str] = &[MAIN, SERVERS, SECRETS];
 const CASES: &[Grouped<Test>] = &[
     ("kubectl_apply_works_the_first_time_and_delete_cleans_up", install::by_kubectl, &[INSTALLATION]),
     ("helm_install_with_its_cluster_works_the_first_time", install::by_helm, &[INSTALLATION]),
-    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, DISCOVERY, SERVERS, SECRETS, SWITCHING, SIDECARS, NODES]),
+    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, DISCOVERY, SERVERS, SECRETS, SWITCHING, SIDECARS, ADVERSE, NODES]),
     ("the_example_cluster_gets_ready", cluster::becomes_ready, PRODUCTION),
     ("status_columns_and_pods_are_as_promised", cluster::is_as_promised, &[MAIN]),
     ("a_write_on_one_node_is_read_through_the_agent_of_another", discovery::write_and_read_across_nodes, PRODUCTION),
@@ -117,6 +120,12 @@ const CASES: &[Grouped<Test>] = &[
     ("converted_values_serve_the_pods_of_a_team", switching::converted_values, &[SWITCHING]),
     ("a_machine_finds_and_calls_a_node_port", switching::node_port, &[SWITCHING]),
     ("traefik_enters_the_mesh_with_an_intention", switching::ingress_guide, &[SWITCHING]),
+    ("routed_pods_join_the_mesh_on_the_oldest_kubernetes", adverse::started, &[ADVERSE]),
+    ("intentions_apply_while_a_node_joins", adverse::late_node, &[ADVERSE]),
+    ("intentions_apply_on_a_full_node", adverse::full_node, &[ADVERSE]),
+    ("intentions_apply_during_a_drain", adverse::drained, &[ADVERSE]),
+    ("proxies_without_agents_get_their_keys_encrypted", adverse::without_agents, &[ADVERSE]),
+    ("deleting_the_namespace_of_the_mesh_frees_the_pods", adverse::namespace_deleted, &[ADVERSE]),
     ("a_new_node_gets_pods_once_it_protects_them", mesh_nodes::new_node, &[NODES]),
     ("proxies_serve_through_a_restore", mesh_nodes::restored, &[NODES]),
     ("a_broken_helper_stops_its_rollout", mesh_nodes::broken_rollout, &[NODES]),

@@ -14,7 +14,8 @@ const NAMESPACE: &str = "bank";
 const NODE: &str = "test-node3";
 const PROXIES: [&str; 3] = ["pods", "-l", "app.kubernetes.io/component=mesh"];
 
-fn patch(environment: &Environment, spec: &Value) -> Result<()> {
+/// Changes the spec of the cluster.
+pub fn patch(environment: &Environment, spec: &Value) -> Result<()> {
     let patch = json!({"spec": spec}).to_string();
     environment.kubectl.run(&["patch", "cc/consul", "--type=merge", "-p", &patch]).map(drop)
 }
@@ -28,7 +29,7 @@ fn plugin(environment: &Environment, arguments: &[&str]) -> Result<String> {
 }
 
 /// Waits for a line of `kubectl consul status` with all texts.
-fn shows(environment: &Environment, texts: &[&str]) -> Result<()> {
+pub fn shows(environment: &Environment, texts: &[&str]) -> Result<()> {
     wait_for(&format!("a status with {texts:?}"), CHANGED_MAX, || {
         let status = plugin(environment, &["status"])?;
         ensure!(status.lines().any(|line| texts.iter().all(|it| line.contains(it))), "{status}");
@@ -36,7 +37,8 @@ fn shows(environment: &Environment, texts: &[&str]) -> Result<()> {
     })
 }
 
-fn wait_until_secure(environment: &Environment) -> Result<()> {
+/// Waits for the condition `MeshSecure`.
+pub fn wait_until_secure(environment: &Environment) -> Result<()> {
     let wait = ["wait", "--for=condition=MeshSecure", "cc/consul", "--timeout=300s"];
     environment.kubectl.run(&wait).map(drop)
 }

@@ -29,7 +29,7 @@ impl Cluster {
         self.layout.nodes().remove(0)
     }
 
-    /// Starts a component on a node.
+    /// Starts a component on a node. On a node that joins late, the process waits until then.
     pub(super) fn start(
         &self,
         node: &Node,
@@ -37,7 +37,14 @@ impl Cluster {
         component: &str,
         args: impl FnOnce(&mut Command),
     ) -> Result<()> {
-        self.start_program(node, name, &components::program(&self.layout.cache, component), args)
+        let program = components::of_cluster(&self.layout, component)?;
+        if !self.layout.joins_late(node) {
+            return self.start_program(node, name, &program, args);
+        }
+        self.start_program(node, name, Path::new("sh"), |shell| {
+            shell.args(["-c", r#"until [ -e "$0" ]; do sleep 1; done; exec "$@""#]);
+            args(shell.arg(self.layout.join_file()).arg(program));
+        })
     }
 
     /// Starts a program on a node and records its process ID for `down`.

@@ -6,8 +6,9 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
+use super::layout::Layout;
 use crate::debian::Pinned;
 use crate::progress::{long_step, step};
 use crate::shell::{command, run};
@@ -107,6 +108,19 @@ const PACKAGED: &[Packaged] = &[
     },
 ];
 
+/// Oldest supported Kubernetes.
+const OLDEST: Packaged = Packaged {
+    version: "kubernetes-v1.30.3-conda-forge",
+    programs: &[
+        "kube-apiserver",
+        "kube-controller-manager",
+        "kube-scheduler",
+        "kubelet",
+        "kube-proxy",
+    ],
+    source: Source::Conda(&["kubernetes-server=1.30.3", "kubernetes-node=1.30.3"]),
+};
+
 impl Packaged {
     /// Returns the packaged build of a component, if this machine can download one.
     fn of(name: &str) -> Option<&'static Self> {
@@ -157,6 +171,21 @@ pub fn program(cache: &Path, name: &str) -> PathBuf {
     let downloaded = Packaged::of(name).map(|it| it.dir(cache).join(name));
     let built = || cache.join("bin").join(find(name).0.version).join(name);
     downloaded.filter(|path| path.exists()).unwrap_or_else(built)
+}
+
+/// Returns the path of a component in the version of a cluster. Downloads the oldest version if it
+/// is needed and not cached.
+pub fn of_cluster(layout: &Layout, name: &str) -> Result<PathBuf> {
+    if !layout.is_adverse || !OLDEST.programs.contains(&name) {
+        return Ok(program(&layout.cache, name));
+    }
+    let path = OLDEST.dir(&layout.cache).join(name);
+    if !path.exists() {
+        OLDEST
+            .download(&layout.cache, name)
+            .context("the oldest Kubernetes comes from conda-forge, which needs micromamba")?;
+    }
+    Ok(path)
 }
 
 /// Builds the components of a cluster that are not cached.

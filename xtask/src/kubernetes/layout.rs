@@ -142,6 +142,9 @@ pub struct Layout {
     /// True if kubelets deliver changed Secrets and ConfigMaps about once a minute, as on other
     /// clusters. Otherwise they do it every five seconds, which shortens the tests.
     pub has_default_timing: bool,
+    /// True for the oldest supported Kubernetes, with routes to pods in place of a bridge, and a
+    /// last node that joins late.
+    pub is_adverse: bool,
 }
 
 impl Layout {
@@ -154,6 +157,7 @@ impl Layout {
             cache,
             families: families()?,
             has_default_timing: std::env::var_os(DEFAULT_TIMING).is_some(),
+            is_adverse: false,
         })
     }
 
@@ -203,6 +207,16 @@ impl Layout {
     /// Returns the path of a file in the directory of certificates.
     pub fn pki(&self, name: &str) -> PathBuf {
         self.run.join("pki").join(name)
+    }
+
+    /// Reports whether a node only joins once [`Self::join_file`] exists.
+    pub fn joins_late(&self, node: &Node) -> bool {
+        self.is_adverse && node.number == self.purpose.node_count()
+    }
+
+    /// Returns the path of the file with which a test lets the late node join.
+    pub fn join_file(&self) -> PathBuf {
+        self.run.join("join")
     }
 
     /// Returns all nodes in order.

@@ -103,7 +103,8 @@ impl Cluster {
     fn nodes_are_ready(&self) -> Result<bool> {
         let list = run(self.kubectl().args(["get", "nodes", "--no-headers"]))?;
         let ready = list.lines().filter(|line| line.split_whitespace().nth(1) == Some("Ready"));
-        Ok(ready.count() == self.layout.purpose.node_count())
+        let nodes = self.layout.nodes();
+        Ok(ready.count() >= nodes.iter().filter(|node| !self.layout.joins_late(node)).count())
     }
 
     /// Returns what the nodes report, and the last lines of their kubelets' logs, which are removed

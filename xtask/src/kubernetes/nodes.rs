@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::cluster::Cluster;
-use super::components::program;
 use super::images::{self, BUSYBOX, COREDNS, PAUSE};
 use super::layout::{Family, Layout, Node};
 use super::mounts;
@@ -15,6 +14,9 @@ use crate::shell::{command, run};
 use crate::wait::wait_until;
 
 const CONTAINERD_READY_MAX: Duration = Duration::from_secs(120);
+/// Taint that the documentation recommends for new nodes.
+const STARTUP_TAINT: &str =
+    "startup-taint.cluster-autoscaler.kubernetes.io/concord-mesh:NoSchedule";
 const CGROUPS: &str = "/sys/fs/cgroup";
 /// Network plugins of the Debian package.
 const INSTALLED_PLUGINS: &str = "/usr/lib/cni";
@@ -81,8 +83,10 @@ pub fn start_kubelet(cluster: &Cluster, node: &Node) -> Result<()> {
     std::fs::write(&config, kubelet_config(layout, node))?;
     let root = node.dir.join("kubelet");
     std::fs::create_dir_all(&root)?;
-    let kubelet = program(&layout.cache, "kubelet");
-    cluster.start_program(node, &format!("kubelet-{}", node.name()), &kubelet, |kubelet| {
+    cluster.start(node, &format!("kubelet-{}", node.name()), "kubelet", |kubelet| {
+        if layout.joins_late(node) {
+            kubelet.arg(format!("--register-with-taints={STARTUP_TAINT}"));
+        }
         kubelet.args([
             format!("--config={}", config.display()),
             format!(
@@ -97,8 +101,7 @@ pub fn start_kubelet(cluster: &Cluster, node: &Node) -> Result<()> {
     })?;
     let config = node.dir.join("proxy.yaml");
     std::fs::write(&config, proxy_config(layout, node))?;
-    let proxy = program(&layout.cache, "kube-proxy");
-    cluster.start_program(node, &format!("kube-proxy-{}", node.name()), &proxy, |proxy| {
+    cluster.start(node, &format!("kube-proxy-{}", node.name()), "kube-proxy", |proxy| {
         proxy.arg(format!("--config={}", config.display()));
     })
 }
@@ -162,21 +165,21 @@ fn remove_cgroup_tree(dir: &Path) {
 fn cni_config(layout: &Layout, node: &Node) -> String {
     let range = |family: &Family| serde_json::json!([{"subnet": node.pod_range(*family)}]);
     let route = |family: &Family| serde_json::json!({"dst": family.everywhere()});
+    let mut network = if layout.is_adverse {
+        serde_json::json!({"type": "ptp"})
+    } else {
+        serde_json::json!({"type": "bridge", "bridge": "cni0", "isGateway": true, "ipMasq": false, "hairpinMode": true})
+    };
+    network["ipam"] = serde_json::json!({
+        "type": "host-local",
+        "dataDir": node.dir.join("ipam"),
+        "ranges": layout.families.iter().map(range).collect::<Vec<_>>(),
+        "routes": layout.families.iter().map(route).collect::<Vec<_>>(),
+    });
     serde_json::json!({
         "cniVersion": "0.4.0",
         "name": "concord-test",
-        "plugins": [
-            {
-                "type": "bridge", "bridge": "cni0", "isGateway": true, "ipMasq": false, "hairpinMode": true,
-                "ipam": {
-                    "type": "host-local",
-                    "dataDir": node.dir.join("ipam"),
-                    "ranges": layout.families.iter().map(range).collect::<Vec<_>>(),
-                    "routes": layout.families.iter().map(route).collect::<Vec<_>>(),
-                },
-            },
-            {"type": "portmap", "capabilities": {"portMappings": true}},
-        ],
+        "plugins": [network, {"type": "portmap", "capabilities": {"portMappings": true}}],
     })
     .to_string()
 }

@@ -19,6 +19,9 @@ const ENVOY_IMAGE: &str = "concord-test/envoy:1";
 /// Image of the real Consul, for comparisons.
 const ORACLE_IMAGE: &str = "concord-test/oracle:1";
 
+/// Group of tests for [`Layout::is_adverse`].
+const ADVERSE_GROUP: &str = "adverse";
+
 /// Groups of tests that change Secrets. A fast delivery of these changes would hide outages.
 const SECRETS_GROUPS: [&str; 2] = ["secrets", "discovery"];
 
@@ -69,6 +72,7 @@ pub fn run(log: &Log, group: Option<&str>) -> Result<()> {
     let cases: Vec<&str> = selected.iter().map(String::as_str).collect();
     let image = image::build_for_tests(log)?;
     let mut layout = Layout::new(Purpose::Test)?;
+    layout.is_adverse = group == Some(ADVERSE_GROUP);
     layout.has_default_timing |= group.is_some_and(|name| SECRETS_GROUPS.contains(&name));
     let needs_traefik =
         group == Some(TRAEFIK_GROUP) || cases.iter().any(|it| it.contains("traefik"));
@@ -194,6 +198,7 @@ fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()
     cargo.env("CONCORD_PLUGIN", tools::target_dir().join("debug/kubectl-consul"));
     cargo.env("CONCORD_NODE_NAMESPACE", cluster.first().namespace());
     cargo.env("CONCORD_BRIDGE_NAMESPACE", cluster.layout.fabric());
+    cargo.env("CONCORD_JOIN_FILE", cluster.layout.join_file());
     cargo.env("CONCORD_PROMETHEUS", clients::program("prometheus")?);
     cargo.env("CONCORD_S3", clients::program("versitygw")?);
     cargo.env("CONCORD_IMAGE", image::name());
