@@ -91,14 +91,17 @@ fn build_of(cluster: &ConsulCluster, dns_address: Option<&str>) -> Objects {
 }
 
 #[test]
-fn node_proxies_fall_back_to_https_whenever_the_servers_offer_it() {
-    for (mode, has_tls) in [("Plain", false), ("Both", true), ("Only", true)] {
-        let objects = built(&format!("{{mesh: {{enabled: true}}, tls: {{http: {mode}}}}}"), None);
+fn node_proxies_fall_back_to_https_whenever_the_servers_have_certificates() {
+    for (tls, has_tls) in
+        [("mode: None", false), ("", true), ("http: Both", true), ("http: Only", true)]
+    {
+        let objects = built(&format!("{{mesh: {{enabled: true}}, tls: {{{tls}}}}}"), None);
         let texts = objects.desired.iter().map(|it| serde_json::to_string(it).expect("JSON"));
         let proxies: String = texts.filter(|text| text.contains("\"node-proxy\"")).collect();
-        assert_eq!(proxies.contains("http://consul.prod.svc:8500"), !has_tls, "{mode}");
-        for part in ["https://consul.prod.svc:8501", "server.dc1.consul", "CONSUL_CACERT"] {
-            assert_eq!(proxies.contains(part), has_tls, "{mode}: {part}");
+        assert_eq!(proxies.contains("http://consul-fallback.prod.svc:8500"), !has_tls, "{tls}");
+        for part in ["https://consul-fallback.prod.svc:8501", "server.dc1.consul", "CONSUL_CACERT"]
+        {
+            assert_eq!(proxies.contains(part), has_tls, "{tls}: {part}");
         }
     }
 }

@@ -64,6 +64,11 @@ impl Names {
         format!("{}-mesh", self.cluster)
     }
 
+    /// Returns the name of the Service through which node proxies without an agent reach the servers.
+    pub fn fallback_service(&self) -> String {
+        format!("{}-fallback", self.cluster)
+    }
+
     /// Returns the name of the Service for the servers' HTTP API.
     pub fn http_service(&self) -> String {
         self.cluster.clone()

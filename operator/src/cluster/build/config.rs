@@ -13,6 +13,7 @@ use operator_api::{
 use serde_json::{Map, Value, json};
 
 use super::input::Input;
+use super::trust::fallback_port;
 use crate::access::coredns;
 use crate::kubernetes::hash::hash;
 use operator_api::names::{
@@ -95,6 +96,9 @@ pub fn secret(input: &Input<'_>, component: &str) -> Secret {
 pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     let mut settings = common(names, spec);
     settings.insert("server".to_owned(), true.into());
+    // Also without the mesh, so that turning it on restarts no server.
+    let (scheme, port) = fallback_port(spec);
+    settings["ports"][scheme] = port.into();
     // A stopping server keeps its vote: it transfers leadership and comes back, perhaps with a new
     // address.
     settings.insert("leave_on_terminate".to_owned(), false.into());

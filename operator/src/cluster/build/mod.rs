@@ -101,6 +101,7 @@ fn build_from(input: &Input<'_>, consumers: &Input<'_>) -> Objects {
     objects.want_if(has_clients, workloads::clients(consumers));
     // The node proxies outlast a hibernation, because the pods stay in the mesh.
     let has_mesh = crate::access::mesh::reserves(input.cluster);
+    objects.want_if(has_mesh, public(services::fallback(names, spec)));
     // Without their Service and ServiceAccount, the node proxies open the pods and remove the
     // network plugin when they stop.
     objects.want_if(has_mesh, services::mesh(names));

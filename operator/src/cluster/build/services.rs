@@ -8,6 +8,7 @@ use operator_api::objects::{metadata, named_port, some, unless_empty};
 use operator_api::{ConsulClusterSpec, HttpMode};
 
 use super::pods::peering_selector;
+use super::trust::fallback_port;
 
 /// Returns the headless Service. It includes server pods that are not ready, because servers need
 /// each other to become ready.
@@ -57,6 +58,14 @@ pub fn peering(names: &Names, spec: &ConsulClusterSpec) -> Service {
 /// Returns the Service through which a cluster without data gets a backup.
 pub fn restore(names: &Names, spec: &ConsulClusterSpec) -> Service {
     service(names, &names.restore_service(), "restore", routing(names, "server", http_ports(spec)))
+}
+
+/// Returns the Service for node proxies without an agent. The Service for the HTTP API does not get
+/// its port, because that one can be a load balancer.
+pub fn fallback(names: &Names, spec: &ConsulClusterSpec) -> Service {
+    let (name, number) = fallback_port(spec);
+    let spec = routing(names, "server", vec![port(name, number, "TCP")]);
+    service(names, &names.fallback_service(), "fallback", spec)
 }
 
 /// Returns a Service that selects no pods if the cluster waits for a backup. It keeps its address.

@@ -4,7 +4,7 @@
 use k8s_openapi::api::core::v1::{ConfigMap, KeyToPath, PodSpec, SecretVolumeSource, Volume};
 use operator_api::names::{Names, PORT_HTTP, PORT_HTTPS};
 use operator_api::objects::{env, metadata, read_only_mount, some, volume};
-use operator_api::{ConsulClusterSpec, HttpMode};
+use operator_api::{ConsulClusterSpec, TlsMode};
 
 /// Key of the CA certificates in the Secret of a certificate.
 pub const CA_KEY: &str = "ca.crt";
@@ -30,17 +30,20 @@ pub fn verify_agents(pod: &mut PodSpec, names: &Names, spec: &ConsulClusterSpec,
     set(pod, "CONSUL_TLS_SERVER_NAME", &name);
 }
 
-/// Lets a node proxy verify its agent, and fall back to the servers. Its token and the keys of its
-/// services then leave the node, so it uses HTTPS whenever the servers offer that.
+/// Returns the scheme and the port at which node proxies reach the servers. Tokens and private keys
+/// then leave the node, so that is HTTPS whenever the servers have certificates.
+pub fn fallback_port(spec: &ConsulClusterSpec) -> (&'static str, u16) {
+    if spec.tls.mode == TlsMode::None { ("http", PORT_HTTP) } else { ("https", PORT_HTTPS) }
+}
+
+/// Lets a node proxy verify its agent, and fall back to the servers.
 pub fn reach_agent_or_servers(pod: &mut PodSpec, names: &Names, spec: &ConsulClusterSpec) {
-    let host = format!("{}.{}.svc", names.http_service(), names.namespace);
-    let address = if spec.tls.http == HttpMode::Plain {
-        format!("http://{host}:{PORT_HTTP}")
-    } else {
+    if spec.tls.mode != TlsMode::None {
         verify_agents(pod, names, spec, "client");
         set(pod, "CONCORD_FALLBACK_TLS_SERVER_NAME", &spec.server_name());
-        format!("https://{host}:{PORT_HTTPS}")
-    };
+    }
+    let (scheme, port) = fallback_port(spec);
+    let address = format!("{scheme}://{}.{}.svc:{port}", names.fallback_service(), names.namespace);
     set(pod, "CONCORD_FALLBACK_HTTP_ADDR", &address);
 }
 
