@@ -107,6 +107,21 @@ fn node_proxies_fall_back_to_https_whenever_the_servers_have_certificates() {
 }
 
 #[test]
+fn the_mesh_raises_the_limit_of_connections_without_a_restart() {
+    let own = "server: {extraConfig: {limits: {http_max_conns_per_client: 7}}}";
+    let without = built(&format!("{{{own}}}"), None).desired;
+    let with = built(&format!("{{{own}, mesh: {{enabled: true}}}}"), None).desired;
+    for workload in without.iter().filter(|it| it["spec"]["template"].is_object()) {
+        assert!(with.contains(workload), "{workload}");
+    }
+    let limit = |object: &serde_json::Value| {
+        let settings: serde_json::Value = object["data"]["agent.json"].as_str()?.parse().ok()?;
+        settings["limits"]["http_max_conns_per_client"].as_u64()
+    };
+    assert_eq!(Vec::from_iter(with.iter().filter_map(limit)), [7, 2000]);
+}
+
+#[test]
 fn the_objects_are_those_of_the_golden_files() {
     for (name, spec, dns_address) in CASES {
         let objects = built(spec, *dns_address);

@@ -27,6 +27,9 @@ const AGENT_FILE: &str = "agent.json";
 const BOOTSTRAP_FILE: &str = "bootstrap.json";
 /// Directory of the certificates in a pod.
 pub const TLS_DIR: &str = "/consul/tls";
+/// HTTP connections from one address with the mesh. A node proxy has several blocking queries for
+/// each service, and a node can have 250 pods. The default memory of a client agent holds this many.
+const MESH_CONNECTIONS_MAX: u64 = 2000;
 
 /// Returns the servers' ConfigMap.
 pub fn server(input: &Input<'_>) -> ConfigMap {
@@ -134,14 +137,24 @@ pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
         tls["grpc"] = json!({"verify_incoming": true});
     }
     let mut settings = merged(settings, &spec.server.extra_config);
-    // Added to the user's limits.
-    if let Some(quota) = state_quota(spec)
-        && (settings["limits"].is_null() || settings["limits"].is_object())
-        && settings["limits"]["state_max_bytes"].is_null()
-    {
-        settings["limits"]["state_max_bytes"] = quota.into();
-    }
+    add_limit(&mut settings, "state_max_bytes", state_quota(spec));
+    admit_node_proxies(&mut settings, spec);
     settings
+}
+
+fn admit_node_proxies(settings: &mut Value, spec: &ConsulClusterSpec) {
+    let connections = spec.mesh.enabled.then_some(MESH_CONNECTIONS_MAX);
+    add_limit(settings, "http_max_conns_per_client", connections);
+}
+
+/// Adds a limit to the user's limits, unless the user has set it.
+fn add_limit(settings: &mut Value, name: &str, value: Option<u64>) {
+    if let Some(value) = value
+        && (settings["limits"].is_null() || settings["limits"].is_object())
+        && settings["limits"][name].is_null()
+    {
+        settings["limits"][name] = value.into();
+    }
 }
 
 /// Returns the quota for the state in bytes, from the memory limit of the servers, if they have one.
@@ -164,6 +177,7 @@ pub fn client_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     // The agent of a Kubernetes node keeps its node ID even when it restarts without its data.
     settings.insert("node_id_from_name".to_owned(), true.into());
     let mut settings = merged(settings, &spec.client.extra_config);
+    admit_node_proxies(&mut settings, spec);
     // Added to the user's metadata.
     if settings["node_meta"].is_null() || settings["node_meta"].is_object() {
         settings["node_meta"][CLUSTER_META] = names.mark().into();
