@@ -10,7 +10,7 @@ use rustix::net::{SocketFlags, accept_with, sockopt};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::limits::{HELPER_TIMEOUT, PLUGIN_CHECK_INTERVAL};
+use crate::limits::{PLUGIN_CHECK_INTERVAL, PLUGIN_REQUEST_TIMEOUT};
 use crate::serving::Serving;
 use crate::shared::NodeProxy;
 use crate::sockets::{DONE, receive, send};
@@ -105,7 +105,7 @@ fn accept(listener: OwnedFd) -> mpsc::Receiver<Request> {
             let received = sockopt::set_socket_timeout(
                 &connection,
                 sockopt::Timeout::Recv,
-                Some(HELPER_TIMEOUT),
+                Some(PLUGIN_REQUEST_TIMEOUT),
             )
             .map_err(Into::into)
             .and_then(|()| receive(&connection));
