@@ -54,6 +54,12 @@ impl Api {
         Self { agent: with_token(&self.agent), fallback }
     }
 
+    /// Returns whether requests go to the servers, because the agent does not work.
+    #[must_use]
+    pub fn bypasses_agent(&self) -> bool {
+        self.fallback.as_ref().is_some_and(|(_, source)| *source.borrow() == Source::Servers)
+    }
+
     /// Runs a request with the current source. Cancels it and returns `None` if the source changes.
     pub async fn attempt<'a, F: Future>(
         &'a self,
@@ -235,6 +241,6 @@ mod tests {
         (*agent.status.lock(), *servers.status.lock()) = (Some(503), Some(503));
         let api = Api::probing(agent.client.clone(), servers.client.clone(), INTERVAL);
         agent.probes.subscribe().wait_for(|count| *count > 2 * PROBES_TO_SWITCH).await.unwrap();
-        assert_eq!(*api.fallback.unwrap().1.borrow(), Source::Agent);
+        assert!(!api.bypasses_agent());
     }
 }
