@@ -21,3 +21,15 @@ tests:
         exp_samples:
           - {labels: '{node="a",reason="PluginMissing"}', value: 1}
           - {labels: '{node="b"}', value: 1}
+  - name: the only node with pods loses its proxy
+    interval: 30s
+    input_series:
+      - {series: 'up{job="consul-mesh",node="empty"}', values: 1+0x60}
+      - {series: 'concord_mesh_nodes{job="consul-mesh",node="empty"}', values: 1+0x60}
+      - {series: 'concord_mesh_pods{job="consul-mesh",node="empty",state="protected"}', values: 0+0x60}
+      - {series: 'concord_mesh_pods{job="consul-mesh",node="a",state="protected"}', values: 4+0x20 stale}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 9m, exp_samples: []}
+      - expr: count by (reason) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{reason="NoProxy"}', value: 1}]

@@ -4,7 +4,11 @@ groups:
   - name: consul-mesh
     rules:
       - alert: ConsulMeshUnprotected
-        expr: max by (node, reason) (concord_mesh_problem{job="consul-mesh"}) > 0 or min by (node) (up{job="consul-mesh"}) == 0 or absent(up{job="consul-mesh"})
+        expr: >-
+          max by (node, reason) (concord_mesh_problem{job="consul-mesh"}) > 0
+          or min by (node) (up{job="consul-mesh"}) == 0
+          or absent(up{job="consul-mesh"})
+          or label_replace(min(concord_mesh_nodes{job="consul-mesh"}) > sum(max by (node) (concord_mesh_pods{job="consul-mesh"} > bool 0)), "reason", "NoProxy", "", "")
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -1,5 +1,7 @@
 //! Checks of the proxy itself: whether it can replace another one, and whether its data is current.
 
+use std::collections::BTreeSet;
+
 use client::QueryOptions;
 use mesh_node::{NodeReport, ProxyStage};
 use tokio::time::{Instant, sleep, timeout};
@@ -41,6 +43,8 @@ pub(crate) async fn follow_contact(node: &NodeProxy) {
         }
         let lasting = cause.filter(|_| last_contact.elapsed() > OUTDATED_AFTER);
         node.status.update(|report| report.outdated = lasting);
+        let count = count_nodes(node);
+        node.status.update(|report| report.nodes_with_pods = Some(count));
     }
 }
 
@@ -73,4 +77,11 @@ fn has_envoy(node: &NodeProxy) -> bool {
         .iter()
         .filter_map(|uid| pods.all.get(uid))
         .any(|it| it.ports.envoy.is_some())
+}
+
+/// Counts the nodes with running pods in the catalog.
+fn count_nodes(node: &NodeProxy) -> usize {
+    let pods = node.pods();
+    let running = pods.all.values().filter(|it| !it.addresses.is_empty() && !it.node.is_empty());
+    running.map(|pod| &pod.node).collect::<BTreeSet<_>>().len()
 }

@@ -50,9 +50,14 @@ impl Status {
 }
 
 fn to_metrics(report: &NodeReport) -> String {
+    const NODES: &str = "concord_mesh_nodes";
     const PODS: &str = "concord_mesh_pods";
     const PROBLEM: &str = "concord_mesh_problem";
     let mut text = MetricsText::default();
+    if let Some(count) = report.nodes_with_pods {
+        text.family(NODES, "gauge", None);
+        text.sample(NODES, &[], count);
+    }
     text.family(PODS, "gauge", None);
     text.sample(PODS, &[("state", "protected")], report.protected.len());
     text.sample(PODS, &[("state", "missed")], report.missed.len());

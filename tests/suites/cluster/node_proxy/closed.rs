@@ -265,4 +265,5 @@ fn a_proxy_reports_its_plugin_its_pods_and_lost_servers() {
     node.reports("startedUnprotected", &node.api.uid);
     node.server.kill();
     node.reports("outdated", "new intentions do not arrive");
+    assert!(node.get("/metrics").expect("metrics").contains("concord_mesh_nodes 1\n"));
 }
