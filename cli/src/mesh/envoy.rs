@@ -105,6 +105,11 @@ const PROMETHEUS_BACKEND_PORT: Flag = Flag::new(
     ValueKind::Text("port"),
     "Local port that serves the metrics for envoy_prometheus_bind_addr instead of Envoy.",
 );
+const PROMETHEUS_BIND_PORT: Flag = Flag::new(
+    "prometheus-bind-port",
+    ValueKind::Uint,
+    "Port for metrics at -envoy-ready-bind-address. Replaces envoy_prometheus_bind_addr.",
+);
 const PROMETHEUS_CA_FILE: Flag = Flag::new(
     "prometheus-ca-file",
     ValueKind::Text("path"),
@@ -177,6 +182,7 @@ pub const COMMAND: Command = Command {
         OMIT_DEPRECATED_TAGS,
         OUTPUT,
         PROMETHEUS_BACKEND_PORT,
+        PROMETHEUS_BIND_PORT,
         PROMETHEUS_CA_FILE,
         PROMETHEUS_CA_PATH,
         PROMETHEUS_CERT_FILE,
@@ -355,9 +361,21 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap> {
         proxy_id,
         node_name: parsed.text(NODE_NAME).unwrap_or_default().to_owned(),
         service: service.to_owned(),
-        config: model::to_value(&registration.proxy.config),
+        config: proxy_config(parsed, &registration)?,
         prometheus: prometheus(parsed)?,
     })
+}
+
+/// Returns the `Config` of the proxy, with the address for metrics that the flags name.
+fn proxy_config(parsed: &Parsed, registration: &Registration) -> Result<model::Json> {
+    let mut config = model::to_value(&registration.proxy.config);
+    if let Some(port) = port(parsed, PROMETHEUS_BIND_PORT)? {
+        let host = parsed.text(ENVOY_READY_BIND_ADDRESS).and_then(|host| host.parse().ok());
+        let host =
+            host.context("-prometheus-bind-port needs an IP address in -envoy-ready-bind-address")?;
+        config["envoy_prometheus_bind_addr"] = SocketAddr::new(host, port).to_string().into();
+    }
+    Ok(config)
 }
 
 /// Fields of `/v1/agent/self`.

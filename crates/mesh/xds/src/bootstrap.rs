@@ -345,6 +345,9 @@ impl Bootstrap {
             let pattern = tag_pattern("cluster", "(?:[^.]+~)?(?:[^.]+[.])??", &parts, at);
             tags.push(json!({"tag_name": format!("consul.destination.{part}"), "regex": pattern}));
         }
+        let with_subset = ["[^.~]+", PART, PART, PART, "internal", "[^.]+[.]consul"];
+        let pattern = tag_pattern("cluster", "(?:[^.]+~)?", &with_subset, 0);
+        tags.push(json!({"tag_name": "consul.destination.service_subset", "regex": pattern}));
         // tcp.upstream.SERVICE.NAMESPACE.PARTITION.DATACENTER
         // tcp.upstream_peered.SERVICE.NAMESPACE.PEER
         for (part, at, suffix) in [

@@ -152,7 +152,9 @@ fn chain_targets<'s>(
             let name = target_name(chain, first);
             let name = if has_failover { failover_name(at, &name) } else { name };
             let has_peer = !first.peer.is_empty() || !target.peer.is_empty();
-            let metrics_name = has_peer.then(|| peers::metrics_name(snapshot, &name, target));
+            // The metrics of a failover target name that target, not the first one.
+            let metrics_name =
+                (has_peer || at > 0).then(|| peers::metrics_name(snapshot, &name, target));
             meter::charge(name.len() + metrics_name.as_ref().map_or(0, String::len));
             clusters.push(TargetCluster {
                 name,

@@ -10,7 +10,7 @@ use crate::intentions::{HTTP_FILTER, NETWORK_FILTER};
 use crate::limits::HEADERS_KB_MAX;
 use crate::settings::{ProxyConfig, milliseconds};
 use crate::snapshot::{Snapshot, Upstream};
-use crate::{cluster_names, extensions, jwt, rate_limits, routes};
+use crate::{call_metrics, cluster_names, extensions, jwt, rate_limits, routes};
 
 const TCP_PROXY: &str = "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy";
 /// A service whose callers a sidecar or a terminating gateway admits.
@@ -39,6 +39,11 @@ impl Inbound<'_> {
                 action["cluster"].as_str().unwrap_or_default(),
             );
             proxy["typed_config"]["idle_timeout"] = idle_timeout.into();
+            call_metrics::count_incoming_connections(
+                self.snapshot,
+                self.service,
+                &mut proxy["typed_config"],
+            );
             filters.push(proxy);
             return filters;
         }
@@ -54,6 +59,7 @@ impl Inbound<'_> {
             &rate_limits::routes(&self.settings.rate_limits, &action),
         );
         self.guard_requests(&mut manager);
+        call_metrics::count_incoming_requests(self.snapshot, self.service, &mut manager);
         filters.push(extension("http", HTTP_MANAGER, manager));
         filters
     }
@@ -157,6 +163,7 @@ pub(crate) fn outbound_requests(
     guards.extend(extensions::http_filters(snapshot, &snapshot.settings, Direction::Outbound));
     let mut manager = http_manager(snapshot, statistics, guards);
     manager["rds"] = json!({"config_source": this_stream(), "route_config_name": routes});
+    call_metrics::count_outgoing_requests(snapshot, &mut manager);
     manager
 }
 

@@ -53,6 +53,7 @@ mod api_gateway;
 mod authorization;
 mod authorizers;
 pub mod bootstrap;
+mod call_metrics;
 mod callers;
 mod cluster_names;
 mod clusters;

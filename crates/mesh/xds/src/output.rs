@@ -115,7 +115,9 @@ impl Snapshot<'_> {
         let isolates = kind == Kind::Listener && self.role == Role::ApiGateway;
         let smaller = isolates.then(|| listeners::replacements(document).rev().take(count));
         let replacements = smaller.into_iter().flatten().chain(without_logs.flatten());
-        with_replacements(kind, resource, replacements, last)
+        let without_counters =
+            (kind == Kind::Listener).then(|| crate::call_metrics::without_counters(self, document));
+        with_replacements(kind, resource, replacements.chain(without_counters.flatten()), last)
     }
 
     /// Encodes a filter with its replacements. If Envoy rejects them all, it is removed, and Envoy
