@@ -6,7 +6,7 @@ use tests::{Agent, Program, http};
 /// Starts of the routes on which Consul ignores namespaces, but not partitions.
 const OF_PARTITION: &str = "peering catalog/nodes coordinate/node coordinate/update exported- \
     imported- agent/members agent/join agent/force-leave operator/raft/transfer-leader \
-    internal/ui/metrics-proxy";
+    internal/ui/metrics-proxy internal/ui/traffic";
 /// Starts of the other routes that ignore namespaces. They also ignore partitions.
 const OF_CLUSTER: &str = "/debug acl/bootstrap acl/logout acl/replication acl/token/self acl/rules \
     txn catalog/datacenters coordinate/datacenters query status event operator snapshot connect/ca \

@@ -182,6 +182,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("/v1/internal/ui/search", "ours alone: the tests of the web UI ask with several tokens"),
     ("/v1/internal/ui/topology/", "ours alone: the tests of the web UI ask with several tokens"),
     ("/v1/internal/ui/access", "ours alone: the tests of the web UI ask with several tokens"),
+    ("/v1/internal/ui/traffic", "ours alone: needs Prometheus, see the suite mesh"),
     ("/v1/internal/ui/primary-datacenter", "ours alone: public, like acl/replication"),
     ("/v1/operator/autopilot/state", "ours alone: see OURS"),
     ("/v1/operator/raft/transfer-leader", "ours alone: see OURS"),

@@ -104,6 +104,13 @@ endpoints:
     $ curl localhost:8500/v1/internal/ui/primary-datacenter
     "dc1"
 
+- name: GET /v1/internal/ui/traffic
+  permission: '`service:read` for each service that it names'
+  about: It needs the setting `ui_config.metrics_proxy`. The result covers the datacenter of the agent, and is cached for five seconds.
+  not_run: needs Prometheus
+  example: |
+    $ curl 'localhost:8500/v1/internal/ui/traffic?window=15m'
+
 - name: GET /v1/internal/ui/metrics-proxy/{path}
   permission: '`service:read` and `node:read` for all names'
   about: It needs the setting `ui_config.metrics_proxy`.

@@ -60,6 +60,7 @@ mod standalone;
 mod status;
 mod stream;
 mod tenancy;
+mod traffic;
 mod txn;
 mod txn_body;
 mod ui;

@@ -102,6 +102,10 @@ pub const REFUSALS_MAX: usize = 64;
 pub const UI_FILE_BYTES_MAX: u64 = 16 << 20;
 /// Timeout for requests to Prometheus for the web UI.
 pub const METRICS_PROXY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum size of the result of one query for the traffic map, in bytes: about 50,000 series.
+pub const TRAFFIC_BYTES_MAX: usize = 16 << 20;
+/// Time for which all callers get the same traffic map.
+pub const TRAFFIC_CACHE_TIME: Duration = Duration::from_secs(5);
 /// Minimum size of a compressed body in bytes; compressing smaller ones does not save enough.
 pub const GZIP_BYTES_MIN: usize = 1024;
 /// Maximum size of a body that is compressed on the connection's thread, in bytes.

@@ -3,16 +3,19 @@
 
 use acl::{Level, Resource};
 use bytes::Bytes;
-use client::fetch::{self, Credential, Sent};
+use client::fetch::{self, Authorities, Credential, FetchError, Sent};
 use config::UiMetrics;
 use http::StatusCode;
 use http::header::{HeaderName, HeaderValue};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::extract::Call;
-use super::limits::METRICS_PROXY_TIMEOUT;
+use super::limits::{METRICS_PROXY_TIMEOUT, TRAFFIC_BYTES_MAX};
 use super::policy::{InvalidHeader, configured_header};
 use super::reply::{Failure, HttpResult, Reply};
+use super::traffic::TrafficCache;
 
 /// Parameters of this agent, which are not forwarded because they may contain the caller's token.
 const OWN: [&str; 3] = ["token", "dc", "pretty"];
@@ -23,6 +26,19 @@ pub struct MetricsProxy {
     base_url: String,
     paths: Vec<String>,
     headers: Vec<(HeaderName, HeaderValue)>,
+    pub(crate) traffic: TrafficCache,
+}
+
+/// Failure of a query of the agent. The message quotes nothing from the response, because callers
+/// may not read all services.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QueryError {
+    #[error("no response within {} seconds", METRICS_PROXY_TIMEOUT.as_secs())]
+    Timeout,
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error("the response is not a query result: check ui_config.metrics_proxy.base_url")]
+    Malformed,
 }
 
 impl MetricsProxy {
@@ -41,7 +57,23 @@ impl MetricsProxy {
             base_url: settings.base_url.clone(),
             paths: settings.paths.clone(),
             headers: settings.headers.iter().map(header).collect::<Result<_, _>>()?,
+            traffic: TrafficCache::default(),
         })
+    }
+
+    /// Runs an instant query that the agent has chosen. The allowlist only restricts callers.
+    pub(crate) async fn query<T: DeserializeOwned>(&self, query: &str) -> Result<T, QueryError> {
+        let query = utf8_percent_encode(query, NON_ALPHANUMERIC);
+        let url = format!("{}/api/v1/query?query={query}", self.base_url);
+        let headers = Credential::Headers(&self.headers);
+        let response =
+            fetch::exchange(&url, Authorities::System, headers, Sent::Nothing, TRAFFIC_BYTES_MAX);
+        let (status, _, body) =
+            timeout(METRICS_PROXY_TIMEOUT, response).await.map_err(|_| QueryError::Timeout)??;
+        if status != 200 {
+            return Err(FetchError::Status(status, None).into());
+        }
+        serde_json::from_slice(&body).map_err(|_| QueryError::Malformed)
     }
 
     /// Returns the URL of an allowed path.
@@ -54,15 +86,16 @@ impl MetricsProxy {
     }
 }
 
+/// Returns the connection to Prometheus, or the response for an agent without one.
+pub(crate) fn configured(metrics_proxy: Option<&MetricsProxy>) -> Result<&MetricsProxy, Failure> {
+    let text = "The metrics proxy is not enabled: set ui_config.metrics_proxy.base_url";
+    metrics_proxy.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, text))
+}
+
 /// Forwards a request of the web UI. Metrics contain the names of services and nodes, so the caller
 /// needs read access to all of them.
 pub async fn handle(call: &mut Call<'_>) -> HttpResult {
-    let Some(metrics_proxy) = &call.state.metrics_proxy else {
-        return Err(Failure::new(
-            StatusCode::NOT_FOUND,
-            "The metrics proxy is not enabled: set ui_config.metrics_proxy.base_url",
-        ));
-    };
+    let metrics_proxy = configured(call.state.metrics_proxy.as_ref())?;
     let caller = call.caller().await?;
     for resource in [Resource::Service, Resource::Node] {
         if !caller.allows_all(resource, Level::Read) {

@@ -23,7 +23,7 @@ use super::tenancy::Scope;
 use super::{
     acl, agent, autopilot, catalog, coordinate, diagnosis, event, health, history, internal,
     keyring, kv, mesh, metrics_proxy, migration, openapi, operator, peering, prepared_query,
-    profile, session, snapshot, status, txn,
+    profile, session, snapshot, status, traffic, txn,
 };
 
 /// Handler of a request.
@@ -334,6 +334,9 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/ui/access": DATA.not_in_consul() => { GET Servers => internal::access }
     "/v1/internal/ui/primary-datacenter": DATA.not_in_consul() => {
         GET Servers => internal::primary_datacenter,
+    }
+    "/v1/internal/ui/traffic": DATA.not_in_consul() => {
+        GET Objects in Partition => traffic::handle,
     }
     "/v1/internal/ui/metrics-proxy/": DATA.suffix(Path) => {
         GET Objects in Partition => metrics_proxy::handle,

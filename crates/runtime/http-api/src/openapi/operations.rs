@@ -27,6 +27,7 @@ use crate::agent::CheckUpdate;
 use crate::mesh::chain::ChainOverrides;
 use crate::mesh::connect_ca::CaBody;
 use crate::mesh::intentions::Authorize;
+use crate::traffic::TrafficMap;
 use crate::txn_body::Operation as TxnOperation;
 use Content::{JsonOr, Nothing, Other};
 
@@ -232,6 +233,7 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("type", "string", "DNS record type: `A`, `AAAA`, `SRV` or `ANY`."),
     ("wait", "string", "Longest wait, such as `30s`; at most 10 minutes."),
     ("wan", "boolean", "Uses the pool of the servers of all datacenters."),
+    ("window", "string", "Period of the rates: `2m`, `5m` (the default), `15m` or `1h`."),
 ];
 
 const READ: &str = "dc index wait stale consistent";
@@ -556,6 +558,8 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Evaluates the intentions between two services, including HTTP rules and routes.";
     GET "/v1/internal/ui/primary-datacenter" ["dc"] Nothing => json::<String>(),
         "Returns the name of the primary datacenter.";
+    GET "/v1/internal/ui/traffic" ["window"] Nothing => json::<TrafficMap>(),
+        "Returns the observed calls between services.";
     GET "/v1/internal/ui/metrics-proxy/{path}" [] Nothing => Other("*/*"),
         "Passes a query of the web UI on to Prometheus.";
     GET "/v1/exported-services" [LIST] Nothing => json::<Vec<Object>>(),
