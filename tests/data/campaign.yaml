@@ -40,6 +40,7 @@ valid:
   - {federation: {sharedWith: [west]}}
   - {gossip: {rotationInterval: 24h}}
   - {metrics: {monitor: Disabled}}
+  - {metrics: {prometheus: "http://127.0.0.1:9090", mesh: true}}
   - {networkPolicy: {enabled: false}}
   - {networkPolicy: {clients: [{cidr: 0.0.0.0/0}], agents: [{namespaceLabels: {a: b}, podLabels: {a: b}}]}}
   - {networkPolicy: {clients: [{namespaceLabels: {}, podLabels: {}}, {cidr: 0.0.0.0/0}], agents: [{cidr: 192.0.2.0/24}]}}

@@ -33,7 +33,11 @@ pub fn rules() -> Vec<PolicyRule> {
         // Events explain why a pod is missing.
         rule("", &["events"], &["list"]),
         // Only used if these kinds are installed.
-        rule("monitoring.coreos.com", &["servicemonitors", "prometheusrules"], &by_name),
+        rule(
+            "monitoring.coreos.com",
+            &["servicemonitors", "podmonitors", "prometheusrules"],
+            &by_name,
+        ),
         rule("cert-manager.io", &["certificates"], &by_name),
         rule(multi_cluster::GROUP, &["serviceexports"], &["list", "watch"]),
         rule(multi_cluster::GROUP, &["serviceimports"], &write),

@@ -142,6 +142,7 @@ async fn settings(client: &Client, scope: &Scope) -> Result<InjectorSettings, St
         pull_secrets: scope.defaults.pull_secrets(Some(spec)),
         has_assigned_users: scope.defaults.has_assigned_users,
         has_acl: spec.acl.enabled,
+        has_metrics: spec.metrics.covers_mesh(),
     })
 }
 

@@ -4,6 +4,7 @@
 pub mod annotation_error;
 pub mod annotations;
 pub mod envoy;
+pub mod envoy_metrics;
 pub mod identity;
 pub mod node_access;
 pub mod owners;

@@ -14,6 +14,7 @@ use operator_api::MANAGER;
 
 use crate::annotations::{PlaintextPorts, excluded_ports, opts_out, plaintext_ports};
 use crate::envoy::{self, runs_envoy};
+use crate::envoy_metrics::{self, CALL_METRICS};
 use crate::identity::{Services, requested};
 use crate::services::FullList;
 use crate::workers::{Selection, WORKER};
@@ -128,6 +129,9 @@ fn proxy(pod: &Pod, instance: &Instance) -> Instance {
     let id = pod.uid().unwrap_or_default();
     let mut proxy = instance.clone();
     proxy.name = format!("{service}-sidecar-proxy");
+    if envoy_metrics::is_served(pod) {
+        proxy.meta.insert(CALL_METRICS.0.to_owned(), CALL_METRICS.1.to_owned());
+    }
     let (address, upstreams) = if runs_envoy(pod) {
         proxy.port = envoy::PORT.into();
         let node = proxy.meta.remove(mesh_pod::KUBERNETES_NODE).unwrap_or_default();
@@ -165,7 +169,8 @@ fn instance(
         Ok(PlaintextPorts::Listed(ports)) => text(ports.into_iter().collect()),
         Err(_) => String::new(),
     };
-    let excluded: BTreeSet<i32> = excluded_ports(pod).into_iter().flatten().collect();
+    let mut excluded: BTreeSet<i32> = excluded_ports(pod).into_iter().flatten().collect();
+    excluded.extend(envoy_metrics::is_served(pod).then_some(i32::from(envoy_metrics::PORT)));
     let addresses = address_lists(
         routes
             .iter()

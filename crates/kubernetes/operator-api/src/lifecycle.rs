@@ -114,6 +114,22 @@ pub enum Replace {
 pub struct Metrics {
     /// Creates a `ServiceMonitor` and a `PrometheusRule` for the Prometheus operator.
     pub monitor: Monitor,
+    /// URL of Prometheus, from which the web UI draws the traffic map. It also enables `mesh`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512), regex(pattern = r"^https?://[^@?#\s]+$"))]
+    pub prometheus: Option<String>,
+    /// Lets Prometheus scrape the node proxies, and Envoy in new pods. Port 20200 of these pods
+    /// then serves metrics to all callers. Defaults to true if `prometheus` is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mesh: Option<bool>,
+}
+
+impl Metrics {
+    /// Returns whether Prometheus can find and scrape all proxies of the mesh.
+    #[must_use]
+    pub fn covers_mesh(&self) -> bool {
+        self.mesh.unwrap_or(self.prometheus.is_some())
+    }
 }
 
 /// Creation of objects for the Prometheus operator.

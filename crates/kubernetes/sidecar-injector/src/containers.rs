@@ -10,11 +10,12 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt as _;
 use kubernetes_catalog::annotation_error::AnnotationError;
 use kubernetes_catalog::envoy::{RESOURCES, RUNS_ENVOY, service_port, upstreams};
+use kubernetes_catalog::envoy_metrics;
 use kubernetes_catalog::identity::requested;
 use kubernetes_catalog::pods::{NODE, proxy_id};
 use operator_api::objects::{
-    USER, default_seccomp, empty_dir, env, env_from_field, http_probe, mount, read_only_mount,
-    some, strings, to_json, unprivileged, volume,
+    USER, container_port, default_seccomp, empty_dir, env, env_from_field, http_probe, mount,
+    read_only_mount, some, strings, to_json, unprivileged, volume,
 };
 use operator_api::{Quantity, Resources};
 use serde_json::{Value as Json, json};
@@ -63,6 +64,8 @@ pub struct InjectorSettings {
     pub pull_secrets: Vec<String>,
     /// The platform assigns the user of each container.
     pub has_assigned_users: bool,
+    /// Envoy serves metrics for Prometheus.
+    pub has_metrics: bool,
 }
 
 /// Reason why a pod cannot run Envoy.
@@ -82,6 +85,8 @@ pub(crate) enum PodError {
     Protocol,
     #[error("the pod already has a container {0:?}: remove it or the annotation")]
     ContainerExists(String),
+    #[error("Envoy serves metrics on port {}: use another port in the pod", envoy_metrics::PORT)]
+    MetricsPort,
     #[error(transparent)]
     Annotation(#[from] AnnotationError),
 }
@@ -123,13 +128,37 @@ pub(crate) fn patch(
             pull_secrets.push(json!({"name": name}));
         }
     }
+    let mut labels = pod.labels().clone();
+    // The label opens a port, so a copy from another pod must not stay.
+    labels.remove(envoy_metrics::LABEL.0);
+    if settings.has_metrics {
+        check_metrics_port(&pod)?;
+        labels.insert(envoy_metrics::LABEL.0.to_owned(), envoy_metrics::LABEL.1.to_owned());
+        // These annotations name only one port, and the application's metrics must not be lost.
+        if !pod.annotations().keys().any(|name| name.starts_with("prometheus.io/")) {
+            for (name, value) in envoy_metrics::scrape_annotations(envoy_metrics::PORT) {
+                annotations[name] = value.into();
+            }
+        }
+    }
     // `add` replaces a field that exists.
     Ok(json!([
         {"op": "add", "path": "/metadata/annotations", "value": annotations},
         {"op": "add", "path": "/spec/volumes", "value": volumes},
         {"op": "add", "path": "/spec/initContainers", "value": init},
         {"op": "add", "path": "/spec/imagePullSecrets", "value": pull_secrets},
+        {"op": "add", "path": "/metadata/labels", "value": labels},
     ]))
+}
+
+fn check_metrics_port(pod: &Pod) -> Result<(), PodError> {
+    let containers =
+        pod.spec.iter().flat_map(|it| it.init_containers.iter().flatten().chain(&it.containers));
+    let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
+    if ports.any(|port| port.container_port == i32::from(envoy_metrics::PORT)) {
+        return Err(PodError::MetricsPort);
+    }
+    Ok(())
 }
 
 fn ca_volume() -> Volume {
@@ -195,6 +224,9 @@ fn bootstrap(pod: &Pod, settings: &InjectorSettings) -> Container {
         "-envoy-ready-bind-address=$(POD_IP)",
         &format!("-envoy-ready-bind-port={PORT_READY}"),
     ]);
+    if settings.has_metrics {
+        arguments.push(format!("-prometheus-bind-port={}", envoy_metrics::PORT));
+    }
     let mut mounts = vec![mount(VOLUME, DIR)];
     if settings.has_acl {
         mounts.push(read_only_mount(TOKEN_VOLUME, TOKEN_DIR));
@@ -230,6 +262,9 @@ fn envoy(pod: &Pod, settings: &InjectorSettings) -> Container {
             "--log-level",
             "warning",
         ])),
+        ports: settings.has_metrics.then(|| {
+            vec![container_port(envoy_metrics::PORT_NAME, envoy_metrics::PORT, Some("TCP"))]
+        }),
         // It starts before the application and ends after it.
         restart_policy: some("Always"),
         startup_probe: Some(Probe {
@@ -320,6 +355,20 @@ mod tests {
             (&annotations[UPSTREAMS], &annotations[RUNS_ENVOY.0]),
             (&json!("api:1234"), &json!("envoy"))
         );
+    }
+
+    #[test]
+    fn metrics_take_neither_the_annotations_nor_a_port_of_the_application() {
+        let settings = InjectorSettings { has_metrics: true, ..settings() };
+        let port = |pod: &Json| {
+            patch(pod, "7", &settings).map(|it| it[0]["value"]["prometheus.io/port"].clone())
+        };
+        let mut pod = pod();
+        assert_eq!(port(&pod).expect("a patch"), "20200");
+        pod["metadata"]["annotations"]["prometheus.io/port"] = "9090".into();
+        assert_eq!(port(&pod).expect("a patch"), "9090");
+        pod["spec"]["containers"][0]["ports"] = json!([{"containerPort": 20200}]);
+        assert!(matches!(port(&pod), Err(PodError::MetricsPort)));
     }
 
     #[test]

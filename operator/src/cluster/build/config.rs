@@ -95,6 +95,14 @@ pub fn secret(input: &Input<'_>, component: &str) -> Secret {
     }
 }
 
+fn ui_settings(spec: &ConsulClusterSpec) -> Value {
+    let Some(url) = &spec.metrics.prometheus else { return json!({"enabled": true}) };
+    // Prometheus has the metrics of the whole Kubernetes cluster, so callers cannot send their own
+    // queries. An empty list would select the default paths.
+    let proxy = json!({"base_url": url, "path_allowlist": ["/api/v1/status/buildinfo"]});
+    json!({"enabled": true, "metrics_provider": "prometheus", "metrics_proxy": proxy})
+}
+
 /// Returns the servers' settings.
 pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     let mut settings = common(names, spec);
@@ -105,7 +113,7 @@ pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     // A stopping server keeps its vote: it transfers leadership and comes back, perhaps with a new
     // address.
     settings.insert("leave_on_terminate".to_owned(), false.into());
-    settings.insert("ui_config".to_owned(), json!({"enabled": true}));
+    settings.insert("ui_config".to_owned(), ui_settings(spec));
     settings.insert("performance".to_owned(), json!({"raft_multiplier": 1}));
     settings.extend(spec.agentless.sections().map(|it| (it.to_owned(), json!({"enabled": true}))));
     if spec.advertises_nodes() {

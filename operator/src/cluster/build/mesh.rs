@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     ServiceAccountTokenProjection, Volume, VolumeProjection,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kubernetes_catalog::envoy_metrics::scrape_annotations;
 use kubernetes_catalog::node_access::METHOD;
 use model::mesh_pod::{METRICS_PORT, SERVICE_VARIABLE};
 use operator_api::objects::{
@@ -42,7 +43,11 @@ pub fn node_proxies(input: &Input<'_>) -> DaemonSet {
         max_surge: Some(IntOrString::Int(1 + absent)),
         max_unavailable: Some(IntOrString::Int(0)),
     };
-    let template = pods::template(names, "mesh", None, pod(input));
+    let mut template = pods::template(names, "mesh", None, pod(input));
+    if input.spec().metrics.covers_mesh() {
+        let metadata = template.metadata.get_or_insert_default();
+        metadata.annotations.get_or_insert_default().extend(scrape_annotations(METRICS_PORT));
+    }
     workloads::daemon_set(names, &names.mesh(), "mesh", update, template)
 }
 

@@ -117,6 +117,7 @@ fn build_from(input: &Input<'_>, consumers: &Input<'_>) -> Objects {
         let watches_mesh = desired && has_mesh && !spec.hibernate;
         objects.want_if(watches_mesh, monitors::mesh_monitor(names));
         objects.want_if(watches_mesh, monitors::mesh_rules(names));
+        objects.want_if(watches_mesh && spec.metrics.covers_mesh(), monitors::envoy_monitor(names));
     }
     let manual = spec.dns.service.enabled && spec.dns.core_dns.mode == CoreDnsMode::Manual;
     match input.dns_address {

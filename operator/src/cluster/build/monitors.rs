@@ -2,6 +2,7 @@
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use kubernetes_catalog::envoy_metrics::{LABEL, PORT_NAME};
 use operator_api::ConsulClusterSpec;
 use operator_api::cluster_ref::TOKEN_KEY;
 use operator_api::names::Names;
@@ -63,6 +64,23 @@ pub fn mesh_monitor(names: &Names) -> Value {
     let node = json!({"action": "replace", "sourceLabels": ["__meta_kubernetes_pod_node_name"], "targetLabel": "node"});
     let endpoint = json!({"port": "metrics", "interval": INTERVAL, "relabelings": [node]});
     monitor(names, &names.mesh(), "mesh", &endpoint)
+}
+
+/// Returns the `PodMonitor` of Envoy in the pods of all namespaces.
+pub fn envoy_monitor(names: &Names) -> Value {
+    // Envoy has hundreds of unused metrics for each service that it may call.
+    let endpoint =
+        json!({"port": PORT_NAME, "interval": INTERVAL, "params": {"usedonly": ["true"]}});
+    json!({
+        "apiVersion": API_VERSION,
+        "kind": "PodMonitor",
+        "metadata": {"name": format!("{}-envoy", names.cluster), "labels": names.labels("mesh")},
+        "spec": {
+            "namespaceSelector": {"any": true},
+            "selector": {"matchLabels": {LABEL.0: LABEL.1}},
+            "podMetricsEndpoints": [endpoint],
+        },
+    })
 }
 
 fn monitor(names: &Names, service: &str, component: &str, endpoint: &Value) -> Value {
