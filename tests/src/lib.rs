@@ -25,6 +25,7 @@ pub mod jwt;
 pub mod kv_clients;
 pub mod linearizability;
 pub mod machines;
+pub mod mesh_matrix;
 #[cfg(any(feature = "kubernetes", feature = "operator"))]
 pub mod ordered;
 pub mod pki;

@@ -3,7 +3,7 @@
 //!
 //! `cargo test` alone cannot run them: `cargo xtask test kubernetes` starts the cluster and sets
 //! the environment variables. With the argument `load`, `application`, `calls`, `http`, `exchange`, `capture`,
-//! `control`, `faults`, `named` or `caller`, the same program runs inside the cluster's network.
+//! `control`, `faults`, `named`, `matrix` or `caller`, the same program runs inside the cluster's network.
 
 mod adverse;
 mod application;
@@ -26,6 +26,7 @@ mod kubectl;
 mod lifecycle;
 mod lifetimes;
 mod load;
+mod matrix;
 mod measurements;
 mod mesh;
 mod mesh_access;
@@ -70,6 +71,8 @@ const DISCOVERY: &str = "discovery";
 const ADVERSE: &str = "adverse";
 /// Group with new and broken nodes in the mesh.
 const NODES: &str = "nodes";
+/// Group with the matrix of the mesh, and the example shop. It needs IPv4.
+const MATRIX: &str = "matrix";
 /// Groups that run on `examples/production.yaml`.
 const PRODUCTION: &[&str] = &[MAIN, SERVERS, SECRETS];
 
@@ -77,7 +80,7 @@ const PRODUCTION: &[&str] = &[MAIN, SERVERS, SECRETS];
 const CASES: &[Grouped<Test>] = &[
     ("kubectl_apply_works_the_first_time_and_delete_cleans_up", install::by_kubectl, &[INSTALLATION]),
     ("helm_install_with_its_cluster_works_the_first_time", install::by_helm, &[INSTALLATION]),
-    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, DISCOVERY, SERVERS, SECRETS, SWITCHING, SIDECARS, ADVERSE, NODES]),
+    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, MATRIX, DISCOVERY, SERVERS, SECRETS, SWITCHING, SIDECARS, ADVERSE, NODES]),
     ("the_example_cluster_gets_ready", cluster::becomes_ready, PRODUCTION),
     ("status_columns_and_pods_are_as_promised", cluster::is_as_promised, &[MAIN]),
     ("a_write_on_one_node_is_read_through_the_agent_of_another", discovery::write_and_read_across_nodes, PRODUCTION),
@@ -134,6 +137,11 @@ const CASES: &[Grouped<Test>] = &[
     ("crowded_agents_get_a_priority_where_it_is_permitted", crowded::priorities, &[SIDECARS]),
     ("crowded_services_omit_their_workers", crowded::worker, &[SIDECARS]),
     ("crowded_nodes_without_agents_follow_the_servers", crowded::without_agents, &[SIDECARS]),
+    ("the_cluster_of_the_matrix_gets_ready", matrix::cluster, &[MATRIX]),
+    ("the_sample_of_the_matrix_holds_with_acls", matrix::sample, &[MATRIX]),
+    ("all_cells_of_the_matrix_hold", matrix::all_cells, &[MATRIX]),
+    ("a_split_of_the_matrix_moves_without_a_failed_call", matrix::release::under_load, &[MATRIX]),
+    ("the_shop_releases_a_canary_and_rolls_it_back", matrix::shop::tutorial, &[MATRIX]),
     ("a_deleted_namespace_returns_from_s3", drill::from_the_docs, &[INSTALLATION]),
     ("an_operator_with_injected_faults_loses_nothing", interrupted::whole_life, &[INSTALLATION]),
     ("two_datacenters_answer_for_each_other", federation::two_datacenters, &[INSTALLATION]),
@@ -168,6 +176,9 @@ fn main() -> ExitCode {
         ["calls", address] => Some(mesh_cost::call(address)),
         ["named", name, api, check] => Some(truth::programs::application(name, api, check)),
         ["caller", file, targets] => Some(truth::programs::caller(file, targets)),
+        ["matrix", dir, service, version, address] => {
+            Some(matrix::program::run(dir.as_ref(), service, version, address))
+        }
         ["capture"] => Some(capture::run()),
         ["control", address] => Some(capture::control(address)),
         ["faults", plan] => Some(fault_injection::run(plan)),

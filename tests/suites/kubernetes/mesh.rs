@@ -136,6 +136,7 @@ pub fn one_field(environment: &Environment) -> Result<()> {
 
     call_from_outside(kubectl).context("callers outside of the mesh are allowed")?;
     denied_and_allowed(kubectl)?;
+    crate::matrix::sample(environment)?;
     replaced_under_load(kubectl)?;
     first_calls(environment)?;
     call_from_outside(kubectl).context("callers outside of the mesh are allowed")?;

@@ -25,8 +25,8 @@ const ADVERSE_GROUP: &str = "adverse";
 /// Groups of tests that change Secrets. A fast delivery of these changes would hide outages.
 const SECRETS_GROUPS: [&str; 2] = ["secrets", "discovery"];
 
-/// Group of tests that needs Traefik, whose image is too large to load for all groups.
-const TRAEFIK_GROUP: &str = "switching";
+/// Groups of tests that need Traefik, whose image is too large to load for all groups.
+const TRAEFIK_GROUPS: [&str; 2] = ["switching", "matrix"];
 /// Version of Traefik in `examples/mesh-ingress.yaml`.
 const TRAEFIK: &str = "3.7.1";
 
@@ -74,8 +74,8 @@ pub fn run(log: &Log, group: Option<&str>) -> Result<()> {
     let mut layout = Layout::new(Purpose::Test)?;
     layout.is_adverse = group == Some(ADVERSE_GROUP);
     layout.has_default_timing |= group.is_some_and(|name| SECRETS_GROUPS.contains(&name));
-    let needs_traefik =
-        group == Some(TRAEFIK_GROUP) || cases.iter().any(|it| it.contains("traefik"));
+    let needs_traefik = group.is_some_and(|name| TRAEFIK_GROUPS.contains(&name))
+        || cases.iter().any(|it| it.contains("traefik") || it.contains("matrix"));
     let traefik = needs_traefik.then(traefik_image).transpose()?;
     on_cluster(&layout, |cluster| {
         if let Some(archive) = &traefik {
@@ -203,6 +203,7 @@ fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()
     cargo.env("CONCORD_S3", clients::program("versitygw")?);
     cargo.env("CONCORD_IMAGE", image::name());
     cargo.env("CONCORD_SHELL_IMAGE", images::BUSYBOX);
+    cargo.env("CONCORD_ENVOY", mesh::envoy(log)?);
     cargo.env("CONCORD_ENVOY_IMAGE", ENVOY_IMAGE);
     cargo.env("CONCORD_ORACLE_IMAGE", ORACLE_IMAGE);
     let measurements = tools::target_dir().join("xtask/kubernetes-measurements.txt");
