@@ -53,6 +53,9 @@ enum Command {
         /// Print the definitions of ServiceExport and ServiceImport instead.
         #[arg(long)]
         multi_cluster: bool,
+        /// Print minimal definitions of the resources of consul-k8s instead.
+        #[arg(long, conflicts_with = "multi_cluster")]
+        consul_k8s: bool,
     },
     /// Print the manifest that installs the operator.
     Manifest(Installation),
@@ -126,8 +129,11 @@ fn dispatch(command: Command) -> Result<()> {
     match command {
         Command::Run(options) => run(options),
         Command::Release { namespace } => release(namespace.as_deref()),
-        Command::Crds { multi_cluster: false } => print_yaml(&crds::all()),
-        Command::Crds { multi_cluster: true } => {
+        Command::Crds { consul_k8s: true, .. } => {
+            print_yaml(&consul_k8s::APPLIED.map(consul_k8s::Kind::definition))
+        }
+        Command::Crds { multi_cluster: false, .. } => print_yaml(&crds::all()),
+        Command::Crds { multi_cluster: true, .. } => {
             print_yaml(&operator_api::multi_cluster::definitions())
         }
         Command::Manifest(installation) => print_yaml(&manifest::objects(

@@ -26,6 +26,7 @@ valid:
   - {logJSON: true, tls: {minVersion: TLSv1_2, http: Both}, dns: {recursors: [127.0.0.1]}, server: {spread: Preferred}, image: {pullPolicy: Never, pullSecrets: [missing]}}
   - {inheritedMetadata: {labels: {team: a}, annotations: {note: b}}, server: {podTemplate: {metadata: {labels: {tier: c}}}}, acl: {defaultPolicy: allow}}
   - {agentless: {sharedServices: false, externalChecks: false}}
+  - {consulK8s: {enabled: true, adminNamespaces: [old]}}
   - {paused: true}
   - {deletionPolicy: Delete}
   - {acl: {anonymous: CatalogRead, onlyIfNew: true}}

@@ -1,5 +1,6 @@
 //! Permissions of the operator, as RBAC rules.
 
+use consul_k8s::APPLIED;
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::ResourceExt;
 use operator_api::objects::strings;
@@ -44,6 +45,7 @@ pub fn rules() -> Vec<PolicyRule> {
         rule(multi_cluster::GROUP, &["serviceexports/status", "serviceimports/status"], &["patch"]),
     ];
     rules.extend(other_resources());
+    rules.extend(consul_k8s_resources());
     rules
 }
 
@@ -67,6 +69,12 @@ pub fn cluster_rules() -> Vec<PolicyRule> {
                 &["customresourcedefinitions"],
                 &["get", "list", "watch", "patch"],
             ),
+        ),
+        // To find out whether consul-k8s is installed, or its definitions are being removed.
+        rule("admissionregistration.k8s.io", &["mutatingwebhookconfigurations"], &["list"]),
+        only_for(
+            &APPLIED.map(consul_k8s::Kind::definition_name),
+            rule("apiextensions.k8s.io", &["customresourcedefinitions"], &["get"]),
         ),
         // To keep the CA of the webhook that adds Envoy to pods.
         only_for(
@@ -92,7 +100,7 @@ pub fn lease_rules() -> Vec<PolicyRule> {
 pub fn release_rules() -> Vec<PolicyRule> {
     let names: Vec<String> =
         crds::all().into_iter().map(|definition| definition.spec.names.plural).collect();
-    vec![rule("concord.dev", &names, &["list", "patch"])]
+    vec![rule("concord.dev", &names, &["list", "patch"]), consul_k8s_rule(&["list", "patch"])]
 }
 
 /// Returns the operator's permissions on CoreDNS's ConfigMap in `kube-system`.
@@ -133,6 +141,21 @@ fn other_resources() -> Vec<PolicyRule> {
         // labels say which namespaces take part in the mesh.
         rule("", &["namespaces"], &["get", "list", "watch"]),
     ]
+}
+
+/// Returns the permissions for `spec.consulK8s`.
+fn consul_k8s_resources() -> [PolicyRule; 3] {
+    [
+        // Only finalizers are patched.
+        consul_k8s_rule(&["get", "list", "watch", "patch"]),
+        rule(consul_k8s::GROUP, &APPLIED.map(|it| format!("{}/status", it.plural)), &["patch"]),
+        rule("concord.dev", &["consulconfigentries"], &["create", "update", "delete"]),
+    ]
+}
+
+/// Returns a rule that allows verbs on the resources of consul-k8s that the operator applies.
+fn consul_k8s_rule(verbs: &[&str]) -> PolicyRule {
+    rule(consul_k8s::GROUP, &APPLIED.map(|kind| kind.plural), verbs)
 }
 
 /// Returns a rule that allows verbs on resources of one API group.

@@ -79,6 +79,7 @@ impl Trust {
         // ones only configure objects and pods of the namespace, to which its Pod Security
         // Standard, quotas and network policies apply.
         let ConsulClusterSpec {
+            consul_k8s,
             dns,
             federation,
             mesh,
@@ -117,6 +118,7 @@ impl Trust {
         let fields = [
             ("spec.dns.coreDNS.mode: Patch", dns.core_dns.mode == CoreDnsMode::Patch),
             ("spec.mesh.enabled", mesh.enabled),
+            ("spec.consulK8s.enabled", consul_k8s.as_ref().is_some_and(|it| it.enabled)),
             ("spec.tls.caNamespaces", tls.ca_namespaces.iter().any(|other| *other != namespace)),
             (
                 "spec.federation.cluster",

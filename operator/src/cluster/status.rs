@@ -164,6 +164,7 @@ pub fn status(
         },
         // Another controller writes it.
         mesh: old.mesh,
+        consul_k8s: old.consul_k8s,
         migration: outcome.migration.clone().or(old.migration).filter(|_| spec.migration.is_some()),
         core_dns_snippet: manual.then(|| names.snippet()),
         operation: plan_state.operation.clone(),

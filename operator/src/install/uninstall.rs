@@ -19,9 +19,12 @@ const PREFIX: &str = "concord.dev/";
 /// again.
 pub async fn release_all(client: &Client, namespace: Option<&str>) -> kube::Result<usize> {
     let mut released = 0;
-    for names in crds::all().into_iter().map(|definition| definition.spec.names) {
+    let own = crds::all().into_iter().map(|definition| {
+        let names = definition.spec.names;
         let kind = GroupVersionKind::gvk("concord.dev", "v1alpha1", &names.kind);
-        let kind = ApiResource::from_gvk_with_plural(&kind, &names.plural);
+        ApiResource::from_gvk_with_plural(&kind, &names.plural)
+    });
+    for kind in own.chain(consul_k8s::APPLIED.map(consul_k8s::Kind::resource)) {
         let api: Api<DynamicObject> = match namespace {
             Some(namespace) => Api::namespaced_with(client.clone(), namespace, &kind),
             None => Api::all_with(client.clone(), &kind),

@@ -7,6 +7,7 @@
 mod content;
 mod decision;
 pub mod external;
+mod inheritance;
 pub mod intentions;
 pub mod teams;
 
@@ -15,6 +16,7 @@ use model::{EntryKind, Json, Key};
 use serde_json::json;
 
 pub use decision::{Decision, decide, drift};
+pub use inheritance::inherits;
 
 /// Status code for an object that does not exist.
 const NOT_FOUND: u16 = 404;

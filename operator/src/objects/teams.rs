@@ -2,17 +2,16 @@
 //! the management token, so they may only concern the services of that namespace. Each is marked
 //! with the namespace, which cannot change any other. Pure functions.
 
+use consul_k8s::generated::NAMESPACE;
 use model::Json;
 
 use crate::objects::{Body, DesiredState, LiveObject, ObjectLocation};
 
-/// Metadata key of a config entry with its namespace.
-const NAMESPACE: &str = "concord-namespace";
 /// Fields of all kinds of config entries.
 const COMMON: [&str; 3] = ["Kind", "Name", "Meta"];
 /// Kinds of config entries, with their fields that only affect calls to the service itself. Others
 /// can add extensions to the proxies of callers, claim addresses, or turn off mutual TLS.
-const KINDS: [(&str, &[&str]); 4] = [
+const KINDS: [(&str, &[&str]); 5] = [
     (
         "service-defaults",
         &[
@@ -37,11 +36,15 @@ const KINDS: [(&str, &[&str]); 4] = [
             "PrioritizeByLocality",
         ],
     ),
+    ("service-intentions", &["Sources", "JWT"]),
     ("service-router", &["Routes"]),
     ("service-splitter", &["Splits"]),
 ];
 /// Fields at any depth that lead to a service of the same name elsewhere.
 const ELSEWHERE: [&str; 4] = ["Namespace", "Partition", "Peer", "SamenessGroup"];
+/// Field of a source with which it could pass for the intention of another destination. The source
+/// itself can be anywhere.
+const INTENTION_ID: [&str; 1] = ["LegacyID"];
 
 /// Error for a part of a resource that can affect more than the services of its namespace.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,10 +74,14 @@ pub fn services(desired: &DesiredState) -> Result<Vec<&str>, NotForTeams> {
         .1;
     let mut services = vec![name.as_str()];
     for (key, value) in fields.iter().filter(|(key, _)| !COMMON.contains(&key.as_str())) {
+        if is_default_namespace(key, value) {
+            continue;
+        }
         if !allowed.iter().any(|field| is_field(key, field)) {
             return Err(only_there(&format!("spec.entry.{key}")));
         }
-        collect(value, &mut services)
+        let refused = if is_field(key, "Sources") { &INTENTION_ID[..] } else { &ELSEWHERE };
+        collect(value, refused, &mut services)
             .map_err(|key| only_there(&format!("this value of {key} in spec.entry")))?;
     }
     Ok(services)
@@ -85,16 +92,26 @@ fn is_field(key: &str, field: &str) -> bool {
     key.replace('_', "").eq_ignore_ascii_case(field)
 }
 
+fn is_default_namespace(key: &str, value: &Json) -> bool {
+    is_field(key, "Namespace") && value == model::DEFAULT_NAMESPACE
+}
+
 /// Adds the services that a value names. Returns the key of a reference that cannot be checked.
-fn collect<'a>(value: &'a Json, services: &mut Vec<&'a str>) -> Result<(), &'a str> {
+fn collect<'a>(
+    value: &'a Json,
+    refused: &[&str],
+    services: &mut Vec<&'a str>,
+) -> Result<(), &'a str> {
     let fields = match value {
-        Json::Array(items) => return items.iter().try_for_each(|item| collect(item, services)),
+        Json::Array(items) => {
+            return items.iter().try_for_each(|item| collect(item, refused, services));
+        }
         Json::Object(fields) => fields,
         _ => return Ok(()),
     };
-    for (key, value) in fields {
+    for (key, value) in fields.iter().filter(|(key, value)| !is_default_namespace(key, value)) {
         // Some letters outside of ASCII are another case of letters in it.
-        if !key.is_ascii() || ELSEWHERE.iter().any(|field| is_field(key, field)) {
+        if !key.is_ascii() || refused.iter().any(|field| is_field(key, field)) {
             return Err(key);
         }
         if is_field(key, "Service") {
@@ -102,7 +119,7 @@ fn collect<'a>(value: &'a Json, services: &mut Vec<&'a str>) -> Result<(), &'a s
             services
                 .extend(Some(value.as_str().ok_or(key.as_str())?).filter(|name| !name.is_empty()));
         }
-        collect(value, services)?;
+        collect(value, refused, services)?;
     }
     Ok(())
 }
@@ -131,8 +148,14 @@ pub fn mark(desired: &mut DesiredState, namespace: &str) {
 #[must_use]
 pub fn belongs_to(live: &LiveObject, namespace: &str) -> bool {
     let Body::Document(body) = &live.body else { return false };
-    body["Meta"][NAMESPACE] == namespace
-        || body["Description"].as_str().is_some_and(|text| text.ends_with(&suffix(namespace)))
+    let suffix = suffix(namespace);
+    let is_marked =
+        |it: &Json| it["Description"].as_str().is_some_and(|text| text.ends_with(&suffix));
+    // Consul has created such an entry for the single intentions of the namespace.
+    let has_only_marked_sources = body["Meta"].is_null()
+        && body["JWT"].is_null()
+        && body["Sources"].as_array().is_some_and(|all| all.iter().all(is_marked));
+    body["Meta"][NAMESPACE] == namespace || is_marked(body) || has_only_marked_sources
 }
 
 #[cfg(test)]
@@ -167,7 +190,7 @@ mod tests {
     fn what_can_affect_others_is_refused() {
         for (kind, fields) in [
             ("proxy-defaults", json!({})),
-            ("service-intentions", json!({})),
+            ("service-intentions", json!({"Sources": [{"Name": "web", "legacy_id": "1"}]})),
             ("terminating-gateway", json!({})),
             ("service-defaults", json!({"envoy_extensions": []})),
             ("service-defaults", json!({"Destination": {"Addresses": ["example.com"]}})),

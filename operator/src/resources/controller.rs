@@ -157,8 +157,10 @@ async fn synchronize<K: DesiredObject>(
     let mut desired = object.desired(&input)?;
     let consul = connect_for(resources, object).await?;
     let mut live = ownership::read(&consul, &context.all, object, &desired.location).await?;
-    if let Some(team) = &team(object) {
-        if live.as_ref().is_some_and(|live| !teams::belongs_to(live, team)) {
+    let team = team(object);
+    let inherits = live.as_ref().is_some_and(|it| objects::inherits(&desired, it, team.as_deref()));
+    if let Some(team) = &team {
+        if !inherits && live.as_ref().is_some_and(|live| !teams::belongs_to(live, team)) {
             status.modify_index = 0;
             let text = "Consul has an object with this name that another namespace has written; have an administrator delete it";
             return Ok(ConditionUpdate::no("Exists", text));
@@ -172,13 +174,15 @@ async fn synchronize<K: DesiredObject>(
         return Ok(ConditionUpdate::no("Revoked", issuance.advice()));
     }
     let mut options = object.sync_options().clone();
+    options.take_over |= inherits;
+    let mut kept = overlap::KeptIntentions::default();
     if let Some(live) = live.as_ref().filter(|live| desired.difference(live).is_some()) {
         let entry = overlap::declaring_entry(resources, object, &desired.location).await?;
         if let Some(entry) = entry.filter(is_owner) {
             return Err(conflict(object, &entry));
         }
-        options.take_over |=
-            overlap::keep_intentions(resources, object, &mut desired, live).await?;
+        kept = overlap::keep_intentions(resources, object, &mut desired, live).await?;
+        options.take_over |= kept.has_nothing_else;
     }
     let generation = object.meta().generation.unwrap_or_default();
     let decision = decide(&desired, live.as_ref(), status, generation, &options);
@@ -220,6 +224,11 @@ async fn synchronize<K: DesiredObject>(
     }
     if let Some(problem) = objects::external::unchecked(&consul, &desired).await? {
         return Ok(ConditionUpdate::no("NotChecked", problem));
+    }
+    if let Some(source) = kept.overridden.first() {
+        let text =
+            format!("a ConsulIntention in another namespace decides for the source {source}");
+        return Ok(ConditionUpdate::no("Overridden", text));
     }
     Ok(ConditionUpdate::yes("Synced", "Consul has it as declared"))
 }

@@ -1,7 +1,8 @@
 //! Intentions of one destination that both a `ConsulConfigEntry` and `ConsulIntention`s declare.
 //!
 //! Consul stores them in one `service-intentions` entry, so neither kind may remove the sources of
-//! the other. If both declare the same source, the entry decides.
+//! the other. If both declare the same source, the entry decides, unless a team has
+//! declared the entry and another namespace the intention.
 
 use kube::ResourceExt as _;
 use kube::api::ListParams;
@@ -97,26 +98,45 @@ async fn declared_sources(
     Ok(sources(stored).into_iter().filter_map(with_resource).collect())
 }
 
-/// Adds the sources that `ConsulIntention`s declare to a declared entry. Returns whether the stored
-/// entry has nothing else, so that replacing it needs no `takeOver`.
+/// Result of [`keep_intentions`].
+#[derive(Default)]
+pub(super) struct KeptIntentions {
+    /// The stored entry has nothing else, so that replacing it needs no `takeOver`.
+    pub has_nothing_else: bool,
+    /// Sources in the entry of a team that intentions of other namespaces have replaced.
+    pub overridden: Vec<String>,
+}
+
+/// Adds the sources that `ConsulIntention`s declare to a declared entry.
 pub(super) async fn keep_intentions(
     resources: &ResourceContext,
     object: &impl DesiredObject,
     desired: &mut DesiredState,
     live: &LiveObject,
-) -> kube::Result<bool> {
+) -> kube::Result<KeptIntentions> {
     let mut kept = declared_sources(resources, object, &desired.location, live).await?;
     // Only the owner of the entry can pass a source on.
     kept.retain(|(_, intention)| is_owner(intention) || is_owner(object));
     if kept.is_empty() {
-        return Ok(false);
+        return Ok(KeptIntentions::default());
     }
     let (Some(mut entry), Some(stored)) = (document(&desired.body), document(&live.body)) else {
-        return Ok(false);
+        return Ok(KeptIntentions::default());
     };
     let has_nothing_else =
         kept.len() == sources(&stored).len() && stored["JWT"].is_null() && stored["Meta"].is_null();
     let mut all = sources(&entry);
+    let mut overridden = Vec::new();
+    for (source, intention) in &kept {
+        if team(object).is_some()
+            && intention.namespace() != object.namespace()
+            && is_owner(intention)
+            && let Some(name) = local_source(source)
+        {
+            overridden
+                .extend(all.extract_if(.., |it| is_source(it, name)).map(|_| name.to_owned()));
+        }
+    }
     kept.retain(|(_, intention)| !all.iter().any(|it| is_source(it, &intention.spec.source)));
     for (source, intention) in kept {
         transfer(resources, &intention, "", live.index).await?;
@@ -124,7 +144,7 @@ pub(super) async fn keep_intentions(
     }
     entry["Sources"] = all.into();
     desired.body = Body::Document(entry);
-    Ok(has_nothing_else)
+    Ok(KeptIntentions { has_nothing_else, overridden })
 }
 
 /// Passes the sources of a deleted entry to the `ConsulIntention`s that declare them. Returns the

@@ -14,10 +14,10 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use kube::Client;
 use kube::client::Body;
-use kube::core::WatchEvent;
-use operator_api::ConsulCluster;
+use kube::core::{DynamicObject, WatchEvent};
 use operator_api::crds::{self, PerKind};
 use operator_api::multi_cluster::{self, ServiceExport};
+use operator_api::{ConsulCluster, consul_k8s};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -40,11 +40,15 @@ impl PerKind for Parsers {
 
 impl Parsers {
     fn new<K: kube::Resource<DynamicType = ()> + DeserializeOwned>() -> Self {
+        Self::named::<K>(|| K::plural(&()).into_owned())
+    }
+
+    fn named<K: DeserializeOwned>(plural: fn() -> String) -> Self {
         let item = |json: &[u8]| {
             serde_json::from_slice::<[[K; 1]; 1]>(&[b"[[", json, b"]]"].concat()).map(drop)
         };
         let event = |line: &[u8]| serde_json::from_slice::<WatchEvent<K>>(line).map(drop);
-        Self { plural: || K::plural(&()).into_owned(), item, event }
+        Self { plural, item, event }
     }
 }
 
@@ -54,11 +58,14 @@ impl Parsers {
 /// and its controller needs the metadata of an unreadable import to see who owns it.
 fn parsers_of(path: &str) -> Option<Parsers> {
     let (group, rest) = path.strip_prefix("/apis/")?.split_once('/')?;
-    if !["concord.dev", multi_cluster::GROUP].contains(&group) {
+    if !["concord.dev", multi_cluster::GROUP, consul_k8s::GROUP].contains(&group) {
         return None;
     }
     let segments: Vec<&str> = rest.split('/').collect();
     let ([_, plural] | [_, "namespaces", _, plural]) = segments[..] else { return None };
+    if group == consul_k8s::GROUP {
+        return Some(Parsers::named::<DynamicObject>(String::new));
+    }
     let others = [Parsers::new::<ConsulCluster>(), Parsers::new::<ServiceExport>()];
     crds::kinds::<Parsers>().into_iter().chain(others).find(|it| (it.plural)() == plural)
 }

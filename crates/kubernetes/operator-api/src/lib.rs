@@ -13,6 +13,7 @@ pub mod catalog_sync;
 pub mod client_agent;
 pub mod cluster_ref;
 pub mod config_entry;
+pub mod consul_k8s;
 pub mod crds;
 pub mod declared;
 pub mod dns;
@@ -131,6 +132,7 @@ pub const SERVERS_MAX: i32 = 7;
     ("!has(self.externalServers) || !(self.mesh.enabled || has(self.peering) || has(self.migration) || has(self.bootstrap) || has(self.federation.primaryDatacenter))", "spec.mesh, spec.peering, spec.migration, spec.bootstrap and spec.federation need servers that the operator manages: remove them, or spec.externalServers"),
     ("!has(self.tls.secrets) || has(self.tls.secrets.server) != has(self.externalServers)", "spec.tls.secrets.server is needed, except with spec.externalServers, where it must not be set"),
     ("self.server.network != 'HostPort' || self.gossip.encrypted && self.tls.mode != 'None' && self.acl.enabled && self.acl.defaultPolicy == 'deny'", "spec.server.network: HostPort opens the servers to the network of the nodes: it needs spec.gossip.encrypted, spec.tls.mode, and spec.acl.enabled with defaultPolicy deny"),
+    ("!has(self.externalServers) || !has(self.consulK8s) || !self.consulK8s.enabled", "spec.consulK8s needs servers that the operator manages; use kubectl consul convert"),
     ("!self.mesh.enabled || self.client.enabled", "spec.mesh needs the client agents: set spec.client.enabled"),
     ("!has(self.federation.primaryDatacenter) || self.federation.primaryDatacenter != self.datacenter", "spec.federation.primaryDatacenter must be another one than spec.datacenter"),
     ("!has(self.federation.primaryDatacenter) || !(has(self.gossip.secretRef) || has(self.gossip.rotationInterval))", "the gossip key comes from spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there"),
@@ -199,6 +201,9 @@ pub struct ConsulClusterSpec {
     pub network_policy: NetworkPolicy,
     /// Service mesh for pods.
     pub mesh: Mesh,
+    /// Resources of consul-k8s, such as `ServiceDefaults` and `ServiceIntentions`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consul_k8s: Option<consul_k8s::ConsulK8s>,
     /// Rolling updates of the servers.
     pub update: Update,
     /// Disruption budget, for example when a node is drained.
@@ -343,6 +348,7 @@ impl Default for ConsulClusterSpec {
             inherited_metadata: InheritedMetadata::default(),
             join: Vec::new(),
             migration: None,
+            consul_k8s: None,
             bootstrap: None,
             federation: Federation::default(),
             peering: None,

@@ -71,6 +71,9 @@ pub struct ConsulClusterStatus {
     /// Service mesh, if it is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshStatus>,
+    /// Support for the resources of consul-k8s, if it is enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consul_k8s: Option<crate::consul_k8s::ConsulK8sStatus>,
     /// Migration from Consul, while `spec.migration` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub migration: Option<crate::MigrationProgress>,

@@ -45,6 +45,8 @@ struct Conversion {
     tasks: Vec<String>,
     /// Secret with the token for resources, if the operator has no management token.
     token_secret: Option<String>,
+    /// The input has resources. Their converted forms would conflict with the applied originals.
+    has_entries: bool,
 }
 
 impl Conversion {
@@ -109,6 +111,7 @@ pub fn convert(
             }
         }
     }
+    conversion.has_entries = !resources.is_empty();
     let helm_values = helm_values.map(releases::chart_values).transpose()?;
     let named = helm_values.as_ref().and_then(|values| values["global"]["name"].as_str());
     let cluster = cluster.or(named).unwrap_or(DEFAULT_NAME).to_owned();

@@ -48,6 +48,7 @@ syncCatalog: {enabled: true, toK8S: false, k8sAllowNamespaces: [shop, kube-syste
         "datacenter": "east",
         "gossip": {"secretRef": {"name": "gossip", "key": "key"}},
         "mesh": {"enabled": true, "plaintext": "Refused"},
+        "consulK8s": {"enabled": true},
         "server": {
             "replicas": 5,
             "storage": {"size": "20Gi"},
@@ -303,4 +304,12 @@ fn values_are_found_in_releases_and_parent_charts() {
 fn the_node_of_the_old_sync_is_named() {
     let output = run(&["syncCatalog: {enabled: true, consulNodeName: old}"], false).unwrap();
     assert!(output.contains("deregister its node old,"), "{output}");
+}
+
+#[test]
+fn resources_are_either_converted_or_applied() {
+    let values = "connectInject: {enabled: true}";
+    assert!(run(&[values], false).unwrap().contains("consulK8s:"));
+    let both = run(&[values, &resource("ServiceDefaults", "{}")], false).unwrap();
+    assert!(!both.contains("consulK8s"), "{both}");
 }

@@ -345,6 +345,13 @@ fn mesh(input: &mut Input, spec: &mut Value, conversion: &mut Conversion) -> Res
     spec["mesh"] =
         json!({"enabled": true, "plaintext": if is_transparent { "Refused" } else { "Allowed" }});
     input.take("connectInject.cni.enabled");
+    if !conversion.has_entries {
+        spec["consulK8s"] = json!({"enabled": true});
+        conversion.add_task(
+            "permit resources such as ServiceIntentions in other namespaces, with spec.mesh.delegation or \
+             spec.consulK8s.adminNamespaces",
+        );
+    }
     let joins_all = input.flag("connectInject.default")?.unwrap_or(false);
     let advice = "pods only join the mesh in namespaces with the label concord.dev/mesh=enabled";
     conversion.report_unsupported(
