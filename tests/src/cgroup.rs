@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 /// Control group of version 1 or 2 with a memory limit and without swap. Dropping it removes it, if
 /// its processes have ended.
-pub(crate) struct MemoryCgroup(PathBuf);
+pub struct MemoryCgroup(PathBuf);
 
 impl MemoryCgroup {
     /// Creates a group with a limit in MiB. Panics without root.
-    pub(crate) fn new(mebibytes: u64) -> Self {
+    pub fn new(mebibytes: u64) -> Self {
         let groups = fs::read_to_string("/proc/self/cgroup").expect("the groups of this process");
         let version_1 = groups.lines().find_map(|line| Some(line.split_once(":memory:/")?.1));
         let (parent, limit_file, swap_file) = match version_1 {
@@ -32,8 +32,16 @@ impl MemoryCgroup {
         group
     }
 
+    /// Returns the memory that the kernel has allocated for its processes, in bytes.
+    pub fn kernel_bytes(&self) -> u64 {
+        let read = |name| fs::read_to_string(self.0.join(name)).unwrap_or_default();
+        let (version_1, version_2) = (read("memory.kmem.usage_in_bytes"), read("memory.stat"));
+        let value = version_2.lines().find_map(|line| line.strip_prefix("kernel "));
+        value.unwrap_or(version_1.trim()).parse().expect("Linux 5.18 or later")
+    }
+
     /// Returns the file to which a process writes its ID to join the group.
-    pub(crate) fn processes_file(&self) -> PathBuf {
+    pub fn processes_file(&self) -> PathBuf {
         self.0.join("cgroup.procs")
     }
 }

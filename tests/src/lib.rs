@@ -42,6 +42,7 @@ pub mod workloads;
 
 pub use address::LoopbackAddress;
 pub use agent::{Agent, Ended};
+pub use cgroup::MemoryCgroup;
 pub use cluster::Cluster;
 pub use datacenters::Datacenters;
 pub use disk::Disk;

@@ -31,8 +31,7 @@ impl Drop for Pod {
 }
 
 impl Pod {
-    fn new(address: Ipv4Addr) -> Self {
-        let uid = uuid();
+    fn new(uid: String, address: Ipv4Addr) -> Self {
         let mut ended = Command::new("cat").stdin(Stdio::piped()).spawn().expect("cat starts");
         let process = Command::new("unshare")
             .args(["--net", "sleep", "infinity"])
@@ -153,11 +152,30 @@ pub fn node_with_pods() -> [Pod; 3] {
     all
 }
 
+/// Starts a pod whose link leads nowhere.
+///
+/// # Panics
+/// Panics when it cannot be started.
+#[must_use]
+pub fn unconnected(uid: String, address: Ipv4Addr) -> Pod {
+    let pod = Pod::new(uid, address);
+    wait_for_namespaces(std::slice::from_ref(&pod));
+    pod.ip("link set lo up");
+    pod.ip("link add eth0 up type veth peer name peer0");
+    pod.ip(&format!("address add {address}/32 dev eth0"));
+    pod
+}
+
 /// Starts pods without links, with the addresses from 10.88.0.1 on.
 fn start<const N: usize>() -> [Pod; N] {
     let pods: [Pod; N] = std::array::from_fn(|index| {
-        Pod::new(Ipv4Addr::new(10, 88, 0, u8::try_from(index + 1).expect("few pods")))
+        Pod::new(uuid(), Ipv4Addr::new(10, 88, 0, u8::try_from(index + 1).expect("few pods")))
     });
+    wait_for_namespaces(&pods);
+    pods
+}
+
+fn wait_for_namespaces(pods: &[Pod]) {
     crate::eventually(
         "the processes to enter their namespaces",
         std::time::Duration::from_secs(20),
@@ -172,7 +190,6 @@ fn start<const N: usize>() -> [Pod; N] {
             }
         },
     );
-    pods
 }
 
 /// Returns the directory of the cgroups: of version 2 where it is mounted, otherwise one of the

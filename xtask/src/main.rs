@@ -27,6 +27,7 @@ mod mesh;
 mod mutants;
 mod operator;
 mod parallel;
+mod pods;
 mod processes;
 mod programs;
 mod progress;
@@ -142,6 +143,8 @@ enum Command {
     ///
     /// Fails if a mutant survives that has no reason in xtask/surviving-mutants.txt.
     Mutants(mutants::Options),
+    /// Measure the mesh on Kubernetes with thousands of pods.
+    Pods(pods::Options),
     /// Build and test large third-party clients, such as a Spring Boot application.
     Programs,
     /// Run clusters with simulated faults.
@@ -201,6 +204,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Fuzz(plan) => fuzz::run_command(plan),
         Command::MultiCluster(options) => kubernetes::multi_cluster::run_command(&options),
         Command::Mutants(options) => mutants::run_command(&options),
+        Command::Pods(options) => pods::run_command(&options),
         Command::Programs => programs::run_command(),
         Command::Simulate(plan) => simulate::run_command(&plan),
         Command::Soak { minutes } => soak::run_command(minutes),
@@ -235,6 +239,7 @@ mod tests {
             "fuzz --seconds=5 hcl",
             "multi-cluster --keep conformance drill",
             "mutants rules -- --shard 1/2",
+            "pods --pods=200,400 --nodes=20 --local-pods=5 --changes=6 --programs=target/debug",
             "simulate --liveness --seed=7 --broken=kept-voter",
             "example-service web.port",
         ] {

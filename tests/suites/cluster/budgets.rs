@@ -311,7 +311,8 @@ fn rows_from_a_server_must_fit_into_the_memory_of_the_agent() {
     register_tagged(&server, 0..150, 0);
     let open_with = |filter: &str| {
         let mut stream = TcpStream::connect(client.address().port(8500)).unwrap();
-        write!(stream, "GET /v1/health/service/web?stream&filter={filter} HTTP/1.0\r\n\r\n").unwrap();
+        write!(stream, "GET /v1/health/service/web?stream&filter={filter} HTTP/1.0\r\n\r\n")
+            .unwrap();
         std::io::BufRead::lines(std::io::BufReader::new(stream)).map(Result::unwrap)
     };
     // This filter has no deltas, so the agent decodes whole results.

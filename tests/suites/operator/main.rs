@@ -23,6 +23,7 @@ mod peering;
 mod problems;
 mod recreated;
 mod refusals;
+mod scale;
 mod switching;
 mod tenants;
 mod world;
@@ -138,6 +139,12 @@ fn main() -> ExitCode {
     }
     if std::env::var_os(INSIDE).is_none() {
         return enter();
+    }
+    if let [flag, plan] = &words[..]
+        && flag == scale::FLAG
+    {
+        scale::run(plan);
+        return ExitCode::SUCCESS;
     }
     let world = Arc::new(World::start());
     let cases = ordered::select_group(CASES, &mut words).into_iter().map(|(name, case)| {

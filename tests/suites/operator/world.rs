@@ -55,6 +55,12 @@ impl Running {
     }
 }
 
+impl From<Child> for Running {
+    fn from(child: Child) -> Self {
+        Self(child)
+    }
+}
+
 impl Drop for Running {
     fn drop(&mut self) {
         // If the process has already ended, both calls fail, which has no effect.
@@ -83,12 +89,21 @@ fn named(variable: &str) -> PathBuf {
 impl World {
     /// Starts all programs. The operator installs its own definitions.
     pub fn start() -> Self {
+        Self::start_with(|dir| Some(start_consul(dir)))
+    }
+
+    /// Starts all programs except the server agent.
+    pub fn without_server() -> Self {
+        Self::start_with(|_| None)
+    }
+
+    fn start_with(server: fn(&Path) -> Option<Running>) -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path();
         let mut etcd = Command::new(named("CONCORD_ETCD"));
         etcd.arg("--data-dir").arg(path.join("etcd")).arg("--unsafe-no-fsync");
         let etcd = Running::start(&mut etcd, &path.join("etcd.log"));
-        let consul = start_consul(path);
+        let consul = server(path);
         let api = start_api_server(path);
         for (name, token) in [("admin", ADMIN), ("operator", OPERATOR)] {
             std::fs::write(path.join(name), kubeconfig(token)).expect("a kubeconfig");
@@ -111,7 +126,7 @@ impl World {
             client,
             operator: Mutex::default(),
             trusted,
-            _others: vec![etcd, consul, api],
+            _others: [etcd, api].into_iter().chain(consul).collect(),
         };
         eventually("the API server", TIMEOUT, || {
             world.call("GET", "/api/v1/namespaces/default", None)
@@ -154,10 +169,15 @@ impl World {
         drop(self.operator.lock().expect("nobody panicked with it").take());
     }
 
+    /// Returns the process ID of the operator.
+    pub fn operator_id(&self) -> Pid {
+        let id = self.operator.lock().expect("nobody panicked with it").as_ref().map(Running::id);
+        id.expect("an operator")
+    }
+
     /// Returns the peak of the operator's resident memory, including its code.
     pub fn operator_peak_bytes(&self) -> u64 {
-        let id = self.operator.lock().expect("nobody panicked with it").as_ref().map(Running::id);
-        let status = std::fs::read_to_string(format!("/proc/{}/status", id.expect("an operator")));
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.operator_id()));
         let status = status.expect("a running process");
         let kilobytes = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
         kilobytes.and_then(|it| it.parse::<u64>().ok()).expect("a number") * 1024

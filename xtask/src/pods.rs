@@ -1,0 +1,84 @@
+//! `cargo xtask pods`: the benchmark of the mesh with thousands of pods. See `bench/README.md`.
+
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use clap::value_parser;
+use serde_json::json;
+
+use crate::{debian, kubernetes, tools};
+
+/// Debian packages that the benchmark needs, by program.
+const PROGRAMS: &[(&str, &str)] =
+    &[("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")];
+
+/// Options of the benchmark.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Sizes through which the cluster grows, rounded up to multiples of ten.
+    #[arg(long, value_name = "N,N", value_delimiter = ',', default_value = "1000,5000,20000")]
+    #[arg(value_parser = value_parser!(u32).range(10..=60_000))]
+    pods: Vec<u32>,
+    /// Number of nodes.
+    #[arg(long, value_name = "N", default_value_t = 500)]
+    nodes: u16,
+    /// Number of nodes that have a real client agent and node proxy.
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = value_parser!(u16).range(1..))]
+    real_nodes: u16,
+    /// Number of pods on each real node, at any size.
+    #[arg(long, value_name = "N", default_value_t = 40, value_parser = value_parser!(u16).range(1..))]
+    local_pods: u16,
+    /// Number of changes at each size, and of the idle seconds before them.
+    #[arg(long, value_name = "N", default_value_t = 60, value_parser = value_parser!(u16).range(2..))]
+    changes: u16,
+    /// Memory limit of each server.
+    #[arg(long, value_name = "MIB", default_value_t = 1024)]
+    server_memory: u32,
+    /// Memory limit of each client agent.
+    #[arg(long, value_name = "MIB", default_value_t = 256)]
+    agent_memory: u32,
+    /// Directory with `consul` and `consul-operator`. By default, optimized programs are built.
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+}
+
+/// Runs the benchmark, which prints its results.
+///
+/// # Errors
+/// Fails when a program cannot be built or fetched, or when a change does not arrive.
+pub fn run_command(options: &Options) -> Result<()> {
+    ensure!(tools::is_root(), "the benchmark needs root for its network namespaces");
+    ensure!(options.pods.is_sorted(), "--pods must list the sizes in ascending order");
+    ensure!(options.real_nodes < options.nodes, "--nodes must exceed --real-nodes");
+    let pods_min = 10 * u64::from(options.real_nodes) * u64::from(options.local_pods);
+    ensure!(
+        options.pods.iter().all(|pods| u64::from(*pods) >= pods_min),
+        "each local pod needs a service of ten pods: start with --pods={pods_min}, or reduce --local-pods"
+    );
+    debian::install(PROGRAMS)?;
+    let program = |name: &str, profile: &str| {
+        if let Some(dir) = &options.programs {
+            return Ok(std::path::absolute(dir.join(name))?);
+        }
+        let built = tools::cargo().args(["build", "--profile", profile, "--bin", name]).status()?;
+        ensure!(built.success(), "cannot build {name}");
+        Ok(tools::target_dir().join(profile).join(name))
+    };
+    let logs = tools::target_dir().join("pods");
+    std::fs::create_dir_all(&logs)?;
+    let plan = json!({
+        "pods": options.pods, "nodes": options.nodes, "real_nodes": options.real_nodes,
+        "local_pods": options.local_pods, "changes": options.changes, "logs": logs,
+        "server_memory": options.server_memory, "agent_memory": options.agent_memory,
+    });
+    let status = tools::test_programs(&["operator"])
+        .env("CONCORD_BIN", program("consul", "release")?)
+        .env("CONCORD_OPERATOR", program("consul-operator", "small")?)
+        .env("CONCORD_ETCD", kubernetes::component("etcd")?)
+        .env("CONCORD_KUBE_APISERVER", kubernetes::component("kube-apiserver")?)
+        .env("PATH", debian::search_path()?)
+        .args(["--", "--benchmark", &plan.to_string()])
+        .status()?;
+    ensure!(status.success(), "the benchmark failed; its logs are in {}", logs.display());
+    Ok(())
+}
