@@ -1,5 +1,7 @@
 //! Results that client agents follow, seen from outside, with ACLs and TLS.
 
+mod streams;
+
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -58,6 +60,10 @@ impl Datacenter {
     }
 
     fn client(&self, name: &str, settings: &str) -> Agent {
+        self.client_with(&Program::ours(), name, settings)
+    }
+
+    fn client_with(&self, program: &Program, name: &str, settings: &str) -> Agent {
         let arguments: [&str; 7] = [
             &format!("-node={name}"),
             &format!("-retry-join={}", self.servers[0].address()),
@@ -67,7 +73,7 @@ impl Datacenter {
             &format!("-hcl=acl {{ tokens {{ default = {READER:?} }} }}"),
             &format!("-hcl=disable_coordinates = true {settings}"),
         ];
-        let client = Agent::start(&Program::ours(), &arguments);
+        let client = Agent::start(program, &arguments);
         client.wait_until_registered(name);
         client
     }
