@@ -178,6 +178,10 @@ const ELSEWHERE: &[(&str, &str)] = &[
         "ours alone: the tests of the web UI ask with several tokens",
     ),
     ("/v1/internal/ui/node-health", "ours alone: the tests of the web UI ask with several tokens"),
+    (
+        "/v1/internal/service-virtual-ips",
+        "ours alone: the tests of the node proxy ask with two tokens",
+    ),
     ("/v1/internal/ui/overview", "ours alone: the tests of the web UI ask with several tokens"),
     ("/v1/internal/ui/search", "ours alone: the tests of the web UI ask with several tokens"),
     ("/v1/internal/ui/topology/", "ours alone: the tests of the web UI ask with several tokens"),

@@ -3,6 +3,8 @@
 //! With a [`Revision`], the operator confirms that the catalog matches Kubernetes. With a
 //! [`NodeReport`], a proxy says what it protects.
 
+pub mod routing;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 

@@ -72,8 +72,7 @@ impl<'a> PodDestinations<'a> {
         let known = self.known.take();
         let wanted = {
             let wanted = self.node.destinations.borrow();
-            wanted
-                .allows_others
+            (wanted.allows_others && wanted.is_complete)
                 .then(|| (wanted.addresses.since(known), wanted.addresses.version()))
         };
         if wanted.as_ref().is_none_or(|(change, _)| change.clears) && self.redirection.is_selective
@@ -117,13 +116,18 @@ mod tests {
 
     use super::*;
     use crate::limits::{ADDRESS_CHANGES_MAX, MESSAGE_BYTES_MAX};
-    use crate::redirection::Addresses;
+    use crate::redirection::{Addresses, Destination};
     use crate::sockets::Task;
 
     #[test]
     fn changes_are_differences_that_fit_into_messages() {
         let addresses = |range: std::ops::Range<u128>, is_present: bool| {
-            range.map(move |it| (IpAddr::V6((u128::MAX - it).into()), is_present))
+            range.map(move |it| {
+                (
+                    Destination::Port((IpAddr::V6((u128::MAX - it).into()), u16::MAX).into()),
+                    is_present,
+                )
+            })
         };
         let mut all = Addresses::default();
         all.update(addresses(0..3000, true));

@@ -65,6 +65,10 @@ async fn outdated(node: &NodeProxy) -> Option<String> {
         let text = "new intentions do not reach pods with Envoy; check the node's client agent";
         return Some(text.to_owned());
     }
+    if !node.discovery.is_loaded() {
+        let text = "routing entries or machines cannot be read; see the log of the node proxy";
+        return Some(text.to_owned());
+    }
     let identities = node.identities.lock();
     let (service, _) = identities.iter().find(|(_, it)| !it.has_current_intentions())?;
     Some(format!("the intentions of {service} cannot be read; see the log of the node proxy"))

@@ -245,6 +245,9 @@ impl Helper {
             Task::Connect(pod, source) => {
                 self.namespaces.enter(pod).and_then(|()| socket_from(source)).map(|it| vec![it])?
             }
+            Task::Envoy(pod, service) => {
+                Vec::from_iter(self.namespaces.enter(pod).and_then(|()| connect_to_envoy(service))?)
+            }
             Task::Redirect(pod, rules) => {
                 self.namespaces.enter(pod)?;
                 let port = netfilter::outgoing_port()?
@@ -580,6 +583,18 @@ fn socket_from(source: IpAddr) -> io::Result<OwnedFd> {
     setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
     socket.bind(&address.into())?;
     Ok(socket.into())
+}
+
+/// Connects to Envoy's listener for a service in the namespace of this thread; `None` without one.
+fn connect_to_envoy(service: &str) -> io::Result<Option<OwnedFd>> {
+    let address =
+        socket2::SockAddr::unix(format!("\0{}", mesh_node::routing::envoy_socket(service)))?;
+    let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+    match socket.connect(&address) {
+        Ok(()) => Ok(Some(socket.into())),
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// Returns the addresses in the namespace of this thread that other hosts can call, at least one.

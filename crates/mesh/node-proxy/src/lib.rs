@@ -8,14 +8,17 @@
 //! what the catalog says about the pods, `serving` decides which are served, `pod` serves one of
 //! them. With the network `plugin`, a pod starts when it is served. `unserved` keeps pods without a
 //! proxy closed, and `confirmation` keeps them served through a restore. `status` reports all this.
+//! Calls to a service follow its `discovery` chain, to `subsets` of pods and to `machines`.
 
 mod catalog;
 mod confirmation;
 mod destinations;
+mod discovery;
 mod health;
 pub mod helper;
 pub mod limits;
 mod listeners;
+mod machines;
 mod namespaces;
 mod netfilter;
 pub mod plugin;
@@ -29,6 +32,7 @@ mod serving;
 mod shared;
 mod sockets;
 mod status;
+mod subsets;
 mod unserved;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +41,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use mesh_node::ProxyStage;
+use mesh_node::routing::ServiceRoute;
 use parking_lot::{Mutex, RwLock};
 use proxy::metrics::Metrics;
 use proxy::{Api, CentralConfig};
@@ -73,9 +78,11 @@ pub async fn run(
     lifecycle: Lifecycle,
 ) {
     let Lifecycle { status, stop, grace } = lifecycle;
+    let central = CentralConfig::follow(&client, None);
     let shared = Arc::new(NodeProxy {
         client: client.clone(),
-        central: CentralConfig::follow(&client, None),
+        discovery: discovery::Discovery::new(&client, &central),
+        central,
         sockets: Sockets::new(helper),
         rules: Sockets::new(helper).into(),
         destinations: watch::Sender::default(),
@@ -94,8 +101,9 @@ pub async fn run(
     let serving = Arc::new(Serving::new(Arc::clone(&shared), node, tried.clone(), ending.clone()));
     let (sender, namespaces) = watch::channel(BTreeSet::default());
     let mut confirmation = Confirmation::default();
-    let changes = catalog::follow(&client, |changes| {
+    let changes = catalog::follow(&client, pods::FILTER, confirmation::Row::read, |changes| {
         let changes = confirmation.filter(&shared.pods(), changes, SystemTime::now());
+        let has_routes = changes.instances.keys().any(|it| it.service == ServiceRoute::SERVICE);
         let addresses = Arc::make_mut(&mut shared.pods.write()).apply(changes);
         let pods = shared.pods();
         sender.send_if_modified(|known| {
@@ -105,7 +113,11 @@ pub async fn run(
             }
             is_new
         });
-        shared.destinations.send_if_modified(|known| known.addresses.update(addresses));
+        shared.destinations.send_if_modified(|known| known.update_pods(addresses));
+        if has_routes {
+            shared.discovery.changed.notify_one();
+        }
+        shared.discovery.has_pods.cancel();
         *shared.catalog.lock() = confirmation.state;
         serving.update();
     });
@@ -123,6 +135,7 @@ pub async fn run(
             changes,
             readiness,
             plugin,
+            Box::pin(discovery::follow(&shared)),
             health::follow_contact(&shared),
             inspect_pods(&shared),
             unserved::follow(&shared),

@@ -117,3 +117,15 @@ pub const DNS_CACHE_MAX: Duration = Duration::from_secs(32);
 
 /// Time for which whole lists of the pods are read after the agent has refused a stream.
 pub(crate) const LISTING_TIME: Duration = Duration::from_secs(60);
+
+/// Time for which a proxy that knows the pods waits for the discovery chains and the machines.
+pub(crate) const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Shortest time between two updates of the redirected addresses that belong to no pod.
+pub(crate) const DISCOVERY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Steps for evaluating the filter of a subset for all instances of a service, about 0.1 seconds.
+pub(crate) const FILTER_STEPS_MAX: u64 = 10_000_000;
+
+/// Filters whose results are kept for each instance.
+pub(crate) const SUBSETS_CACHED_MAX: usize = 64;

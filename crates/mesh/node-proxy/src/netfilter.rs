@@ -16,8 +16,10 @@
 //!         tcp dport { 15008, 20000 } return
 //!         # Without the address while the set is filled, and if destinations outside of the mesh are forbidden.
 //!         ip daddr @mesh tcp flags & (fin | syn | rst | ack) == syn redirect to :65101
+//!         ip daddr . tcp dport @ports tcp flags & (fin | syn | rst | ack) == syn redirect to :65101
 //!     }
 //!     set mesh { type ipv4_addr; }
+//!     set ports { type ipv4_addr . inet_service; }
 //!     # The proxy connects to the pod with the address of the caller. `routing` delivers packets with this mark locally.
 //!     chain replies {
 //!         type route hook output priority mangle;
@@ -86,7 +88,7 @@ use nix::sys::socket::{
 };
 
 use crate::limits::{CALLER_MARK, MARK};
-use crate::redirection::{Change, Redirection};
+use crate::redirection::{Change, Destination, Redirection};
 
 const TABLE: &str = "concord-mesh";
 const OUTPUT: &str = "output";
@@ -130,6 +132,8 @@ const DELETE_ELEMENT: u16 = 14;
 
 /// Set of the addresses in the mesh.
 const MESH: &str = "mesh";
+/// Set of the addresses of which single ports are in the mesh.
+const PORTS: &str = "ports";
 /// Set of callers from outside of the mesh.
 const OUTSIDE: &str = "outside";
 /// Flags of a set whose elements rules add, and which expire.
@@ -137,6 +141,9 @@ const DYNAMIC_WITH_TIMEOUT: u32 = 0x30;
 /// Type of the elements, for `nft`.
 const IPV4_ADDRESS: u32 = 7;
 const IPV6_ADDRESS: u32 = 8;
+const PORT_NUMBER: u32 = 13;
+/// Bits of each part in a concatenated type.
+const TYPE_BITS: u32 = 6;
 
 /// Hook for all packets that arrive.
 const HOOK_PREROUTING: u32 = 0;
@@ -153,6 +160,8 @@ const PRIORITY_MANGLE: u32 = -150_i32 as u32;
 /// Priority of filters.
 const PRIORITY_FILTER: u32 = 0;
 const REGISTER: u32 = 1;
+/// The first four bytes of [`REGISTER`]. The following numbers name the next bytes.
+const FIRST_WORD: u32 = 8;
 const VERDICT_REGISTER: u32 = 0;
 const VERDICT_DROP: u32 = 0;
 const VERDICT_RETURN: u32 = -5_i32 as u32;
@@ -268,13 +277,22 @@ pub(crate) fn redirect(redirection: &Redirection, port: u16) -> io::Result<()> {
         messages.push(message(NEW_SET, CREATE, &mesh_addresses(family)));
         messages.push(accept(OUTPUT, &[load_meta(META_OUTPUT_NAME), equals(&interface("lo"))]));
         messages.extend(redirection.direct.iter().map(|port| accept(OUTPUT, &[is_to_port(*port)])));
-        let mut expressions = is_new_connection().to_vec();
+        let mut conditions = vec![Vec::new()];
         if redirection.is_selective {
-            expressions.push(load_header(NETWORK_HEADER, family.destination()));
-            expressions.push(expression("lookup", &[text(1, MESH), number(2, REGISTER)].concat()));
+            messages.push(message(NEW_SET, CREATE, &mesh_ports(family)));
+            let address = load_header(NETWORK_HEADER, family.destination());
+            let port =
+                load_into(FIRST_WORD + family.destination().1 / 4, TRANSPORT_HEADER, TCP_PORT);
+            let is_in = |set| expression("lookup", &[text(1, set), number(2, REGISTER)].concat());
+            conditions = vec![
+                [address.clone(), is_in(MESH)].concat(),
+                [address, port, is_in(PORTS)].concat(),
+            ];
         }
-        expressions.extend([load_value(&port.to_be_bytes()), redirect_to_register()]);
-        messages.push(rule(OUTPUT, &expressions));
+        let action = [load_value(&port.to_be_bytes()), redirect_to_register()].concat();
+        for condition in conditions {
+            messages.push(rule(OUTPUT, &[is_new_connection().concat(), condition, action.clone()]));
+        }
         messages
     })
 }
@@ -363,17 +381,23 @@ fn find_expression<T>(
 
 /// Changes the addresses of the mesh in the namespace of this thread.
 pub(crate) fn change_destinations(change: &Change) -> io::Result<()> {
-    send_for(change.has_ipv6, |family| {
-        let set = [text(1, TABLE), text(2, MESH)].concat();
-        let list = |kind: u16, flags: u16, addresses: &[IpAddr]| {
+    let of_set = |family: Family, name: &str, definition: Vec<u8>| {
+        let set = [text(1, TABLE), text(2, name)].concat();
+        let key = |destination: &Destination| match destination {
+            Destination::Host(it) => family.bytes(it).filter(|_| name == MESH),
+            Destination::Port(it) => {
+                let address = family.bytes(&it.ip()).filter(|_| name == PORTS)?;
+                Some([&address[..], &it.port().to_be_bytes(), &[0, 0]].concat())
+            }
+        };
+        let list = |kind: u16, flags: u16, addresses: &[Destination]| {
             let element = |bytes: Vec<u8>| nested(1, &[nested(1, &[attribute(1, &bytes)])]);
-            let elements: Vec<_> =
-                addresses.iter().filter_map(|it| family.bytes(it)).map(element).collect();
+            let elements: Vec<_> = addresses.iter().filter_map(key).map(element).collect();
             (!elements.is_empty())
                 .then(|| message(kind, flags, &[set.clone(), nested(3, &elements)].concat()))
         };
         let messages = [
-            Some(message(NEW_SET, CREATE, &mesh_addresses(family))),
+            Some(message(NEW_SET, CREATE, &definition)),
             change.clears.then(|| message(DELETE_ELEMENT, 0, &set)),
             list(NEW_ELEMENT, CREATE, &change.added),
             // Deleting a missing element is an error, and during an update two proxies make each
@@ -381,7 +405,10 @@ pub(crate) fn change_destinations(change: &Change) -> io::Result<()> {
             list(NEW_ELEMENT, CREATE, &change.removed),
             list(DELETE_ELEMENT, 0, &change.removed),
         ];
-        messages.into_iter().flatten().collect()
+        messages.into_iter().flatten()
+    };
+    send_for(change.has_ipv6, |it| {
+        of_set(it, MESH, mesh_addresses(it)).chain(of_set(it, PORTS, mesh_ports(it))).collect()
     })
 }
 
@@ -790,6 +817,12 @@ fn mesh_addresses(family: Family) -> Vec<u8> {
     [text(1, TABLE), text(2, MESH), family.set_of_addresses()].concat()
 }
 
+fn mesh_ports(family: Family) -> Vec<u8> {
+    let address = if family == Family::V4 { IPV4_ADDRESS } else { IPV6_ADDRESS };
+    let key = [number(4, address << TYPE_BITS | PORT_NUMBER), number(5, family.source().1 + 4)];
+    [text(1, TABLE), text(2, PORTS), key.concat(), number(10, family as u32 + 1)].concat()
+}
+
 fn rule(chain: &str, expressions: &[Vec<u8>]) -> Vec<u8> {
     message(
         NEW_RULE,
@@ -811,10 +844,14 @@ fn load_connection(key: u32) -> Vec<u8> {
 }
 
 /// Loads bytes of a header into the register.
-fn load_header(header: u32, (offset, length): (u32, u32)) -> Vec<u8> {
+fn load_header(header: u32, field: (u32, u32)) -> Vec<u8> {
+    load_into(REGISTER, header, field)
+}
+
+fn load_into(register: u32, header: u32, (offset, length): (u32, u32)) -> Vec<u8> {
     expression(
         "payload",
-        &[number(1, REGISTER), number(2, header), number(3, offset), number(4, length)].concat(),
+        &[number(1, register), number(2, header), number(3, offset), number(4, length)].concat(),
     )
 }
 

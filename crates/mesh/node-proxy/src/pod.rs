@@ -11,12 +11,14 @@ use proxy::limits::TRIES_MAX;
 use proxy::metrics::Purpose;
 use proxy::{AccessLog, Candidates, ConnectionError, Identity, Monitor, inbound, outbound, tunnel};
 use socket2::SockRef;
-use tokio::net::TcpStream;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::destinations::PodDestinations;
+use crate::discovery;
 use crate::limits::{
     AGENT_PORTS, CONNECT_TIMEOUT, EJECTION, ENDPOINT_TIMEOUT, FAILURES_LOGGED, HANDOVER_INTERVAL,
     HANDOVER_TIMEOUT, INBOUND_LINGER,
@@ -117,7 +119,10 @@ async fn join(
                 let is_first = first_skip.is_none();
                 let since = *first_skip.get_or_insert_with(Instant::now);
                 let identity = node.identity(&service);
-                let loaded = timeout(HANDOVER_INTERVAL, identity.wait_until_loaded());
+                let loaded = timeout(HANDOVER_INTERVAL, async {
+                    identity.wait_until_loaded().await;
+                    node.discovery.settled.cancelled().await;
+                });
                 if stop.run_until_cancelled(loaded).await?.is_ok() {
                     if_served = IfServed::Share;
                 } else if is_overdue(since) {
@@ -143,6 +148,32 @@ async fn join(
         }
     }
     None
+}
+
+/// Way of an outgoing connection.
+enum Path {
+    /// Through the Envoy of the pod.
+    Envoy(UnixStream),
+    /// With mutual TLS to an instance of the upstream with this name.
+    Mesh(String, Candidates),
+    Outside,
+}
+
+/// Passes a connection on to Envoy. A header of the PROXY protocol has its addresses.
+async fn pass_to_envoy(
+    mut stream: TcpStream,
+    mut envoy: UnixStream,
+    from: SocketAddr,
+    to: SocketAddr,
+) -> Result<(), ConnectionError> {
+    let family = if from.is_ipv4() { "TCP4" } else { "TCP6" };
+    let header =
+        format!("PROXY {family} {} {} {} {}\r\n", from.ip(), to.ip(), from.port(), to.port());
+    envoy.write_all(header.as_bytes()).await?;
+    tunnel::tune(&stream)?;
+    let copied = tunnel::copy(&mut stream, &mut envoy).await;
+    tunnel::pass_on_end(&copied, [&stream]);
+    Ok(())
 }
 
 /// A pod with its service.
@@ -219,10 +250,13 @@ impl PodProxy {
         let Some(destination) = original.filter(|original| !original.ip().is_loopback()) else {
             return;
         };
-        let found = self.node.pods().find(&self.uid, destination);
-        let handled = match found {
-            Some(instances) => self.call(stream, address, instances).await,
-            None => self.pass(stream, destination).await,
+        // Without the flow label and scope of IPv6.
+        let destination = SocketAddr::new(destination.ip(), destination.port());
+        let handled = match Box::pin(self.path(destination)).await {
+            Ok(Path::Envoy(envoy)) => pass_to_envoy(stream, envoy, address, destination).await,
+            Ok(Path::Mesh(service, found)) => self.call(stream, address, service, found).await,
+            Ok(Path::Outside) => self.pass(stream, destination).await,
+            Err(cause) => Err(cause),
         };
         if let Err(cause) = handled {
             let service = &self.service;
@@ -230,12 +264,56 @@ impl PodProxy {
         }
     }
 
+    /// Chooses the way of a connection.
+    async fn path(&self, destination: SocketAddr) -> Result<Path, ConnectionError> {
+        let node = &*self.node;
+        let has_pods = node.pods().is_destination(destination.ip());
+        if !has_pods {
+            node.discovery.settled.cancelled().await;
+        }
+        if let Some(path) = self.routed_path(destination).await? {
+            return Ok(path);
+        }
+        let machine = || node.discovery.machines.read().at(destination).filter(|_| !has_pods);
+        let found = node.pods().find(&self.uid, destination).or_else(machine);
+        Ok(found.map_or(Path::Outside, |instances| {
+            let service = instances.first().map(|it| it.service.clone()).unwrap_or_default();
+            let connect_timeout =
+                if instances.len() > 1 { ENDPOINT_TIMEOUT } else { CONNECT_TIMEOUT };
+            Path::Mesh(service, Candidates { instances, connect_timeout })
+        }))
+    }
+
+    /// Returns the way to a service of the mesh; `None` if Kubernetes decides which pods get the
+    /// connection.
+    async fn routed_path(&self, destination: SocketAddr) -> Result<Option<Path>, ConnectionError> {
+        let node = &*self.node;
+        let Some(call) = discovery::named(node, &self.uid, destination) else { return Ok(None) };
+        let chain = node.discovery.chains.of(&call.service).await?;
+        let is_routed = chain.is_some()
+            || call.is_virtual
+            || call.is_equivalent && node.discovery.machines.read().has(&call.service);
+        let has_envoy = self.pod.read().ports.envoy.is_some();
+        let asks_envoy =
+            has_envoy && (is_routed || call.is_equivalent && node.pods().has_ready(&call.service));
+        if asks_envoy && let Some(envoy) = node.sockets.envoy(&self.uid, &call.service).await? {
+            return Ok(Some(Path::Envoy(envoy)));
+        }
+        if !is_routed {
+            return Ok(None);
+        }
+        let datacenter = self.pod.read().datacenter.clone();
+        let found = discovery::candidates(node, &call, chain.as_deref(), &datacenter).await;
+        Ok(Some(Path::Mesh(call.service, found)))
+    }
+
     /// Connects to an instance in the mesh.
     async fn call(
         &self,
         stream: TcpStream,
         address: SocketAddr,
-        mut instances: Vec<proxy::Instance>,
+        service: String,
+        Candidates { mut instances, connect_timeout }: Candidates,
     ) -> Result<(), ConnectionError> {
         let ejected = || self.node.ejected.lock();
         {
@@ -244,14 +322,15 @@ impl PodProxy {
             instances.sort_by_key(|instance| ejected.get(&instance.address).copied());
         }
         instances.truncate(TRIES_MAX);
-        let service =
-            instances.first().map(|instance| instance.service.clone()).unwrap_or_default();
         let _permit = self.identity.protections().admit_call(&service).await?;
         let monitor = self.monitor(Purpose::Upstream { service, datacenter: String::new() });
-        let connect_timeout = if instances.len() > 1 { ENDPOINT_TIMEOUT } else { CONNECT_TIMEOUT };
         let candidates = Candidates { instances, connect_timeout };
         let dial = |address: String| async move {
-            self.connect(None, address.parse().map_err(io::Error::other)?).await
+            // A machine can have a host name.
+            let all = host_lookup::resolve_address(&address).await?;
+            let usable =
+                all.into_iter().min_by_key(|it| self.pod.read().address_like(it.ip()).is_none());
+            self.connect(None, usable.ok_or(io::ErrorKind::AddrNotAvailable)?).await
         };
         let eject = |address: &str| {
             ejected().insert(address.to_owned(), Instant::now());
@@ -267,8 +346,10 @@ impl PodProxy {
         destination: SocketAddr,
     ) -> Result<(), ConnectionError> {
         let has_envoy = self.pod.read().ports.envoy.is_some();
-        // Envoy gets its configuration from an agent, which is outside of the mesh.
-        if !(has_envoy && AGENT_PORTS.contains(&destination.port())) {
+        // Envoy gets its configuration from an agent, and calls other proxies with its own TLS.
+        let is_for_envoy = AGENT_PORTS.contains(&destination.port())
+            || self.node.discovery.machines.read().is_proxy(destination);
+        if !(has_envoy && is_for_envoy) {
             self.identity.protections().check_outside().await?;
         }
         let mut connected = self.connect(None, destination).await?;

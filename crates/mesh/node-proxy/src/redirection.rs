@@ -1,18 +1,28 @@
 //! Descriptions of the connections that are redirected to the proxy.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
 use crate::limits::ADDRESS_CHANGES_MAX;
 
-/// Addresses of pods and Services, with their recent changes.
+/// Address to which connections are redirected.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(untagged)]
+pub(crate) enum Destination {
+    /// All ports of an address.
+    Host(IpAddr),
+    /// One port. Connections to the other ports of a machine must not depend on the proxy.
+    Port(SocketAddr),
+}
+
+/// Addresses of the mesh, with their recent changes.
 #[derive(Default)]
 pub(crate) struct Addresses {
-    all: BTreeSet<IpAddr>,
+    all: BTreeSet<Destination>,
     /// Addresses that were added or removed, the newest one first.
-    recent: VecDeque<IpAddr>,
+    recent: VecDeque<Destination>,
     version: usize,
 }
 
@@ -23,7 +33,10 @@ impl Addresses {
     }
 
     /// Adds the addresses with `true`, and removes the others. Returns whether anything has changed.
-    pub(crate) fn update(&mut self, changes: impl IntoIterator<Item = (IpAddr, bool)>) -> bool {
+    pub(crate) fn update(
+        &mut self,
+        changes: impl IntoIterator<Item = (Destination, bool)>,
+    ) -> bool {
         let before = self.version;
         for (address, is_present) in changes {
             let is_change =
@@ -62,6 +75,34 @@ pub(crate) struct Destinations {
     pub addresses: Addresses,
     /// The `mesh` entry is known, and allows other destinations.
     pub allows_others: bool,
+    /// The addresses include those that belong to no pod.
+    pub is_complete: bool,
+    /// Addresses that lead into the mesh without any pod.
+    others: BTreeSet<Destination>,
+}
+
+impl Destinations {
+    /// Notes whether addresses lead to pods. Returns whether anything has changed.
+    pub(crate) fn update_pods(&mut self, changes: Vec<(IpAddr, bool)>) -> bool {
+        let changes = changes.into_iter().map(|(it, has_pods)| (Destination::Host(it), has_pods));
+        self.addresses.update(changes.filter(|(it, _)| !self.others.contains(it)))
+    }
+
+    /// Replaces the addresses that need no pod. Returns whether anything has changed.
+    pub(crate) fn set_others(
+        &mut self,
+        others: BTreeSet<Destination>,
+        has_pods: impl Fn(IpAddr) -> bool,
+    ) -> bool {
+        let old = std::mem::replace(&mut self.others, others);
+        self.addresses.update(old.symmetric_difference(&self.others).map(|it| {
+            (
+                *it,
+                self.others.contains(it)
+                    || matches!(it, Destination::Host(host) if has_pods(*host)),
+            )
+        }))
+    }
 }
 
 /// Rules for the outgoing connections of a pod.
@@ -79,7 +120,7 @@ pub(crate) struct Redirection {
 pub(crate) struct Change {
     /// Removes all addresses first.
     pub clears: bool,
-    pub added: Vec<IpAddr>,
-    pub removed: Vec<IpAddr>,
+    pub added: Vec<Destination>,
+    pub removed: Vec<Destination>,
     pub has_ipv6: bool,
 }

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::confirmation::CatalogState;
+use crate::discovery::Discovery;
 use crate::pods::Pods;
 use crate::records::Membership;
 use crate::redirection::Destinations;
@@ -23,6 +24,7 @@ use crate::unserved::Unserved;
 pub(crate) struct NodeProxy {
     pub client: Api,
     pub central: CentralConfig,
+    pub discovery: Discovery,
     pub sockets: Sockets,
     /// Another connection to the helper, so that changes of destinations do not delay new
     /// connections.

@@ -17,7 +17,7 @@ use rustix::net::{
     sendmsg, socket_with, sockopt,
 };
 use serde::de::DeserializeOwned;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixStream};
 use tokio::task::spawn_blocking;
 
 use crate::limits::{HELPER_TIMEOUT, MESSAGE_BYTES_MAX};
@@ -70,6 +70,8 @@ pub(crate) enum Task<'a> {
     /// Return a socket that is not redirected. With an address that is not the unspecified one, it
     /// only reaches the pod itself.
     Connect(&'a str, IpAddr),
+    /// Return a connection to the pod's Envoy for calls to a service, if Envoy takes them.
+    Envoy(&'a str, &'a str),
     /// Remove the redirection, but not the refusal of plain connections.
     Leave(&'a str),
     /// Remove all rules of a pod, or respond that the pod has ended.
@@ -134,6 +136,7 @@ impl<'a> Task<'a> {
                 Some(Self::Destinations(pod, serde_json::from_str(it).ok()?))
             }),
             "connect" => of_pod.and_then(|(pod, it)| Some(Self::Connect(pod, it.parse().ok()?))),
+            "envoy" => of_pod.map(|(pod, service)| Self::Envoy(pod, service)),
             "release" if is_uid => Some(Self::Release(argument)),
             "find" if is_uid => Some(Self::Find(argument)),
             "forget" if is_uid => Some(Self::Forget(argument)),
@@ -166,6 +169,7 @@ impl fmt::Display for Task<'_> {
             Self::Join(pod, address, ports, if_served) => {
                 write!(f, "join {pod} {}", serde_json::json!([address, ports, if_served]))
             }
+            Self::Envoy(pod, service) => write!(f, "envoy {pod} {service}"),
             Self::Release(pod) => write!(f, "release {pod}"),
             Self::Find(pod) => write!(f, "find {pod}"),
             Self::Forget(pod) => write!(f, "forget {pod}"),
@@ -342,6 +346,12 @@ impl Sockets {
             self.send_request(Task::Connect(pod, caller.unwrap_or(any)), Vec::new()).await?.pop();
         let socket = socket.ok_or_else(|| io::Error::other("unexpected response of the helper"))?;
         TcpSocket::from_std_stream(socket.into()).connect(address).await
+    }
+
+    /// Connects to the Envoy of a pod; `None` if it takes no calls to the service.
+    pub(crate) async fn envoy(&self, pod: &str, service: &str) -> io::Result<Option<UnixStream>> {
+        let socket = self.send_request(Task::Envoy(pod, service), Vec::new()).await?.pop();
+        socket.map(|socket| UnixStream::from_std(socket.into())).transpose()
     }
 
     /// Removes the redirection of a pod that has joined. Its listeners must still be open.

@@ -48,6 +48,11 @@ pub(crate) struct Entries {
 }
 
 impl Entries {
+    /// Returns the JSON of the `service-defaults` entry with a name in lower case.
+    pub(crate) fn text_of(&self, service: &str) -> Option<&[u8]> {
+        self.service_defaults.get(service).map(Vec::as_slice)
+    }
+
     /// Returns the `service-defaults` entry of a service.
     pub(crate) fn of_service(&self, service: &str) -> Result<ServiceDefaults, DecodeError> {
         let json = self.service_defaults.get(&service.to_lowercase());
@@ -128,6 +133,11 @@ impl CentralConfig {
             proxy_defaults: proxy_defaults?,
             service_defaults: service_defaults?,
         })
+    }
+
+    /// Waits for a change since the last call; `None` if the entries are no longer followed.
+    pub(crate) async fn changed(&mut self) -> Option<()> {
+        self.documents.changed().await.ok()
     }
 
     /// Passes `TLS` of the `mesh` entry to `take`, and again whenever it changes. Skips an entry that

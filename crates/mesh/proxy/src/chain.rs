@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mesh_node::routing::matches_everything;
 use model::{ChainResolver, ChainSplit, DiscoveryChain, parse_duration};
 use serde::Deserialize;
 
@@ -11,8 +12,8 @@ const DEPTH_MAX: usize = 16;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Targets for one connection.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Route<'a> {
+#[derive(Debug, Default, PartialEq)]
+pub struct Route<'a> {
     /// IDs of the targets, the preferred one first.
     pub targets: Vec<&'a str>,
     /// Time to connect to an instance.
@@ -27,16 +28,22 @@ pub(crate) struct ChainResponse {
 }
 
 /// Chooses the targets of a connection. `chance` is a random number from 0 to 1 for weighted
-/// splits. Of a router, the route that matches any path applies, because a connection has no path.
-pub(crate) fn route(chain: &DiscoveryChain, mut chance: f64) -> Option<Route<'_>> {
+/// splits. Of a router, the first route that matches each request applies, because a connection has
+/// no path. Targets in peered clusters need Envoy, and are omitted.
+#[must_use]
+pub fn route(chain: &DiscoveryChain, mut chance: f64) -> Option<Route<'_>> {
     let mut node = chain.nodes.get(&chain.start_node)?;
     for _ in 0..DEPTH_MAX {
         if let Some(resolver) = &node.resolver {
-            return Some(route_of(resolver));
+            let mut route = route_of(resolver);
+            route.targets.retain(|id| chain.targets.get(*id).is_none_or(|it| it.peer.is_empty()));
+            return Some(route);
         }
         let next = match (&node.splits, &node.routes) {
             (Some(splits), _) => &choose(splits, &mut chance)?.next_node,
-            (None, Some(routes)) => &routes.last()?.next_node,
+            (None, Some(routes)) => {
+                &routes.iter().find(|it| matches_everything(&it.definition))?.next_node
+            }
             (None, None) => return None,
         };
         node = chain.nodes.get(next)?;
@@ -60,7 +67,7 @@ fn choose<'a>(splits: &'a [ChainSplit], chance: &mut f64) -> Option<&'a ChainSpl
         }
         left -= split.weight.0;
     }
-    splits.last()
+    splits.iter().rfind(|split| split.weight.0 > 0.0)
 }
 
 #[cfg(test)]
@@ -100,6 +107,23 @@ mod tests {
         assert_eq!(mostly.connect_timeout, Duration::from_secs(2));
         assert_eq!(route(&chain, 0.95).unwrap().targets, ["v2.web.default.dc1"]);
         assert_eq!(chain.targets["v1.web.default.dc1"].subset.filter, "Service.Meta.version == 1");
+    }
+
+    #[test]
+    fn a_route_for_all_requests_applies_and_peers_are_omitted() {
+        let response = json!({"Chain": {
+            "StartNode": "router",
+            "Nodes": {
+                "router": {"Routes": [
+                    {"Definition": {"Match": {"HTTP": {"PathPrefix": "/", "Methods": ["PUT"]}}}, "NextNode": "put"},
+                    {"Definition": {"Match": {"HTTP": {"PathPrefix": "/"}}}, "NextNode": "all"},
+                    {"NextNode": "default"},
+                ]},
+                "all": {"Resolver": {"Target": "a", "Failover": {"Targets": ["peer", "b"]}}},
+            },
+            "Targets": {"peer": {"Service": "web", "Peer": "west"}},
+        }});
+        assert_eq!(route(&parse(&response).unwrap(), 0.0).unwrap().targets, ["a", "b"]);
     }
 
     #[test]

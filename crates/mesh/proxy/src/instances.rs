@@ -31,7 +31,7 @@ const ONLY: &str = "";
 const GATEWAYS: &str = "Service.Kind == \"mesh-gateway\"";
 
 /// A place to connect to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Instance {
     /// `host:port` of its proxy, of itself if it needs none, or of a mesh gateway.
     pub address: String,
@@ -40,6 +40,10 @@ pub struct Instance {
     /// Server name by which gateways and other proxies choose the service; the trust domain may be
     /// missing.
     pub server_name: String,
+    /// Subset for which it was chosen; empty for none.
+    pub subset: String,
+    /// Datacenter of the service; empty for the datacenter of the agent.
+    pub datacenter: String,
 }
 
 /// Instances for one connection.
@@ -118,6 +122,29 @@ impl Instances {
         (instances, task)
     }
 
+    /// Returns the instances of one target, with the task that keeps them current.
+    pub(crate) fn of_target(
+        client: Api,
+        target: ChainTarget,
+        datacenter: String,
+    ) -> (Arc<Self>, impl Future<Output = ()>) {
+        let instances = Self::new(client, datacenter);
+        (Arc::clone(&instances), instances.follow_target(ONLY.to_owned(), target))
+    }
+
+    /// Returns the instances of that target in random order. Waits for the first response.
+    pub(crate) async fn of_only_target(&self) -> Vec<Instance> {
+        // `self` keeps the channel open.
+        let _ = self
+            .updates
+            .subscribe()
+            .wait_for(|()| self.state.lock().found.contains_key(ONLY))
+            .await;
+        let mut found = self.state.lock().found.get(ONLY).cloned().unwrap_or_default();
+        found.shuffle(&mut rand::rng());
+        found
+    }
+
     fn set(&self, target: &str, instances: Vec<Instance>) {
         self.state.lock().found.insert(target.to_owned(), instances);
         self.updates.send_replace(());
@@ -160,8 +187,11 @@ impl Instances {
     /// Follows the instances of a target that take part in the mesh.
     async fn follow_instances(self: Arc<Self>, id: String, target: ChainTarget) {
         let mut parameters = vec![("passing", "1")];
+        // A terminating gateway stands for all subsets of its services.
+        let filter =
+            format!("({}) or Service.Kind == \"terminating-gateway\"", target.subset.filter);
         if !target.subset.filter.is_empty() {
-            parameters.push(("filter", &target.subset.filter));
+            parameters.push(("filter", &filter));
         }
         let path = "/v1/health/connect";
         let name = &target.service;
@@ -171,7 +201,7 @@ impl Instances {
         follow_text(&self.client, resource, |json| {
             self.set(
                 &id,
-                read_rows(rows(json), is_remote, |_| Some(service_and_server_name(&target))),
+                read_rows(rows(json), is_remote, |_| Some(instance_of(&target, &self.datacenter))),
             );
         })
         .await;
@@ -190,7 +220,7 @@ impl Instances {
         follow_text(&self.client, resource, |json| {
             self.set(
                 &id,
-                read_rows(rows(json), is_remote, |_| Some(service_and_server_name(&target))),
+                read_rows(rows(json), is_remote, |_| Some(instance_of(&target, &self.datacenter))),
             );
         })
         .await;
@@ -231,11 +261,8 @@ impl Instances {
                     let names_of = |row: &CheckServiceNode| {
                         let service = row.service.mesh_destination()?.to_string();
                         let datacenter = datacenter.clone();
-                        Some(service_and_server_name(&ChainTarget {
-                            service,
-                            datacenter,
-                            ..ChainTarget::default()
-                        }))
+                        let target = ChainTarget { service, datacenter, ..ChainTarget::default() };
+                        Some(instance_of(&target, &self.datacenter))
                     };
                     let valid = nodes.into_iter().flatten().filter_map(|row| match row {
                         Row::Valid(row) => Some(*row),
@@ -295,15 +322,21 @@ impl Instances {
     }
 }
 
-/// Returns the service and the server name of a target.
-fn service_and_server_name(target: &ChainTarget) -> (String, String) {
+/// Returns an instance of a target without its address. `own` is the datacenter of the agent.
+fn instance_of(target: &ChainTarget, own: &str) -> Instance {
     let ChainTarget { service, datacenter, sni, .. } = target;
     let name = if sni.is_empty() {
         format!("{service}.default.{datacenter}.internal")
     } else {
         sni.clone()
     };
-    (service.clone(), name)
+    Instance {
+        address: String::new(),
+        service: service.clone(),
+        server_name: name,
+        subset: target.service_subset.clone(),
+        datacenter: if datacenter == own { String::new() } else { datacenter.clone() },
+    }
 }
 
 /// Result of a prepared query.
@@ -322,17 +355,16 @@ enum Row {
     Invalid(IgnoredAny),
 }
 
-/// Reads rows of `/v1/health`, or the rows of an executed query. `names_of` returns the service and
-/// server name of a row.
+/// Reads rows of `/v1/health`, or the rows of an executed query. `names_of` returns the instance of
+/// a row without its address.
 fn read_rows(
     rows: impl Iterator<Item = CheckServiceNode>,
     is_remote: bool,
-    names_of: impl Fn(&CheckServiceNode) -> Option<(String, String)>,
+    names_of: impl Fn(&CheckServiceNode) -> Option<Instance>,
 ) -> Vec<Instance> {
     let instance = |row: CheckServiceNode| {
         let (host, port) = row.address(is_remote)?;
-        let (service, server_name) = names_of(&row)?;
-        Some(Instance { address: join(host.as_str(), port.into()), service, server_name })
+        Some(Instance { address: join(host.as_str(), port.into()), ..names_of(&row)? })
     };
     rows.filter_map(instance).collect()
 }
@@ -352,7 +384,7 @@ mod tests {
         let of = |address: &&str| Instance {
             address: (*address).to_owned(),
             service: "db".to_owned(),
-            server_name: String::new(),
+            ..Instance::default()
         };
         let found = found
             .iter()
@@ -397,14 +429,23 @@ mod tests {
         };
         let read = |service: Json| {
             read_rows(rows(row(service).to_string().as_bytes()), true, |_| {
-                Some(service_and_server_name(&target))
+                Some(instance_of(&target, "dc1"))
             })
         };
         let wan = json!({"wan": {"Address": "192.0.2.1", "Port": 443}});
         let found = read(json!({"Service": "db-proxy", "Port": 20000, "TaggedAddresses": wan}));
         let address = "192.0.2.1:443".to_owned();
         let server_name = "db.default.dc2.internal".to_owned();
-        assert_eq!(found, [Instance { address, service: "db".to_owned(), server_name }]);
+        assert_eq!(
+            found,
+            [Instance {
+                address,
+                service: "db".to_owned(),
+                server_name,
+                subset: String::new(),
+                datacenter: "dc2".to_owned()
+            }]
+        );
         assert_eq!(read(json!({})), []);
     }
 }

@@ -13,7 +13,8 @@ mod access_log;
 mod api;
 mod central;
 mod certificates;
-mod chain;
+pub mod chain;
+mod chains;
 mod error;
 pub mod follow;
 mod gateway;
@@ -31,6 +32,7 @@ pub mod registration;
 mod server_name;
 mod settings;
 mod shared;
+mod targets;
 pub mod tunnel;
 
 use std::collections::HashMap;
@@ -48,12 +50,14 @@ pub use accept::accept;
 pub use access_log::{AccessLog, AccessLogSettings};
 pub use api::Api;
 pub use central::CentralConfig;
+pub use chains::Chains;
 pub use error::{ConnectionError, DecodeError, LoginError, ProxyError};
 pub use identity::{Identity, Refusal};
 pub use instances::{Candidates, Instance};
 pub use monitor::Monitor;
 pub use protections::{Permit, Protections};
 pub use settings::{Inbound, Listener, ProxyConfig, Upstream, UpstreamKind, join};
+pub use targets::Targets;
 
 use shared::Proxy;
 

@@ -63,5 +63,8 @@ pub const HELLO_BYTES_MAX: usize = 64 * 1024;
 /// Services that a mesh gateway follows at a time.
 pub const DESTINATIONS_MAX: usize = 4096;
 
-/// Time after which a mesh gateway no longer follows an unused service.
+/// Time after which a mesh gateway or node proxy no longer follows an unused service.
 pub const DESTINATION_IDLE: Duration = Duration::from_mins(10);
+
+/// Targets that a node proxy follows with their own queries. Each needs a connection.
+pub const TARGETS_MAX: usize = 64;

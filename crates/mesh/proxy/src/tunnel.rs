@@ -43,7 +43,7 @@ pub fn reset_on_close(stream: &TcpStream, resets: bool) {
 
 /// Prepares closing both connections after [`copy`]: if one was reset or has timed out, the other
 /// one is reset too.
-pub fn pass_on_end(copied: &io::Result<(u64, u64)>, streams: [&TcpStream; 2]) {
+pub fn pass_on_end<const N: usize>(copied: &io::Result<(u64, u64)>, streams: [&TcpStream; N]) {
     let is_broken = copied.as_ref().is_err_and(|error| !follows_close(error));
     for stream in streams {
         reset_on_close(stream, is_broken);

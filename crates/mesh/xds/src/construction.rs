@@ -15,7 +15,7 @@ use crate::limits::{INPUTS_PART, RESULTS_PART};
 use crate::peers::{self, Imported};
 use crate::settings::{Decoded, ProxyConfig, UpstreamConfig};
 use crate::snapshot::{Bind, Proxy, Role, Snapshot, Upstream};
-use crate::{authorizers, cluster_names, edge, meter, protections, transparent};
+use crate::{authorizers, cluster_names, edge, meter, pod_calls, protections, transparent};
 
 impl<'a> Snapshot<'a> {
     /// Reads the inputs. Missing ones are omitted and never make anything reachable.
@@ -47,12 +47,14 @@ impl<'a> Snapshot<'a> {
             peers: peers::read(inputs, proxy.role()),
             upstreams: Vec::new(),
             dialed: None,
+            pod_calls: BTreeSet::new(),
             lacks_addresses: false,
         };
         if is_transparent {
             snapshot.lacks_addresses = transparent::lacks_addresses(inputs);
             snapshot.dialed = Some(transparent::dialed(&snapshot));
         }
+        snapshot.pod_calls = pod_calls::services(&snapshot, &global);
         snapshot.upstreams = snapshot.all_upstreams(&defaults);
         cluster_names::separate(&mut snapshot.upstreams);
         snapshot
@@ -66,11 +68,8 @@ impl<'a> Snapshot<'a> {
         let behind = edge::destinations(self, defaults)
             .into_iter()
             .map(|it| (it.service.clone(), Origin::Gateway(it)));
-        let dialed = self
-            .dialed
-            .iter()
-            .flatten()
-            .map(|it| (it.service.clone(), Origin::Dialed(&it.service)));
+        let dialed = self.dialed.iter().flatten().map(|it| &it.service).chain(&self.pod_calls);
+        let dialed = dialed.map(|service| (service.clone(), Origin::Dialed(service)));
         let authorizing = authorizers::upstreams(self).into_iter();
         let authorizing =
             authorizing.map(|(id, name, protocol)| (id, Origin::Authorizer { name, protocol }));
@@ -206,7 +205,7 @@ struct Wanted<'s> {
 enum Origin<'s> {
     Registration(&'s model::Upstream),
     Gateway(Destination),
-    /// A service that a transparent proxy recognizes.
+    /// A service that a transparent proxy or a node proxy recognizes.
     Dialed(&'s str),
     Authorizer {
         name: String,

@@ -10,7 +10,9 @@ use crate::limits::{BASIC_INPUTS, INPUT_BYTES, INPUTS_PART};
 use crate::meter::Part;
 use crate::resource::Kind;
 use crate::snapshot::{Proxy, Role, Snapshot};
-use crate::{clusters, edge, jwt, mesh_gateway, peers, terminating_gateway, transparent};
+use crate::{
+    clusters, edge, jwt, mesh_gateway, peers, pod_calls, terminating_gateway, transparent,
+};
 
 /// The inputs that a proxy needs.
 #[derive(Debug, Default)]
@@ -65,6 +67,7 @@ pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> Wanted {
     }
     wanted.extend(edge::certificates(&snapshot).into_iter().map(|(_, key)| key));
     wanted.extend(terminating_gateway::inputs(&snapshot));
+    wanted.extend(pod_calls::inputs(&snapshot));
     if snapshot.dialed.is_some() {
         wanted.extend(transparent::inputs(&snapshot));
     }
@@ -112,6 +115,7 @@ pub fn leads_to_others(key: &InputKey) -> bool {
         | InputKey::Datacenters
         | InputKey::IntentionsFrom
         | InputKey::VirtualIps
+        | InputKey::Routing { .. }
         | InputKey::Addresses { .. }
         | InputKey::PreparedQuery { .. }
         | InputKey::Peers { .. }
@@ -149,6 +153,7 @@ pub fn affected(key: &InputKey) -> &'static [Kind] {
         | InputKey::Datacenters
         | InputKey::IntentionsFrom
         | InputKey::VirtualIps
+        | InputKey::Routing { .. }
         | InputKey::Imported { .. }
         | InputKey::Addresses { .. } => {
             &[Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Routes]

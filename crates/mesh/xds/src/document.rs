@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mesh_node::routing::References;
 use model::entry::{EntryFields, ServiceDefaults};
 use model::valid::Port;
 use model::{
@@ -37,6 +38,8 @@ pub(crate) enum Content {
     Addresses(Addresses),
     /// Services with their virtual addresses, by their names in lower case.
     VirtualIps(BTreeMap<String, (String, IpAddr)>),
+    /// Names of entries with their destinations, by the names in lower case.
+    Routing(BTreeMap<String, (String, References)>),
     /// A config entry that this version cannot decode, or a list with one.
     InvalidEntry,
     /// Something else that cannot be decoded.
@@ -105,6 +108,7 @@ impl Document {
             | InputKey::Imported { .. } => instances(&json).unwrap_or(Content::Invalid),
             InputKey::Addresses { .. } => addresses(&json).unwrap_or(Content::Invalid),
             InputKey::VirtualIps => virtual_ips(&json).unwrap_or(Content::Invalid),
+            InputKey::Routing { .. } => routing(&json).unwrap_or(Content::Invalid),
             // See `Self::of_query`.
             InputKey::PreparedQuery { .. } => Content::Invalid,
             InputKey::ServiceNames => names(&json).unwrap_or(Content::Invalid),
@@ -177,6 +181,10 @@ impl Document {
             Content::Addresses(it) => 2 * size_of::<IpAddr>() * it.len(),
             Content::VirtualIps(all) => {
                 2 * (texts_bytes(all.keys()) + size_of::<IpAddr>() * all.len())
+            }
+            Content::Routing(all) => {
+                3 * texts_bytes(all.keys())
+                    + texts_bytes(all.values().flat_map(|(_, it)| &it.services))
             }
             Content::InvalidEntry | Content::Invalid => 0,
         }
@@ -292,6 +300,17 @@ fn virtual_ips(json: &[u8]) -> Option<Content> {
     let all = serde_json::from_slice::<BTreeMap<String, IpAddr>>(json).ok()?.into_iter();
     let valid = all.filter(|(name, _)| model::valid::name("", name).is_ok());
     Some(Content::VirtualIps(valid.map(|(name, ip)| (name.to_lowercase(), (name, ip))).collect()))
+}
+
+fn routing(json: &[u8]) -> Option<Content> {
+    let mut all = BTreeMap::new();
+    for_each(json, |entry: ConfigEntry, _| {
+        if entry.get::<ServiceDefaults>().is_none_or(|it| it.protocol.is_http()) {
+            let references = References::of(&entry);
+            all.insert(entry.name.to_lowercase(), (entry.name, references));
+        }
+    })?;
+    Some(Content::Routing(all))
 }
 
 fn names(json: &[u8]) -> Option<Content> {

@@ -61,6 +61,12 @@ pub enum InputKey {
         /// Kind.
         kind: EntryKind,
     },
+    /// Names and destinations in all routing entries of a kind. For `service-defaults`, the names of
+    /// the services with HTTP requests.
+    Routing {
+        /// Kind.
+        kind: EntryKind,
+    },
     /// Services behind the gateway (`/v1/catalog/gateway-services`).
     GatewayServices,
     /// Certificate and key of a service behind a terminating gateway.
@@ -168,6 +174,7 @@ impl InputKey {
             | Self::ServiceNames
             | Self::Datacenters
             | Self::VirtualIps
+            | Self::Routing { .. }
             | Self::Addresses { .. }
             | Self::Imported { .. }
             | Self::PreparedQuery { .. } => false,
@@ -208,6 +215,7 @@ impl InputKey {
             | Self::ServiceNames
             | Self::Datacenters
             | Self::VirtualIps
+            | Self::Routing { .. }
             | Self::Peers { .. } => None,
         }
     }
@@ -245,6 +253,7 @@ impl InputKey {
             | Self::Gateways { .. }
             | Self::Datacenters
             | Self::VirtualIps
+            | Self::Routing { .. }
             | Self::IntentionsFrom
             | Self::Addresses { .. }
             | Self::Peers { .. }
@@ -366,6 +375,12 @@ impl Inputs {
     #[must_use]
     pub fn has(&self, key: &InputKey) -> bool {
         self.values.contains_key(key)
+    }
+
+    /// Returns the services whose discovery chains are followed.
+    pub(crate) fn chains(&self) -> impl Iterator<Item = &str> {
+        let chains = self.values.keys().filter(|key| matches!(***key, InputKey::Chain(_)));
+        chains.filter_map(|key| key.destination())
     }
 
     /// Returns the inputs for which the agent has no memory.

@@ -80,6 +80,7 @@ mod output;
 mod overrides;
 mod paths;
 mod peers;
+mod pod_calls;
 mod precedence;
 mod protections;
 mod rate_limits;

@@ -20,7 +20,8 @@ use crate::meter::{self, Part, Plan};
 use crate::settings::Balance;
 use crate::snapshot::{Bind, Role, Snapshot, Upstream};
 use crate::{
-    cluster_names, edge, jwt, mesh_gateway, overrides, routes, terminating_gateway, transparent,
+    cluster_names, edge, jwt, mesh_gateway, overrides, pod_calls, routes, terminating_gateway,
+    transparent,
 };
 
 /// Name of the listener for callers, also in metrics.
@@ -62,7 +63,10 @@ fn of_sidecar<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
     let paths = snapshot.exposed_paths().into_iter();
     let paths =
         paths.map(|it| Part::new(&it.path.clone(), move || vec![exposed_path(snapshot, &it)]));
-    Plan { own, parts: upstreams.chain(paths).collect() }
+    let of_pod = snapshot.upstreams.iter().filter(|it| snapshot.pod_calls.contains(&it.id));
+    let of_pod = of_pod
+        .map(|it| Part::new(&it.id, move || Vec::from_iter(pod_calls::listener(snapshot, it))));
+    Plan { own, parts: upstreams.chain(paths).chain(of_pod).collect() }
 }
 
 /// Returns a listener with these chains for each address of a gateway, on `port` or else on the

@@ -29,7 +29,9 @@ pub(crate) fn routes<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
         };
         Some(configuration(&upstream.id, &routes))
     };
-    let upstreams = snapshot.upstreams.iter().filter(|upstream| upstream.is_http());
+    // The open connections of a pod still use the routes of a service that no longer has HTTP.
+    let upstreams =
+        snapshot.upstreams.iter().filter(|it| it.is_http() || snapshot.pod_calls.contains(&it.id));
     let parts = upstreams.map(|it| Part::new(&it.id, move || Vec::from_iter(of_upstream(it))));
     Plan { own: Vec::new(), parts: parts.collect() }
 }

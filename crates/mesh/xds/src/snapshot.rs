@@ -117,6 +117,8 @@ pub struct Snapshot<'a> {
     pub(crate) upstreams: Vec<Upstream>,
     /// Services that a transparent proxy recognizes; `None` for other proxies.
     pub(crate) dialed: Option<Vec<Dialed>>,
+    /// IDs of the upstreams whose calls the node proxy of a pod can pass on.
+    pub(crate) pod_calls: BTreeSet<String>,
     /// It does not know the addresses of all services.
     pub(crate) lacks_addresses: bool,
 }

@@ -37,30 +37,31 @@ pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
 /// only saves resources.
 fn candidates(snapshot: &Snapshot<'_>) -> Vec<String> {
     let intentions = snapshot.intentions(&InputKey::IntentionsFrom, &snapshot.service);
-    let may_call = |service: &String| {
-        let Some(intentions) = &intentions else { return true };
-        meter::compare(intentions.len());
-        let decides = |it: &&Intention| {
-            !it.dry_run
-                && it.source_peer.is_empty()
-                && it.covers(IntentionSide::Destination, "default", service)
-        };
-        intentions
-            .iter()
-            .find(decides)
-            .map_or(snapshot.proxy.allows_by_default, |it| it.rule() != IntentionRule::Deny)
-    };
+    let is_allowed =
+        |it: &&String| intentions.as_ref().is_none_or(|all| may_call(snapshot, all, it));
     let registered = snapshot.service_names();
     let known: BTreeSet<String> = registered.iter().map(|it| it.to_lowercase()).collect();
     let others = virtual_ips(snapshot.inputs).iter().filter(|(key, _)| !known.contains(*key));
     // Sorted together, so that the listener does not change when a service loses its last instance.
     let all: BTreeSet<&String> =
         registered.iter().chain(others.map(|(_, (name, _))| name)).collect();
-    all.into_iter().filter(|it| may_call(it)).cloned().collect()
+    all.into_iter().filter(is_allowed).cloned().collect()
+}
+
+/// Returns whether the intentions from the proxy's service allow any call to a service.
+pub(crate) fn may_call(snapshot: &Snapshot<'_>, intentions: &[Intention], service: &str) -> bool {
+    meter::compare(intentions.len());
+    let decides = |it: &&Intention| {
+        !it.dry_run
+            && it.source_peer.is_empty()
+            && it.covers(IntentionSide::Destination, "default", service)
+    };
+    let deciding = intentions.iter().find(decides);
+    deciding.map_or(snapshot.proxy.allows_by_default, |it| it.rule() != IntentionRule::Deny)
 }
 
 /// Returns the services with virtual addresses by their names in lower case; none if not known.
-fn virtual_ips(inputs: &Inputs) -> &BTreeMap<String, (String, IpAddr)> {
+pub(crate) fn virtual_ips(inputs: &Inputs) -> &BTreeMap<String, (String, IpAddr)> {
     static NONE: BTreeMap<String, (String, IpAddr)> = BTreeMap::new();
     if let Some(Content::VirtualIps(all)) = inputs.content(&InputKey::VirtualIps) {
         all

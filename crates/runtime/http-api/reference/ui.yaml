@@ -133,6 +133,15 @@ endpoints:
         "UnassignedFrom": null
     }
 
+- name: GET /v1/internal/service-virtual-ips
+  added: true
+  permission: '`service:read`; services that the token cannot read are omitted'
+  about: Node proxies use it to recognize `NAME.virtual.consul`.
+  response: an object with the allocated address of each service.
+  example: |
+    $ curl localhost:8500/v1/internal/service-virtual-ips | jq 'has("web")'
+    true
+
 - name: GET /v1/internal/ui/overview
   added: true
   permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'

@@ -316,6 +316,9 @@ pub static ROUTES: &[Route] = routes! {
     }
 
     "/v1/internal/service-virtual-ip": DATA => { PUT Servers => mesh::exports::assign_virtual_ips }
+    "/v1/internal/service-virtual-ips": DATA.not_in_consul() => {
+        GET Servers => mesh::exports::list(MeshQuery::VirtualIps),
+    }
     "/v1/internal/ui/services": DATA => { GET Servers => internal::services }
     "/v1/internal/ui/nodes": DATA => { GET Servers => internal::nodes }
     "/v1/internal/ui/node/": DATA.suffix(Name) => { GET Servers => internal::node }

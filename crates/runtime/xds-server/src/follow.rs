@@ -530,7 +530,9 @@ impl InputQuery {
                 ))
             }
             InputKey::ConfigEntry { kind, name } => own(entry(*kind, name)),
-            InputKey::ConfigEntries { kind } => own(MeshQuery::ConfigEntries { kind: Some(*kind) }),
+            InputKey::ConfigEntries { kind } | InputKey::Routing { kind } => {
+                own(MeshQuery::ConfigEntries { kind: Some(*kind) })
+            }
             InputKey::GatewayServices => {
                 own(MeshQuery::GatewayServices { gateway: (&*self.source.service).into() })
             }

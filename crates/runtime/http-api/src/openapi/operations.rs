@@ -536,6 +536,8 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Deletes an intention.";
     PUT "/v1/internal/service-virtual-ip" ["dc"] json::<Object>() => json::<Object>(),
         "Assigns virtual addresses to a service.";
+    GET "/v1/internal/service-virtual-ips" [READ] Nothing => json::<Object>(),
+        "Lists the virtual addresses of services.";
     GET "/v1/internal/ui/services" [LIST] Nothing => json::<Rows<Object>>(),
         "Summarizes services for the web UI.";
     GET "/v1/internal/ui/nodes" [LIST] Nothing => json::<Rows<Object>>(),

@@ -1,20 +1,25 @@
 //! The pods of the mesh, as the operator has registered them in the catalog.
 
+pub(crate) mod named;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use client::{InstanceChanges, InstanceName};
+use mesh_node::routing::ServiceRoute;
 use model::{CheckServiceNode, Status, VIRTUAL_ADDRESS_TAG, mesh_pod, reserved, same_name};
 use proxy::Instance;
 use serde::{Deserialize, Serialize};
 
 use crate::redirection::Redirection;
+use crate::subsets::Description;
 
-/// Filter expression for the registrations of pods, and for those that name the namespaces.
+/// Filter expression for the registrations of pods, routed Services and namespaces.
 pub(crate) const FILTER: &str = "(Service.Kind == \"connect-proxy\" and \"concord-pod-uid\" in Service.Meta) \
                                  or Service.Service == \"kubernetes-mesh\" \
+                                 or (Service.Service == \"kubernetes-mesh-routes\" and Node.Node == \"kubernetes-pods\") \
                                  or Service.Service == \"kubernetes-mesh-members\"";
 
 /// Ports of a pod that plain connections can reach.
@@ -60,7 +65,7 @@ pub(crate) struct Pod {
     pub port: Option<u16>,
     /// Kubernetes considers it ready.
     is_ready: bool,
-    datacenter: String,
+    pub datacenter: String,
 }
 
 impl Pod {
@@ -99,6 +104,7 @@ impl Pod {
             address: SocketAddr::new(address?, proxy?).to_string(),
             service: service.clone(),
             server_name: format!("port-{port}.{service}.default.{datacenter}.internal"),
+            ..Instance::default()
         })
     }
 }
@@ -121,7 +127,7 @@ pub(crate) fn port_of(server_name: &str) -> Option<u16> {
 
 /// Map with several values for each key.
 #[derive(Clone, Debug)]
-struct Index<K, V>(BTreeSet<(K, V)>);
+pub(crate) struct Index<K, V>(BTreeSet<(K, V)>);
 
 impl<K, V> Default for Index<K, V> {
     fn default() -> Self {
@@ -130,7 +136,7 @@ impl<K, V> Default for Index<K, V> {
 }
 
 impl<K: Clone + Ord, V: Default + Ord> Index<K, V> {
-    fn set(&mut self, key: K, value: V, is_present: bool) {
+    pub(crate) fn set(&mut self, key: K, value: V, is_present: bool) {
         if is_present {
             self.0.insert((key, value));
         } else {
@@ -139,12 +145,12 @@ impl<K: Clone + Ord, V: Default + Ord> Index<K, V> {
     }
 
     /// Returns the values of a key. The default of their type must be its lowest value.
-    fn get(&self, key: K) -> impl Iterator<Item = &V> {
+    pub(crate) fn get(&self, key: K) -> impl Iterator<Item = &V> {
         let pairs = self.0.range((key.clone(), V::default())..);
         pairs.take_while(move |(own, _)| *own == key).map(|(_, value)| value)
     }
 
-    fn has(&self, key: K) -> bool {
+    pub(crate) fn has(&self, key: K) -> bool {
         self.get(key).next().is_some()
     }
 }
@@ -167,6 +173,10 @@ pub(crate) struct Pods {
     services: Index<IpAddr, (u16, String, Route)>,
     /// UIDs of the pods behind each virtual address of a service in Consul, `NAME.virtual.consul`.
     virtual_addresses: Index<IpAddr, String>,
+    /// UIDs by the name of their service in lower case.
+    identities: Index<String, String>,
+    /// Rows of the routed Kubernetes Services by their addresses.
+    routes: Index<SocketAddr, InstanceName>,
     /// UIDs by the Kubernetes node.
     nodes: Index<String, String>,
     /// Rows from which the other fields follow.
@@ -182,6 +192,7 @@ pub(crate) enum Registration {
     Namespaces(Vec<String>),
     Members(Vec<String>),
     Pod(Arc<RegisteredPod>),
+    Route(Arc<ServiceRoute>),
 }
 
 /// A pod with the addresses that lead to it.
@@ -193,6 +204,7 @@ pub(crate) struct RegisteredPod {
     port: i64,
     virtual_address: Option<IpAddr>,
     services: Services,
+    description: Description,
 }
 
 /// Reads the response of `/v1/health/services` as changes that replace all rows.
@@ -212,8 +224,12 @@ impl Registration {
     fn pod(&self) -> Option<&Arc<RegisteredPod>> {
         match self {
             Self::Pod(pod) => Some(pod),
-            Self::Namespaces(_) | Self::Members(_) => None,
+            Self::Namespaces(_) | Self::Members(_) | Self::Route(_) => None,
         }
+    }
+
+    fn route(&self) -> Option<&ServiceRoute> {
+        if let Self::Route(route) = self { Some(route) } else { None }
     }
 
     /// Reads a row; `None` if it does not concern node proxies. Only the operator's node counts:
@@ -226,13 +242,24 @@ impl Registration {
         Some(match service.service.as_str() {
             mesh_pod::NAMESPACES => Self::Namespaces(service.tags.clone()),
             mesh_pod::MEMBERS => Self::Members(service.tags.clone()),
+            ServiceRoute::SERVICE => {
+                Self::Route(Arc::new(ServiceRoute::of(service.meta.as_ref()?)?))
+            }
             _ => {
+                let description = Description::of_pod(row);
                 let (uid, pod, services) = read_row(row)?;
                 let tagged = service.tagged_addresses.get(VIRTUAL_ADDRESS_TAG);
                 let virtual_address = tagged.and_then(|tagged| tagged.address.parse().ok());
                 let pod = Arc::new(pod);
                 let port = service.proxy.local_service_port;
-                Self::Pod(Arc::new(RegisteredPod { uid, pod, port, virtual_address, services }))
+                Self::Pod(Arc::new(RegisteredPod {
+                    uid,
+                    pod,
+                    port,
+                    virtual_address,
+                    services,
+                    description,
+                }))
             }
         })
     }
@@ -254,10 +281,10 @@ impl Pods {
         let before = Vec::from_iter(uids.iter().flatten().map(|uid| (uid, self.registered(uid))));
         for (name, new) in instances {
             if let Some(old) = self.rows.remove(&name) {
-                self.names.set(uid_of(&old), name.clone(), false);
+                self.set_name(&name, &old, false);
             }
             if let Some(new) = new {
-                self.names.set(uid_of(&new), name.clone(), true);
+                self.set_name(&name, &new, true);
                 self.rows.insert(name, new);
             }
         }
@@ -278,6 +305,16 @@ impl Pods {
         touched.into_iter().map(|address| (address, self.is_destination(address))).collect()
     }
 
+    /// Adds the name of a row to its index, or removes it.
+    fn set_name(&mut self, name: &InstanceName, row: &Registration, is_present: bool) {
+        let Some(route) = row.route() else {
+            return self.names.set(row.pod().map(|pod| pod.uid.clone()), name.clone(), is_present);
+        };
+        for address in &route.addresses {
+            self.routes.set(*address, name.clone(), is_present);
+        }
+    }
+
     fn registered(&self, uid: &str) -> Option<Arc<RegisteredPod>> {
         self.rows.get(self.names.get(Some(uid.to_owned())).last()?)?.pod().cloned()
     }
@@ -288,7 +325,7 @@ impl Pods {
             match row {
                 Registration::Namespaces(names) => self.namespaces.extend(names),
                 Registration::Members(tags) => self.members.get_or_insert_default().extend(tags),
-                Registration::Pod(_) => {}
+                Registration::Pod(_) | Registration::Route(_) => {}
             }
         }
     }
@@ -296,6 +333,7 @@ impl Pods {
     /// Adds a pod to the indexes, or removes it.
     fn set(&mut self, registered: &RegisteredPod, is_present: bool) {
         let RegisteredPod { uid, pod, virtual_address, services, .. } = registered;
+        self.identities.set(pod.service.to_lowercase(), uid.clone(), is_present);
         self.nodes.set(pod.node.clone(), uid.clone(), is_present);
         for address in &pod.addresses {
             self.addresses.set(*address, uid.clone(), is_present);
@@ -344,7 +382,7 @@ impl Pods {
     }
 
     /// Returns whether an address can lead into the mesh.
-    fn is_destination(&self, address: IpAddr) -> bool {
+    pub(crate) fn is_destination(&self, address: IpAddr) -> bool {
         self.addresses.has(address)
             || self.services.has(address)
             || self.virtual_addresses.has(address)

@@ -1,0 +1,137 @@
+//! Routing of the calls of pods: the addresses that name a service, and the way to Envoy.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use model::digest::sha256;
+use model::entry::{HttpMatch, Route, ServiceResolver, ServiceRouter, ServiceSplitter};
+use model::{ConfigEntry, EntryKind, TextMap, hex, mesh_pod};
+
+/// Kinds of the config entries that route the calls to a service.
+pub const ROUTING_KINDS: [EntryKind; 3] =
+    [EntryKind::ServiceResolver, EntryKind::ServiceSplitter, EntryKind::ServiceRouter];
+
+/// A Kubernetes Service whose calls follow the discovery chain of a service in the mesh. It has its
+/// own instance in the catalog, so that failover also works without any pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServiceRoute {
+    /// Name of the service in the mesh.
+    pub service: String,
+    /// Namespace of the Kubernetes Service.
+    pub namespace: String,
+    /// Name of the Kubernetes Service.
+    pub name: String,
+    /// Cluster addresses, with the ports that lead to the port of the service.
+    pub addresses: Vec<SocketAddr>,
+}
+
+impl ServiceRoute {
+    /// Service of these instances. Only those on [`model::reserved::MESH_NODE`] count.
+    pub const SERVICE: &str = "kubernetes-mesh-routes";
+    /// Maximum number of addresses, so that they fit into a metadata value.
+    pub const ADDRESSES_MAX: usize = 10;
+    const KEYS: [&str; 4] = [
+        "concord-routed-service",
+        mesh_pod::NAMESPACE,
+        "concord-k8s-service",
+        "concord-routed-addresses",
+    ];
+
+    /// Reads the metadata of an instance; `None` if the instance is something else.
+    #[must_use]
+    pub fn of(meta: &TextMap) -> Option<Self> {
+        let [service, namespace, name, addresses] = Self::KEYS.map(|key| meta.get(key));
+        Some(Self {
+            service: service?.clone(),
+            namespace: namespace?.clone(),
+            name: name?.clone(),
+            addresses: addresses?.split(',').filter_map(|it| it.parse().ok()).collect(),
+        })
+    }
+
+    /// Returns the metadata of the instance.
+    #[must_use]
+    pub fn meta(&self) -> TextMap {
+        let Self { service, namespace, name, addresses } = self.clone();
+        let addresses = Vec::from_iter(addresses.iter().map(ToString::to_string)).join(",");
+        Self::KEYS
+            .map(str::to_owned)
+            .into_iter()
+            .zip([service, namespace, name, addresses])
+            .collect()
+    }
+}
+
+/// Returns the name of the abstract Unix socket at which the Envoy of a pod takes calls to a service.
+#[must_use]
+pub fn envoy_socket(service: &str) -> String {
+    /// Linux allows 107 bytes for the whole name.
+    const NAME_BYTES_MAX: usize = 80;
+    let service = service.to_lowercase();
+    if service.len() <= NAME_BYTES_MAX {
+        format!("concord-upstream/{service}")
+    } else {
+        format!("concord-upstream-{}", hex(sha256(&service).as_ref()))
+    }
+}
+
+/// Returns whether a route matches each request, so that it also applies to whole connections.
+#[must_use]
+pub fn matches_everything(route: &Route) -> bool {
+    route.http().is_none_or(|http| {
+        let others =
+            HttpMatch { path_prefix: String::new(), case_insensitive: false, ..http.clone() };
+        matches!(&*http.path_prefix, "" | "/") && others == HttpMatch::default()
+    })
+}
+
+/// Destinations that a router, splitter or resolver names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct References {
+    /// Names of services, in lower case.
+    pub services: BTreeSet<String>,
+    /// A destination is in a peered cluster.
+    pub has_peer: bool,
+}
+
+impl References {
+    /// Returns the destinations in an entry; none for other kinds.
+    #[must_use]
+    pub fn of(entry: &ConfigEntry) -> Self {
+        let mut all: Vec<(&str, &str)> = Vec::new();
+        if let Some(router) = entry.get::<ServiceRouter>() {
+            let destinations = router.routes.iter().filter_map(|it| it.destination.as_ref());
+            all.extend(destinations.map(|it| (&*it.service, "")));
+        }
+        if let Some(splitter) = entry.get::<ServiceSplitter>() {
+            all.extend(splitter.splits.iter().map(|it| (&*it.service, "")));
+        }
+        if let Some(resolver) = entry.get::<ServiceResolver>() {
+            all.extend(resolver.redirect.iter().map(|it| (&*it.service, &*it.peer)));
+            for failover in resolver.failover.values() {
+                all.push((&failover.service, ""));
+                all.extend(failover.targets.iter().map(|it| (&*it.service, &*it.peer)));
+            }
+        }
+        let named = all.iter().filter(|(service, _)| !service.is_empty());
+        Self {
+            services: named.map(|(service, _)| service.to_lowercase()).collect(),
+            has_peer: all.iter().any(|(_, peer)| !peer.is_empty()),
+        }
+    }
+
+    /// Returns a service and all services that its entries can lead to. `entries_of` returns the
+    /// references in the entries of a service. All names are in lower case.
+    pub fn closure<'a, I: IntoIterator<Item = &'a Self>>(
+        service: &'a str,
+        entries_of: impl Fn(&'a str) -> I,
+    ) -> BTreeSet<&'a str> {
+        let mut all = BTreeSet::from([service]);
+        let mut pending = vec![service];
+        while let Some(service) = pending.pop() {
+            let next = entries_of(service).into_iter().flat_map(|it| &it.services);
+            pending.extend(next.map(String::as_str).filter(|it| all.insert(*it)));
+        }
+        all
+    }
+}

@@ -1,0 +1,102 @@
+//! Calls of a Kubernetes pod that its node proxy passes on to the pod's Envoy.
+//!
+//! The node proxy knows which service an address names, so Envoy needs no addresses. It listens on
+//! an abstract Unix socket for each service that the pod may call and that has HTTP requests or
+//! routing entries. Without such a socket, the node proxy makes the call itself. No call is lost
+//! while only one of them knows a service.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh_node::routing::{ROUTING_KINDS, References, envoy_socket};
+use model::entry::ProxyDefaults;
+use model::{EntryKind, Intention, IntentionRule, Json, WILDCARD, mesh_pod};
+
+use crate::document::Content;
+use crate::envoy::{self, extension, pipe};
+use crate::inputs::InputKey;
+use crate::snapshot::{Role, Snapshot, Upstream};
+use crate::{filters, meter, transparent};
+
+/// Returns the intentions that can apply to the calls of a pod; `None` for other proxies.
+fn intentions(snapshot: &Snapshot<'_>) -> Option<Vec<Intention>> {
+    let meta = snapshot.proxy.service.meta.as_ref()?;
+    (snapshot.role == Role::Sidecar && meta.contains_key(mesh_pod::ENVOY_NODE)).then(|| {
+        snapshot.intentions(&InputKey::IntentionsFrom, &snapshot.service).unwrap_or_default()
+    })
+}
+
+/// Returns whether the pod may call the services that no intention names.
+fn may_call_others(snapshot: &Snapshot<'_>, intentions: &[Intention]) -> bool {
+    snapshot.inputs.has(&InputKey::IntentionsFrom)
+        && transparent::may_call(snapshot, intentions, WILDCARD)
+}
+
+/// Returns the inputs from which [`services`] follow.
+pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
+    let Some(intentions) = intentions(snapshot) else { return Vec::new() };
+    let mut keys = Vec::from(ROUTING_KINDS.map(|kind| InputKey::Routing { kind }));
+    keys.push(InputKey::IntentionsFrom);
+    if may_call_others(snapshot, &intentions) {
+        keys.extend([InputKey::VirtualIps, InputKey::Routing { kind: EntryKind::ServiceDefaults }]);
+    }
+    keys
+}
+
+/// Returns the services that become upstreams of a pod's Envoy. The destinations enforce the
+/// intentions; this only saves resources.
+pub(crate) fn services(snapshot: &Snapshot<'_>, global: &ProxyDefaults) -> BTreeSet<String> {
+    let inputs = snapshot.inputs;
+    let Some(intentions) = intentions(snapshot).filter(|_| inputs.has(&InputKey::IntentionsFrom))
+    else {
+        return BTreeSet::new();
+    };
+    let may_call = |service: &str| transparent::may_call(snapshot, &intentions, service);
+    let list = |kind| match inputs.content(&InputKey::Routing { kind }) {
+        Some(Content::Routing(all)) => Some(all),
+        _ => None,
+    };
+    let allowed = intentions.iter().filter(|it| it.rule() != IntentionRule::Deny);
+    let mut all = Vec::from_iter(allowed.map(|it| it.destination_name.as_str()));
+    if may_call_others(snapshot, &intentions) {
+        let are_all_http = model::entry::protocol(None, Some(global)).is_http();
+        let with_http = list(EntryKind::ServiceDefaults);
+        // Open connections still need the cluster of a service that has lost its last entry.
+        let followed: BTreeSet<String> = inputs.chains().map(str::to_lowercase).collect();
+        let known = transparent::virtual_ips(inputs).iter().filter(|(key, _)| {
+            are_all_http
+                || followed.contains(*key)
+                || with_http.is_some_and(|it| it.contains_key(*key))
+        });
+        all.extend(known.map(|(_, (name, _))| name.as_str()));
+    }
+    all.retain(|name| *name != WILDCARD && may_call(name));
+    let lists = Vec::from_iter(ROUTING_KINDS.into_iter().filter_map(list));
+    let entries = |name: &str| {
+        meter::compare(lists.len());
+        Vec::from_iter(lists.iter().filter_map(|it| Some(&it.get(name)?.1)))
+    };
+    for (key, (name, _)) in lists.iter().copied().flatten() {
+        // Intentions apply to the final destination, and those of a peer are unknown.
+        let mut reached = References::closure(key, entries).into_iter();
+        if reached.any(|it| may_call(it) || entries(it).iter().any(|entry| entry.has_peer)) {
+            all.push(name);
+        }
+    }
+    // Two spellings of a name would have the same socket.
+    let distinct = BTreeMap::from_iter(all.into_iter().map(|name| (name.to_lowercase(), name)));
+    distinct.into_values().map(str::to_owned).collect()
+}
+
+/// Returns the listener for one of these upstreams; `None` if Envoy would add nothing to its calls.
+pub(crate) fn listener(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Json> {
+    upstream.chain.as_ref().filter(|chain| upstream.is_http() || !chain.default)?;
+    let chains = [json!({"filters": filters::upstream_filters(snapshot, upstream)?})];
+    let path = format!("@{}", envoy_socket(&upstream.id));
+    let mut found = envoy::listener("outbound_listener", &path, 0, "OUTBOUND", &chains);
+    found["address"] = pipe(&path);
+    found["stat_prefix"] = "outbound_listener".into();
+    // The header has the addresses of the pod's connection, for access logs and hash policies.
+    let message = "envoy.extensions.filters.listener.proxy_protocol.v3.ProxyProtocol";
+    found["listener_filters"] = json!([extension("proxy_protocol", message, json!({}))]);
+    Some(found)
+}
