@@ -117,10 +117,13 @@ pub(super) async fn watch(
         }
         let bytes_max = bytes_max.unwrap_or(frames.queue().weight_max());
         let batch = known.compare(&update, bytes_max)?;
-        let mut pause = STREAM_PAUSE_PER_ROW * update.total() as u32;
-        if matches!(update, Update::Delta(..)) {
-            pause = pause.min(STREAM_DELTA_PAUSE_MAX);
-        }
+        let pause = STREAM_PAUSE_PER_ROW * update.total() as u32;
+        let pause = match &update {
+            // Otherwise, a stream that selects few rows would read after each change of any other.
+            Update::Delta(changes, _) if changes.is_empty() && index > 0 => STREAM_DELTA_PAUSE_MAX,
+            Update::Delta(..) => pause.min(STREAM_DELTA_PAUSE_MAX),
+            Update::Whole(_) => pause,
+        };
         drop(update);
         // The new names add to the known ones until the deletions are sent.
         memory.resize(known.bytes + batch.added_bytes)?;
