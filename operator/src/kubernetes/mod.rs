@@ -1,5 +1,6 @@
 //! Helpers for the Kubernetes API that all controllers share.
 
+pub mod caches;
 pub mod events;
 pub mod lease;
 pub(crate) mod projection;

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// Timeout for the initial list.
-const LIST_MAX: Duration = Duration::from_secs(60);
+pub(super) const LIST_MAX: Duration = Duration::from_secs(60);
 /// Number of objects in each page of a list.
 const PAGE_SIZE: u32 = 100;
 
@@ -28,9 +28,9 @@ pub(crate) type Values<T> = BTreeMap<(String, String), T>;
 /// Error for a cache that has never had a complete list.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("cannot list {plural}: {cause}")]
-pub(crate) struct NoList {
-    plural: String,
-    cause: String,
+pub struct NoList {
+    pub(super) plural: String,
+    pub(super) cause: String,
 }
 
 /// Values or the error of the initial list; `None` while the first request is pending.

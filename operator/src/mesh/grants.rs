@@ -1,132 +1,84 @@
 //! Memory of the access that the node proxies have, so that a changed pod costs at most one policy
 //! instead of a list of all policies and binding rules.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use kube::ResourceExt as _;
-use kubernetes_catalog::Instances;
-use kubernetes_catalog::node_access::{NodeServices, add_services};
-use parking_lot::Mutex;
-use tokio::time::Instant;
+use kubernetes_catalog::catalog_diff::CatalogDiff;
+use kubernetes_catalog::node_access::NodeServices;
 
 use crate::mesh::node_access::{AccessError, IssuerCache, NodeAccess};
 
-/// Time after which all objects are compared again, because others can change them.
-const TRUSTED_MAX: Duration = Duration::from_secs(30);
-
-/// UID and generation of a cluster.
-type ClusterVersion = (Option<String>, Option<i64>);
-
-/// Result of the last change, if it succeeded.
+/// Policies of the nodes.
 #[derive(Default)]
-pub(super) struct Grants(Mutex<Option<Granted>>);
-
-struct Granted {
-    cluster: ClusterVersion,
-    services: NodeServices,
-    /// Time of the last comparison of all objects.
-    compared: Instant,
-}
-
-impl Granted {
-    /// Returns the nodes whose policies must change; `None` if all objects must be compared.
-    fn changed(&self, cluster: &ClusterVersion, wanted: &NodeServices) -> Option<NodeServices> {
-        let is_usable = self.cluster == *cluster
-            && self.compared.elapsed() < TRUSTED_MAX
-            && self.services.keys().eq(wanted.keys());
-        let changed = wanted.iter().filter(|(node, own)| self.services.get(*node) != Some(own));
-        is_usable.then(|| changed.map(|(node, own)| (node.clone(), own.clone())).collect())
-    }
+pub(super) struct Grants {
+    /// Nodes with a policy; `None` if all objects must be compared.
+    nodes: Option<BTreeSet<String>>,
+    /// Nodes whose services have changed since.
+    changed: BTreeSet<String>,
+    issuers: IssuerCache,
 }
 
 impl Grants {
-    /// Forgets the grants unless the catalog agrees with them. A restore changes both together.
-    pub(super) fn verify(&self, registered: &Instances) {
-        let mut listed = NodeServices::new();
-        add_services(&mut listed, registered);
-        self.0.lock().take_if(|known| {
-            let used = known.services.iter().filter(|(_, own)| !own.is_empty());
-            listed.is_empty() || !used.eq(&listed)
-        });
+    /// Causes a comparison of all objects, which others or a restore can have changed.
+    pub(super) fn forget(&mut self) {
+        self.nodes = None;
+        self.changed.clear();
+    }
+
+    /// Collects the changed nodes, and returns whether any wait for their policy.
+    pub(super) fn collect(&mut self, diff: &mut CatalogDiff) -> bool {
+        self.changed.extend(diff.take_changed_nodes());
+        !self.changed.is_empty()
+    }
+
+    /// Returns the policies that must change; `None` if all objects must be compared.
+    fn take_updates(&mut self, diff: &mut CatalogDiff) -> Option<NodeServices> {
+        self.collect(diff);
+        let changed = std::mem::take(&mut self.changed);
+        let known = self.nodes.as_ref()?;
+        changed.iter().map(|node| known.get(node).cloned().zip(diff.services_on(node))).collect()
     }
 
     /// Has the effect of [`NodeAccess::ensure`].
     pub(super) async fn ensure(
-        &self,
+        &mut self,
         access: &NodeAccess<'_>,
-        services: &NodeServices,
-        issuers: &IssuerCache,
+        diff: &mut CatalogDiff,
     ) -> Result<(), AccessError> {
-        let cluster = (access.cluster.uid(), access.cluster.metadata.generation);
-        let known = self.0.lock().take();
-        let compared = if let Some(known) = known
-            && let Some(changed) = known.changed(&cluster, services)
+        if let Some(updates) = self.take_updates(diff)
             // The comparison repairs a missing policy, and reports errors that last.
-            && Box::pin(access.update_policies(&changed)).await.is_ok()
+            && Box::pin(access.update_policies(&updates)).await.is_ok()
         {
-            known.compared
-        } else {
-            Box::pin(access.ensure(services, issuers)).await?;
-            Instant::now()
-        };
-        *self.0.lock() = Some(Granted { cluster, services: services.clone(), compared });
+            return Ok(());
+        }
+        self.forget();
+        let services = diff.node_services();
+        Box::pin(access.ensure(&services, &self.issuers)).await?;
+        self.nodes = Some(services.into_keys().collect());
         Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use kubernetes_catalog::{Instance, ProxyFor};
-
     use super::*;
 
-    fn nodes(services: &[&str]) -> NodeServices {
-        let own = |text: &str| text.split_whitespace().map(str::to_owned).collect();
-        services.iter().enumerate().map(|(node, it)| (node.to_string(), own(it))).collect()
-    }
-
-    fn granted(services: &[&str]) -> Granted {
-        Granted { cluster: (None, Some(1)), services: nodes(services), compared: Instant::now() }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_changed_pod_concerns_at_most_the_policy_of_its_node() {
-        let known = granted(&["api", "db"]);
-        let changed = |wanted: &[&str]| known.changed(&known.cluster, &nodes(wanted));
-        assert_eq!(changed(&["api", "db"]), Some(nodes(&[])));
-        assert_eq!(changed(&["api web", "db"]), Some(nodes(&["api web"])));
-        assert_eq!(changed(&["", "db"]), Some(nodes(&[""])));
-        assert_eq!([changed(&["api"]), changed(&["api", "db", ""])], [None, None], "other nodes");
-        assert_eq!(known.changed(&(None, Some(2)), &known.services), None, "another spec");
-        tokio::time::advance(TRUSTED_MAX).await;
-        assert_eq!(changed(&["api", "db"]), None);
-    }
-
     #[test]
-    fn a_restored_catalog_causes_a_comparison() {
-        let (id, address, upstreams) = Default::default();
-        let proxy = Instance {
-            name: "api-sidecar-proxy".to_owned(),
-            address: String::new(),
-            port: 0,
-            tags: Vec::new(),
-            meta: [(model::mesh_pod::KUBERNETES_NODE.to_owned(), "0".to_owned())].into(),
-            weights: model::Weights::default(),
-            ready: true,
-            proxy_for: Some(ProxyFor {
-                service: "api".to_owned(),
-                id,
-                address,
-                port: 0,
-                upstreams,
-            }),
-        };
-        let registered = Instances::from([("a".to_owned(), proxy)]);
-        for (services, is_kept) in [(["api", ""], true), (["api", "db"], false), (["", ""], false)]
-        {
-            let grants = Grants(Mutex::new(Some(granted(&services))));
-            grants.verify(&registered);
-            assert_eq!(grants.0.lock().is_some(), is_kept, "{services:?}");
+    fn only_a_new_or_removed_node_needs_a_comparison_of_all_policies() {
+        let nodes = Some(["a".to_owned(), "b".to_owned()].into());
+        let (mut grants, mut diff) =
+            (Grants { nodes, ..Grants::default() }, CatalogDiff::default());
+        for (node, step, policies) in [
+            ("a", 1, Some(1)),
+            ("b", 1, Some(1)),
+            ("b", 1, Some(0)),
+            ("c", 1, None),
+            ("a", -1, None),
+        ] {
+            diff.count_node_proxy(node, step);
+            assert_eq!(grants.take_updates(&mut diff).map(|all| all.len()), policies);
         }
+        grants.forget();
+        assert_eq!(grants.take_updates(&mut diff), None);
     }
 }

@@ -1,11 +1,15 @@
 //! Service mesh on Kubernetes: the pods in the catalog, the access and the reports of node proxies,
 //! the taint of new nodes, and the webhook for Envoy.
 
+mod catalog;
 pub mod controller;
+mod error;
 mod grants;
+pub(crate) mod inputs;
 pub mod node_access;
 mod outside_callers;
 mod protection;
+mod registrar;
 mod repair;
 mod reports;
 mod revision;

@@ -157,21 +157,13 @@ impl NodeAccess<'_> {
     /// Fails when a server refuses a request, and while node proxies still run: they need their
     /// tokens until the end.
     pub async fn remove(&self) -> Result<(), AccessError> {
-        if self.has_proxies().await? {
+        if has_proxies(self.kube, self.cluster).await? {
             return Err(AccessError::InUse);
         }
         if acl::read::<AclAuthMethod>(self.consul, &["auth-method", METHOD]).await?.is_some() {
             self.consul.acl_delete(&["auth-method", METHOD], "").await?;
         }
         self.ensure_policies(&AclObjects::new()).await
-    }
-
-    /// Returns whether any pod of a node proxy exists.
-    pub(super) async fn has_proxies(&self) -> kube::Result<bool> {
-        let names = Names::of(self.cluster);
-        let pods: Api<Pod> = Api::namespaced(self.kube.clone(), &names.namespace);
-        let page = pods.list(&ListParams::default().labels(&names.mesh_query()).limit(1)).await?;
-        Ok(!page.items.is_empty() || page.metadata.continue_.is_some_and(|it| !it.is_empty()))
     }
 
     /// Policies belong to the primary datacenter. It is only asked if something must change,
@@ -210,6 +202,14 @@ impl NodeAccess<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns whether any pod of a node proxy exists.
+pub(super) async fn has_proxies(kube: &Client, cluster: &ConsulCluster) -> kube::Result<bool> {
+    let names = Names::of(cluster);
+    let pods: Api<Pod> = Api::namespaced(kube.clone(), &names.namespace);
+    let page = pods.list(&ListParams::default().labels(&names.mesh_query()).limit(1)).await?;
+    Ok(!page.items.is_empty() || page.metadata.continue_.is_some_and(|it| !it.is_empty()))
 }
 
 fn consistent(datacenter: &str) -> QueryOptions {

@@ -1,18 +1,23 @@
 //! Callers from outside of the mesh in the status of a cluster. The node proxies count them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Pod;
+use kubernetes_catalog::cached_pod::CachedPod;
 use model::MeshTraffic;
-use operator_api::pod_names;
 use operator_api::status::{MeshStatus, OutsideCaller};
 
 /// Callers in the status.
 const CALLERS_MAX: usize = 20;
 
 /// Returns a status with only the callers. `pods` are all known pods.
-pub(super) fn summarize(traffic: &MeshTraffic, pods: &[Arc<Pod>]) -> MeshStatus {
-    let names = pod_names(pods.iter().map(|pod| &**pod));
+pub(super) fn summarize(traffic: &MeshTraffic, pods: &[Arc<CachedPod>]) -> MeshStatus {
+    let callers = BTreeSet::from_iter(traffic.outside.keys().map(|(address, _)| address));
+    let mut names = BTreeMap::new();
+    for pod in pods {
+        let own = pod.addresses.iter().filter(|address| callers.contains(address));
+        names.extend(own.map(|address| (address, format!("{}/{}", pod.namespace, pod.name))));
+    }
     let mut outside_callers: Vec<OutsideCaller> = traffic
         .outside
         .iter()
@@ -30,6 +35,7 @@ pub(super) fn summarize(traffic: &MeshTraffic, pods: &[Arc<Pod>]) -> MeshStatus 
 
 #[cfg(test)]
 mod tests {
+    use kubernetes_catalog::cached_pod::SlimPod;
     use serde_json::json;
 
     use super::*;
@@ -37,7 +43,7 @@ mod tests {
     #[test]
     fn callers_are_named_by_their_pods_and_the_busiest_come_first() {
         let pod = json!({"metadata": {"name": "prometheus-0", "namespace": "monitoring"}, "status": {"podIP": "10.0.0.1"}});
-        let pod = Arc::new(serde_json::from_value(pod).expect("a Pod"));
+        let pod = Arc::new(serde_json::from_value::<SlimPod>(pod).expect("a Pod").into());
         let mut traffic = MeshTraffic::default();
         for (address, count) in [("10.0.0.1", 2), ("192.0.2.1", 9)] {
             traffic.outside.insert((address.to_owned(), "api".to_owned()), count);

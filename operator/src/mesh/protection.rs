@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt as _;
+use kubernetes_catalog::cached_pod::CachedPod;
 use mesh_node::{NodeReport, PluginState, ProxyStage};
 use model::mesh_pod::METRICS_PORT;
 use operator_api::status::{MeshProtection, NodeProblem, NodeProblemReason as Reason};
@@ -20,7 +19,7 @@ pub(super) struct ObservedNode {
     /// Report of each proxy, the newest first; `None` if it does not respond. An update runs two.
     pub reports: Vec<Option<NodeReport>>,
     /// Running pods of the mesh.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
 }
 
 impl ObservedNode {
@@ -28,8 +27,8 @@ impl ObservedNode {
         self.reports.iter().flatten()
     }
 
-    fn protects(&self, pod: &Pod) -> bool {
-        self.reports().any(|report| report.protected.contains(uid(pod)))
+    fn protects(&self, pod: &CachedPod) -> bool {
+        self.reports().any(|report| report.protected.contains(&*pod.uid))
     }
 
     /// Returns the reason why new pods would not be protected on this node.
@@ -62,18 +61,14 @@ impl ObservedNode {
 
     fn missed_pod(&self) -> Option<(Reason, String)> {
         let pod = self.pods.iter().find(|pod| !self.protects(pod))?;
-        let cause = self.reports().find_map(|report| report.missed.get(uid(pod)));
+        let cause = self.reports().find_map(|report| report.missed.get(&*pod.uid));
         let cause = cause.map_or("the proxy does not know it; see its events", String::as_str);
         Some((Reason::PodsUnprotected, format!("the pod {} has not joined: {cause}", name(pod))))
     }
 }
 
-fn uid(pod: &Pod) -> &str {
-    pod.metadata.uid.as_deref().unwrap_or_default()
-}
-
-fn name(pod: &Pod) -> String {
-    format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any())
+fn name(pod: &CachedPod) -> String {
+    format!("{}/{}", pod.namespace, pod.name)
 }
 
 /// Returns the status for all nodes with a proxy or with pods of the mesh.
@@ -94,7 +89,7 @@ pub(super) fn summarize(
         for pod in &observed.pods {
             status.pods += 1;
             status.protected_pods += i64::from(observed.protects(pod));
-            if observed.reports().any(|report| report.started_unprotected.contains(uid(pod))) {
+            if observed.reports().any(|report| report.started_unprotected.contains(&*pod.uid)) {
                 status.started_unprotected_count += 1;
                 status.started_unprotected.push(name(pod));
             }
@@ -109,6 +104,7 @@ pub(super) fn summarize(
 
 #[cfg(test)]
 mod tests {
+    use kubernetes_catalog::cached_pod::SlimPod;
     use serde_json::json;
 
     use super::*;
@@ -117,7 +113,7 @@ mod tests {
         let pod = json!({"metadata": {"name": "api", "namespace": "shop", "uid": "a"}});
         let node = ObservedNode {
             reports: reports.iter().map(|report| report.cloned()).collect(),
-            pods: vec![Arc::new(serde_json::from_value(pod).expect("a Pod"))],
+            pods: vec![Arc::new(serde_json::from_value::<SlimPod>(pod).expect("a Pod").into())],
         };
         summarize(&[("n1".to_owned(), node)].into(), true)
     }

@@ -6,21 +6,18 @@
 use std::collections::BTreeSet;
 
 use client::{Client, Error, QueryOptions};
+use kubernetes_catalog::deregistration;
 use kubernetes_catalog::pods::NODE;
-use kubernetes_catalog::{Instances, deregistration};
 use model::valid::shown;
 use model::{Deregistration, mesh_pod, same_name};
 
 /// Removes lists of namespaces on other nodes, and whatever others have added to the node of the
-/// mesh. `foreign` has the IDs of their instances there. Those that occupy a `desired` ID stay,
-/// because the caller replaces them. Returns the names of the removed entries.
+/// mesh. `surplus` has the IDs of their instances there. Returns the names of the removed entries.
 pub(super) async fn remove_forgeries(
     consul: &Client,
-    desired: &Instances,
-    foreign: &BTreeSet<String>,
+    surplus: &BTreeSet<String>,
 ) -> Result<Vec<String>, Error> {
-    let surplus = foreign.iter().filter(|id| !desired.contains_key(&id.to_lowercase()));
-    let mut removals = Vec::from_iter(surplus.map(|id| deregistration(NODE, id)));
+    let mut removals = Vec::from_iter(surplus.iter().map(|id| deregistration(NODE, id)));
     let mut node_checks = BTreeSet::new();
     for list in [mesh_pod::NAMESPACES, mesh_pod::MEMBERS] {
         for row in consul.health_service(list, None, false, &QueryOptions::default()).await?.rows {

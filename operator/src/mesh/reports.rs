@@ -1,6 +1,6 @@
 //! Collects the reports and metrics of the node proxies, and writes `status.mesh`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, Resource as _, ResourceExt as _};
-use kubernetes_catalog::pods::takes_part;
+use kubernetes_catalog::cached_pod::CachedPod;
 use mesh_node::NodeReport;
 use model::{MeshTraffic, mesh_pod};
 use operator_api::names::Names;
@@ -31,22 +31,16 @@ const REQUESTS_MAX: usize = 32;
 pub(super) struct MeshView {
     pub cluster: Arc<ConsulCluster>,
     /// Pods of all namespaces.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// Namespaces that take part in the mesh.
     pub namespaces: BTreeSet<String>,
 }
 
-/// Returns the node proxies of a cluster.
-pub(super) fn proxies<'a>(
-    names: &Names,
-    pods: &'a [Arc<Pod>],
-) -> impl Iterator<Item = &'a Arc<Pod>> + use<'a> {
-    let namespace = names.namespace.clone();
-    let labels = names.component_selector("mesh");
-    pods.iter().filter(move |pod| {
-        let has = |(key, value)| pod.labels().get::<String>(key) == Some(value);
-        pod.namespace().as_ref() == Some(&namespace) && labels.iter().all(has)
-    })
+/// Returns a pod if it is a node proxy of a cluster.
+pub(super) fn as_proxy(names: &Names, pod: &CachedPod) -> Option<Arc<Pod>> {
+    let pod = (pod.namespace == names.namespace && !pod.takes_part).then(|| pod.decode())?;
+    let has = |(key, value): (&String, &String)| pod.labels().get(key) == Some(value);
+    names.component_selector("mesh").iter().all(has).then(|| Arc::new(pod))
 }
 
 /// Returns the node of a pod, once it is scheduled.
@@ -55,11 +49,10 @@ pub(super) fn node_of(pod: &Pod) -> Option<&str> {
 }
 
 impl MeshView {
-    /// Returns the node proxies, the newest first.
+    /// Returns the node proxies.
     pub(super) fn proxies(&self) -> Vec<Arc<Pod>> {
-        let mut all = Vec::from_iter(proxies(&Names::of(&self.cluster), &self.pods).cloned());
-        all.sort_by_key(|pod| std::cmp::Reverse(pod.creation_timestamp()));
-        all
+        let names = Names::of(&self.cluster);
+        self.pods.iter().filter_map(|pod| as_proxy(&names, pod)).collect()
     }
 
     /// Returns whether the nodes must have the network plugin.
@@ -67,22 +60,22 @@ impl MeshView {
         self.cluster.spec.mesh.cni.enabled && !self.namespaces.is_empty()
     }
 
-    fn is_running_member(&self, pod: &Pod) -> bool {
-        pod.metadata.namespace.as_ref().is_some_and(|name| self.namespaces.contains(name))
-            && takes_part(pod)
-            && pod.metadata.deletion_timestamp.is_none()
-            && pod.status.as_ref().is_some_and(|it| it.phase.as_deref() == Some("Running"))
+    fn is_running_member(&self, pod: &CachedPod) -> bool {
+        pod.takes_part && pod.is_running && self.namespaces.contains(&pod.namespace)
     }
 
     /// Asks all proxies. `current` returns the pods again, because those that end in the meantime
     /// are rightly missing from the reports.
-    pub(super) async fn status(&self, current: impl FnOnce() -> Vec<Arc<Pod>>) -> MeshStatus {
+    pub(super) async fn status(&self, current: impl FnOnce() -> Vec<Arc<CachedPod>>) -> MeshStatus {
         let mut proxies = self.proxies();
         let mut nodes = collect(proxies.clone()).await;
-        let remaining: BTreeSet<_> =
-            current().iter().filter(|it| self.is_running_member(it)).map(|it| it.uid()).collect();
+        let remaining: HashSet<_> = current()
+            .iter()
+            .filter(|it| self.is_running_member(it))
+            .map(|it| Arc::clone(&it.uid))
+            .collect();
         for pod in self.pods.iter().filter(|pod| self.is_running_member(pod)) {
-            if let Some(node) = node_of(pod).filter(|_| remaining.contains(&pod.uid())) {
+            if let Some(node) = pod.node.as_deref().filter(|_| remaining.contains(&pod.uid)) {
                 nodes.entry(node.to_owned()).or_default().pods.push(Arc::clone(pod));
             }
         }
@@ -91,6 +84,8 @@ impl MeshView {
         let mut responses = fetch_all(proxies, "/metrics");
         while let Some((_, metrics)) = responses.next().await {
             traffic.add_metrics(&metrics.unwrap_or_default());
+            // The status does not need the many pairs of services.
+            traffic.calls.clear();
         }
         MeshStatus {
             protection: Some(protection::summarize(&nodes, self.needs_plugin())),
@@ -102,8 +97,9 @@ impl MeshView {
 /// Returns the reports of proxies by their nodes.
 pub(super) async fn collect(proxies: Vec<Arc<Pod>>) -> BTreeMap<String, ObservedNode> {
     let mut nodes = BTreeMap::<_, ObservedNode>::new();
-    let mut responses = fetch_all(proxies, NodeReport::PATH);
-    while let Some((proxy, body)) = responses.next().await {
+    let mut responses: Vec<_> = fetch_all(proxies, NodeReport::PATH).collect().await;
+    responses.sort_by_key(|(proxy, _)| std::cmp::Reverse(proxy.creation_timestamp()));
+    for (proxy, body) in responses {
         let Some(node) = node_of(&proxy) else { continue };
         // Older proxies respond with their metrics.
         let report = body.and_then(|body| serde_json::from_str(&body).ok());
@@ -112,7 +108,7 @@ pub(super) async fn collect(proxies: Vec<Arc<Pod>>) -> BTreeMap<String, Observed
     nodes
 }
 
-/// Returns each proxy with its response, in the same order.
+/// Returns each proxy with its response, in any order: a silent one must not delay the others.
 fn fetch_all(
     proxies: Vec<Arc<Pod>>,
     path: &'static str,
@@ -121,7 +117,7 @@ fn fetch_all(
         let body = fetch(&proxy, path).await;
         (proxy, body)
     };
-    futures::stream::iter(proxies).map(request).buffered(REQUESTS_MAX)
+    futures::stream::iter(proxies).map(request).buffer_unordered(REQUESTS_MAX)
 }
 
 async fn fetch(proxy: &Pod, path: &str) -> Option<String> {

@@ -2,23 +2,25 @@
 //! pods.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::{Client, Resource as _, ResourceExt as _};
 use kubernetes_catalog::annotations;
-use kubernetes_catalog::identity::{self, Identities};
-use kubernetes_catalog::pods::proxy_id;
+use kubernetes_catalog::identity;
+use kubernetes_catalog::mesh_index::{MeshIndex, PodUpdate};
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use serde_json::json;
 
 use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
-use crate::resources::warnings::Warnings;
+use crate::resources::warnings::EVENTS_MAX;
 
-/// Returns the services of the pods. New owners of names are stored first, so that a name keeps its
+/// Maximum number of remembered warnings about one pod.
+const WARNINGS_MAX: usize = 16;
+
+/// Assigns services to new workloads. New owners of names are stored first, so that a name keeps its
 /// owner while it has no pods.
 ///
 /// # Errors
@@ -26,15 +28,20 @@ use crate::resources::warnings::Warnings;
 pub async fn assign(
     kube: &Client,
     cluster: &ConsulCluster,
-    pods: &[Arc<Pod>],
-    namespaces: &BTreeSet<String>,
-) -> kube::Result<Identities> {
+    index: &mut MeshIndex,
+) -> kube::Result<()> {
+    let Some(claims) = index.open_claims() else { return Ok(()) };
     let names = Names::of(cluster);
     let api: Api<ConfigMap> = Api::namespaced(kube.clone(), &names.namespace);
     let mut map = api.find(&names.mesh_owners()).await?.unwrap_or_default();
     let before = map.data.take().unwrap_or_default();
     let mut owners = before.clone();
-    let identities = identity::assign(pods, namespaces, &cluster.spec.mesh.services, &mut owners);
+    let identities = identity::assign_claims(
+        &claims,
+        &index.namespaces(),
+        &cluster.spec.mesh.services,
+        &mut owners,
+    );
     if owners != before {
         if let Some(version) = map.resource_version() {
             // Null removes a name. The version prevents overwriting a concurrent change.
@@ -49,40 +56,60 @@ pub async fn assign(
             api.create(&PostParams::default(), &map).await?;
         }
     }
-    Ok(identities)
+    index.assign(&claims, identities);
+    Ok(())
 }
 
-/// Warnings about pods that were published.
+/// Warnings about pods, each of which becomes one event.
 #[derive(Default)]
-pub struct PodWarnings(Warnings);
+pub(super) struct PodWarnings {
+    /// Messages by the UID of the pod.
+    known: BTreeMap<String, BTreeSet<String>>,
+    /// Reasons and messages that are not published yet.
+    due: BTreeMap<String, Vec<(&'static str, String)>>,
+}
 
 impl PodWarnings {
-    /// Publishes each warning once, as an event of its pod. `failures` are messages by the ID of a
-    /// pod's instance.
-    pub async fn publish(
-        &self,
-        resources: &ResourceContext,
-        pods: &[Arc<Pod>],
-        identities: &Identities,
-        failures: &[(String, String)],
-    ) {
-        let failures: BTreeMap<&String, &String> =
-            failures.iter().map(|(id, message)| (id, message)).collect();
-        let mut current = Vec::new();
-        for pod in pods {
-            let Some(uid) = pod.uid().filter(|uid| identities.services.contains_key(uid)) else {
-                continue;
-            };
-            let failure = failures.get(&uid).or_else(|| failures.get(&proxy_id(&uid)));
-            let warnings = [
-                ("ServiceNameRefused", identities.refusals.get(&uid).cloned()),
+    /// Notes the warnings about a changed pod.
+    pub(super) fn update(&mut self, update: &PodUpdate) {
+        let current = update.member.iter().flat_map(|(pod, identity)| {
+            [
+                ("ServiceNameRefused", identity.refusal.clone()),
                 ("AnnotationIgnored", annotations::ignored(pod)),
-                ("MeshNotCurrent", failure.map(|message| (*message).clone())),
-            ];
+            ]
+        });
+        let current = Vec::from_iter(current.filter_map(|(reason, it)| Some((reason, it?))));
+        if current.is_empty() {
+            self.forget(&update.uid);
+        }
+        for (reason, message) in current {
+            self.add(&update.uid, reason, message);
+        }
+    }
+
+    /// Notes a warning, unless it is known.
+    pub(super) fn add(&mut self, uid: &str, reason: &'static str, message: String) {
+        if self.known.get(uid).is_some_and(|all| all.len() >= WARNINGS_MAX) {
+            self.forget(uid);
+        }
+        if self.known.entry(uid.to_owned()).or_default().insert(message.clone()) {
+            self.due.entry(uid.to_owned()).or_default().push((reason, message));
+        }
+    }
+
+    fn forget(&mut self, uid: &str) {
+        self.known.remove(uid);
+        self.due.remove(uid);
+    }
+
+    /// Publishes the new warnings of some pods.
+    pub(super) async fn publish(&mut self, resources: &ResourceContext, pods: &MeshIndex) {
+        for _ in 0..EVENTS_MAX {
+            let Some((uid, warnings)) = self.due.pop_first() else { return };
+            let Some(pod) = pods.pod(&uid).map(Box::new) else { continue };
             for (reason, message) in warnings {
-                current.extend(message.map(|message| (&**pod, reason, message)));
+                resources.separate_warning(&*pod, reason, &message).await;
             }
         }
-        self.0.publish(resources, current).await;
     }
 }

@@ -18,6 +18,8 @@ use serde_json::json;
 use super::reports::{MeshView, collect, node_of};
 use crate::sync::watches::Task;
 
+/// Number of nodes in one response, which is in memory as a whole.
+const PAGE_SIZE: u32 = 100;
 /// Time that Kubernetes gets to count a new node in the status of the DaemonSet.
 const SCHEDULING_MAX: Duration = Duration::from_secs(30);
 /// Prefixes of the taints with which Kubernetes, autoscalers and network plugins mark a node that
@@ -36,10 +38,13 @@ pub(super) struct NewNodes {
 impl NewNodes {
     pub(super) fn watch(client: &Client) -> Self {
         let (nodes, writer) = reflector::store();
-        let events = watcher(Api::<Node>::all(client.clone()), watcher::Config::default())
-            .default_backoff()
-            .modify(|node| (node.status, node.metadata.managed_fields) = (None, None))
-            .reflect(writer);
+        let events = watcher(
+            Api::<Node>::all(client.clone()),
+            watcher::Config::default().page_size(PAGE_SIZE),
+        )
+        .default_backoff()
+        .modify(|node| (node.status, node.metadata.managed_fields) = (None, None))
+        .reflect(writer);
         let task = tokio::spawn(events.for_each(|event| {
             if let Err(error) = event {
                 tracing::warn!("watching the nodes: {error}");

@@ -5,25 +5,22 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use cluster_set::Key;
-use futures::StreamExt as _;
-use futures::stream::BoxStream;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::runtime::watcher::Event;
-use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Resource};
 use operator_api::MANAGER;
 use serde::de::DeserializeOwned;
 
-/// Objects of one kind. Unlike a reflector, it has an index, and reports the deletions that only a
-/// new list reveals.
+use crate::kubernetes::caches::{Change, SharedCache, Subscription};
+
+/// Objects of one kind, with an index.
 pub(super) struct Cache<K> {
-    events: BoxStream<'static, watcher::Result<Event<K>>>,
+    changes: Subscription<K>,
+    /// Watch of a kind that no other controller needs.
+    _own: Option<SharedCache<K>>,
     concerns: fn(&K) -> Option<Key>,
     objects: BTreeMap<Key, Arc<K>>,
     /// Pairs of a service and an object.
     index: BTreeSet<(Key, Key)>,
-    /// Objects that the list in progress has not named yet.
-    unlisted: BTreeSet<Key>,
     /// The first list is complete.
     pub is_ready: bool,
 }
@@ -32,49 +29,41 @@ impl<K> Cache<K>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
 {
-    /// Creates a cache of the objects that concern a service. It stays empty without an API.
-    pub fn new(api: Option<Api<K>>, concerns: fn(&K) -> Option<Key>) -> Self {
-        let events =
-            api.map(|api| watcher(api, watcher::Config::default()).default_backoff().boxed());
-        Self {
-            is_ready: events.is_none(),
-            events: events.unwrap_or_else(|| futures::stream::pending().boxed()),
-            concerns,
-            objects: BTreeMap::new(),
-            index: BTreeSet::new(),
-            unlisted: BTreeSet::new(),
-        }
+    /// Creates an index of the objects in a shared cache that concern a service.
+    pub fn shared(cache: &SharedCache<K>, concerns: fn(&K) -> Option<Key>) -> Self {
+        let (objects, index) = Default::default();
+        Self { changes: cache.subscribe(), _own: None, concerns, objects, index, is_ready: false }
     }
 
-    /// Applies the next event, and returns the services that it concerns. It can be canceled.
+    /// Like [`Self::shared`], with its own watch.
+    pub fn new(api: Api<K>, concerns: fn(&K) -> Option<Key>) -> Self {
+        let reduce = |mut object: K| {
+            keep_other_status_managers(object.meta_mut());
+            object
+        };
+        let cache = SharedCache::of_objects(api, reduce);
+        let index = Self::shared(&cache, concerns);
+        Self { _own: Some(cache), ..index }
+    }
+
+    /// Applies the next changes, and returns the services that they concern. It can be canceled.
     pub async fn changes(&mut self) -> Vec<Key> {
-        let Some(event) = self.events.next().await else { return std::future::pending().await };
+        let Some(batch) = self.changes.recv().await else { return std::future::pending().await };
         let mut changed = Vec::new();
-        match event {
-            Ok(Event::Init) => self.unlisted = self.objects.keys().cloned().collect(),
-            Ok(Event::InitApply(mut object) | Event::Apply(mut object)) => {
-                let name = Key::of(&object);
-                changed.extend(self.remove(&name));
-                if let Some(service) = (self.concerns)(&object) {
-                    keep_other_status_managers(object.meta_mut());
-                    self.index.insert((service.clone(), name.clone()));
-                    self.objects.insert(name, Arc::new(object));
-                    changed.push(service);
-                }
+        for Change { name: (namespace, name), new, .. } in batch {
+            let name = Key { namespace, name };
+            changed.extend(self.remove(&name));
+            if let Some((service, object)) = new.as_deref().and_then(self.concerns).zip(new) {
+                self.index.insert((service.clone(), name.clone()));
+                self.objects.insert(name, object);
+                changed.push(service);
             }
-            Ok(Event::Delete(object)) => changed.extend(self.remove(&Key::of(&object))),
-            Ok(Event::InitDone) => {
-                let gone = std::mem::take(&mut self.unlisted);
-                changed.extend(gone.iter().filter_map(|name| self.remove(name)));
-                self.is_ready = true;
-            }
-            Err(error) => tracing::warn!("watching {}: {error}", K::plural(&())),
         }
+        self.is_ready = true;
         changed
     }
 
     fn remove(&mut self, name: &Key) -> Option<Key> {
-        self.unlisted.remove(name);
         let object = self.objects.remove(name)?;
         let service = (self.concerns)(&object)?;
         self.index.remove(&(service.clone(), name.clone()));

@@ -10,8 +10,8 @@ use cluster_set::merge::{Merged, Source, merge};
 use cluster_set::{Key, objects};
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::ResourceExt;
 use kube::core::DeserializeGuard;
-use kube::{Api, ResourceExt};
 use operator_api::multi_cluster::{ImportSpec, ServiceExport, ServiceImport};
 use operator_api::{ConsulCluster, ConsulPeering};
 use tokio::sync::{Notify, watch};
@@ -155,17 +155,16 @@ fn own_name<K: ResourceExt>(object: &K) -> Option<Key> {
 
 impl Controller {
     fn new(resources: Arc<ResourceContext>) -> Self {
-        let namespaces = resources.namespace.is_none().then(|| Api::all(resources.client.clone()));
         Self {
-            peerings: Cache::new(Some(resources.watched()), own_name),
-            clusters: Cache::new(Some(resources.watched()), own_name),
-            namespaces: Cache::new(namespaces, own_name),
-            exports: Cache::new(Some(resources.watched()), own_name),
-            imports: Cache::new(Some(resources.watched()), own_name),
-            services: Cache::new(Some(resources.watched()), |it| {
+            peerings: Cache::new(resources.watched(), own_name),
+            clusters: Cache::shared(resources.caches.clusters(), own_name),
+            namespaces: Cache::shared(resources.caches.namespaces(), own_name),
+            exports: Cache::new(resources.watched(), own_name),
+            imports: Cache::new(resources.watched(), own_name),
+            services: Cache::shared(resources.caches.services(), |it| {
                 objects::import_of(it).or_else(|| own_name(it))
             }),
-            slices: Cache::new(Some(resources.watched()), |it| {
+            slices: Cache::shared(resources.caches.slices(), |it| {
                 objects::import_of_slice(it).or_else(|| objects::service_of(it))
             }),
             resources,

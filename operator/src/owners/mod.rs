@@ -1,6 +1,6 @@
 //! Ends the instances that applications have registered when their pods end.
 //!
-//! `kubernetes_catalog::owners` has the design and the decisions. Here, `pods` watches the pods for
+//! `kubernetes_catalog::owners` has the design and the decisions. Here, `pods` indexes the pods for
 //! all clusters, `supervisor` compares the catalog of one cluster with them, and `agents` sends the
 //! changes.
 
@@ -9,12 +9,9 @@ mod pods;
 mod supervisor;
 
 use std::collections::HashMap;
-use std::pin::pin;
 use std::sync::Arc;
 
-use futures::StreamExt as _;
 use kube::ResourceExt as _;
-use kube::runtime::{WatchStreamExt as _, reflector, watcher};
 use operator_api::ConsulCluster;
 use tokio::sync::watch;
 
@@ -36,13 +33,12 @@ pub async fn run(resources: Arc<ResourceContext>) {
 
 /// Keeps a supervisor running for each cluster, with its current spec.
 async fn supervise_all(resources: &Arc<ResourceContext>, pods: &Pods) {
-    let (clusters, writer) = reflector::store();
-    let events = watcher(resources.watched::<ConsulCluster>(), watcher::Config::default());
-    let mut events = pin!(events.default_backoff().reflect(writer));
+    let clusters = resources.caches.clusters();
+    let mut changes = clusters.subscribe();
     let mut tasks = HashMap::new();
-    while events.next().await.is_some() {
+    while changes.recv().await.is_some() {
         let mut earlier = std::mem::take(&mut tasks);
-        for cluster in clusters.state().into_iter().filter(|it| is_active(resources, it)) {
+        for cluster in clusters.all().into_iter().filter(|it| is_active(resources, it)) {
             let key = (cluster.uid(), cluster.metadata.generation);
             let task = earlier.remove(&key).unwrap_or_else(|| {
                 let agents = Agents::new(Arc::clone(resources), cluster);

@@ -1,6 +1,7 @@
 //! Compares the instances of one cluster with the pods, whenever one of them changes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use client::{InstanceChanges, InstanceName};
@@ -66,10 +67,37 @@ struct Batch {
     reports_failure: bool,
 }
 
+/// The tracked instances.
+#[derive(Default)]
+struct Instances {
+    all: BTreeMap<InstanceName, Tracked>,
+    by_address: BTreeSet<(IpAddr, InstanceName)>,
+    /// Instances that the next comparison examines.
+    unsettled: BTreeSet<InstanceName>,
+    /// Version of the pods in the last comparison.
+    pods_version: usize,
+}
+
+impl Instances {
+    /// Adds the instances of changed pods to the unsettled ones, and removes those that have settled.
+    fn update_unsettled(&mut self, owners: &Owners<'_>) {
+        let changed = owners.pods.changed_since(&mut self.pods_version);
+        if changed.is_none() {
+            self.unsettled.extend(self.all.keys().cloned());
+        }
+        for address in changed.unwrap_or_default() {
+            let from = self.by_address.range((address, InstanceName::default())..);
+            self.unsettled.extend(from.take_while(|it| it.0 == address).map(|it| it.1.clone()));
+        }
+        self.unsettled
+            .retain(|name| self.all.get(name).is_some_and(|it| !owners.is_settled(&it.instance)));
+    }
+}
+
 struct Supervisor {
     agents: Agents,
     /// Outdated entries do no harm, because each change is conditional.
-    instances: Mutex<BTreeMap<InstanceName, Tracked>>,
+    instances: Mutex<Instances>,
     changed: Notify,
 }
 
@@ -92,6 +120,7 @@ pub(super) async fn run(agents: Agents, pods: Pods) {
 impl Supervisor {
     async fn follow_catalog(&self) {
         let mut backoff = Backoff::default();
+        let filter = format!("Node.Node != {:?}", model::reserved::MESH_NODE);
         loop {
             let stream = async {
                 let client = timeout(STEP_MAX, self.agents.connect_for_catalog()).await??;
@@ -99,7 +128,7 @@ impl Supervisor {
                     backoff = Backoff::default();
                     self.store(changes);
                 };
-                anyhow::Ok(client.follow_changes("", |row| self.track(&row), store).await?)
+                anyhow::Ok(client.follow_changes(&filter, |row| self.track(&row), store).await?)
             };
             let Ok(Err(error)) = timeout(STREAM_TIME, stream).await else { continue };
             let due = backoff.advance(RETRY_MAX);
@@ -118,14 +147,23 @@ impl Supervisor {
     }
 
     fn store(&self, mut changes: InstanceChanges<Tracked>) {
-        let mut instances = self.instances.lock();
+        let Instances { all, by_address, unsettled, .. } = &mut *self.instances.lock();
         let arrived = (!changes.is_reset).then(|| Timestamp::now().as_second());
-        for (name, new) in &mut changes.instances {
-            let Some(Tracked { instance, .. }) = new else { continue };
-            let same = instances.get(name).filter(|it| it.instance.ownership == instance.ownership);
-            instance.arrived = same.map_or(arrived, |it| it.instance.arrived);
+        if changes.is_reset {
+            by_address.clear();
         }
-        changes.apply_to(&mut instances);
+        for (name, new) in &mut changes.instances {
+            let old = all.get(name).map(|it| &it.instance);
+            if let Some(old) = old {
+                by_address.remove(&(old.address, name.clone()));
+            }
+            let Some(Tracked { instance, .. }) = new else { continue };
+            let same = old.filter(|old| old.ownership == instance.ownership);
+            instance.arrived = same.map_or(arrived, |old| old.arrived);
+            by_address.insert((instance.address, name.clone()));
+            unsettled.insert(name.clone());
+        }
+        changes.apply_to(all);
         self.changed.notify_one();
     }
 
@@ -168,8 +206,11 @@ impl Supervisor {
     /// Returns the next changes for the agents that are not busy, removals first.
     fn due_batches(&self, owners: &Owners<'_>, busy: &BTreeSet<Target>) -> BTreeMap<Target, Batch> {
         let mut instances = self.instances.lock();
-        let mut wanted: Vec<_> = instances
-            .iter_mut()
+        instances.update_unsettled(owners);
+        let Instances { all, unsettled, .. } = &mut *instances;
+        let mut wanted: Vec<_> = unsettled
+            .iter()
+            .map(|name| (name, &all[name]))
             .filter(|(_, tracked)| !busy.contains(&tracked.target))
             .filter_map(|(name, tracked)| Some((owners.judge(&tracked.instance)?, name, tracked)))
             .collect();
@@ -179,7 +220,10 @@ impl Supervisor {
         });
         let now = Instant::now();
         let mut batches = BTreeMap::<Target, Batch>::new();
-        for (verdict, name, Tracked { instance, target, binding, removal }) in wanted {
+        for (verdict, name) in Vec::from_iter(wanted.into_iter().map(|it| (it.0, it.1))) {
+            let Some(Tracked { instance, target, binding, removal }) = all.get_mut(name) else {
+                continue;
+            };
             let (backoff, delay_max) = match verdict {
                 Verdict::Bind(_) => (binding, BIND_RETRY_MAX),
                 Verdict::Ended(_) | Verdict::Superseded => (removal, RETRY_MAX),

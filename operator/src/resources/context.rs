@@ -25,6 +25,7 @@ use serde_json::json;
 use crate::access::Trust;
 use crate::cluster::build::Defaults;
 use crate::kubernetes::applied::Applied;
+use crate::kubernetes::caches::Caches;
 use crate::kubernetes::finalizers;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::process::locks::NamedLocks;
@@ -120,6 +121,8 @@ pub struct ResourceContext {
     pub locks: NamedLocks,
     /// Locks for declared objects, by their cluster and their name.
     pub object_locks: NamedLocks,
+    /// Watches that the controllers share.
+    pub caches: Caches,
     recorder: Recorder,
 }
 
@@ -128,6 +131,7 @@ impl ResourceContext {
     pub fn new(client: Client, scope: Scope) -> Self {
         Self {
             recorder: recorder(&client),
+            caches: Caches::new(client.clone(), scope.namespace.clone()),
             client,
             defaults: scope.defaults,
             namespace: scope.namespace,
@@ -143,10 +147,7 @@ impl ResourceContext {
     where
         T: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
     {
-        match &self.namespace {
-            Some(namespace) => Api::namespaced(self.client.clone(), namespace),
-            None => Api::all(self.client.clone()),
-        }
+        self.caches.api()
     }
 
     /// Returns the API for objects in the same namespace as `object`.

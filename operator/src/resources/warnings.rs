@@ -9,7 +9,7 @@ use super::context::{NamespacedResource, ResourceContext};
 
 /// Maximum number of events in one reconciliation, so that they do not delay registrations. Later
 /// reconciliations publish the rest.
-const EVENTS_MAX: usize = 20;
+pub(crate) const EVENTS_MAX: usize = 20;
 
 /// Warnings that were published, by the UID of the object and the message.
 #[derive(Default)]

@@ -102,10 +102,7 @@ impl CatalogCache {
         let needs_work = changes.is_reset
             || changes.instances.iter().any(|(name, new)| {
                 let own = new.as_ref().and_then(|it| it.own.as_ref());
-                let is_forged =
-                    new.is_some() && own.is_none() && model::reserved::is_operator_node(&name.node);
-                (model::same_name(&name.node, &self.scope.node)
-                    && (is_forged || own != wanted.get(&name.id)))
+                (model::same_name(&name.node, &self.scope.node) && own != wanted.get(&name.id))
                     || new.iter().chain(instances.get(name)).any(|it| it.row.is_some())
             });
         changes.apply_to(instances);

@@ -294,7 +294,7 @@ pub async fn read_instances(
 ///
 /// # Errors
 /// Returns the servers' error.
-pub async fn change_instances(
+async fn change_instances(
     consul: &Client,
     node: &str,
     desired: &Instances,
@@ -306,7 +306,7 @@ pub async fn change_instances(
         .collect()
 }
 
-fn is_denial(error: &client::Error) -> bool {
+pub(crate) fn is_denial(error: &client::Error) -> bool {
     error.status() == Some(FORBIDDEN)
 }
 

@@ -8,4 +8,5 @@ pub(crate) mod cache;
 mod controller;
 pub(crate) mod watches;
 
-pub use controller::{change_instances, read_instances, run};
+pub(crate) use controller::is_denial;
+pub use controller::{read_instances, run};

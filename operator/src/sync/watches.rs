@@ -6,12 +6,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use client::{Client, Error, QueryOptions};
-use futures::{Stream, StreamExt as _, TryStreamExt as _};
-use k8s_openapi::api::core::v1::{NodeAddress, Service};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use futures::Stream;
+use k8s_openapi::api::core::v1::NodeAddress;
 use kube::Api;
-use kube::runtime::reflector::{self, Store};
-use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::runtime::watcher;
 use kubernetes_catalog::services::{
     EntryPoints, FullList, IngressRoute, ingress_routes, node_addresses,
 };
@@ -28,8 +26,6 @@ use crate::resources::ResourceContext;
 const WAIT: Duration = Duration::from_secs(60);
 /// Delay after a failed request to Consul, and between two notifications.
 const DELAY: Duration = Duration::from_secs(1);
-/// Timeout for the initial lists.
-const LISTS_MAX: Duration = Duration::from_secs(60);
 
 /// A task that is aborted when this value is dropped.
 pub(crate) struct Task(pub(crate) JoinHandle<()>);
@@ -40,13 +36,6 @@ impl Drop for Task {
     }
 }
 
-/// Caches of Services and EndpointSlices.
-struct Lists {
-    services: Store<Service>,
-    slices: Store<EndpointSlice>,
-    _task: Task,
-}
-
 /// Watch of a catalog: its client, its cache, and the task that fills it.
 type CatalogWatch = (Client, Arc<CatalogCache>, Task);
 
@@ -54,7 +43,6 @@ type CatalogWatch = (Client, Arc<CatalogCache>, Task);
 pub(crate) struct Watches {
     resources: Arc<ResourceContext>,
     wake: mpsc::Sender<()>,
-    lists: Mutex<Option<Arc<Lists>>>,
     nodes: OnceLock<Projection<Vec<NodeAddress>>>,
     ingresses: OnceLock<Projection<Vec<IngressRoute>>>,
     catalogs: Mutex<HashMap<String, CatalogWatch>>,
@@ -68,7 +56,6 @@ impl Watches {
         let watches = Self {
             resources,
             wake,
-            lists: Mutex::default(),
             nodes: OnceLock::new(),
             ingresses: OnceLock::new(),
             catalogs: Mutex::default(),
@@ -83,21 +70,11 @@ impl Watches {
 
     /// Returns all Services and EndpointSlices; `None` while the initial lists are incomplete.
     pub(crate) async fn full_list(&self) -> Option<FullList> {
-        let lists = Arc::clone(
-            self.lists
-                .lock()
-                .get_or_insert_with(|| Arc::new(start_lists(&self.resources, &self.wake))),
-        );
-        let ready = async {
-            lists.services.wait_until_ready().await.is_ok()
-                && lists.slices.wait_until_ready().await.is_ok()
-        };
-        match tokio::time::timeout(LISTS_MAX, ready).await {
-            Ok(true) => {
-                Some(FullList { services: lists.services.state(), slices: lists.slices.state() })
-            }
-            _ => None,
-        }
+        let (services, slices) = (self.resources.caches.services(), self.resources.caches.slices());
+        services.notify(&self.wake);
+        slices.notify(&self.wake);
+        tokio::try_join!(services.ready(), slices.ready()).ok()?;
+        Some(FullList { services: services.all(), slices: slices.all() })
     }
 
     /// Returns the nodes and Ingresses, as far as these options need them.
@@ -162,33 +139,6 @@ pub(crate) fn throttle(woken: mpsc::Receiver<()>, debounce: Duration) -> impl St
     })
 }
 
-fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
-    let (services, service_writer) = reflector::store();
-    let (slices, slice_writer) = reflector::store();
-    let all = watcher::Config::default;
-    let service_events =
-        watcher(resources.watched::<Service>(), all()).default_backoff().reflect(service_writer);
-    let slice_events = watcher(resources.watched::<EndpointSlice>(), all())
-        .default_backoff()
-        .reflect(slice_writer);
-    let wake = wake.clone();
-    let task = tokio::spawn(async move {
-        let changes =
-            futures::stream::select(service_events.map_ok(drop), slice_events.map_ok(drop));
-        futures::pin_mut!(changes);
-        while let Some(change) = changes.next().await {
-            match change {
-                // A notification is already pending.
-                Ok(()) => {
-                    let _ = wake.try_send(());
-                }
-                Err(error) => tracing::warn!("watching Services and EndpointSlices: {error}"),
-            }
-        }
-    });
-    Lists { services, slices, _task: Task(task) }
-}
-
 /// Fills a cache while streams work, and then polls for a while. The reconciliation after its end
 /// starts it again, with a current client.
 async fn follow(consul: Client, cache: Arc<CatalogCache>, wake: mpsc::Sender<()>) {
@@ -226,6 +176,7 @@ fn index<T>(response: Result<client::QueryResponse<T>, Error>) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use futures::StreamExt as _;
     use kube::runtime::scheduler::{ScheduleRequest, debounced_scheduler};
     use tokio::time::{Instant, sleep};
 

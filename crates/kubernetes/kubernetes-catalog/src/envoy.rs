@@ -25,7 +25,7 @@ pub const RESOURCES: [(&str, &str, &str); 4] = [
 pub const PORT: u16 = 20_000;
 
 /// A service that a pod reaches through a local port.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Upstream {
     /// `service` or `prepared_query`.
     pub kind: String,

@@ -47,6 +47,40 @@ pub struct Identities {
     pub refusals: BTreeMap<String, String>,
 }
 
+/// Everything about a pod that decides its service. The replicas of a workload have equal claims.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Claim {
+    /// Namespace.
+    pub namespace: String,
+    /// ServiceAccount.
+    pub account: String,
+    /// Result of [`requested`].
+    pub requested: Option<String>,
+}
+
+impl Claim {
+    pub(crate) fn of(pod: &Pod) -> Self {
+        Self {
+            namespace: pod.namespace().unwrap_or_default(),
+            account: account(pod).to_owned(),
+            requested: requested(pod).map(str::to_owned),
+        }
+    }
+
+    fn owner(&self) -> String {
+        format!("{}/{}", self.namespace, self.account)
+    }
+}
+
+/// Result of a claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// Name of the service.
+    pub service: String,
+    /// Reason why that is not the requested name.
+    pub refusal: Option<String>,
+}
+
 /// Returns the name that a pod requests: the one in its annotation, its ServiceAccount, or its
 /// application.
 #[must_use]
@@ -73,36 +107,48 @@ pub fn assign(
         |pod: &&Pod| takes_part(pod) && pod.namespace().is_some_and(|it| namespaces.contains(&it));
     let mut pods: Vec<&Pod> = pods.iter().map(|pod| &**pod).filter(is_included).collect();
     pods.sort_by_cached_key(|pod| (pod.creation_timestamp(), pod.uid()));
+    let claims = Vec::from_iter(pods.iter().map(|pod| Claim::of(pod)));
+    let mut identities = Identities::default();
+    for (pod, identity) in pods.iter().zip(assign_claims(&claims, namespaces, shared, owners)) {
+        let uid = pod.uid().unwrap_or_default();
+        identities.refusals.extend(identity.refusal.map(|refusal| (uid.clone(), refusal)));
+        identities.services.insert(uid, identity.service);
+    }
+    identities
+}
+
+/// Returns the identity for each claim, and updates the owners. A name without an owner goes to the
+/// first claim.
+#[must_use]
+pub fn assign_claims(
+    claims: &[Claim],
+    namespaces: &BTreeSet<String>,
+    shared: &[MeshService],
+    owners: &mut Owners,
+) -> Vec<Identity> {
     // Older versions have stored names as they were spelled. Those in lower case come last, and
     // remain.
     let stored = std::mem::take(owners)
         .into_iter()
         .filter(|(_, owner)| namespaces.contains(namespace_of(owner)));
     owners.extend(stored.map(|(name, owner)| (name.to_ascii_lowercase(), owner)));
-    let in_use = pods
+    let in_use = claims
         .iter()
-        .filter_map(|pod| Some((requested(pod)?.to_ascii_lowercase(), owner_of(pod))))
+        .filter_map(|claim| Some((claim.requested.as_ref()?.to_ascii_lowercase(), claim.owner())))
         .collect();
     let mut names = Names { shared, owners, in_use };
-    let mut identities = Identities::default();
-    for pod in pods {
-        let uid = pod.uid().unwrap_or_default();
-        let service = match requested(pod)
-            .map(|name| (name, names.take(&name.to_ascii_lowercase(), &owner_of(pod))))
-        {
-            None => private_name(pod, None),
-            Some((name, Ok(()))) => name.to_owned(),
-            Some((name, Err(cause))) => {
-                let private = private_name(pod, Some(name).filter(|name| is_valid(name)));
-                let message =
-                    format!("the pod is the service {private} instead of {name:?}: {cause}");
-                identities.refusals.insert(uid.clone(), message);
-                private
-            }
+    let identify = |claim: &Claim| {
+        let Some(name) = claim.requested.as_deref() else {
+            return Identity { service: private_name(claim, None), refusal: None };
         };
-        identities.services.insert(uid, service);
-    }
-    identities
+        let Err(cause) = names.take(&name.to_ascii_lowercase(), &claim.owner()) else {
+            return Identity { service: name.to_owned(), refusal: None };
+        };
+        let service = private_name(claim, Some(name).filter(|name| is_valid(name)));
+        let refusal = format!("the pod is the service {service} instead of {name:?}: {cause}");
+        Identity { service, refusal: Some(refusal) }
+    };
+    claims.iter().map(identify).collect()
 }
 
 /// Owners of all names.
@@ -174,10 +220,6 @@ fn account(pod: &Pod) -> &str {
     account.filter(|account| !account.is_empty()).unwrap_or(DEFAULT_ACCOUNT)
 }
 
-fn owner_of(pod: &Pod) -> String {
-    format!("{}/{}", pod.namespace().unwrap_or_default(), account(pod))
-}
-
 fn namespace_of(owner: &str) -> &str {
     owner.split('/').next().unwrap_or_default()
 }
@@ -200,13 +242,12 @@ fn is_valid(name: &str) -> bool {
 
 /// Returns a name that only pods with the same namespace and ServiceAccount can have: neither can
 /// contain an underscore.
-fn private_name(pod: &Pod, requested: Option<&str>) -> String {
-    let account = account(pod);
-    let namespace = pod.namespace().unwrap_or_default();
+fn private_name(claim: &Claim, requested: Option<&str>) -> String {
+    let account = claim.account.as_str();
     let parts: Vec<&str> = requested
         .filter(|name| *name != account)
         .into_iter()
-        .chain([account, &*namespace])
+        .chain([account, &*claim.namespace])
         .collect();
     let name = parts.join(SEPARATOR);
     if name.len() <= NAME_MAX {

@@ -3,9 +3,13 @@
 
 pub mod annotation_error;
 pub mod annotations;
+pub mod cached_pod;
+pub mod catalog_diff;
 pub mod envoy;
 pub mod envoy_metrics;
 pub mod identity;
+pub mod mesh_index;
+mod multi_map;
 pub mod node_access;
 pub mod owners;
 pub mod pods;
@@ -47,7 +51,7 @@ pub struct Instance {
 }
 
 /// Instance that a proxy represents.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ProxyFor {
     /// Name of the service.
     pub service: String,
@@ -167,10 +171,10 @@ fn proxy_for(service: &NodeService) -> Option<ProxyFor> {
 /// Returns the request for registering an instance on a node.
 pub fn registration(node: &str, id: &str, instance: &Instance) -> Registration {
     let status = if instance.ready { Status::Passing } else { Status::Critical };
-    let output = if instance.ready {
-        "Kubernetes: ready"
-    } else if instance.meta.contains_key(workers::WORKER) {
+    let output = if instance.ready && instance.meta.contains_key(workers::WORKER) {
         "Kubernetes: the pod is a worker and gets no calls; if it is a server, select it with a Service"
+    } else if instance.ready {
+        "Kubernetes: ready"
     } else {
         "Kubernetes: not ready"
     };
@@ -204,6 +208,16 @@ pub fn registration(node: &str, id: &str, instance: &Instance) -> Registration {
         }),
         ..Registration::default()
     }
+}
+
+/// Returns whether servers can accept the instance in a registration.
+#[must_use]
+pub fn is_valid(registration: &Registration) -> bool {
+    registration.service.iter().all(|service| {
+        service.validate().is_ok()
+            && service.meta.iter().all(|meta| model::validate_meta(meta).is_ok())
+            && service.mesh_problems(false).is_empty()
+    })
 }
 
 /// Returns the request for deregistering an instance and its check.

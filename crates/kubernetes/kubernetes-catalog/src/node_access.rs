@@ -11,7 +11,7 @@ use model::digest::sha256;
 use model::{AclAuthMethod, AclBindingRule, AclPolicy, Json, hex, mesh_pod};
 use serde_json::json;
 
-use crate::Instances;
+use crate::{Instance, Instances};
 
 /// Name of the auth method.
 pub const METHOD: &str = "concord-mesh";
@@ -28,15 +28,16 @@ pub type NodeServices = BTreeMap<String, BTreeSet<String>>;
 
 /// Adds the services of proxies to the services of their nodes. Pods that start have only a proxy.
 pub fn add_services(all: &mut NodeServices, instances: &Instances) {
-    for instance in instances.values() {
-        let node = [mesh_pod::KUBERNETES_NODE, mesh_pod::ENVOY_NODE]
-            .iter()
-            .find_map(|key| instance.meta.get(*key));
-        let node = node.filter(|node| !node.is_empty());
-        if let (Some(node), Some(proxied)) = (node, &instance.proxy_for) {
-            all.entry(node.clone()).or_default().insert(proxied.service.clone());
-        }
+    for (node, service) in instances.values().filter_map(node_and_service) {
+        all.entry(node).or_default().insert(service);
     }
+}
+
+/// Returns the Kubernetes node and the service of a pod's proxy.
+pub(crate) fn node_and_service(instance: &Instance) -> Option<(String, String)> {
+    let keys = [mesh_pod::KUBERNETES_NODE, mesh_pod::ENVOY_NODE];
+    let node = keys.iter().find_map(|key| instance.meta.get(*key)).filter(|it| !it.is_empty())?;
+    Some((node.clone(), instance.proxy_for.as_ref()?.service.clone()))
 }
 
 /// Identity of the node proxies for logins.

@@ -17,7 +17,7 @@ use crate::envoy::{self, runs_envoy};
 use crate::envoy_metrics::{self, CALL_METRICS};
 use crate::identity::{Services, requested};
 use crate::services::FullList;
-use crate::workers::{Selection, WORKER};
+use crate::workers::{Role, Selection, WORKER};
 use crate::{Instance, Instances, OWNER, ProxyFor};
 
 /// Owner mark of these instances.
@@ -27,7 +27,7 @@ pub const NODE: &str = model::reserved::MESH_NODE;
 /// Label of the namespaces whose pods take part in the mesh.
 pub const LABEL: (&str, &str) = ("concord.dev/mesh", "enabled");
 /// Annotation of mirror pods.
-const MIRROR: &str = "kubernetes.io/config.mirror";
+pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
 /// Maximum number of metadata values with addresses of Services. The node proxies do not know
 /// further addresses.
 const ADDRESS_LISTS_MAX: usize = 48;
@@ -38,6 +38,8 @@ const ADDRESS_LISTS_MAX: usize = 48;
 /// Two more instances name the namespaces, and their pods that stay
 /// outside of the mesh. `operator` is the namespace of the operator, whose pods must start without
 /// it.
+///
+/// This defines the result that [`crate::mesh_index`] computes incrementally.
 #[must_use]
 pub fn instances(
     pods: &[Arc<Pod>],
@@ -46,35 +48,70 @@ pub fn instances(
     namespaces: &BTreeSet<String>,
     operator: &str,
 ) -> Instances {
-    let routes = routes(list);
-    let mut members: BTreeSet<String> = namespaces.clone();
-    members.insert([mesh_pod::OPERATOR, operator].concat());
-    let selection = Selection::of(list);
-    let mut all = Vec::new();
+    let (mut all, mut excluded) = (Vec::new(), Vec::new());
     for pod in pods
         .iter()
         .filter(|pod| pod.namespace().is_some_and(|namespace| namespaces.contains(&namespace)))
     {
-        let uid = pod.uid().unwrap_or_default();
-        if is_excluded(pod) && !has_ended(pod) {
-            members.insert(format!("{}{uid}", mesh_pod::EXCLUDED));
-        }
-        let found = services.get(&uid).and_then(|it| instance(pod, it, &routes, &selection));
-        all.extend(found.map(|found| (&**pod, found)));
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        excluded.extend((is_excluded(pod) && !has_ended(pod)).then_some(uid));
+        all.extend(services.get(uid).and_then(|it| Some((pod, Candidate::of(pod, it, list)?))));
     }
-    let mut instances = Instances::new();
-    for (is_worker, (pod, mut found)) in selection.workers(&all).into_iter().zip(all) {
-        let uid = pod.uid().unwrap_or_default();
+    let servers = all.iter().filter(|(_, it)| it.role == Role::Server);
+    let served = BTreeSet::from_iter(servers.map(|(_, it)| it.service()));
+    let mut instances = lists(namespaces, excluded.into_iter(), operator);
+    for (pod, candidate) in all {
+        let has_server = served.contains(&candidate.service());
+        instances.extend(candidate.instances(pod, has_server));
+    }
+    instances
+}
+
+/// Instance of a pod that may still turn out to be a worker.
+pub(crate) struct Candidate {
+    instance: Instance,
+    pub role: Role,
+}
+
+impl Candidate {
+    /// Returns `None` for a pod without a node.
+    pub(crate) fn of(pod: &Pod, service: &str, list: &FullList) -> Option<Self> {
+        let selection = Selection::of(list);
+        let instance = instance(pod, service, &routes(list), &selection)?;
+        Some(Self { role: selection.role(pod, &instance), instance })
+    }
+
+    /// Returns the name of the service in lower case.
+    pub(crate) fn service(&self) -> String {
+        self.instance.name.to_ascii_lowercase()
+    }
+
+    /// Returns the instances of the pod. `has_server` says that any pod of its service is a server.
+    pub(crate) fn instances(self, pod: &Pod, has_server: bool) -> Instances {
+        let Self { mut instance, role } = self;
+        let has_address = !instance.address.is_empty();
+        let is_worker =
+            has_address && (role == Role::Worker || role == Role::Unknown && has_server);
         if is_worker {
-            // Its proxy gives it the identity, and callers choose among all healthy proxies.
-            found.ready = false;
-            found.meta.insert(WORKER.to_owned(), "true".to_owned());
+            instance.meta.insert(WORKER.to_owned(), "true".to_owned());
         }
-        instances.insert(proxy_id(&uid), proxy(pod, &found));
-        if !found.address.is_empty() && !is_worker {
-            instances.insert(uid, found);
-        }
+        let uid = pod.uid().unwrap_or_default();
+        let mut instances = Instances::from([(proxy_id(&uid), proxy(pod, &instance))]);
+        instances.extend((has_address && !is_worker).then_some((uid, instance)));
+        instances
     }
+}
+
+/// Returns the instances that name the namespaces, and the UIDs of the pods that are `excluded`.
+pub(crate) fn lists<'a>(
+    namespaces: &BTreeSet<String>,
+    excluded: impl Iterator<Item = &'a str>,
+    operator: &str,
+) -> Instances {
+    let mut members: BTreeSet<String> = namespaces.clone();
+    members.insert([mesh_pod::OPERATOR, operator].concat());
+    members.extend(excluded.map(|uid| [mesh_pod::EXCLUDED, uid].concat()));
+    let mut instances = Instances::new();
     for (name, tags) in [(mesh_pod::NAMESPACES, namespaces), (mesh_pod::MEMBERS, &members)] {
         let meta = [(OWNER.to_owned(), MESH.to_owned())].into();
         let tags = tags.iter().cloned().collect();
@@ -104,13 +141,13 @@ pub fn takes_part(pod: &Pod) -> bool {
         && !has_ended(pod)
 }
 
-fn is_excluded(pod: &Pod) -> bool {
+pub(crate) fn is_excluded(pod: &Pod) -> bool {
     // The mesh must not depend on itself, so the operator and its pods stay outside.
     let is_own = |label: &str| pod.labels().get(label).is_some_and(|value| value == MANAGER);
     opts_out(pod) || is_own("app.kubernetes.io/managed-by") || is_own("app.kubernetes.io/name")
 }
 
-fn has_ended(pod: &Pod) -> bool {
+pub(crate) fn has_ended(pod: &Pod) -> bool {
     matches!(
         pod.status.as_ref().and_then(|status| status.phase.as_deref()),
         Some("Succeeded" | "Failed")
@@ -121,6 +158,12 @@ fn has_ended(pod: &Pod) -> bool {
 #[must_use]
 pub fn proxy_id(uid: &str) -> String {
     format!("{uid}-sidecar-proxy")
+}
+
+/// Returns the UID of the pod that has an instance or a proxy with this ID.
+#[must_use]
+pub fn uid_of(id: &str) -> &str {
+    id.strip_suffix("-sidecar-proxy").unwrap_or(id)
 }
 
 /// Returns the proxy of an instance: Envoy in the pod, or the node proxy.
@@ -466,7 +509,8 @@ mod tests {
     fn endpoint(found: &Instances, uid: &str) -> Option<i64> {
         let proxy = &found[&proxy_id(uid)];
         assert_eq!(proxy.proxy_for.as_ref().map(|it| &*it.service), Some("api"));
-        assert_eq!(proxy.ready, found.contains_key(uid));
+        assert!(proxy.ready, "a worker is no outage");
+        assert_ne!(proxy.meta.contains_key(WORKER), found.contains_key(uid));
         found.get(uid).map(|instance| instance.port)
     }
 

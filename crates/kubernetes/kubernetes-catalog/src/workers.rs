@@ -10,8 +10,18 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::services::FullList;
 use crate::{Instance, envoy};
 
-/// Metadata key of the proxy of a worker.
+/// Metadata key of the proxy of a worker. Servers omit such proxies from the mesh endpoints.
 pub(crate) const WORKER: &str = "concord-worker";
+
+/// Evidence about a pod, apart from the other pods of its service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Role {
+    /// It is a worker if its service has a server.
+    #[default]
+    Unknown,
+    Server,
+    Worker,
+}
 
 /// Pods that the Services of Kubernetes lead to, including headless Services.
 pub(crate) struct Selection<'a> {
@@ -71,16 +81,14 @@ impl<'a> Selection<'a> {
             || instance.port != 0 && !is_job && !self.omits(pod, &instance.name)
     }
 
-    /// Returns for each pod whether it is a worker.
-    pub(crate) fn workers(&self, pods: &[(&'a Pod, Instance)]) -> Vec<bool> {
-        let servers = pods.iter().filter(|(pod, instance)| self.is_server(pod, instance));
-        let served = BTreeSet::from_iter(servers.map(|(_, it)| it.name.to_ascii_lowercase()));
-        let is_worker = |(pod, instance): &(&'a Pod, Instance)| {
-            !instance.address.is_empty()
-                && !self.is_server(pod, instance)
-                && (served.contains(&instance.name.to_ascii_lowercase())
-                    || self.omits(pod, &instance.name))
-        };
-        pods.iter().map(is_worker).collect()
+    /// Returns the role of a pod.
+    pub(crate) fn role(&self, pod: &'a Pod, instance: &Instance) -> Role {
+        if self.is_server(pod, instance) {
+            Role::Server
+        } else if self.omits(pod, &instance.name) {
+            Role::Worker
+        } else {
+            Role::Unknown
+        }
     }
 }

@@ -4,14 +4,13 @@
 //! The webhook chooses the name of a Secret, which the pod waits for. The operator creates it once
 //! the pod exists.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::QueryOptions;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, PostParams};
 use kube::{Resource as _, ResourceExt as _};
-use kubernetes_catalog::identity::Services;
+use kubernetes_catalog::mesh_index::MeshIndex;
 use model::{AclToken, List, ServiceIdentity, Token};
 
 /// Annotation with the name of the Secret.
@@ -40,69 +39,112 @@ pub enum TokenError {
     Delete(String, client::Error),
 }
 
-/// Creates the tokens of new pods, and deletes the tokens of pods that are gone or have another
-/// service now. Returns the UIDs of the pods whose token cannot be created, with the reasons.
-///
-/// # Errors
-/// Fails when the tokens cannot be listed or deleted.
-pub async fn synchronize(
-    kube: &kube::Client,
-    servers: &AclServers<'_>,
-    pods: &[Arc<Pod>],
-    services: &Services,
-) -> Result<Vec<(String, String)>, TokenError> {
-    let dc = servers.primary_datacenter;
-    let options =
-        QueryOptions { consistent: true, datacenter: dc.to_owned(), ..QueryOptions::default() };
-    let list = servers.consul.acl_read(&["tokens"], &[], &options).await;
-    let list: List<AclToken> = list.map_err(TokenError::List)?;
-    let (new, gone) = changes(pods, services, &list, &description(servers.datacenter));
-    for accessor in gone {
-        let deleted = servers.consul.acl_delete(&["token", &accessor], dc).await;
-        deleted.map_err(|error| TokenError::Delete(accessor, error))?;
-    }
-    let mut failures = Vec::new();
-    for (pod, service) in new {
-        if let Err(cause) = create(kube, servers, pod, service).await {
-            failures.push((
-                pod.uid().unwrap_or_default(),
-                format!("cannot create the ACL token for Envoy: {cause}"),
-            ));
+/// Wanted and existing tokens. The accessor of a token is the UID of its pod.
+#[derive(Default)]
+pub struct EnvoyTokens {
+    /// Services by accessor.
+    wanted: BTreeMap<String, String>,
+    present: BTreeMap<String, String>,
+    /// `present` is known.
+    is_listed: bool,
+    /// Accessors whose tokens may differ.
+    changed: BTreeSet<String>,
+    has_failures: bool,
+}
+
+impl EnvoyTokens {
+    /// Notes a pod with its service, or that it is not in the mesh.
+    pub fn set(&mut self, uid: &str, member: Option<(&Pod, &str)>) {
+        let old = match member.filter(|(pod, _)| pod.annotations().contains_key(SECRET)) {
+            Some((_, service)) => self.wanted.insert(uid.to_owned(), service.to_owned()),
+            None => self.wanted.remove(uid),
+        };
+        if self.is_listed && old.as_ref() != self.wanted.get(uid) {
+            self.changed.insert(uid.to_owned());
         }
     }
-    Ok(failures)
+
+    /// Causes a new list of the tokens, which others or a restore can have changed.
+    pub fn forget(&mut self) {
+        self.is_listed = false;
+    }
+
+    /// Causes another attempt for the tokens that could not be created. They may exist anyway.
+    pub fn retry(&mut self) {
+        self.is_listed &= !std::mem::take(&mut self.has_failures);
+    }
+
+    /// Returns whether [`Self::synchronize`] has work.
+    #[must_use]
+    pub fn has_changes(&self) -> bool {
+        !self.is_listed || !self.changed.is_empty()
+    }
+
+    fn store_list(&mut self, tokens: &[AclToken], description: &str) {
+        let ours = tokens.iter().filter(|token| token.description.starts_with(description));
+        let service = |it: &AclToken| Some(it.service_identities.first()?.service_name.clone());
+        self.present =
+            ours.map(|it| (it.accessor_id.clone(), service(it).unwrap_or_default())).collect();
+        self.changed = self.present.keys().chain(self.wanted.keys()).cloned().collect();
+    }
+
+    /// Returns the accessors of the tokens to create and to delete.
+    fn take_changes(&mut self) -> [Vec<String>; 2] {
+        let mut changed = std::mem::take(&mut self.changed);
+        changed.retain(|uid| self.wanted.get(uid) != self.present.get(uid));
+        [&self.wanted, &self.present]
+            .map(|all| changed.iter().filter(|uid| all.contains_key(*uid)).cloned().collect())
+    }
+
+    /// Creates the tokens of new pods, and deletes the tokens of pods that are gone or have another
+    /// service now. Returns the UIDs of the pods whose token cannot be created, with the reasons.
+    ///
+    /// # Errors
+    /// Fails when the tokens cannot be listed or deleted.
+    pub async fn synchronize(
+        &mut self,
+        kube: &kube::Client,
+        servers: &AclServers<'_>,
+        pods: &MeshIndex,
+    ) -> Result<Vec<(String, String)>, TokenError> {
+        let dc = servers.primary_datacenter;
+        // An error leaves the tokens unknown.
+        if !std::mem::take(&mut self.is_listed) {
+            let options = QueryOptions {
+                consistent: true,
+                datacenter: dc.to_owned(),
+                ..QueryOptions::default()
+            };
+            let list = servers.consul.acl_read(&["tokens"], &[], &options).await;
+            let list: List<AclToken> = list.map_err(TokenError::List)?;
+            self.store_list(&list, &description(servers.datacenter));
+        }
+        let [new, gone] = self.take_changes();
+        for accessor in gone {
+            self.present.remove(&accessor);
+            let deleted = servers.consul.acl_delete(&["token", &accessor], dc).await;
+            deleted.map_err(|error| TokenError::Delete(accessor, error))?;
+        }
+        let mut failures = Vec::new();
+        for uid in new {
+            let Some(pod) = pods.pod(&uid).map(Box::new) else { continue };
+            let service = &self.wanted[&uid];
+            match create(kube, servers, &pod, service).await {
+                Ok(()) => drop(self.present.insert(uid, service.clone())),
+                Err(cause) => {
+                    failures.push((uid, format!("cannot create the ACL token for Envoy: {cause}")));
+                }
+            }
+        }
+        self.has_failures |= !failures.is_empty();
+        self.is_listed = true;
+        Ok(failures)
+    }
 }
 
 /// Returns the prefix of the description that identifies the tokens of a datacenter.
 fn description(datacenter: &str) -> String {
     format!("Envoy in datacenter {datacenter}, pod ")
-}
-
-/// Returns the pods without a token for their service, and the accessors of other tokens. The
-/// accessor of a token is the UID of its pod.
-fn changes<'a>(
-    pods: &'a [Arc<Pod>],
-    services: &'a Services,
-    tokens: &[AclToken],
-    description: &str,
-) -> (Vec<(&'a Pod, &'a str)>, Vec<String>) {
-    let mut new = BTreeMap::new();
-    for pod in pods.iter().filter(|pod| pod.annotations().contains_key(SECRET)) {
-        if let Some((uid, service)) = pod.uid().and_then(|uid| services.get_key_value(&uid)) {
-            new.insert(uid.as_str(), (&**pod, service.as_str()));
-        }
-    }
-    let mut gone = Vec::new();
-    for token in tokens.iter().filter(|token| token.description.starts_with(description)) {
-        let accessor = token.accessor_id.as_str();
-        let own = token.service_identities.first().map(|it| it.service_name.as_str());
-        if new.get(accessor).is_some_and(|(_, service)| own == Some(*service)) {
-            new.remove(accessor);
-        } else {
-            gone.push(accessor.to_owned());
-        }
-    }
-    (new.into_values().collect(), gone)
 }
 
 /// Creates the Secret, then the token. So a token always has its Secret, even if the operator was
@@ -160,17 +202,15 @@ mod tests {
     fn tokens_follow_their_pods() {
         let pod = |uid: &str, annotation: &str| {
             let metadata = json!({"name": uid, "uid": uid, "annotations": {annotation: "s"}});
-            Arc::new(serde_json::from_value::<Pod>(json!({"metadata": metadata})).expect("a Pod"))
+            serde_json::from_value::<Pod>(json!({"metadata": metadata})).expect("a Pod")
         };
-        let pods = [
-            pod("new", SECRET),
-            pod("old", SECRET),
-            pod("renamed", SECRET),
-            pod("ended", SECRET),
-            pod("plain", "x"),
-        ];
-        let services = [("new", "web"), ("old", "web"), ("renamed", "api"), ("plain", "web")];
-        let services = services.map(|(uid, service)| (uid.to_owned(), service.to_owned())).into();
+        let mut known = EnvoyTokens::default();
+        for (uid, service) in [("new", "web"), ("old", "web"), ("renamed", "api"), ("ended", "web")]
+        {
+            known.set(uid, Some((&pod(uid, SECRET), service)));
+        }
+        known.set("plain", Some((&pod("plain", "x"), "web")));
+        known.set("ended", None);
         let token = |accessor: &str, text: &str| json!({"AccessorID": accessor, "Description": text, "ServiceIdentities": [{"ServiceName": "web"}]});
         let ours = |accessor: &str| token(accessor, &format!("{}shop/web", description("dc1")));
         let tokens = json!([
@@ -182,11 +222,15 @@ mod tests {
             token("remote", &format!("{}shop/web", description("dc2"))),
         ]);
         let tokens: Vec<AclToken> = serde_json::from_value(tokens).expect("tokens");
-        let (new, gone) = changes(&pods, &services, &tokens, &description("dc1"));
+        known.store_list(&tokens, &description("dc1"));
         assert_eq!(
-            new.iter().map(|(pod, _)| pod.name_any()).collect::<Vec<_>>(),
-            ["new", "renamed"]
+            known.take_changes(),
+            [vec!["new", "renamed"], vec!["deleted", "ended", "renamed"]]
         );
-        assert_eq!(gone, ["renamed", "ended", "deleted"]);
+        known.is_listed = true;
+        known.set("old", Some((&pod("old", SECRET), "web")));
+        assert!(!known.has_changes());
+        known.set("old", None);
+        assert_eq!(known.take_changes(), [vec![], vec!["old"]]);
     }
 }

@@ -1,11 +1,13 @@
 //! Pods by UID and by address, in a few hundred bytes each.
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Maximum number of addresses whose last pod is remembered after its end.
 const ENDED_MAX: usize = 10_000;
+/// Maximum number of changed addresses that are remembered.
+const CHANGES_MAX: usize = 4096;
 
 /// Pod with its own network. Times are in seconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,6 +47,10 @@ pub struct PodIndex {
     ended: HashMap<IpAddr, PodFacts>,
     /// Keys of `ended`, oldest first.
     ended_order: VecDeque<IpAddr>,
+    /// Addresses of the last changed pods, newest first.
+    changes: VecDeque<IpAddr>,
+    /// Number of all entries that `changes` has had.
+    version: usize,
 }
 
 impl PodIndex {
@@ -54,6 +60,7 @@ impl PodIndex {
             return false;
         }
         let earlier = self.take(&pod.uid);
+        self.note_change(&pod);
         if pod.ended.is_some() {
             pod.addresses.extend(earlier.into_iter().flat_map(|it| it.addresses));
             self.remember(&pod);
@@ -74,20 +81,22 @@ impl PodIndex {
         }
     }
 
-    /// Replaces the pods with a complete list.
-    pub fn replace(&mut self, all: Vec<PodFacts>, now: i64) {
-        let listed: HashSet<_> = all.iter().map(|pod| &pod.uid).collect();
-        let gone: Vec<_> = self.live.keys().filter(|uid| !listed.contains(uid)).cloned().collect();
-        for uid in gone {
-            self.delete(&uid, now);
-        }
-        for pod in all {
-            self.put(pod);
-        }
+    /// Returns the addresses whose pods have changed since a version, and advances that version;
+    /// `None` if too many have.
+    pub fn changed_since(&self, version: &mut usize) -> Option<Vec<IpAddr>> {
+        let count = self.version - std::mem::replace(version, self.version);
+        (count <= self.changes.len()).then(|| self.changes.range(..count).copied().collect())
+    }
+
+    fn note_change(&mut self, pod: &PodFacts) {
+        pod.addresses.iter().for_each(|address| self.changes.push_front(*address));
+        self.changes.truncate(CHANGES_MAX);
+        self.version += pod.addresses.len();
     }
 
     fn take(&mut self, uid: &str) -> Option<PodFacts> {
         let pod = self.live.remove(uid)?;
+        self.note_change(&pod);
         self.starting.remove(&(pod.created, Arc::clone(&pod.uid)));
         for address in &pod.addresses {
             self.holders.remove(&(*address, Arc::clone(&pod.uid)));

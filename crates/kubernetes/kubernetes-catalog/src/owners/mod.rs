@@ -145,6 +145,15 @@ impl Owners<'_> {
         }
     }
 
+    /// Returns whether an instance needs no change until a pod with its address changes.
+    #[must_use]
+    pub fn is_settled(&self, instance: &Registered) -> bool {
+        let owner = instance.owner.as_ref().and_then(|owner| self.pods.live(&owner.uid));
+        self.judge(instance).is_none()
+            && instance.time.is_none_or(|time| time + STATUS_DELAY <= self.now)
+            && owner.is_none_or(|pod| pod.addresses.contains(&instance.address))
+    }
+
     fn judge_bound(&self, instance: &Registered, owner: &PodOwner) -> Option<Verdict> {
         let is_foreign = owner.kubernetes != self.kubernetes;
         let pod = self.pods.live(&owner.uid);

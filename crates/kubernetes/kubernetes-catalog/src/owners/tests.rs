@@ -22,7 +22,9 @@ fn pod(name: &str, created: i64) -> PodFacts {
 
 fn index(all: &[PodFacts]) -> PodIndex {
     let mut pods = PodIndex::default();
-    pods.replace(all.to_vec(), NOW);
+    for pod in all {
+        pods.put(pod.clone());
+    }
     pods
 }
 
@@ -114,9 +116,15 @@ fn a_node_whose_clock_is_behind_the_api_server_keeps_its_registrations() {
 }
 
 #[test]
-fn a_new_list_ends_the_pods_that_it_lacks() {
+fn an_instance_is_settled_until_the_pod_with_its_address_ends() {
     let mut pods = index(&[pod("orders", 100)]);
-    pods.replace(Vec::new(), 150);
+    let (instance, mut version) = (Registered::of(&bound()).unwrap(), 0);
+    pods.changed_since(&mut version);
+    assert!(owners(&pods).is_settled(&instance));
+    assert!(!Owners { now: 111, ..owners(&pods) }.is_settled(&instance), "time can change it");
+    pods.delete("orders-100", 150);
+    assert_eq!(pods.changed_since(&mut version), Some(vec![instance.address]));
+    assert!(!owners(&pods).is_settled(&instance));
     assert_eq!(verdict(owners(&pods), &registered(110)), "ended orders-100");
 }
 

@@ -63,7 +63,7 @@ pub(crate) struct Pod {
     pub service: String,
     /// Port of the service; `None` if it has none, or one that is out of range.
     pub port: Option<u16>,
-    /// Kubernetes considers it ready.
+    /// Kubernetes considers it ready, and it is no worker.
     is_ready: bool,
     pub datacenter: String,
 }
@@ -478,7 +478,7 @@ fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
         addresses: addresses.filter_map(|address| address.parse().ok()).collect(),
         service: service.mesh_destination()?.to_string(),
         port: service.proxy.local_service_port.try_into().ok().filter(|port| *port != 0),
-        is_ready: row.checks.iter().all(passing),
+        is_ready: row.checks.iter().all(passing) && !all.contains_key("concord-worker"),
         datacenter: row.node.datacenter.clone(),
     };
     let lists = all.iter().filter(|(key, _)| key.starts_with(mesh_pod::SERVICE_ADDRESSES));
