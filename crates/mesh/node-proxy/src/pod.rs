@@ -362,7 +362,7 @@ impl PodProxy {
     /// Serves a connection of another proxy.
     async fn handle_incoming(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
         tunnel::reset_on_close(&stream, true);
-        let monitor = self.monitor(Purpose::Public);
+        let monitor = self.monitor(Purpose::Public).with_version(self.pod.read().version.clone());
         let served = &self;
         let connect = |server_name: String| async move {
             let target = served.target(address.ip(), &server_name).map_err(io::Error::other)?;

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Inbound;
 use crate::accept::accept;
+use crate::call_metrics::Outcome;
 use crate::identity::{Identity, Refusal};
 use crate::limits::LOCAL_CONNECT_TIMEOUT;
 use crate::metrics::Purpose;
@@ -68,6 +69,8 @@ pub async fn handle<C: Future<Output = io::Result<(TcpStream, String)>> + Send>(
     record.entry.caller = std::mem::take(&mut accepted.caller);
     record.entry.server_name = std::mem::take(&mut accepted.server_name);
     let connected = connect(record.entry.server_name.clone()).await;
+    let outcome = if connected.is_ok() { Outcome::Connected } else { Outcome::Failed };
+    monitor.count_incoming(&accepted.service, outcome);
     let (mut local, target) = connected.map_err(|cause| {
         record.failed(&cause);
         Refusal::Failed(cause.into())

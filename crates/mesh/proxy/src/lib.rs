@@ -11,6 +11,7 @@
 mod accept;
 mod access_log;
 mod api;
+mod call_metrics;
 mod central;
 mod certificates;
 pub mod chain;

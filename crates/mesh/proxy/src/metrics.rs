@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::accept::accept;
+use crate::call_metrics::CallMetrics;
 use crate::limits::HANDSHAKE_TIMEOUT;
 
 /// Counters of one listener.
@@ -88,6 +89,8 @@ pub struct Metrics {
     counters: Mutex<BTreeMap<(String, Purpose), Arc<Counters>>>,
     /// Connections by caller.
     traffic: Mutex<MeshTraffic>,
+    /// Connections by final destination and result.
+    pub(crate) calls: CallMetrics,
 }
 
 /// Name, type and source of a metric.
@@ -158,7 +161,7 @@ impl Metrics {
         write(&INTENTION_FAMILIES, |purpose| {
             (*purpose == Purpose::Public).then(|| vec![("envoy_rbac_prefix", "connect_authz")])
         });
-        text.finish() + &self.traffic.lock().to_metrics()
+        text.finish() + &self.traffic.lock().to_metrics() + &self.calls.text()
     }
 }
 

@@ -10,7 +10,9 @@ use std::time::{Instant, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::access_log::{AccessLog, Entry};
+use crate::call_metrics::{Ends, OpenCall, Outcome};
 use crate::identity::Refusal;
+use crate::instances::Instance;
 use crate::metrics::{CountedStream, Counters, Metrics, Open, Purpose};
 use crate::tunnel::copy;
 
@@ -23,15 +25,19 @@ pub struct Monitor {
     log: AccessLog,
     /// Name of the destination in the access log.
     cluster: String,
+    /// Datacenter of the upstream; empty for the datacenter of the agent.
+    datacenter: String,
+    /// Metadata `version` of the local instance; empty if it is unknown.
+    version: String,
 }
 
 impl Monitor {
     /// Observes a listener of a service.
     #[must_use]
     pub fn new(metrics: &Arc<Metrics>, log: &AccessLog, service: &str, purpose: Purpose) -> Self {
-        let cluster = match &purpose {
-            Purpose::Public => "local_app".to_owned(),
-            Purpose::Upstream { service, .. } => service.clone(),
+        let (cluster, datacenter) = match &purpose {
+            Purpose::Public => ("local_app".to_owned(), String::new()),
+            Purpose::Upstream { service, datacenter } => (service.clone(), datacenter.clone()),
         };
         let counters = metrics.of(service, purpose);
         Self {
@@ -40,7 +46,34 @@ impl Monitor {
             service: service.to_owned(),
             log: log.clone(),
             cluster,
+            datacenter,
+            version: String::new(),
         }
+    }
+
+    /// Adds the version of the local instance to the metrics of incoming connections.
+    #[must_use]
+    pub fn with_version(self, version: String) -> Self {
+        Self { version, ..self }
+    }
+
+    /// Counts a connection of a caller.
+    pub(crate) fn count_incoming(&self, caller: &str, outcome: Outcome) {
+        let (destination, version) = (self.service.clone(), self.version.clone());
+        self.metrics
+            .calls
+            .count(Ends::Incoming { source: caller.to_owned(), destination, version }, outcome);
+    }
+
+    /// Counts a connection to an instance, or to the upstream if it has none.
+    pub(crate) fn count_outgoing(&self, instance: Option<&Instance>, outcome: Outcome) -> OpenCall {
+        let ends = Ends::Outgoing {
+            source: self.service.clone(),
+            destination: instance.map_or(&self.cluster, |it| &it.service).clone(),
+            subset: instance.map(|it| it.subset.clone()).unwrap_or_default(),
+            datacenter: instance.map_or(&self.datacenter, |it| &it.datacenter).clone(),
+        };
+        self.metrics.calls.count(ends, outcome)
     }
 
     /// Begins a connection.
@@ -86,6 +119,7 @@ impl Record {
         if let Refusal::Denied { caller, service } = refusal {
             self.monitor.counters.denied.fetch_add(1, Relaxed);
             self.monitor.metrics.count_call(caller, service, false);
+            self.monitor.count_incoming(caller, Outcome::Denied);
         }
         // Health checks would fill the log.
         self.is_logged = !matches!(refusal, Refusal::Closed);

@@ -11,6 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::Upstream;
 use crate::accept::accept;
+use crate::call_metrics::Outcome;
 use crate::error::ConnectionError;
 use crate::identity::Identity;
 use crate::instances::{Candidates, Instances};
@@ -78,6 +79,7 @@ pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
     if candidates.instances.is_empty() {
         let cause = ConnectionError::NoInstance;
         record.failed(&cause);
+        monitor.count_outgoing(None, Outcome::Failed);
         return Err(cause);
     }
     let mut failures = Vec::new();
@@ -91,6 +93,7 @@ pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
         match connected {
             Ok(mut stream) => {
                 record.connected(&instance.address);
+                let _open = monitor.count_outgoing(Some(instance), Outcome::Connected);
                 let copied = record.copy(&mut application, &mut stream).await;
                 pass_on_end(&copied, [&application, stream.get_ref().0]);
                 return Ok(());
@@ -102,5 +105,6 @@ pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
             }
         }
     }
+    monitor.count_outgoing(candidates.instances.first(), Outcome::Failed);
     Err(ConnectionError::Unreachable(failures))
 }

@@ -61,6 +61,8 @@ pub(crate) struct Pod {
     pub addresses: Vec<IpAddr>,
     /// Service that it represents.
     pub service: String,
+    /// Metadata `version`; empty if it has none.
+    pub version: String,
     /// Port of the service; `None` if it has none, or one that is out of range.
     pub port: Option<u16>,
     /// Kubernetes considers it ready, and it is no worker.
@@ -477,6 +479,7 @@ fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
         },
         addresses: addresses.filter_map(|address| address.parse().ok()).collect(),
         service: service.mesh_destination()?.to_string(),
+        version: meta("version").unwrap_or_default(),
         port: service.proxy.local_service_port.try_into().ok().filter(|port| *port != 0),
         is_ready: row.checks.iter().all(passing) && !all.contains_key("concord-worker"),
         datacenter: row.node.datacenter.clone(),
