@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use crate::debian::{self, Tool};
 use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::{runner, tools};
+use crate::{clients, runner, tools};
 
 /// Version of Envoy.
 const VERSION: &str = "1.40.2";
@@ -32,7 +32,10 @@ pub const NEEDS: Needs = Needs {
         ("curl", "curl"),
     ],
     servers: &[],
-    downloads: &[("Envoy", |log| envoy(log).map(drop))],
+    downloads: &[
+        ("Envoy", |log| envoy(log).map(drop)),
+        ("Prometheus", |_| clients::program("prometheus").map(drop)),
+    ],
 };
 
 /// Runs the stage.
@@ -42,7 +45,9 @@ pub const NEEDS: Needs = Needs {
 pub fn run(log: &Log) -> Result<()> {
     let envoy = envoy(log).context("fetching Envoy")?;
     log.run(&mut tools::build_agent())?;
-    log.run(runner::tests("--test=mesh", 4)?.env("CONCORD_ENVOY", envoy))
+    let programs =
+        [("CONCORD_ENVOY", envoy), ("CONCORD_PROMETHEUS", clients::program("prometheus")?)];
+    log.run(runner::tests("--test=mesh", 4)?.envs(programs))
 }
 
 /// Returns the path of Envoy, fetched if it is not in the cache.

@@ -31,6 +31,7 @@ mod measurements;
 mod mesh;
 mod mesh_access;
 mod mesh_cost;
+mod mesh_metrics;
 mod mesh_nodes;
 mod mesh_paths;
 mod mesh_services;
@@ -111,6 +112,7 @@ const CASES: &[Grouped<Test>] = &[
     ("a_cluster_without_acls_gets_ready", cluster::without_acls, &[MAIN, SIDECARS]),
     ("one_field_connects_pods_with_mutual_tls", mesh::one_field, &[MAIN]),
     ("pods_run_envoy_on_request", sidecar::on_request, &[SIDECARS]),
+    ("one_setting_lets_prometheus_scrape_a_closed_mesh", mesh_metrics::one_setting, &[SIDECARS]),
     ("pods_run_envoy_with_acls", sidecar::with_acls, &[SIDECARS]),
     ("deleting_the_cluster_cleans_up", install::cluster_deleted, &[MAIN]),
     ("discovery_is_true_while_acls_are_enabled", lifetimes::acls_enabled, &[DISCOVERY]),

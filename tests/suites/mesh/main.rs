@@ -21,6 +21,7 @@ mod settings;
 mod support;
 mod tenants;
 mod traffic;
+mod traffic_map;
 mod transparent;
 mod vault;
 
