@@ -29,6 +29,7 @@ import { Services } from "./pages/services";
 import { Sessions } from "./pages/sessions";
 import { SignIn } from "./pages/sign-in";
 import { TokenPage } from "./pages/token";
+import { Traffic } from "./pages/traffic";
 
 const PAGES: [name: Sign, title: string][][] = [
   [
@@ -45,6 +46,7 @@ const PAGES: [name: Sign, title: string][][] = [
     ["sessions", "Sessions"],
   ],
   [
+    ["traffic", "Traffic"],
     ["intentions", "Intentions"],
     ["config", "Config"],
   ],
@@ -74,6 +76,8 @@ function Shown({ route }: { route: Route }) {
       return <Kv route={route} />;
     case "sessions":
       return <Sessions route={route} />;
+    case "traffic":
+      return <Traffic key={route.query.get("service")} route={route} />;
     case "intentions":
       if (a === "proxies" && b !== undefined && !route.query.has("peer")) return <ProxyPage key={b} route={route} id={b} />;
       if (a !== undefined && a !== "new" && b === undefined) return <IntentionById key={a} route={route} id={a} />;

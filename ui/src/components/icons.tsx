@@ -8,6 +8,7 @@ const SHAPES = {
   peers: "M3 8h6v8H3zM15 8h6v8h-6zM9 12h6",
   kv: "M4 5h6l2 2h8v12H4zM8 13h8",
   sessions: "M6 11h12v9H6zM8.5 11V8a3.5 3.5 0 0 1 7 0v3",
+  traffic: "M3 10h4v4H3zM17 4h4v4h-4zM17 16h4v4h-4zM7 12c6 0 4-6 10-6M7 12c6 0 4 6 10 6",
   intentions: "M4 8h14M14 4l4 4-4 4M20 16H6M10 12l-4 4 4 4",
   config: "M4 7h10M18 7h2M4 17h2M10 17h10M16 5v4M8 15v4",
   acls: "M12 3l8 3v6c0 4.5-3.3 7.7-8 9-4.7-1.3-8-4.5-8-9V6zM9 12l2 2 4-4",

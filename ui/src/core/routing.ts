@@ -116,3 +116,12 @@ export function layOut({ boxes, arrows }: Routing) {
     }),
   };
 }
+
+/** Returns an SVG path that passes each point horizontally. */
+export function curve(points: Point[]): string {
+  const steps = points.map(({ x, y }, at) => {
+    const last = points[at - 1];
+    return last ? `C${(last.x + x) / 2} ${last.y} ${(last.x + x) / 2} ${y} ${x} ${y}` : `M${x} ${y}`;
+  });
+  return steps.join("");
+}

@@ -4,7 +4,7 @@ import { useMemo } from "preact/hooks";
 import { segment } from "../core/api";
 import { useLive } from "../core/live";
 import { link, Link } from "../core/router";
-import { layOut, type Point, routingOf } from "../core/routing";
+import { curve, layOut, routingOf } from "../core/routing";
 import type { ChainResponse, ChainTarget, DiscoveryChain } from "../core/schema";
 import { Health, worst } from "../components/status";
 import { Await } from "../components/common";
@@ -39,15 +39,6 @@ export function Routing({ dc, name }: { dc: string; name: string }) {
       )}
     </Await>
   );
-}
-
-/** Returns an SVG path that passes each point horizontally. */
-function curve(points: Point[]): string {
-  const steps = points.map(({ x, y }, at) => {
-    const last = points[at - 1];
-    return last ? `C${(last.x + x) / 2} ${last.y} ${(last.x + x) / 2} ${y} ${x} ${y}` : `M${x} ${y}`;
-  });
-  return steps.join("");
 }
 
 function Graph({ dc, chain }: { dc: string; chain: DiscoveryChain }) {

@@ -1,7 +1,7 @@
 // Metrics of a service as reported by its proxies, from the configured Prometheus server.
 
 import { useEffect, useState } from "preact/hooks";
-import { get } from "../core/api";
+import { ApiError, get } from "../core/api";
 import { Await, Card, Empty } from "../components/common";
 
 type Point = [time: number, value: string];
@@ -56,6 +56,16 @@ export function ServiceMetrics({ name }: { name: string }) {
       clearInterval(timer);
     };
   }, [name]);
+  if (live.error instanceof ApiError && live.error.status === 403) {
+    return (
+      <Empty>
+        <p>
+          These charts need a token that can read all services and nodes, and <code>/api/v1/query_range</code> in <code>ui_config.metrics_proxy.path_allowlist</code>.
+        </p>
+        <p>“Show traffic” needs neither.</p>
+      </Empty>
+    );
+  }
   return (
     <Await live={live}>
       {(all) =>

@@ -2,7 +2,7 @@
 
 import { segment } from "../core/api";
 import { type Live, mapped, useLive } from "../core/live";
-import { link, type Route } from "../core/router";
+import { link, Link, type Route } from "../core/router";
 import type { ServiceHealth } from "../core/schema";
 import { dashboardOf, settings } from "../core/settings";
 import { Browse, compare } from "../components/browse";
@@ -33,11 +33,18 @@ export function Service({ route, name }: { route: Route; name: string }) {
         </>
       }
       actions={
-        dashboard && (
-          <a class="button" href={dashboard} target="_blank" rel="noopener noreferrer">
-            Dashboard <span aria-hidden="true">↗</span>
-          </a>
-        )
+        <>
+          {settings.metrics && (
+            <Link class="button" href={link(route.datacenter, ["traffic"], { service: name })}>
+              Show traffic
+            </Link>
+          )}
+          {dashboard && (
+            <a class="button" href={dashboard} target="_blank" rel="noopener noreferrer">
+              Dashboard <span aria-hidden="true">↗</span>
+            </a>
+          )}
+        </>
       }
     >
       <Tabs
