@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use crate::resources::{self, ResourceContext};
-use crate::{backup, mesh, multi_cluster, operation, owners, peering, sync};
+use crate::{backup, consul_k8s, mesh, multi_cluster, operation, owners, peering, sync};
 
 /// Runs all controllers until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
     tokio::join!(
         resources::run(Arc::clone(&resources)),
         backup::run(Arc::clone(&resources)),
+        consul_k8s::run(Arc::clone(&resources)),
         operation::run(Arc::clone(&resources)),
         owners::run(Arc::clone(&resources)),
         peering::run(Arc::clone(&resources)),

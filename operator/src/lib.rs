@@ -21,6 +21,7 @@ pub mod access;
 pub mod backup;
 pub mod cluster;
 pub mod connect;
+pub mod consul_k8s;
 pub mod custom_resources;
 pub mod install;
 pub mod kubernetes;
