@@ -9,6 +9,7 @@ mod applying;
 mod backups;
 mod catalog;
 mod cluster_set;
+mod consul_k8s;
 mod declared;
 mod gitops;
 mod kubectl_plugin;
@@ -47,6 +48,8 @@ const BACKUPS: &str = "backups";
 const CLUSTERS: &str = "clusters";
 /// Group with the permissions of tenants, nodes and peers.
 const ACCESS: &str = "access";
+/// Group with the resources of consul-k8s.
+const CONSUL_K8S: &str = "consul-k8s";
 /// Group with the instances that end with their pods.
 const OWNERS: &str = "owners";
 /// Group with random histories of all resources that declare objects in Consul.
@@ -122,6 +125,13 @@ const CASES: &[Grouped<Test>] = &[
     ("the_plug_in_manages_a_cluster", kubectl_plugin::plugin, &[CLUSTERS]),
     ("a_peering_is_created_and_repaired", peering::lifecycle, &[ACCESS]),
     ("a_peering_leaves_foreign_objects_alone", peering::foreign, &[ACCESS]),
+    ("resources_of_consul_k8s_wait_for_the_old_controller", consul_k8s::migration, &[CONSUL_K8S]),
+    ("a_removed_definition_deletes_no_entry", consul_k8s::removed_definition, &[CONSUL_K8S]),
+    ("ten_kinds_of_consul_k8s_apply_unchanged", consul_k8s::all_kinds, &[CONSUL_K8S]),
+    ("resources_of_consul_k8s_give_a_team_no_more", consul_k8s::hostile_team, &[CONSUL_K8S]),
+    ("a_refused_change_keeps_the_last_entry", consul_k8s::refused_change, &[CONSUL_K8S]),
+    ("service_intentions_keep_single_intentions", consul_k8s::single_intentions, &[CONSUL_K8S]),
+    ("turning_consul_k8s_off_deletes_no_entry", consul_k8s::setting, &[CONSUL_K8S]),
     ("the_schedule_has_made_a_backup", backups::end_schedule, &[BACKUPS]),
     ("a_lost_consul_holds_nobody_up", declared::end_lost, &[MAIN]),
     ("an_instance_only_ends_with_its_own_pod", owners::only_with_proof, &[OWNERS]),
