@@ -51,6 +51,9 @@ rbac:
   # Adds the resources to the roles view, edit and admin, and installs the admission policy that limits each resource to
   # the permissions of its author. These objects are cluster-scoped.
   authors: true
+  # Also adds the resources of consul-k8s to these roles, for clusters with spec.consulK8s.enabled. Remove consul-k8s
+  # first: its controller lets each author change the whole mesh.
+  consulK8s: false
 
 coreDNS:
   # Allows the operator to change CoreDNS's ConfigMap, for clusters with spec.dns.coreDNS.mode: Patch.

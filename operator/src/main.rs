@@ -148,6 +148,7 @@ fn dispatch(command: Command) -> Result<()> {
             "imports": rules::import_reader_rules(),
             "release": rules::release_rules(),
             "authors": authors::objects(""),
+            "consulK8s": authors::consul_k8s_roles(""),
             "webhook": manifest::webhook_for_chart(),
         })]),
         Command::PrepareDataDir { dir, created, valid_since } => {

@@ -6,12 +6,12 @@ use k8s_openapi::api::admissionregistration::v1::{
     ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicyBindingSpec,
     ValidatingAdmissionPolicySpec, Validation,
 };
-use k8s_openapi::api::rbac::v1::ClusterRole;
+use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use operator_api::objects::{Labels, labels, metadata, some, strings, to_json};
 use operator_api::{crds, multi_cluster};
 use serde_json::Value;
 
-use crate::access::rules::{import_reader_rules, rule};
+use crate::access::rules::{consul_k8s_rule, import_reader_rules, rule};
 
 /// Resources whose spec becomes a pod.
 const WITH_PODS: [&str; 4] =
@@ -49,21 +49,35 @@ pub fn objects(prefix: &str) -> Vec<Value> {
     ];
     // The status is left out: only the operator may write it.
     resources.push("consulclusters/scale".to_owned());
-    let read = ["get", "list", "watch"];
-    let write = [&read[..], &["create", "update", "patch", "delete", "deletecollection"]].concat();
-    for (level, verbs) in [("view", &read[..]), ("edit", &write[..]), ("admin", &write[..])] {
-        let label = format!("rbac.authorization.k8s.io/aggregate-to-{level}");
+    objects.extend(roles(prefix, |verbs| {
         let own = vec![
             rule("concord.dev", &resources, verbs),
             rule(multi_cluster::GROUP, &["serviceexports"], verbs),
         ];
-        objects.push(to_json(&ClusterRole {
-            metadata: metadata(format!("{prefix}-{level}"), labels(&[(&label, "true")])),
-            rules: Some([own, import_reader_rules()].concat()),
-            aggregation_rule: None,
-        }));
-    }
+        [own, import_reader_rules()].concat()
+    }));
     objects
+}
+
+/// Returns the roles for the resources of consul-k8s. They are not installed by default, because
+/// the controller of consul-k8s would let each author change the whole mesh.
+#[must_use]
+pub fn consul_k8s_roles(prefix: &str) -> [Value; 3] {
+    roles(&format!("{prefix}-consul-k8s"), |verbs| vec![consul_k8s_rule(verbs)])
+}
+
+/// Returns additions to the roles `view`, `edit` and `admin`, with the rules for their verbs.
+fn roles(prefix: &str, rules: impl Fn(&[&str]) -> Vec<PolicyRule>) -> [Value; 3] {
+    let read = ["get", "list", "watch"];
+    let write = [&read[..], &["create", "update", "patch", "delete", "deletecollection"]].concat();
+    [("view", &read[..]), ("edit", &write[..]), ("admin", &write[..])].map(|(level, verbs)| {
+        let label = format!("rbac.authorization.k8s.io/aggregate-to-{level}");
+        to_json(&ClusterRole {
+            metadata: metadata(format!("{prefix}-{level}"), labels(&[(&label, "true")])),
+            rules: Some(rules(verbs)),
+            aggregation_rule: None,
+        })
+    })
 }
 
 fn policy_spec(resources: &[String]) -> ValidatingAdmissionPolicySpec {

@@ -154,7 +154,7 @@ fn consul_k8s_resources() -> [PolicyRule; 3] {
 }
 
 /// Returns a rule that allows verbs on the resources of consul-k8s that the operator applies.
-fn consul_k8s_rule(verbs: &[&str]) -> PolicyRule {
+pub(super) fn consul_k8s_rule(verbs: &[&str]) -> PolicyRule {
     rule(consul_k8s::GROUP, &APPLIED.map(|kind| kind.plural), verbs)
 }
 
