@@ -18,6 +18,13 @@ const EXCLUSIONS: [(&str, &str); 2] = [(REQUESTS[0].0, "none"), (REQUESTS[1].0, 
 pub const PLAINTEXT_PORTS: &str = "concord.dev/plaintext-ports";
 /// Annotation with the ports that stay outside of the mesh.
 pub const EXCLUDED_PORTS: &str = "concord.dev/excluded-ports";
+/// Annotation of consul-k8s with more ports that accept callers from outside of the mesh.
+const INBOUND_EXCEPTIONS: &str = "consul.hashicorp.com/transparent-proxy-exclude-inbound-ports";
+/// Annotations of consul-k8s that request what the mesh always does.
+const IMPLIED: [(&str, &str); 2] = [
+    ("consul.hashicorp.com/transparent-proxy", "true"),
+    ("consul.hashicorp.com/transparent-proxy-overwrite-probes", "true"),
+];
 /// Maximum number of ports in each of these annotations.
 const PORTS_MAX: usize = 32;
 /// Prefix of the annotations of consul-k8s.
@@ -61,7 +68,11 @@ pub fn plaintext_ports(pod: &Pod) -> Result<PlaintextPorts, AnnotationError> {
     {
         return Ok(PlaintextPorts::All);
     }
-    ports(pod, PLAINTEXT_PORTS).map(PlaintextPorts::Listed)
+    // A malformed annotation of consul-k8s gets a warning, and closes no other port.
+    let more = ports(pod, INBOUND_EXCEPTIONS).unwrap_or_default();
+    let mut all = ports(pod, PLAINTEXT_PORTS)?;
+    all.retain(|port| !more.contains(port));
+    Ok(PlaintextPorts::Listed([all, more].concat()))
 }
 
 /// Returns the ports that stay outside of the mesh.
@@ -91,6 +102,7 @@ fn ports(pod: &Pod, annotation: &'static str) -> Result<Vec<i32>, AnnotationErro
 pub fn ignored(pod: &Pod) -> Option<String> {
     let invalid = [
         plaintext_ports(pod).err(),
+        ports(pod, INBOUND_EXCEPTIONS).err(),
         excluded_ports(pod).err(),
         envoy::service_port(pod).err(),
         envoy::upstreams(pod).err(),
@@ -98,6 +110,9 @@ pub fn ignored(pod: &Pod) -> Option<String> {
     let mut messages: Vec<String> = invalid.iter().flatten().map(ToString::to_string).collect();
     for (name, value) in pod.annotations() {
         let name = name.as_str();
+        if name == INBOUND_EXCEPTIONS || IMPLIED.contains(&(name, value)) {
+            continue;
+        }
         let is_for_envoy =
             name == UPSTREAMS || RESOURCES.iter().any(|(annotation, ..)| *annotation == name);
         let cause = if is_for_envoy || REQUESTS.contains(&(name, value)) {
@@ -140,6 +155,13 @@ mod tests {
     }
 
     #[test]
+    fn annotations_for_transparent_proxies_apply() {
+        let open = pod(INBOUND_EXCEPTIONS, "9090");
+        assert_eq!(plaintext_ports(&open), Ok(PlaintextPorts::Listed(vec![9090])));
+        assert_eq!([ignored(&open), ignored(&pod(IMPLIED[0].0, "true"))], [None, None]);
+    }
+
+    #[test]
     fn a_namespace_has_the_defaults_of_its_pods() {
         let annotations =
             json!({PLAINTEXT_PORTS: "*", EXCLUDED_PORTS: "81", SERVICE_NAMES[0]: "other"});
@@ -153,7 +175,8 @@ mod tests {
     #[test]
     fn annotations_without_an_effect_are_named() {
         for (name, value) in [
-            ("consul.hashicorp.com/transparent-proxy", "true"),
+            ("consul.hashicorp.com/transparent-proxy", "false"),
+            (INBOUND_EXCEPTIONS, "80-90"),
             ("consul.hashicorp.com/connect-inject", "no"),
             ("consul.hashicorp.com/sidecar-proxy-cpu-limit", "1"),
             ("concord.dev/proxy", "envoy"),
