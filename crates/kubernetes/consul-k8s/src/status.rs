@@ -98,10 +98,17 @@ fn copied(generated: &ConsulConfigEntry) -> Vec<Condition> {
     let all = generated.status.iter().flat_map(|status| &status.conditions);
     let current = all.filter(|it| Some(it.observed_generation) == generated.metadata.generation);
     let origin = format!("ConsulConfigEntry {}", ObjectKey::of(generated));
+    let written = generated.status.as_ref().map(|status| status.observed_generation);
+    let is_missing =
+        written != generated.metadata.generation && generated.metadata.deletion_timestamp.is_none();
+    let consequence = if is_missing { format!(". {NOT_ENFORCED}") } else { String::new() };
     let synced = match current.clone().find(|it| it.type_ == READY) {
-        Some(it) => {
-            condition(SYNCED, &it.status, &it.reason, &format!("{} ({origin})", it.message))
-        }
+        Some(it) => condition(
+            SYNCED,
+            &it.status,
+            &it.reason,
+            &format!("{} ({origin}){consequence}", it.message),
+        ),
         None => condition(SYNCED, "Unknown", "Pending", &format!("waiting for the {origin}")),
     };
     let others = current.filter(|it| it.type_ != READY);
