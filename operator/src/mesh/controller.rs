@@ -77,6 +77,7 @@ pub async fn run(resources: Arc<ResourceContext>) {
     tokio::select! {
         () = run_controller(controller, reconcile, Arc::clone(&context)) => {}
         () = Box::pin(report_status(&context)) => {}
+        () = Box::pin(super::removal::follow_namespaces(&context.resources)) => {}
         // An operator for one namespace cannot know whether another one has a mesh.
         () = Box::pin(open_new_nodes(&context)), if context.resources.namespace.is_none() => {}
     }

@@ -10,6 +10,7 @@ pub mod node_access;
 mod outside_callers;
 mod protection;
 mod registrar;
+mod removal;
 mod repair;
 mod reports;
 mod revision;

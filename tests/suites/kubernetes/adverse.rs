@@ -287,7 +287,8 @@ pub fn namespace_deleted(environment: &Environment) -> Result<()> {
     start_mesh(environment, "west")?;
     wait_for_results(environment, 3, is_allowed)?;
     run(environment, "delete namespace west --wait=false")?;
-    // Newer versions of Kubernetes delete the pods before all other objects.
+    // Newer versions of Kubernetes delete only the pods at first, after five seconds.
+    std::thread::sleep(std::time::Duration::from_secs(4));
     run(environment, "delete pods -n west --all --wait=false")?;
     wait_for_results(environment, 3, |_| true)
 }

@@ -105,6 +105,7 @@ const CASES: &[Grouped<Test>] = &[
     ("a_node_proxy_gets_certificates_for_its_node_only", mesh_access::limited, &[ACCESS]),
     ("a_node_cannot_choose_the_service_of_a_pod", mesh_access::annotations, &[ACCESS]),
     ("a_service_name_belongs_to_one_namespace", mesh_access::names, &[ACCESS]),
+    ("a_deleted_namespace_ends_its_mesh_first", mesh_access::namespace_deleted, &[ACCESS]),
     ("forged_lists_of_the_mesh_are_removed", mesh_access::forgeries, &[ACCESS]),
     ("a_tenant_affects_only_its_namespace", tenants::confined, &[ACCESS]),
     ("a_team_declares_only_its_own_services", tenants::teams, &[ACCESS]),

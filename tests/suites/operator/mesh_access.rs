@@ -266,3 +266,23 @@ pub fn annotations(world: &World) {
     );
     assert_eq!(changed.expect("a status")["status"]["message"], "running");
 }
+
+/// No controller of Kubernetes empties namespaces here, so the operator must delete the objects from
+/// whose absence the node proxies learn that the mesh has ended.
+pub fn namespace_deleted(world: &World) {
+    let name = world.namespace("mesh-deleted");
+    let cluster = world.create(&json!({
+        "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster", "metadata": {"name": "consul", "namespace": name},
+        "spec": {"server": {"replicas": 1}, "mesh": {"enabled": true}},
+    }));
+    let namespace = format!("/api/v1/namespaces/{name}");
+    let paths = ["services", "serviceaccounts"].map(|it| format!("{namespace}/{it}/consul-mesh"));
+    for path in &paths {
+        eventually(path, TIMEOUT, || world.call("GET", path, None));
+    }
+    world.call("DELETE", &namespace, None).expect("the deletion starts");
+    for path in &paths {
+        world.wait_gone(path);
+    }
+    world.delete(&path_of(&cluster));
+}
