@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::resources::{self, ResourceContext};
-use crate::{backup, consul_k8s, mesh, multi_cluster, operation, owners, peering, sync};
+use crate::{backup, consul_k8s, mesh, multi_cluster, operation, owners, peering, sync, teams};
 
 /// Runs all controllers until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
@@ -16,6 +16,7 @@ pub async fn run(resources: Arc<ResourceContext>) {
         peering::run(Arc::clone(&resources)),
         mesh::controller::run(Arc::clone(&resources)),
         multi_cluster::run(Arc::clone(&resources)),
+        teams::run(Arc::clone(&resources)),
         sync::run(resources),
     );
 }

@@ -35,3 +35,4 @@ pub mod process;
 pub mod resources;
 pub mod secrets;
 pub mod sync;
+pub mod teams;

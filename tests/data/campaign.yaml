@@ -13,6 +13,7 @@ refused:
   - {networkPolicy: {peers: [{cidr: 192.0.2.0/24}]}}
   - {peering: {clusterName: east, service: {nodePort: 30503}}}
   - {server: {replicas: 2}}
+  - {teams: {namespaces: [Shop], namespaceSelector: {matchLabels: {}}, login: true}}
   - {server: {storage: {className: other}}}
   - {server: {storage: {ephemeral: true}}}
   - {dns: {service: {clusterIP: 10.96.0.53}}}

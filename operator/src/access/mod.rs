@@ -10,6 +10,7 @@ pub mod coredns;
 pub mod exposure;
 pub mod mesh;
 pub mod rules;
+pub mod teams;
 pub mod trust;
 
 pub use trust::{NotPermitted, Trust};

@@ -83,6 +83,7 @@ impl Trust {
             dns,
             federation,
             mesh,
+            teams,
             tls,
             acl: _,
             bootstrap: _,
@@ -124,6 +125,7 @@ impl Trust {
                 "spec.federation.cluster",
                 federation.cluster.as_ref().is_some_and(|other| other.namespace != namespace),
             ),
+            ("spec.teams", teams.is_some()),
             ("spec.tls.issuerRef of another kind than Issuer", has_shared_issuer),
         ];
         self.check(&namespace, &fields)

@@ -11,7 +11,7 @@ use super::consul::OwnView;
 use super::external;
 use super::fetch::Observed;
 use super::plan::{Plan, PlanState, has_survivors, is_lost, time_seconds, time_text};
-use crate::access::{exposure, mesh};
+use crate::access::{exposure, mesh, teams};
 use crate::secrets::acl::READ_POLICY;
 
 /// Message of a condition that needs the report of a leader.
@@ -19,9 +19,10 @@ const NO_REPORT: &str = "no leader responds to the operator";
 /// Time in seconds for which a cluster that has started from a backup says what to restart.
 const RESTART_ADVICE_SECONDS: i64 = 24 * 3600;
 /// Conditions that are only true or false right after an observation.
-const MEASURED: [&str; 10] = [
+const MEASURED: [&str; 11] = [
     "Secure",
     mesh::CONDITION,
+    teams::CONDITION,
     "Available",
     "Degraded",
     "QuorumLost",
@@ -164,6 +165,7 @@ pub fn status(
         },
         // Another controller writes it.
         mesh: old.mesh,
+        teams: old.teams,
         consul_k8s: old.consul_k8s,
         migration: outcome.migration.clone().or(old.migration).filter(|_| spec.migration.is_some()),
         core_dns_snippet: manual.then(|| names.snippet()),
@@ -245,6 +247,7 @@ impl StatusInputs<'_> {
         };
         let secure = self.secure(ready.0);
         let mesh_secure = self.mesh_secure(ready.0);
+        let separated = spec.teams.as_ref().map(|_| self.teams_separated(ready.0));
         let mut verdicts = vec![
             ("Ready", ready),
             ("Available", self.available()),
@@ -272,6 +275,7 @@ impl StatusInputs<'_> {
             verdicts.push(("GossipEncrypted", (true, "KeyInUse", format!("since {since}"))));
         }
         verdicts.extend(mesh_secure.map(|verdict| (mesh::CONDITION, verdict)));
+        verdicts.extend(separated.map(|verdict| (teams::CONDITION, verdict)));
         if let Some(primary) = &spec.federation.primary_datacenter {
             verdicts.push(("PrimaryReachable", self.reaches(primary)));
         }
@@ -406,6 +410,21 @@ impl StatusInputs<'_> {
             }
             None => (true, "Enforced", "callers need a certificate and an intention".to_owned()),
         })
+    }
+
+    /// Returns whether a team can reach the keys and services of another.
+    fn teams_separated(&self, is_ready: bool) -> ConditionUpdate {
+        let mut gaps = teams::gaps(self.cluster, &self.outcome.anonymous);
+        gaps.extend(self.unobserved());
+        let (reasons, messages): (Vec<_>, Vec<_>) = gaps.into_iter().unzip();
+        let was_so = self.cluster.status.as_ref().is_some_and(|old| is_true(old, teams::CONDITION));
+        match reasons.first() {
+            Some(reason) => (false, *reason, messages.join("; ")),
+            None if was_so || is_ready && self.outcome.acl.is_some() => {
+                (true, "Enforced", "each team needs its own tokens".to_owned())
+            }
+            None => (false, "NotApplied", "not all agents use the spec yet".to_owned()),
+        }
     }
 
     fn dns(&self) -> Option<ConditionUpdate> {

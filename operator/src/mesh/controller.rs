@@ -70,6 +70,7 @@ pub async fn run(resources: Arc<ResourceContext>) {
     let controller =
         Controller::new(resources.watched::<ConsulCluster>(), watcher::Config::default())
             .with_config(Config::default().debounce(DEBOUNCE))
+            .reconcile_all_on(resources.teams.changes())
             .reconcile_all_on(throttle(woken, DEBOUNCE));
     let clusters = controller.store();
     let (registrars, clean) = Default::default();

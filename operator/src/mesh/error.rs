@@ -6,6 +6,7 @@ use thiserror::Error;
 use super::node_access::AccessError;
 use crate::connect::ConnectError;
 use crate::kubernetes::caches::NoList;
+use crate::teams::TeamsError;
 
 /// Error of a reconciliation.
 #[derive(Debug, Error)]
@@ -22,6 +23,8 @@ pub(super) enum MeshError {
     Access(#[from] AccessError),
     #[error(transparent)]
     Tokens(#[from] TokenError),
+    #[error("cannot read the teams: {0}")]
+    Teams(#[from] TeamsError),
     #[error("cannot store the owners of the services: {0}")]
     Claims(#[from] kube::Error),
     #[error(

@@ -45,9 +45,9 @@ pub enum AccessError {
 
 /// Issuer of ServiceAccount tokens, with its public keys in PEM format.
 #[derive(Clone)]
-struct Issuer {
-    name: String,
-    keys: Vec<String>,
+pub(crate) struct Issuer {
+    pub name: String,
+    pub keys: Vec<String>,
 }
 
 /// Issuer with the time at which it was read.
@@ -55,7 +55,7 @@ struct Issuer {
 pub struct IssuerCache(Mutex<Option<(Instant, Issuer)>>);
 
 impl IssuerCache {
-    async fn get(&self, kube: &Client) -> Result<Issuer, AccessError> {
+    pub(crate) async fn get(&self, kube: &Client) -> Result<Issuer, AccessError> {
         let mut cached = self.0.lock().await;
         if let Some((_, issuer)) =
             cached.as_ref().filter(|(read, _)| read.elapsed() < KEYS_INTERVAL)
@@ -105,19 +105,42 @@ impl NodeAccess<'_> {
     ) -> Result<(), AccessError> {
         let issuer = issuers.get(self.kube).await?;
         let account = self.account();
-        let method = auth_method(&account, &issuer.name, &issuer.keys);
-        match acl::read::<AclAuthMethod>(self.consul, &["auth-method", METHOD]).await? {
-            Some(old) if old.config == method.config => {}
-            Some(_) => drop(self.consul.acl_put(&["auth-method", METHOD], &method, "").await?),
-            None => drop(self.consul.acl_put(&["auth-method"], &method, "").await?),
-        }
+        self.ensure_method(&auth_method(&account, &issuer.name, &issuer.keys)).await?;
         let (policies, rules) = desired(&account, &self.cluster.spec.datacenter, services);
         self.ensure_policies(&policies).await?;
+        self.ensure_rules(METHOD, &rules).await
+    }
+
+    /// Creates an auth method, or updates its configuration.
+    pub(crate) async fn ensure_method(&self, method: &AclAuthMethod) -> Result<(), AccessError> {
+        let path = ["auth-method", method.name.as_str()];
+        match acl::read::<AclAuthMethod>(self.consul, &path).await? {
+            Some(old) if old.config == method.config => {}
+            Some(_) => drop(self.consul.acl_put(&path, method, "").await?),
+            None => drop(self.consul.acl_put(&["auth-method"], method, "").await?),
+        }
+        Ok(())
+    }
+
+    /// Gives an auth method exactly these binding rules.
+    pub(crate) async fn ensure_rules(
+        &self,
+        method: &str,
+        rules: &AclObjects<AclBindingRule>,
+    ) -> Result<(), AccessError> {
         let present: List<AclBindingRule> = self
             .consul
-            .acl_read(&["binding-rules"], &[("authmethod", METHOD)], &consistent(""))
+            .acl_read(&["binding-rules"], &[("authmethod", method)], &consistent(""))
             .await?;
-        self.apply("binding-rule", changes(&rules, &present_rules(&present)), "").await
+        self.apply("binding-rule", changes(rules, &present_rules(&present)), "").await
+    }
+
+    /// Deletes an auth method, with the tokens that it has created.
+    pub(crate) async fn remove_method(&self, name: &str) -> Result<(), AccessError> {
+        if acl::read::<AclAuthMethod>(self.consul, &["auth-method", name]).await?.is_some() {
+            self.consul.acl_delete(&["auth-method", name], "").await?;
+        }
+        Ok(())
     }
 
     /// Updates the existing policies of these nodes, and reads no others.
@@ -142,7 +165,7 @@ impl NodeAccess<'_> {
     }
 
     /// Returns the datacenter that owns the policies; empty for the cluster's own.
-    fn primary(&self) -> &str {
+    pub(crate) fn primary(&self) -> &str {
         let federation = &self.cluster.spec.federation;
         federation
             .primary_datacenter
@@ -160,9 +183,7 @@ impl NodeAccess<'_> {
         if has_proxies(self.kube, self.cluster).await? {
             return Err(AccessError::InUse);
         }
-        if acl::read::<AclAuthMethod>(self.consul, &["auth-method", METHOD]).await?.is_some() {
-            self.consul.acl_delete(&["auth-method", METHOD], "").await?;
-        }
+        self.remove_method(METHOD).await?;
         self.ensure_policies(&AclObjects::new()).await
     }
 
@@ -183,7 +204,7 @@ impl NodeAccess<'_> {
         Ok(present_policies(&list, &self.cluster.spec.datacenter))
     }
 
-    async fn apply<T: AclObject + Serialize + DeserializeOwned>(
+    pub(crate) async fn apply<T: AclObject + Serialize + DeserializeOwned>(
         &self,
         kind: &str,
         changes: Vec<AclChange<T>>,
@@ -212,6 +233,6 @@ pub(super) async fn has_proxies(kube: &Client, cluster: &ConsulCluster) -> kube:
     Ok(!page.items.is_empty() || page.metadata.continue_.is_some_and(|it| !it.is_empty()))
 }
 
-fn consistent(datacenter: &str) -> QueryOptions {
+pub(crate) fn consistent(datacenter: &str) -> QueryOptions {
     QueryOptions { consistent: true, datacenter: datacenter.to_owned(), ..QueryOptions::default() }
 }

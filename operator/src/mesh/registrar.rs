@@ -56,6 +56,9 @@ struct Refusal {
     is_valid: bool,
 }
 
+/// Generation of a cluster, whether it has ACLs, and the version of the teams.
+type Settings = (Option<i64>, bool, u64);
+
 /// Knowledge about the servers.
 #[derive(Default)]
 struct Servers {
@@ -74,7 +77,7 @@ struct Servers {
     /// Time at which refused registrations and tokens are tried again.
     retry_at: Option<Instant>,
     /// Time of the last audit, and the settings of the cluster then.
-    audited: Option<(Instant, (Option<i64>, bool))>,
+    audited: Option<(Instant, Settings)>,
 }
 
 /// State of the registrations of one cluster in one stage.
@@ -150,7 +153,8 @@ impl Registrar {
 
     /// Regularly forgets what others can change unnoticed. Returns the last time that it did so.
     fn audit_if_due(&mut self, cluster: &ConsulCluster, has_stream: bool) -> Instant {
-        let settings = (cluster.metadata.generation, has_acls(cluster));
+        let settings =
+            (cluster.metadata.generation, has_acls(cluster), self.resources.teams.version());
         if let Some((time, known)) = self.servers.audited
             && known == settings
             && time.elapsed() < AUDIT_INTERVAL
@@ -213,7 +217,7 @@ impl Registrar {
         }
         if let Some(inputs) = &mut self.inputs {
             inputs.apply(&Names::of(cluster), &mut self.index, &mut self.diff);
-            services::assign(&self.resources.client, cluster, &mut self.index).await?;
+            services::assign(&self.resources, cluster, &mut self.index).await?;
         }
         while let Some(update) = self.index.next_update() {
             for id in [update.uid.to_string(), proxy_id(&update.uid)] {

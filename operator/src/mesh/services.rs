@@ -9,39 +9,56 @@ use kube::{Client, Resource as _, ResourceExt as _};
 use kubernetes_catalog::annotations;
 use kubernetes_catalog::identity;
 use kubernetes_catalog::mesh_index::{MeshIndex, PodUpdate};
+use kubernetes_catalog::teams::Roster;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use serde_json::json;
 
+use super::error::MeshError;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
 use crate::resources::warnings::EVENTS_MAX;
+use crate::teams::ClusterTeams;
 
 /// Maximum number of remembered warnings about one pod.
 const WARNINGS_MAX: usize = 16;
+
+/// Returns the stored owners of names.
+pub(crate) async fn read_owners(
+    kube: &Client,
+    cluster: &ConsulCluster,
+) -> kube::Result<identity::Owners> {
+    let names = Names::of(cluster);
+    let api: Api<ConfigMap> = Api::namespaced(kube.clone(), &names.namespace);
+    Ok(api.find(&names.mesh_owners()).await?.and_then(|map| map.data).unwrap_or_default())
+}
 
 /// Assigns services to new workloads. New owners of names are stored first, so that a name keeps its
 /// owner while it has no pods.
 ///
 /// # Errors
-/// Fails when the ConfigMap with the owners cannot be read or written.
-pub async fn assign(
-    kube: &Client,
+/// Fails when the teams are unknown, or the ConfigMap with the owners cannot be read or written.
+pub(super) async fn assign(
+    resources: &ResourceContext,
     cluster: &ConsulCluster,
     index: &mut MeshIndex,
-) -> kube::Result<()> {
+) -> Result<(), MeshError> {
+    if !index.needs_assignment() {
+        return Ok(());
+    }
+    let teams = ClusterTeams::complete(resources, cluster).await?;
+    // These were just deleted. Their pods must not fall back to ordinary names.
+    for name in index.namespaces().iter().filter(|name| !teams.knows(name)) {
+        index.set_namespace(name, None);
+    }
+    let roster = Roster { listed: cluster.spec.mesh.services.clone(), ..teams.roster };
     let Some(claims) = index.open_claims() else { return Ok(()) };
     let names = Names::of(cluster);
-    let api: Api<ConfigMap> = Api::namespaced(kube.clone(), &names.namespace);
+    let api: Api<ConfigMap> = Api::namespaced(resources.client.clone(), &names.namespace);
     let mut map = api.find(&names.mesh_owners()).await?.unwrap_or_default();
     let before = map.data.take().unwrap_or_default();
     let mut owners = before.clone();
-    let identities = identity::assign_claims(
-        &claims,
-        &index.namespaces(),
-        &cluster.spec.mesh.services,
-        &mut owners,
-    );
+    let identities = identity::assign_claims(&claims, &index.namespaces(), &roster, &mut owners);
     if owners != before {
         if let Some(version) = map.resource_version() {
             // Null removes a name. The version prevents overwriting a concurrent change.
@@ -56,6 +73,7 @@ pub async fn assign(
             api.create(&PostParams::default(), &map).await?;
         }
     }
+    index.set_roster(roster);
     index.assign(&claims, identities);
     Ok(())
 }

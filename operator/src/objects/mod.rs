@@ -9,6 +9,7 @@ mod decision;
 pub mod external;
 mod inheritance;
 pub mod intentions;
+pub mod qualify;
 pub mod teams;
 
 use client::{Client, Error, Method, PutOptions, QueryOptions};

@@ -88,7 +88,7 @@ pub fn services(desired: &DesiredState) -> Result<Vec<&str>, NotForTeams> {
 }
 
 /// Returns whether a key is one of the spellings of a field that Consul accepts.
-fn is_field(key: &str, field: &str) -> bool {
+pub(super) fn is_field(key: &str, field: &str) -> bool {
     key.replace('_', "").eq_ignore_ascii_case(field)
 }
 
@@ -133,7 +133,9 @@ fn suffix(namespace: &str) -> String {
 /// Marks an object as owned by a namespace.
 pub fn mark(desired: &mut DesiredState, namespace: &str) {
     let Body::Document(body) = &mut desired.body else { return };
-    if matches!(desired.location, ObjectLocation::Intention { .. }) {
+    if matches!(desired.location, ObjectLocation::ExternalNode(_)) {
+        body["NodeMeta"][NAMESPACE] = namespace.into();
+    } else if !matches!(desired.location, ObjectLocation::Entry { .. }) {
         let text =
             format!("{} {}", body["Description"].as_str().unwrap_or_default(), suffix(namespace));
         body["Description"] = text.trim_start().into();
@@ -147,7 +149,8 @@ pub fn mark(desired: &mut DesiredState, namespace: &str) {
 /// Returns whether an object in Consul is marked as owned by a namespace.
 #[must_use]
 pub fn belongs_to(live: &LiveObject, namespace: &str) -> bool {
-    let Body::Document(body) = &live.body else { return false };
+    // The prefix of a key is its mark.
+    let Body::Document(body) = &live.body else { return true };
     let suffix = suffix(namespace);
     let is_marked =
         |it: &Json| it["Description"].as_str().is_some_and(|text| text.ends_with(&suffix));
@@ -155,7 +158,10 @@ pub fn belongs_to(live: &LiveObject, namespace: &str) -> bool {
     let has_only_marked_sources = body["Meta"].is_null()
         && body["JWT"].is_null()
         && body["Sources"].as_array().is_some_and(|all| all.iter().all(is_marked));
-    body["Meta"][NAMESPACE] == namespace || is_marked(body) || has_only_marked_sources
+    body["Meta"][NAMESPACE] == namespace
+        || body["NodeMeta"][NAMESPACE] == namespace
+        || is_marked(body)
+        || has_only_marked_sources
 }
 
 #[cfg(test)]

@@ -26,6 +26,9 @@ pub enum AccessError {
     /// The object concerns more than the services of its namespace.
     #[error("{0}")]
     NotDelegated(String),
+    /// The operator has not chosen the form of the names of the namespace yet.
+    #[error("waiting for the ConsulCluster to add this namespace to its teams")]
+    NewTeam,
     /// The ConsulCluster does not exist.
     #[error("there is no ConsulCluster {0} in this namespace")]
     NoCluster(String),

@@ -2,6 +2,8 @@
 
 use kube::ResourceExt;
 use kubernetes_catalog::node_access::METHOD;
+use kubernetes_catalog::teams::access::{self, TeamPolicy};
+use operator_api::acl::ConsulACLTokenSpec;
 use operator_api::{
     ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
     NodeIdentity, ServiceIdentity,
@@ -10,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::desired::{DesiredObject, SpecError, common_parts};
 use super::secrets::{Input, Prerequisite};
+use crate::objects::qualify::TeamScope;
 use crate::objects::{Access, DesiredState, ObjectLocation};
 
 /// Returns the common fields of roles and tokens in Consul's API.
@@ -72,6 +75,10 @@ impl DesiredObject for ConsulACLRole {
 impl DesiredObject for ConsulACLToken {
     common_parts!();
 
+    fn cluster_namespace(&self) -> Option<&str> {
+        self.spec.cluster.namespace.as_deref()
+    }
+
     fn need(&self) -> Prerequisite {
         Prerequisite::Pair(self.spec.secret_name.clone().unwrap_or_else(|| self.name_any()))
     }
@@ -93,10 +100,52 @@ impl DesiredObject for ConsulACLToken {
         body["Local"] = json!(spec.local);
         Ok(DesiredState::document(ObjectLocation::Access(Access::Token, accessor.clone()), body))
     }
+
+    fn for_team(&self, input: &Input, team: TeamScope<'_>) -> Result<DesiredState, SpecError> {
+        let mut own = self.clone();
+        // The pattern names all fields, so that each new one is checked for teams.
+        let ConsulACLTokenSpec {
+            description,
+            policies,
+            roles,
+            service_identities,
+            node_identities,
+            local,
+            cluster: _,
+            secret_name: _,
+            sync_options: _,
+        } = &mut own.spec;
+        if !roles.is_empty() || !node_identities.is_empty() {
+            return Err(SpecError::NotForTeams("spec.roles or spec.nodeIdentities".to_owned()));
+        }
+        policies.push(TeamPolicy::Discovery.as_str().to_owned());
+        for name in policies {
+            let Some(policy) = TeamPolicy::ALL.into_iter().find(|it| it.as_str() == name) else {
+                let all = TeamPolicy::ALL.map(TeamPolicy::as_str).join(", ");
+                return Err(SpecError::NotForTeams(format!("the policy {name:?}; it has {all}")));
+            };
+            *name = policy.name(team.datacenter, team.namespace);
+        }
+        for ServiceIdentity { service_name, datacenters } in service_identities {
+            if datacenters.iter().any(|it| it != team.datacenter) {
+                return Err(SpecError::NotForTeams("identities in other datacenters".to_owned()));
+            }
+            *service_name = team.own_service(service_name).ok_or_else(|| {
+                SpecError::NotForTeams(format!("the foreign or shared service {service_name:?}"))
+            })?;
+            *datacenters = Vec::from_iter((!*local).then(|| team.datacenter.to_owned()));
+        }
+        let text = format!("{} {description}", access::owner_mark(team.datacenter, team.uid()));
+        text.trim_end().clone_into(description);
+        own.desired(input)
+    }
 }
 
-/// Refuses the auth method that the operator keeps for the node proxies.
+/// Refuses the auth methods that the operator keeps for the node proxies and the teams.
 fn check_method(name: &str) -> Result<(), SpecError> {
+    if name.eq_ignore_ascii_case(access::METHOD) {
+        return Err(SpecError::MethodOfTeams);
+    }
     if name.eq_ignore_ascii_case(METHOD) { Err(SpecError::ReservedMethod) } else { Ok(()) }
 }
 

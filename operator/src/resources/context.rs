@@ -31,6 +31,7 @@ use crate::kubernetes::lookup::Lookup as _;
 use crate::process::locks::NamedLocks;
 use crate::process::scope::Scope;
 use crate::process::shutdown;
+use crate::teams::TeamRegistry;
 
 /// Retry interval after a failure.
 pub const REQUEUE_FAILED: Duration = Duration::from_secs(3);
@@ -123,6 +124,8 @@ pub struct ResourceContext {
     pub object_locks: NamedLocks,
     /// Watches that the controllers share.
     pub caches: Caches,
+    /// Teams of the clusters.
+    pub teams: TeamRegistry,
     recorder: Recorder,
 }
 
@@ -139,6 +142,7 @@ impl ResourceContext {
             locks: scope.locks,
             object_locks: NamedLocks::default(),
             applied: Applied::default(),
+            teams: TeamRegistry::default(),
         }
     }
 

@@ -19,11 +19,13 @@ use super::context::{REQUEUE_FAILED, ResourceContext, deleted_since, run_control
 use super::desired::DesiredObject;
 use super::error::SyncError;
 use super::ownership::{
-    self, FINALIZER, authorize, cluster_key, conflict, connect_for, is_owner, location, object_key,
-    rank, rivals, team,
+    self, FINALIZER, authorize, cluster_key, conflict, connect_for, declared_location, is_owner,
+    location, object_key, rank, rivals, team,
 };
 use super::revocation::Issuance;
 use super::secrets::{self, Input, Prerequisite, PrerequisiteError, resolve};
+use super::team_tokens::TokenIssuer;
+use super::teams::{ClusterContext, record_names, source_without_team};
 use super::{overlap, removal};
 use crate::kubernetes::lookup::Lookup as _;
 use crate::objects::{self, Decision, DesiredState, LiveObject, ObjectLocation, decide, teams};
@@ -45,7 +47,8 @@ pub(super) struct KindController<K: DesiredObject> {
 
 impl<K: DesiredObject> KindController<K> {
     pub(super) fn new(resources: &Arc<ResourceContext>) -> Self {
-        let controller = Controller::new(resources.watched::<K>(), watcher::Config::default());
+        let controller = Controller::new(resources.watched::<K>(), watcher::Config::default())
+            .reconcile_all_on(resources.teams.changes());
         Self { resources: Arc::clone(resources), controller }
     }
 
@@ -54,7 +57,9 @@ impl<K: DesiredObject> KindController<K> {
     pub(super) fn linked_to<L: DesiredObject>(self, names: fn(&K) -> &[String]) -> Self {
         let all = self.controller.store();
         let dependents = move |linked: L| {
-            let Ok(ObjectLocation::Access(_, name)) = location(&linked) else { return Vec::new() };
+            let Ok(ObjectLocation::Access(_, name)) = declared_location(&linked) else {
+                return Vec::new();
+            };
             let mut found = all.state();
             found.retain(|it| {
                 names(it).iter().any(|link| model::same_name(link, &name))
@@ -78,18 +83,24 @@ async fn reconcile<K: DesiredObject>(
     cached: Arc<K>,
     context: Arc<Context<K>>,
 ) -> kube::Result<Requeue> {
-    let resources = &*context.resources;
+    let resources = &match Box::pin(ClusterContext::of(&context.resources, &*cached)).await {
+        Ok(resources) => resources,
+        Err(error) => {
+            tracing::warn!(name = cached.name_any(), "cannot read the teams: {error}");
+            return Ok(Requeue::requeue(REQUEUE_FAILED));
+        }
+    };
     // Resources for the same object read and write each other's status, so they run one at a time.
     let destination =
-        location(&*cached).ok().and_then(|it| it.destination().map(str::to_lowercase));
-    let key = destination.or_else(|| object_key(&*cached)).unwrap_or_default();
+        location(resources, &*cached).ok().and_then(|it| it.destination().map(str::to_lowercase));
+    let key = destination.or_else(|| object_key(resources, &*cached)).unwrap_or_default();
     let _lock = resources.object_locks.lock(&cluster_key(&*cached), &key).await;
     let object = resources.fresh(&*cached).await?.filter(|it| it.uid() == cached.uid());
     let Some(object) = object else { return Ok(Requeue::await_change()) };
     if deleted_since(&object).is_some() {
         // A cache that shows the deletion also has each successor that was created before it.
         let Some(since) = deleted_since(&*cached) else { return Ok(Requeue::await_change()) };
-        return Box::pin(finalize(&context, &object, since)).await;
+        return Box::pin(finalize(resources, &context, &object, since)).await;
     }
     // The finalizer is set before the first write to Consul, so that a deletion cannot leave the
     // object behind.
@@ -97,7 +108,7 @@ async fn reconcile<K: DesiredObject>(
         .set_finalizer(&object, FINALIZER, object.sync_options().deletion == Deletion::Delete)
         .await?;
     let mut status = object.status().cloned().unwrap_or_default();
-    let outcome = Box::pin(synchronize(&context, &object, &mut status)).await;
+    let outcome = Box::pin(synchronize(resources, &context, &object, &mut status)).await;
     if matches!(outcome, Err(SyncError::Conflict(_))) {
         // The deletion of this resource must not delete the object of the other one.
         status.modify_index = 0;
@@ -130,8 +141,11 @@ async fn report<K: DesiredObject>(
 }
 
 /// Checks that a resource is valid and authorized, and that no other one of its kind owns its object.
-async fn admit<K: DesiredObject>(context: &Context<K>, object: &K) -> Result<(), SyncError> {
-    let resources = &*context.resources;
+async fn admit<K: DesiredObject>(
+    resources: &ClusterContext,
+    context: &Context<K>,
+    object: &K,
+) -> Result<(), SyncError> {
     authorize(resources, object).await?;
     object.validate()?;
     let mut rivals = rivals(resources, &context.all, object).await?;
@@ -147,14 +161,15 @@ async fn admit<K: DesiredObject>(context: &Context<K>, object: &K) -> Result<(),
 
 /// Compares the object with Consul, and writes it if it differs.
 async fn synchronize<K: DesiredObject>(
+    resources: &ClusterContext,
     context: &Context<K>,
     object: &K,
     status: &mut DeclaredStatus,
 ) -> Result<ConditionUpdate, SyncError> {
-    let resources = &*context.resources;
-    admit(context, object).await?;
-    let input = resolve(resources, object, object.need()).await?;
-    let mut desired = object.desired(&input)?;
+    admit(resources, context, object).await?;
+    let issuer = TokenIssuer::of(resources, object).await?;
+    let input = resolve(resources, object, object.need(), issuer.as_ref()).await?;
+    let mut desired = ownership::desired(resources, object, &input)?;
     let consul = connect_for(resources, object).await?;
     let mut live = ownership::read(&consul, &context.all, object, &desired.location).await?;
     let team = team(object);
@@ -172,6 +187,9 @@ async fn synchronize<K: DesiredObject>(
         && issuance.is_revoked(status.id == *accessor).await?
     {
         return Ok(ConditionUpdate::no("Revoked", issuance.advice()));
+    }
+    if issuer.is_some_and(|it| !it.has_issued(&input, live.as_ref())) {
+        return Err(PrerequisiteError::ForeignIds.into());
     }
     let mut options = object.sync_options().clone();
     options.take_over |= inherits;
@@ -210,6 +228,7 @@ async fn synchronize<K: DesiredObject>(
     };
     status.observed_generation = generation;
     status.id.clone_from(&live.id);
+    record_names(resources, &consul, object, &desired, status).await?;
     let drift = objects::drift(&desired, &live, status);
     // A changed status starts the next reconciliation at once. With the index of each futile write
     // in it, the operator would write without a pause.
@@ -230,7 +249,13 @@ async fn synchronize<K: DesiredObject>(
             format!("a ConsulIntention in another namespace decides for the source {source}");
         return Ok(ConditionUpdate::no("Overridden", text));
     }
-    Ok(ConditionUpdate::yes("Synced", "Consul has it as declared"))
+    Ok(synced(resources, &desired))
+}
+
+fn synced(resources: &ClusterContext, desired: &DesiredState) -> ConditionUpdate {
+    let source = source_without_team(resources.roster(), desired);
+    let note = source.map(|name| format!(", but {name} belongs to no team with qualified names"));
+    ConditionUpdate::yes("Synced", format!("Consul has it as declared{}", note.unwrap_or_default()))
 }
 
 /// Writes an object, and returns it as stored. A config entry that then differs is written again.
@@ -262,7 +287,7 @@ async fn revoke_replaced<K: DesiredObject>(
     object: &K,
     desired: &DesiredState,
 ) -> Result<(), SyncError> {
-    let previous = location(object)?;
+    let previous = declared_location(object)?;
     if is_owner(object)
         && previous != desired.location
         && object.sync_options().deletion == Deletion::Delete
@@ -291,11 +316,11 @@ async fn issuance<K: DesiredObject>(
 /// [`CLEAN_UP_MAX`]. An object that is in use waits as long as its namespace and cluster exist,
 /// because tools prune resources in any order.
 async fn finalize<K: DesiredObject>(
+    resources: &ClusterContext,
     context: &Context<K>,
     object: &K,
     since: SignedDuration,
 ) -> kube::Result<Requeue> {
-    let resources = &*context.resources;
     // A cluster in another namespace does not end with this one.
     let own_cluster = if team(object).is_some() { ClusterRef::default() } else { object.cluster() };
     if ownership::has_finalizer(object)

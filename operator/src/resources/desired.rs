@@ -1,11 +1,13 @@
 //! Common parts of all resources for data in Consul.
 
 use kubernetes_catalog::node_access::METHOD;
+use kubernetes_catalog::teams::InvalidReference;
 use operator_api::{ClusterRef, DeclaredStatus, SyncOptions};
 
 use super::context::NamespacedResource;
 use super::secrets::{Input, Prerequisite};
 use crate::objects::DesiredState;
+use crate::objects::qualify::TeamScope;
 
 /// Reason why a spec declares no valid object.
 #[derive(Debug, thiserror::Error)]
@@ -22,6 +24,15 @@ pub enum SpecError {
     /// The spec names the auth method of the node proxies.
     #[error("the auth method {METHOD} belongs to the service mesh; choose another name")]
     ReservedMethod,
+    /// The spec names the auth method of the teams.
+    #[error("this auth method belongs to spec.teams of the ConsulCluster; choose another name")]
+    MethodOfTeams,
+    /// The spec of a team asks for more than the team owns.
+    #[error("a team cannot use {0}")]
+    NotForTeams(String),
+    /// A name in the spec of a team is malformed.
+    #[error(transparent)]
+    Reference(#[from] InvalidReference),
     /// A service name or metadata key has an effect on others.
     #[error("{0:?} is reserved for Concord and Consul's own programs; choose another name")]
     ReservedName(String),
@@ -58,6 +69,10 @@ pub trait DesiredObject: NamespacedResource {
     }
     /// Returns the requested object in Consul, or an error if the spec is invalid.
     fn desired(&self, input: &Input) -> Result<DesiredState, SpecError>;
+    /// Like [`Self::desired`], for a resource whose cluster is in another namespace.
+    fn for_team(&self, input: &Input, team: TeamScope<'_>) -> Result<DesiredState, SpecError> {
+        Ok(team.qualify(self.desired(input)?)?)
+    }
 }
 
 /// Implements the common methods of [`DesiredObject`].

@@ -35,6 +35,8 @@ impl SyncError {
     /// Returns the condition `Ready` for this error.
     pub(super) fn verdict(&self) -> ConditionUpdate {
         let reason = match self {
+            Self::Spec(SpecError::NotForTeams(_)) => "NotPermitted",
+            Self::Access(AccessError::NewTeam) => "Pending",
             Self::Spec(_) => "InvalidSpec",
             Self::Conflict(_) => "Conflict",
             Self::InUse(_) => "InUse",

@@ -22,6 +22,7 @@ mod ownership;
 mod removal;
 mod revocation;
 pub mod secrets;
+mod team_tokens;
 mod teams;
 pub mod warnings;
 

@@ -10,16 +10,18 @@ use model::{Json, same_name};
 use operator_api::{ConsulConfigEntry, ConsulIntention};
 use serde_json::json;
 
-use super::context::{ResourceContext, deleted_since};
+use super::context::deleted_since;
 use super::desired::DesiredObject;
-use super::ownership::{cluster_key, is_authorized, is_owner, team, transfer};
+use super::ownership::{self, cluster_key, is_authorized, is_owner, team, transfer};
 use super::secrets::Input;
+use super::teams::ClusterContext;
 use crate::objects::intentions::local_source;
 use crate::objects::{Body, DesiredState, LiveObject, ObjectLocation};
 
-/// Returns the authorized resources of a kind with the same cluster as `object` that match.
+/// Returns the authorized resources of a kind with the same cluster as `object` that match. Those
+/// of a withdrawn team count while they own their objects, so that its denials stay.
 async fn list<O: DesiredObject>(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     object: &impl DesiredObject,
     matches: impl Fn(&O) -> bool,
 ) -> kube::Result<Vec<O>> {
@@ -29,7 +31,8 @@ async fn list<O: DesiredObject>(
     for other in resources.watched::<O>().list(&ListParams::default()).await?.items {
         if cluster_key(&other) == cluster_key(object)
             && matches(&other)
-            && is_authorized(resources, &other).await?
+            && (is_owner(&other) && resources.is_withdrawn(&other)
+                || is_authorized(resources, &other).await?)
         {
             found.push(other);
         }
@@ -52,10 +55,22 @@ fn is_source(source: &Json, name: &str) -> bool {
     local_source(source).is_some_and(|it| same_name(it, name))
 }
 
+/// Returns the source and the destination of an intention in Consul.
+fn ends(resources: &ClusterContext, intention: &ConsulIntention) -> Option<(String, String)> {
+    match ownership::location(resources, intention) {
+        Ok(ObjectLocation::Intention { source, destination }) => Some((source, destination)),
+        _ => None,
+    }
+}
+
+fn declares_source(resources: &ClusterContext, intention: &ConsulIntention, source: &Json) -> bool {
+    ends(resources, intention).is_some_and(|(name, _)| is_source(source, &name))
+}
+
 /// Returns the `ConsulConfigEntry` that also declares the intention at a location. It owns its
 /// entry, or awaits its first reconciliation.
 pub(super) async fn declaring_entry(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     object: &impl DesiredObject,
     location: &ObjectLocation,
 ) -> kube::Result<Option<ConsulConfigEntry>> {
@@ -68,14 +83,14 @@ pub(super) async fn declaring_entry(
         deleted_since(entry).is_none()
             && (is_owner(entry) || entry.status.is_none())
             && (team(entry).is_none() || entry.namespace() == object.namespace())
-            && entry.desired(&Input::Nothing).is_ok_and(has_source)
+            && ownership::desired(resources, entry, &Input::Nothing).is_ok_and(has_source)
     };
     Ok(list(resources, object, declares).await?.pop())
 }
 
 /// Returns the sources of a stored entry that a `ConsulIntention` declares, each with that resource.
 async fn declared_sources(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     object: &impl DesiredObject,
     location: &ObjectLocation,
     live: &LiveObject,
@@ -86,13 +101,13 @@ async fn declared_sources(
         return Ok(Vec::new());
     };
     let declares = |it: &ConsulIntention| {
-        same_name(&it.spec.destination, destination)
+        ends(resources, it).is_some_and(|(_, own)| same_name(&own, destination))
             && (is_owner(it) || team(it).is_none() && deleted_since(it).is_none())
     };
     let mut intentions = list(resources, object, declares).await?;
     intentions.sort_by_key(|it| !is_owner(it));
     let with_resource = |source: Json| {
-        let intention = intentions.iter().find(|it| is_source(&source, &it.spec.source))?;
+        let intention = intentions.iter().find(|it| declares_source(resources, it, &source))?;
         Some((source, intention.clone()))
     };
     Ok(sources(stored).into_iter().filter_map(with_resource).collect())
@@ -109,7 +124,7 @@ pub(super) struct KeptIntentions {
 
 /// Adds the sources that `ConsulIntention`s declare to a declared entry.
 pub(super) async fn keep_intentions(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     object: &impl DesiredObject,
     desired: &mut DesiredState,
     live: &LiveObject,
@@ -137,7 +152,7 @@ pub(super) async fn keep_intentions(
                 .extend(all.extract_if(.., |it| is_source(it, name)).map(|_| name.to_owned()));
         }
     }
-    kept.retain(|(_, intention)| !all.iter().any(|it| is_source(it, &intention.spec.source)));
+    kept.retain(|(_, intention)| !all.iter().any(|it| declares_source(resources, intention, it)));
     for (source, intention) in kept {
         transfer(resources, &intention, "", live.index).await?;
         all.push(source);
@@ -150,7 +165,7 @@ pub(super) async fn keep_intentions(
 /// Passes the sources of a deleted entry to the `ConsulIntention`s that declare them. Returns the
 /// entry with only these sources; `None` if nothing remains.
 pub(super) async fn remainder(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     object: &impl DesiredObject,
     location: &ObjectLocation,
     live: &LiveObject,

@@ -15,13 +15,14 @@ use super::context::{ResourceContext, deleted_since};
 use super::desired::{DesiredObject, SpecError};
 use super::error::SyncError;
 use super::secrets::{Input, Prerequisite};
-use crate::objects::{self, LiveObject, ObjectLocation};
+use super::teams::ClusterContext;
+use crate::objects::{self, DesiredState, LiveObject, ObjectLocation};
 
 /// Finalizer that keeps a resource until its object is deleted in Consul.
 pub(super) const FINALIZER: &str = "concord.dev/in-consul";
 
 /// Returns the namespace in which the operator looks for the cluster and its token.
-fn home<K: DesiredObject>(object: &K) -> String {
+pub(super) fn home<K: DesiredObject>(object: &K) -> String {
     object.cluster_namespace().map(str::to_owned).or_else(|| object.namespace()).unwrap_or_default()
 }
 
@@ -40,12 +41,15 @@ pub(super) fn cluster_key<K: DesiredObject>(object: &K) -> String {
 }
 
 /// Returns a text that is equal for all resources that declare the same object in a cluster.
-pub(super) fn object_key<K: DesiredObject>(object: &K) -> Option<String> {
+pub(super) fn object_key<K: DesiredObject>(
+    resources: &ClusterContext,
+    object: &K,
+) -> Option<String> {
     // The ID of a token is random, so its Secret identifies it.
     if let Prerequisite::Pair(secret) = object.need() {
-        return Some(format!("token {}/{secret}", home(object)));
+        return Some(format!("token {}/{secret}", object.namespace()?));
     }
-    Some(match location(object).ok()? {
+    Some(match location(resources, object).ok()? {
         ObjectLocation::Key(key) => format!("key {key}"),
         // All other names ignore case.
         other => format!("{other:?}").to_lowercase(),
@@ -53,15 +57,40 @@ pub(super) fn object_key<K: DesiredObject>(object: &K) -> Option<String> {
 }
 
 /// Returns the location of the object in Consul, without reading or creating its input.
-pub(super) fn location<K: DesiredObject>(object: &K) -> Result<ObjectLocation, SpecError> {
-    let input = match object.need() {
+pub(super) fn location<K: DesiredObject>(
+    resources: &ClusterContext,
+    object: &K,
+) -> Result<ObjectLocation, SpecError> {
+    let declared = declared_location(object)?;
+    let Some(team) = team(object) else { return Ok(declared) };
+    Ok(resources.scope(&team).location(declared)?)
+}
+
+/// Like [`location`], with the names of a team as its resource has them.
+pub(super) fn declared_location<K: DesiredObject>(object: &K) -> Result<ObjectLocation, SpecError> {
+    object.desired(&empty_input(object)).map(|desired| desired.location)
+}
+
+fn empty_input<K: DesiredObject>(object: &K) -> Input {
+    match object.need() {
         Prerequisite::Nothing => Input::Nothing,
         Prerequisite::Value(_) => Input::Value(Vec::new()),
         Prerequisite::Pair(_) => {
             Input::Pair { accessor: id(object).to_owned(), secret: String::new() }
         }
-    };
-    object.desired(&input).map(|desired| desired.location)
+    }
+}
+
+/// Returns the object that a resource declares, with its names in Consul.
+pub(super) fn desired<K: DesiredObject>(
+    resources: &ClusterContext,
+    object: &K,
+    input: &Input,
+) -> Result<DesiredState, SpecError> {
+    match team(object) {
+        Some(team) => object.for_team(input, resources.scope(&team)),
+        None => object.desired(input),
+    }
 }
 
 /// Returns the ID that the object had at the last reconciliation; empty if it had none.
@@ -76,14 +105,14 @@ pub(super) fn is_owner<K: DesiredObject>(object: &K) -> bool {
 
 /// Checks that the namespace of a resource may declare its object.
 pub(super) async fn authorize<K: DesiredObject>(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     object: &K,
 ) -> Result<(), SyncError> {
     let cluster = object.cluster();
     let namespace = object.namespace().unwrap_or_default();
     resources.trust.check_reference(&namespace, &cluster).map_err(AccessError::from)?;
     if let Some(team) = team(object) {
-        let desired = object.desired(&Input::Nothing)?;
+        let desired = desired(resources, object, &empty_input(object))?;
         super::teams::check(resources, &team, (&home(object), cluster.display_name()), &desired)
             .await?;
     }
@@ -92,7 +121,7 @@ pub(super) async fn authorize<K: DesiredObject>(
 
 /// Like [`authorize`], but only fails if the answer is unknown.
 pub(super) async fn is_authorized<K: DesiredObject>(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     object: &K,
 ) -> kube::Result<bool> {
     match authorize(resources, object).await {
@@ -132,17 +161,17 @@ pub(super) fn has_finalizer<K: DesiredObject>(object: &K) -> bool {
 /// deleted one counts until it has released the object. They are read again, because the cache can
 /// lack their latest status.
 pub(super) async fn rivals<K: DesiredObject>(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     all: &Store<K>,
     object: &K,
 ) -> kube::Result<Vec<K>> {
-    let Some(key) = object_key(object) else { return Ok(Vec::new()) };
+    let Some(key) = object_key(resources, object) else { return Ok(Vec::new()) };
     let cluster = cluster_key(object);
     let is_rival = |other: &K| {
         other.meta().uid != object.meta().uid
             && (deleted_since(other).is_none() || has_finalizer(other))
             && cluster_key(other) == cluster
-            && object_key(other).as_ref() == Some(&key)
+            && object_key(resources, other).as_ref() == Some(&key)
     };
     let mut cached: Vec<Arc<K>> = all.state();
     cached.retain(|other| is_rival(other));

@@ -6,12 +6,13 @@ use kube::runtime::events::EventType;
 use kube::runtime::reflector::Store;
 use model::ErrorReason;
 
-use super::context::{ResourceContext, deleted_since};
+use super::context::deleted_since;
 use super::desired::DesiredObject;
 use super::error::SyncError;
 use super::overlap;
 use super::ownership::{self, connect_for, id, is_owner, location, rivals, team, transfer};
-use super::secrets::{self, Input, Prerequisite};
+use super::secrets::{self, Prerequisite};
+use super::teams::ClusterContext;
 use crate::objects::{self, LiveObject, ObjectLocation, teams};
 
 /// Status with which Consul refuses to delete a config entry that others depend on.
@@ -19,10 +20,11 @@ const DEPENDED_ON: u16 = 500;
 
 /// Passes the object of a deleted resource on, or deletes it in Consul.
 pub(super) async fn release<K: DesiredObject>(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     all: &Store<K>,
     object: &K,
 ) -> Result<(), SyncError> {
+    team(object).map_or(Ok(()), |team| resources.check_known(&team))?;
     for successor in rivals(resources, all, object).await? {
         if deleted_since(&successor).is_none()
             && prepare_transfer(resources, object, &successor).await?
@@ -34,7 +36,7 @@ pub(super) async fn release<K: DesiredObject>(
             return Ok(());
         }
     }
-    let location = location(object)?;
+    let location = location(resources, object)?;
     let consul = connect_for(resources, object).await?;
     let live = ownership::read(&consul, all, object, &location).await?;
     match live.filter(|live| may_change(object, live)) {
@@ -51,7 +53,7 @@ fn may_change<K: DesiredObject>(object: &K, live: &LiveObject) -> bool {
 /// Moves the other proofs of ownership to a successor: the Secret of a token, or the mark of a team.
 /// Returns false if the successor cannot have the object.
 async fn prepare_transfer<K: DesiredObject>(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     object: &K,
     successor: &K,
 ) -> Result<bool, SyncError> {
@@ -62,7 +64,11 @@ async fn prepare_transfer<K: DesiredObject>(
         return Ok(true);
     };
     // A team must not keep content that it could not have written, so its own replaces it.
-    let mut desired = successor.desired(&Input::Nothing)?;
+    let input = match secrets::resolve(resources, successor, successor.need(), None).await {
+        Err(secrets::PrerequisiteError::Missing(..)) => return Ok(false),
+        input => input?,
+    };
+    let mut desired = ownership::desired(resources, successor, &input)?;
     teams::mark(&mut desired, &team);
     let consul = connect_for(resources, successor).await?;
     let live = objects::read(&consul, &desired.location).await?;
@@ -76,7 +82,7 @@ async fn prepare_transfer<K: DesiredObject>(
 
 /// Deletes an object, except for the intentions that a resource of another kind declares.
 async fn remove<K: DesiredObject>(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     consul: &Client,
     object: &K,
     location: &ObjectLocation,

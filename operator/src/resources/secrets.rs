@@ -13,6 +13,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use super::context::{NamespacedResource, ResourceContext};
+use super::team_tokens::TokenIssuer;
 use crate::kubernetes::adoption::{adopt, annotate, is_orphan, is_owned};
 use crate::kubernetes::lookup::Lookup as _;
 
@@ -61,6 +62,11 @@ pub enum PrerequisiteError {
         "the Secret {0} exists and was not created for this token; delete it or choose another name"
     )]
     Foreign(String),
+    /// The Secret of a team has other IDs than the operator has chosen.
+    #[error(
+        "the Secret of the token has IDs that this cluster has not issued for this namespace; delete the Secret to get a new token"
+    )]
+    ForeignIds,
     /// The API server refused the request.
     #[error("Kubernetes API: {0}")]
     Kube(#[from] kube::Error),
@@ -70,10 +76,11 @@ pub enum PrerequisiteError {
 ///
 /// # Errors
 /// See [`PrerequisiteError`].
-pub async fn resolve<K: NamespacedResource>(
+pub(super) async fn resolve<K: NamespacedResource>(
     resources: &ResourceContext,
     object: &K,
     need: Prerequisite,
+    issuer: Option<&TokenIssuer>,
 ) -> Result<Input, PrerequisiteError> {
     match need {
         Prerequisite::Nothing => Ok(Input::Nothing),
@@ -92,7 +99,7 @@ pub async fn resolve<K: NamespacedResource>(
             bytes.map(Input::Value).ok_or(PrerequisiteError::Missing("ConfigMap", name, key))
         }
         Prerequisite::Value(ValueFrom { .. }) => Ok(Input::Value(Vec::new())),
-        Prerequisite::Pair(name) => pair(resources, object, &name).await,
+        Prerequisite::Pair(name) => pair(resources, object, &name, issuer).await,
     }
 }
 
@@ -102,6 +109,7 @@ async fn pair<K: NamespacedResource>(
     resources: &ResourceContext,
     object: &K,
     name: &str,
+    issuer: Option<&TokenIssuer>,
 ) -> Result<Input, PrerequisiteError> {
     let api: Api<Secret> = resources.api_in_namespace_of(object);
     if let Some(secret) = api.find(name).await? {
@@ -125,13 +133,13 @@ async fn pair<K: NamespacedResource>(
         };
         return Ok(Input::Pair { accessor: text(ACCESSOR)?, secret: text(TOKEN)? });
     }
-    let accessor = Uuid::new_v4().to_string();
     let secret = Uuid::new_v4().to_string();
-    let entry = |key: &str, text: &str| (key.to_owned(), ByteString(text.as_bytes().to_vec()));
-    let mut new = Secret {
-        data: Some(BTreeMap::from([entry(ACCESSOR, &accessor), entry(TOKEN, &secret)])),
-        ..Secret::default()
-    };
+    let accessor = issuer.map_or_else(|| Uuid::new_v4().to_string(), |it| it.accessor(&secret));
+    let entries = [(ACCESSOR, accessor.clone()), (TOKEN, secret.clone())]
+        .into_iter()
+        .chain(issuer.into_iter().flat_map(TokenIssuer::entries))
+        .map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes())));
+    let mut new = Secret { data: Some(BTreeMap::from_iter(entries)), ..Secret::default() };
     new.metadata.name = Some(name.to_owned());
     new.metadata.owner_references = object.controller_owner_ref(&()).map(|owner| vec![owner]);
     new.metadata.labels = Some(labels(&[("app.kubernetes.io/managed-by", MANAGER)]));

@@ -1,44 +1,207 @@
-//! Permission of a namespace to declare objects for its own services in the cluster of another one.
+//! Resources that refer to the cluster of another namespace: the meaning of their names, and their
+//! permissions.
 
-use k8s_openapi::api::core::v1::ConfigMap;
+use std::ops::Deref;
+use std::sync::Arc;
+
 use kube::api::Api;
-use operator_api::ConsulCluster;
-use operator_api::names::Names;
+use kube::runtime::events::EventType;
+use kubernetes_catalog::teams::{Roster, owns};
+use model::Intention;
+use operator_api::{ConsulCluster, DeclaredStatus};
 
 use super::ResourceContext;
 use super::access::AccessError;
+use super::desired::DesiredObject;
+use super::ownership::{home, team};
 use crate::access::mesh::delegates;
 use crate::kubernetes::lookup::Lookup as _;
-use crate::objects::{DesiredState, teams};
+use crate::mesh::services::read_owners;
+use crate::objects::qualify::TeamScope;
+use crate::objects::{self, Access, Body, DesiredState, ObjectLocation, teams};
+use crate::teams::{ClusterTeams, TeamsError};
 
-/// Checks that an object only concerns services of the namespace `team`. The error does not
-/// disclose whether the cluster exists.
+/// Context of one reconciliation. It reads the teams once, so that it checks and writes the same
+/// names.
+pub(super) struct ClusterContext {
+    resources: Arc<ResourceContext>,
+    /// Cluster of the resource, if it is in a trusted namespace.
+    pub cluster: Option<Arc<ConsulCluster>>,
+    teams: ClusterTeams,
+}
+
+impl Deref for ClusterContext {
+    type Target = ResourceContext;
+
+    fn deref(&self) -> &ResourceContext {
+        &self.resources
+    }
+}
+
+impl ClusterContext {
+    /// Reads the cluster of a resource, and its teams.
+    pub(super) async fn of(
+        resources: &Arc<ResourceContext>,
+        object: &impl DesiredObject,
+    ) -> Result<Self, TeamsError> {
+        let home = home(object);
+        let is_watched = resources.namespace.as_ref().is_none_or(|only| *only == home);
+        let name = object.cluster().name.filter(|_| is_watched && resources.trust.includes(&home));
+        let cluster = match name {
+            None => None,
+            Some(name) if team(object).is_some() => {
+                let api: Api<ConsulCluster> = Api::namespaced(resources.client.clone(), &home);
+                api.find(&name).await?.map(Arc::new)
+            }
+            Some(name) => {
+                resources.caches.clusters().ready().await?;
+                resources.caches.clusters().get(&home, &name)
+            }
+        };
+        let teams = match &cluster {
+            Some(cluster) => ClusterTeams::read(resources, cluster).await?,
+            None => ClusterTeams::default(),
+        };
+        Ok(Self { resources: Arc::clone(resources), cluster, teams })
+    }
+
+    pub(super) fn roster(&self) -> &Roster {
+        &self.teams.roster
+    }
+
+    /// Returns the meaning of names in a namespace other than the one of the cluster.
+    pub(super) fn scope<'a>(&'a self, namespace: &'a str) -> TeamScope<'a> {
+        let datacenter = self.cluster.as_ref().map_or("", |it| &it.spec.datacenter);
+        TeamScope { roster: self.roster(), datacenter, namespace }
+    }
+
+    /// Fails while it is unknown whether a namespace is a team, or which names it has.
+    pub(super) fn check_known(&self, namespace: &str) -> Result<(), AccessError> {
+        if self.teams.knows(namespace) { Ok(()) } else { Err(AccessError::NewTeam) }
+    }
+
+    /// Returns whether a resource belongs to a team that has lost its grant.
+    pub(super) fn is_withdrawn(&self, object: &impl DesiredObject) -> bool {
+        let found = team(object).and_then(|namespace| self.roster().teams.get(&namespace));
+        found.is_some_and(|team| !team.state.is_granted())
+    }
+}
+
+/// Checks that an object only concerns the namespace `team`. The error does not disclose whether
+/// the cluster exists.
 pub(super) async fn check(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     team: &str,
     (namespace, name): (&str, &str),
     desired: &DesiredState,
 ) -> Result<(), AccessError> {
-    let services =
+    resources.check_known(team)?;
+    let roster = resources.roster();
+    let check_grant = || {
+        roster.is_granted(team).then_some(()).ok_or_else(|| {
+            AccessError::NotDelegated(format!(
+                "this namespace is no team of a ConsulCluster {namespace}/{name}; have an administrator select it in spec.teams"
+            ))
+        })
+    };
+    // `DesiredObject::for_team` has confined these to the team.
+    if let ObjectLocation::Key(_)
+    | ObjectLocation::ExternalNode(_)
+    | ObjectLocation::Access(Access::Token, _) = desired.location
+    {
+        return check_grant();
+    }
+    let mut services =
         teams::services(desired).map_err(|error| AccessError::NotDelegated(error.to_string()))?;
-    let clusters: Api<ConsulCluster> = Api::namespaced(resources.client.clone(), namespace);
-    let cluster =
-        if resources.trust.includes(namespace) { clusters.find(name).await? } else { None };
-    let maps: Api<ConfigMap> = Api::namespaced(resources.client.clone(), namespace);
-    let owners = match &cluster {
-        Some(cluster) => {
-            maps.find(&Names::of(cluster).mesh_owners()).await?.and_then(|map| map.data)
+    // The administrator can reserve and share qualified names like any other.
+    let is_of_teams = |service: &mut &str| {
+        roster.reserves(service)
+            && !roster.listed.iter().any(|it| model::same_name(&it.name, service))
+    };
+    for service in services.extract_if(.., is_of_teams) {
+        if !owns(team, service) {
+            let text = format!("the service {service:?} does not belong to this namespace");
+            return Err(AccessError::NotDelegated(text));
         }
-        None => None,
-    };
-    let owners = owners.unwrap_or_default();
-    let is_own = |service: &str| {
-        cluster.as_ref().is_some_and(|cluster| delegates(cluster, &owners, team, service))
-    };
-    services.into_iter().find(|service| !is_own(service)).map_or(Ok(()), |service| {
+        check_grant()?;
+    }
+    let cluster = resources.cluster.as_deref().filter(|_| !services.is_empty());
+    if let Some(cluster) = cluster {
+        let owners = read_owners(&resources.client, cluster).await?;
+        services.retain(|service| !delegates(cluster, &owners, team, service));
+    }
+    services.first().map_or(Ok(()), |service| {
         Err(AccessError::NotDelegated(format!(
             "no mesh of a ConsulCluster {namespace}/{name} delegates the service {service:?} to this namespace; have an \
              administrator list it with {team}/* in spec.mesh.services, or set spec.mesh.delegation"
         )))
     })
+}
+
+/// Records the names under which the object of a team is in Consul. After a rename, an intention
+/// that allowed calls under the old names is deleted. Anything else may deny or route the calls of
+/// pods that still have an old name, so it stays.
+pub(super) async fn record_names(
+    resources: &ClusterContext,
+    consul: &client::Client,
+    object: &impl DesiredObject,
+    desired: &DesiredState,
+    status: &mut DeclaredStatus,
+) -> Result<(), client::Error> {
+    let Some(team) = team(object).filter(|_| resources.roster().is_declared) else { return Ok(()) };
+    let names = match &desired.location {
+        ObjectLocation::Key(name) | ObjectLocation::Entry { name, .. } => vec![name.clone()],
+        ObjectLocation::Intention { source, destination } => {
+            vec![source.clone(), destination.clone()]
+        }
+        _ => return Ok(()),
+    };
+    if !status.names.is_empty()
+        && status.names != names
+        && !remove_allowance(consul, &team, &status.names).await?
+    {
+        let old = status.names.join(" => ");
+        let note = format!("the object for {old} stays in Consul; have an administrator delete it");
+        resources.event(object, EventType::Warning, "LeftBehind", &note).await;
+    }
+    status.names = names;
+    Ok(())
+}
+
+/// Deletes the intention of a team between two names if it only allows. Returns whether it is gone.
+async fn remove_allowance(
+    consul: &client::Client,
+    team: &str,
+    names: &[String],
+) -> Result<bool, client::Error> {
+    let Ok([source, destination]) = <[String; 2]>::try_from(names.to_vec()) else {
+        return Ok(false);
+    };
+    let old = ObjectLocation::Intention { source, destination };
+    let Some(live) = objects::read(consul, &old).await? else { return Ok(true) };
+    let Body::Document(body) = &live.body else { return Ok(false) };
+    let allows = serde_json::from_value::<Intention>(body.clone())
+        .is_ok_and(|it| it.action == model::IntentionAction::Allow && it.jwt.is_none());
+    if !allows || !teams::belongs_to(&live, team) {
+        return Ok(false);
+    }
+    objects::remove(consul, &old, &live).await.map(|()| true)
+}
+
+/// Returns a source of the declared intentions that has the name of a team that does not exist.
+pub(super) fn source_without_team(roster: &Roster, desired: &DesiredState) -> Option<String> {
+    let mut sources = match (&desired.location, &desired.body) {
+        _ if !roster.is_declared => return None,
+        (ObjectLocation::Intention { source, .. }, _) => vec![source.clone()],
+        (ObjectLocation::Entry { .. }, Body::Document(body)) => {
+            let entry = config::read_entry(body).ok()?.entry;
+            let local = entry.sources().iter().filter(|it| it.peer.is_empty());
+            local.map(|it| it.name.clone()).collect()
+        }
+        _ => return None,
+    };
+    let has_team =
+        |name: &str| roster.teams.keys().any(|it| roster.qualifies(it) && owns(it, name));
+    sources.retain(|name| roster.reserves(name) && !has_team(name));
+    sources.pop()
 }

@@ -16,9 +16,11 @@ use kube::runtime::events::EventType;
 use kube::runtime::{Controller, watcher};
 use kube::{Resource as _, ResourceExt};
 use kubernetes_catalog::services::{Desired, Warning, desired};
+use kubernetes_catalog::teams::{is_qualified, owns};
 use kubernetes_catalog::to_kubernetes::{SERVERS, SYNC, ServiceObjects, chosen, objects};
 use kubernetes_catalog::{Instances, Step, deregistration, plan, present, registration};
 use model::CheckServiceNode;
+use operator_api::ConsulCluster;
 use operator_api::catalog_sync::{ConsulCatalogSync, SyncStatus};
 use operator_api::names::MANAGER;
 use parking_lot::Mutex;
@@ -34,6 +36,7 @@ use crate::resources::access::{self, AccessError};
 use crate::resources::conditions::{ConditionUpdate, condition};
 use crate::resources::context::{REQUEUE_FAILED, deleted_since, run_controller};
 use crate::resources::warnings::Warnings;
+use crate::teams::{ClusterTeams, TeamsError};
 
 /// Finalizer that keeps a sync until its instances are removed from Consul's catalog.
 const FINALIZER: &str = "concord.dev/in-catalog";
@@ -64,6 +67,8 @@ enum SyncError {
     NoWholeCatalog,
     #[error("spec.toConsul.addresses: {0}")]
     NoEntryPoints(#[from] NoList),
+    #[error("cannot read the teams: {0}")]
+    Teams(#[from] TeamsError),
     #[error(transparent)]
     Access(#[from] AccessError),
     #[error(transparent)]
@@ -94,9 +99,11 @@ impl Context {
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
     let (watches, woken) = Watches::new(Arc::clone(&resources));
+    resources.caches.namespaces().notify(&watches.waker());
     let controller =
         Controller::new(resources.watched::<ConsulCatalogSync>(), watcher::Config::default())
             .with_config(Config::default().debounce(DEBOUNCE))
+            .reconcile_all_on(resources.teams.changes())
             .reconcile_all_on(throttle(woken, DEBOUNCE));
     let context = Context { resources, watches, warnings: Mutex::default() };
     run_controller(controller, reconcile, Arc::new(context)).await;
@@ -191,8 +198,36 @@ async fn declared(
         return Ok(Desired::default());
     }
     let entry_points = context.watches.entry_points(options.addresses).await?;
-    let list = context.watches.full_list().await.ok_or(SyncError::NoFullList)?;
-    Ok(desired(&list, &entry_points, options, &sync.namespace().unwrap_or_default(), owner))
+    let mut list = context.watches.full_list().await.ok_or(SyncError::NoFullList)?;
+    let teams = match &sync.spec.cluster.name {
+        Some(name) => {
+            let api: Api<ConsulCluster> = context.resources.api_in_namespace_of(sync);
+            let cluster =
+                api.find(name).await?.ok_or_else(|| AccessError::NoCluster(name.clone()))?;
+            ClusterTeams::complete(&context.resources, &cluster).await?
+        }
+        None => ClusterTeams::default(),
+    };
+    // A Service can arrive before its namespace, which may be a team.
+    list.services.retain(|it| it.metadata.namespace.as_deref().is_some_and(|it| teams.knows(it)));
+    let home = sync.namespace().unwrap_or_default();
+    Ok(desired(&list, &entry_points, options, &home, owner, &teams.roster))
+}
+
+/// Returns the IDs for Services of one namespace that a team has used for its own instances. Its
+/// tokens can choose any free ID, which must not keep the Services of others out of the catalog.
+async fn taken_by_teams(consul: &Client, node: &str) -> Result<BTreeSet<String>, client::Error> {
+    let found = consul.node(node, &QueryOptions::default()).await?.rows;
+    let taken = found
+        .iter()
+        .flat_map(|it| it.services.values())
+        .filter(|it| is_misplaced(&it.id, &it.service));
+    Ok(taken.map(|it| it.id.to_string()).collect())
+}
+
+/// Returns whether a service belongs to another team than the namespace in the ID of its instance.
+fn is_misplaced(id: &str, service: &str) -> bool {
+    is_qualified(service) && !owns(id.split('/').next().unwrap_or_default(), service)
 }
 
 /// Returns the instances of a deleted sync that another one in its namespace declares too, as after
@@ -232,10 +267,15 @@ async fn to_consul(
     let Scope { node, owner, .. } = &cache.scope;
     let Desired { instances, sources, mut warnings } = declared(context, sync, owner).await?;
     let instances = Arc::new(instances);
-    let registered = match cache.registered(&instances) {
+    let mut registered = match cache.registered(&instances) {
         Some(registered) => registered,
         None => read_instances(consul, node, owner).await?,
     };
+    let is_wanted = |id: &String| instances.get(id).is_some_and(|it| !is_misplaced(id, &it.name));
+    if registered.1.iter().any(is_wanted) {
+        let taken = taken_by_teams(consul, node).await?;
+        registered.1.retain(|id| !(is_wanted(id) && taken.contains(id)));
+    }
     let refused = apply_changes(consul, node, &instances, &registered).await?;
     for (id, error) in &refused {
         let warning = Warning::Refused(error.to_string());
@@ -263,12 +303,17 @@ async fn identity(
     resources: &ResourceContext,
     sync: &ConsulCatalogSync,
 ) -> kube::Result<(String, String)> {
+    let (node, uid) = catalog_node(resources).await?;
+    Ok((node, format!("{uid}/{}/{}", sync.namespace().unwrap_or_default(), sync.name_any())))
+}
+
+/// Returns the name of that node, and the UID that identifies this Kubernetes cluster.
+pub(crate) async fn catalog_node(resources: &ResourceContext) -> kube::Result<(String, String)> {
     let namespaces: Api<Namespace> = Api::all(resources.client.clone());
     let home = resources.namespace.as_deref().unwrap_or("kube-system");
     let uid = namespaces.get(home).await?.uid().unwrap_or_default();
     let short: String = uid.chars().take(UID_PREFIX_LENGTH).collect();
-    let owner = format!("{uid}/{}/{}", sync.namespace().unwrap_or_default(), sync.name_any());
-    Ok((format!("kubernetes-{short}"), owner))
+    Ok((format!("kubernetes-{short}"), uid))
 }
 
 /// Returns the instances of an owner on the node, and the IDs of other instances there.

@@ -8,5 +8,6 @@ pub(crate) mod cache;
 mod controller;
 pub(crate) mod watches;
 
+pub(crate) use controller::catalog_node;
 pub(crate) use controller::is_denial;
 pub use controller::{read_instances, run};

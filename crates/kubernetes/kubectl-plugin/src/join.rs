@@ -18,7 +18,7 @@ use operator_api::cluster_ref::TOKEN_KEY;
 use operator_api::machines::node_endpoint;
 use operator_api::names::{CATALOG_READ_POLICY, HOST_PORT_SERVER, Names, SECRET_FILE};
 use operator_api::{
-    ClusterRef, ConsulACLToken, ConsulClusterSpec, NodeIdentity, ServiceIdentity, SyncOptions,
+    ConsulACLToken, ConsulClusterSpec, NodeIdentity, ServiceIdentity, SharedClusterRef, SyncOptions,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -168,7 +168,10 @@ async fn ensure_token(cluster: &Cluster, machine: &Machine, name: &str) -> Resul
         datacenters: vec![spec.datacenter.clone()],
     };
     let mut desired = ConsulACLTokenSpec {
-        cluster: ClusterRef { name: Some(cluster.name.clone()), ..ClusterRef::default() },
+        cluster: SharedClusterRef {
+            name: Some(cluster.name.clone()),
+            ..SharedClusterRef::default()
+        },
         secret_name: None,
         description: format!("Machine {}", machine.node),
         policies: Vec::from_iter(resolves_all(spec).then(|| CATALOG_READ_POLICY.to_owned())),

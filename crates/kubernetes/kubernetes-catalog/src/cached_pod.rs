@@ -172,7 +172,7 @@ pub struct CachedPod {
     /// The pod stays outside of the mesh on purpose, and has not ended.
     pub(crate) is_excluded: bool,
     /// Creation time. All times are in seconds since 1970.
-    pub(crate) created: i64,
+    pub created: i64,
     running_since: Option<i64>,
     ended: Option<i64>,
     has_own_network: bool,

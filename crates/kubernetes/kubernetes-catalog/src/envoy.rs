@@ -1,9 +1,12 @@
 //! Pods that run Envoy as a sidecar container, and their annotations.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use crate::annotation_error::{AnnotationError, Problem};
+use crate::teams::Roster;
 
 /// Annotations that request Envoy, with their values. The second one comes from consul-k8s.
 pub const REQUESTS: [(&str, &str); 2] =
@@ -81,6 +84,19 @@ pub fn upstreams(pod: &Pod) -> Result<Vec<Upstream>, AnnotationError> {
     entries.map(read).collect()
 }
 
+/// Replaces the services in the pod's annotation with their names in the catalog.
+pub fn resolve_upstreams(pod: &mut Arc<Pod>, roster: &Roster) {
+    let Some(text) = pod.annotations().get(UPSTREAMS) else { return };
+    let namespace = pod.namespace().unwrap_or_default();
+    let resolved = |entry: &str| {
+        let name = upstream(entry).filter(|it| it.kind == "service")?.name;
+        Some(entry.replacen(&name, &roster.resolve(&namespace, &name).ok()?, 1))
+    };
+    let entries = text.split(',').map(|entry| resolved(entry).unwrap_or_else(|| entry.to_owned()));
+    let text = Vec::from_iter(entries).join(",");
+    Arc::make_mut(pod).annotations_mut().insert(UPSTREAMS.to_owned(), text);
+}
+
 fn upstream(entry: &str) -> Option<Upstream> {
     let parts: Vec<&str> = entry.split(':').map(str::trim).collect();
     let (kind, name, port, datacenter) = match parts.as_slice() {
@@ -90,8 +106,9 @@ fn upstream(entry: &str) -> Option<Upstream> {
         _ => return None,
     };
     // A dot belongs to the other form of consul-k8s, with partitions and peers: NAME.svc.PEER.peer.
-    let is_name = !name.is_empty()
-        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+    let (team, short) = name.split_once('/').filter(|_| kind == "service").unwrap_or(("", name));
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+    let is_name = !short.is_empty() && team.chars().chain(short.chars()).all(is_allowed);
     let port = port.parse::<u16>().ok().filter(|port| *port > 0 && is_name)?;
     Some(Upstream {
         kind: kind.to_owned(),

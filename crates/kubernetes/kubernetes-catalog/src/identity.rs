@@ -3,7 +3,7 @@
 //!
 //! A pod that cannot have the name that it requests gets a private one, which contains its
 //! ServiceAccount and namespace. So each pod has an identity, and no pod affects the identity of
-//! another.
+//! another. In the namespace of a team, both kinds of names are qualified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use model::{hex, reserved};
 use operator_api::MeshService;
 
 use crate::pods::takes_part;
+use crate::teams::{Roster, qualify};
 
 /// Annotations with the service that a pod represents; the second one comes from consul-k8s.
 pub(crate) const SERVICE_NAMES: [&str; 2] =
@@ -95,7 +96,7 @@ pub fn requested(pod: &Pod) -> Option<&str> {
 }
 
 /// Assigns a service to each pod of the mesh, and updates the owners. A name without an owner goes
-/// to the oldest pod.
+/// to the oldest pod. The cluster has no teams.
 #[must_use]
 pub fn assign(
     pods: &[Arc<Pod>],
@@ -109,7 +110,8 @@ pub fn assign(
     pods.sort_by_cached_key(|pod| (pod.creation_timestamp(), pod.uid()));
     let claims = Vec::from_iter(pods.iter().map(|pod| Claim::of(pod)));
     let mut identities = Identities::default();
-    for (pod, identity) in pods.iter().zip(assign_claims(&claims, namespaces, shared, owners)) {
+    let roster = Roster { listed: shared.to_vec(), ..Roster::default() };
+    for (pod, identity) in pods.iter().zip(assign_claims(&claims, namespaces, &roster, owners)) {
         let uid = pod.uid().unwrap_or_default();
         identities.refusals.extend(identity.refusal.map(|refusal| (uid.clone(), refusal)));
         identities.services.insert(uid, identity.service);
@@ -123,28 +125,37 @@ pub fn assign(
 pub fn assign_claims(
     claims: &[Claim],
     namespaces: &BTreeSet<String>,
-    shared: &[MeshService],
+    roster: &Roster,
     owners: &mut Owners,
 ) -> Vec<Identity> {
     // Older versions have stored names as they were spelled. Those in lower case come last, and
     // remain.
     let stored = std::mem::take(owners)
         .into_iter()
-        .filter(|(_, owner)| namespaces.contains(namespace_of(owner)));
+        .filter(|(_, owner)| namespaces.contains(namespace_of(owner)))
+        // Another namespace may have taken a qualified name before the cluster had teams.
+        .filter(|(name, owner)| roster.claim(namespace_of(owner), name).is_some());
     owners.extend(stored.map(|(name, owner)| (name.to_ascii_lowercase(), owner)));
+    let full_name = |claim: &Claim| {
+        roster.claim(&claim.namespace, claim.requested.as_deref().filter(|name| is_valid(name))?)
+    };
     let in_use = claims
         .iter()
-        .filter_map(|claim| Some((claim.requested.as_ref()?.to_ascii_lowercase(), claim.owner())))
+        .filter_map(|claim| Some((full_name(claim)?.to_ascii_lowercase(), claim.owner())))
         .collect();
-    let mut names = Names { shared, owners, in_use };
+    let mut names = Names { shared: &roster.listed, owners, in_use };
     let identify = |claim: &Claim| {
         let Some(name) = claim.requested.as_deref() else {
-            return Identity { service: private_name(claim, None), refusal: None };
+            return Identity { service: private_name(roster, claim, None), refusal: None };
         };
-        let Err(cause) = names.take(&name.to_ascii_lowercase(), &claim.owner()) else {
-            return Identity { service: name.to_owned(), refusal: None };
+        let cause = match full_name(claim) {
+            None => invalid(),
+            Some(service) => match names.take(&service.to_ascii_lowercase(), &claim.owner()) {
+                Ok(()) => return Identity { service, refusal: None },
+                Err(cause) => cause,
+            },
         };
-        let service = private_name(claim, Some(name).filter(|name| is_valid(name)));
+        let service = private_name(roster, claim, Some(name).filter(|name| is_valid(name)));
         let refusal = format!("the pod is the service {service} instead of {name:?}: {cause}");
         Identity { service, refusal: Some(refusal) }
     };
@@ -164,11 +175,7 @@ impl Names<'_> {
     /// another namespace.
     fn take(&mut self, name: &str, owner: &str) -> Result<(), String> {
         if !is_valid(name) {
-            return Err(format!(
-                "a name has up to {NAME_MAX} letters, digits, `-`, `_` or `.`, and is not reserved; \
-                 choose another one with the annotation {}",
-                SERVICE_NAMES[0]
-            ));
+            return Err(invalid());
         }
         let taken = || {
             format!(
@@ -215,6 +222,14 @@ impl Names<'_> {
     }
 }
 
+fn invalid() -> String {
+    format!(
+        "a name has up to {NAME_MAX} letters, digits, `-`, `_` or `.`, and is not reserved; \
+         choose another one with the annotation {}",
+        SERVICE_NAMES[0]
+    )
+}
+
 fn account(pod: &Pod) -> &str {
     let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref());
     account.filter(|account| !account.is_empty()).unwrap_or(DEFAULT_ACCOUNT)
@@ -242,20 +257,25 @@ fn is_valid(name: &str) -> bool {
 
 /// Returns a name that only pods with the same namespace and ServiceAccount can have: neither can
 /// contain an underscore.
-fn private_name(claim: &Claim, requested: Option<&str>) -> String {
+fn private_name(roster: &Roster, claim: &Claim, requested: Option<&str>) -> String {
+    let is_team = roster.qualifies(&claim.namespace);
     let account = claim.account.as_str();
     let parts: Vec<&str> = requested
         .filter(|name| *name != account)
         .into_iter()
-        .chain([account, &*claim.namespace])
+        .chain([account, if is_team { "pod" } else { &*claim.namespace }])
         .collect();
     let name = parts.join(SEPARATOR);
-    if name.len() <= NAME_MAX {
+    if is_team {
+        return qualify(&claim.namespace, &name);
+    }
+    if name.len() <= NAME_MAX && !roster.reserves(&name) {
         return name;
     }
     // No other private name has three underscores in a row.
     let end = format!("{SEPARATOR}_{}", hex(&sha256(&name).as_ref()[..DIGEST_BYTES]));
-    format!("{}{end}", name[..NAME_MAX - end.len()].trim_end_matches(['.', '-', '_']))
+    let start = if roster.reserves(&name) { "pod" } else { &name[..NAME_MAX - end.len()] };
+    format!("{}{end}", start.trim_end_matches(['.', '-', '_']))
 }
 
 #[cfg(test)]
@@ -309,6 +329,26 @@ mod tests {
         );
         let found = assign(&pods[..1], &["other".to_owned()].into(), &[], &mut owners);
         assert_eq!(found.services["1"], "api", "its namespace has left the mesh");
+    }
+
+    #[test]
+    fn the_pods_of_a_team_and_no_others_have_its_prefix() {
+        let roster = crate::teams::tests::roster(operator_api::teams::TeamState::Active, "1");
+        let cases = [
+            ("other/team-shop--db", None, "pod___"),
+            ("other/a", Some("Team-shop--db"), "pod___"),
+            ("shop/db", None, "team-shop--db"),
+            ("shop/job", Some("DB"), "team-shop--db__job__pod"),
+            ("shop/job", Some("sidecar-proxy"), "team-shop--sidecar-proxy__job__pod"),
+            ("shop/default", None, "team-shop--default__pod"),
+            ("shop/api", None, "api"),
+        ];
+        let claims = cases.map(|(owner, name, _)| Claim::of(&pod(1, owner, name)));
+        let mut owners = Owners::from([("team-shop--db".to_owned(), "other/a".to_owned())]);
+        let found = assign_claims(&claims, &["other".to_owned()].into(), &roster, &mut owners);
+        for (Identity { service, .. }, (.., expected)) in found.iter().zip(cases) {
+            assert_eq!(service.split_inclusive("___").next(), Some(expected));
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub mod node_access;
 pub mod owners;
 pub mod pods;
 pub mod services;
+pub mod teams;
 pub mod to_kubernetes;
 mod workers;
 

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Pod;
 
+use crate::identity::requested;
 use crate::services::FullList;
+use crate::teams::qualify;
 use crate::{Instance, envoy};
 
 /// Metadata key of the proxy of a worker. Servers omit such proxies from the mesh endpoints.
@@ -68,7 +70,8 @@ impl<'a> Selection<'a> {
     /// Returns whether a Service has the name of a pod's service, and no Service lists the pod.
     fn omits(&self, pod: &'a Pod, service: &str) -> bool {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-        self.services.contains(&(namespace, &service.to_ascii_lowercase()))
+        let short = requested(pod).filter(|name| qualify(namespace, name) == service);
+        self.services.contains(&(namespace, &short.unwrap_or(service).to_ascii_lowercase()))
             && self.entries(pod).next().is_none()
     }
 

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::validation::rules;
-use crate::{ClusterRef, DeclaredStatus, SyncOptions};
+use crate::{ClusterRef, DeclaredStatus, SharedClusterRef, SyncOptions};
 
 /// The rule that keeps a name as it was.
 pub(crate) const SAME_NAME: &str =
@@ -122,7 +122,7 @@ pub struct ConsulACLRoleSpec {
 ])))]
 pub struct ConsulACLTokenSpec {
     /// Cluster.
-    pub cluster: ClusterRef,
+    pub cluster: SharedClusterRef,
     /// Name of the Secret for the token, with the keys `token` and `accessor`. Defaults to the name
     /// of this object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -131,7 +131,7 @@ pub struct ConsulACLTokenSpec {
     /// Description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Names of policies.
+    /// Names of policies. A team has `discovery`, `read-keys`, `write-keys` and `services`.
     #[serde(default)]
     pub policies: Vec<String>,
     /// Names of roles.

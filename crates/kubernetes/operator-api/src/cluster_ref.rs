@@ -48,7 +48,7 @@ pub struct SharedClusterRef {
     #[schemars(length(min = 1), regex(pattern = r"^[a-z0-9][a-z0-9.-]*$"))]
     pub name: Option<String>,
     /// Namespace of the `ConsulCluster`. If this resource is in another namespace, it can only
-    /// concern services that the mesh of the cluster delegates to its namespace.
+    /// concern what the cluster delegates to its namespace, with `spec.teams` or `spec.mesh`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9-]+$"))]
     pub namespace: Option<String>,

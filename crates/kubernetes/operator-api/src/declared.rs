@@ -45,6 +45,9 @@ pub struct DeclaredStatus {
     /// Consul's id of the object, where it has one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub id: String,
+    /// Names in Consul of the key, config entry or intention of a team.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
     /// Consul's index of the object at the last comparison; 0 if this resource does not own it.
     pub modify_index: u64,
     /// Digest that recognizes a config entry which Consul stores in another form than declared, for

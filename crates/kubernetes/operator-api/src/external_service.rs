@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::duration::Span;
 use crate::validation::rules;
-use crate::{ClusterRef, DeclaredStatus, SyncOptions};
+use crate::{DeclaredStatus, SharedClusterRef, SyncOptions};
 
 /// Instance of a service outside of the cluster.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -35,7 +35,7 @@ use crate::{ClusterRef, DeclaredStatus, SyncOptions};
 ])))]
 pub struct ConsulExternalServiceSpec {
     /// Cluster.
-    pub cluster: ClusterRef,
+    pub cluster: SharedClusterRef,
     /// Name of the service. Resources with the same name are its instances.
     #[schemars(regex(pattern = r"^[A-Za-z0-9_-]+$"), length(max = 63))]
     pub service: String,

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::validation::rules;
-use crate::{ClusterRef, DeclaredStatus, SyncOptions, ValueFrom};
+use crate::{DeclaredStatus, SharedClusterRef, SyncOptions, ValueFrom};
 
 /// Key in the key-value store.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -32,8 +32,8 @@ use crate::{ClusterRef, DeclaredStatus, SyncOptions, ValueFrom};
 ])))]
 pub struct ConsulKVSpec {
     /// Cluster.
-    pub cluster: ClusterRef,
-    /// Key, without a slash at the start.
+    pub cluster: SharedClusterRef,
+    /// Key, without a slash at the start. The key of a team is relative to its prefix.
     #[schemars(regex(pattern = r"^[^/]"), length(max = 512))]
     pub key: String,
     /// Value.

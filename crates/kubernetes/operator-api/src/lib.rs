@@ -41,6 +41,7 @@ pub mod security;
 pub mod server;
 pub mod services;
 pub mod status;
+pub mod teams;
 mod validation;
 
 use std::collections::BTreeMap;
@@ -133,6 +134,8 @@ pub const SERVERS_MAX: i32 = 7;
     ("!has(self.tls.secrets) || has(self.tls.secrets.server) != has(self.externalServers)", "spec.tls.secrets.server is needed, except with spec.externalServers, where it must not be set"),
     ("self.server.network != 'HostPort' || self.gossip.encrypted && self.tls.mode != 'None' && self.acl.enabled && self.acl.defaultPolicy == 'deny'", "spec.server.network: HostPort opens the servers to the network of the nodes: it needs spec.gossip.encrypted, spec.tls.mode, and spec.acl.enabled with defaultPolicy deny"),
     ("!has(self.externalServers) || !has(self.consulK8s) || !self.consulK8s.enabled", "spec.consulK8s needs servers that the operator manages; use kubectl consul convert"),
+    ("!has(self.teams) || !has(self.externalServers)", "spec.teams needs servers that the operator manages: remove it, or spec.externalServers"),
+    ("!has(self.teams) || !self.teams.login || self.acl.enabled", "spec.teams.login needs spec.acl.enabled"),
     ("!self.mesh.enabled || self.client.enabled", "spec.mesh needs the client agents: set spec.client.enabled"),
     ("!has(self.federation.primaryDatacenter) || self.federation.primaryDatacenter != self.datacenter", "spec.federation.primaryDatacenter must be another one than spec.datacenter"),
     ("!has(self.federation.primaryDatacenter) || !(has(self.gossip.secretRef) || has(self.gossip.rotationInterval))", "the gossip key comes from spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there"),
@@ -204,6 +207,9 @@ pub struct ConsulClusterSpec {
     /// Resources of consul-k8s, such as `ServiceDefaults` and `ServiceIntentions`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consul_k8s: Option<consul_k8s::ConsulK8s>,
+    /// Namespaces with their own service names, keys and tokens. Needs a trusted namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub teams: Option<teams::Teams>,
     /// Rolling updates of the servers.
     pub update: Update,
     /// Disruption budget, for example when a node is drained.
@@ -362,6 +368,7 @@ impl Default for ConsulClusterSpec {
             tls: Tls::default(),
             acl: Acl::default(),
             network_policy: NetworkPolicy::default(),
+            teams: None,
             update: Update::default(),
             disruption: Disruption::default(),
             recovery: Recovery::default(),

@@ -59,6 +59,16 @@ impl Names {
         format!("{}-mesh-owners", self.cluster)
     }
 
+    /// Returns the name of the ConfigMap that records which teams have qualified service names.
+    pub fn teams(&self) -> String {
+        format!("{}-teams", self.cluster)
+    }
+
+    /// Returns the audience of the tokens with which the ServiceAccounts of teams log in.
+    pub fn teams_audience(&self) -> String {
+        format!("concord-teams.{}.{}", self.cluster, self.namespace)
+    }
+
     /// Returns the name of the node proxies' DaemonSet, Service and ServiceAccount.
     pub fn mesh(&self) -> String {
         format!("{}-mesh", self.cluster)

@@ -77,6 +77,9 @@ pub struct ConsulClusterStatus {
     /// Migration from Consul, while `spec.migration` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub migration: Option<crate::MigrationProgress>,
+    /// Teams, if the cluster has or had `spec.teams`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub teams: Option<crate::teams::TeamsStatus>,
     /// ConfigMap with the block for CoreDNS, if you have to add it manually.
     #[serde(rename = "coreDNSSnippet", skip_serializing_if = "Option::is_none")]
     pub core_dns_snippet: Option<String>,
@@ -88,7 +91,7 @@ pub struct ConsulClusterStatus {
     pub last_request: Option<RequestResult>,
     /// Ready, Available, Reconciling, Stalled, Degraded, QuorumLost and Secure, and with some specs
     /// DNSReady, TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept,
-    /// PrimaryReachable, RestartNeeded, Paused and Hibernated.
+    /// PrimaryReachable, TeamsSeparated, RestartNeeded, Paused and Hibernated.
     pub conditions: Vec<Condition>,
 }
 

@@ -18,6 +18,7 @@ use crate::cached_pod::CachedPod;
 use crate::identity::{Claim, Identity};
 use crate::multi_map::MultiMap;
 use crate::pods::{self, Candidate};
+use crate::teams::Roster;
 use crate::workers::Role;
 use crate::{Instances, annotations};
 
@@ -67,6 +68,8 @@ pub struct MeshIndex {
     endpoints: EndpointIndex,
     /// Pods that must be evaluated.
     stale: BTreeSet<Uid>,
+    /// Teams, for the names of upstreams.
+    roster: Roster,
     is_assigned: bool,
     has_current_lists: bool,
 }
@@ -87,6 +90,25 @@ impl MeshIndex {
             self.drop_unused(&pod.claim);
         }
         self.expire_settings();
+    }
+
+    /// Stores the teams of the last assignment.
+    pub fn set_roster(&mut self, new: Roster) {
+        let has_same_list = self.roster.listed == new.listed;
+        for (claim, claimants) in &self.claims {
+            if !has_same_list
+                || self.roster.qualifies(&claim.namespace) != new.qualifies(&claim.namespace)
+            {
+                self.stale.extend(claimants.uids());
+            }
+        }
+        self.roster = new;
+    }
+
+    /// Returns whether [`Self::open_claims`] has a result.
+    #[must_use]
+    pub fn needs_assignment(&self) -> bool {
+        !self.is_assigned
     }
 
     /// Stores or removes a pod.
@@ -230,6 +252,7 @@ impl MeshIndex {
         let identity = self.claims.get(&cached.claim)?.identity.clone()?;
         let mut pod = Arc::new(cached.decode());
         annotations::inherit(&mut pod, self.namespaces.get(&cached.namespace)?);
+        crate::envoy::resolve_upstreams(&mut pod, &self.roster);
         let list = self.endpoints.around(cached, namesakes(&cached.claim, &identity));
         let candidate = Candidate::of(&pod, &identity.service, &list);
         Some(((pod, identity), candidate))

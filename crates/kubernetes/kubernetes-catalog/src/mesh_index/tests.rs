@@ -57,7 +57,12 @@ impl World {
     fn settle(&mut self) -> usize {
         if let Some(claims) = self.index.open_claims() {
             let namespaces = self.index.namespaces();
-            let identities = identity::assign_claims(&claims, &namespaces, &[], &mut self.owners);
+            let identities = identity::assign_claims(
+                &claims,
+                &namespaces,
+                &crate::teams::Roster::default(),
+                &mut self.owners,
+            );
             self.index.assign(&claims, identities);
         }
         self.instances.extend(self.index.take_lists("system").unwrap_or_default());

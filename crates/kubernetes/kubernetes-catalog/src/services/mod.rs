@@ -21,6 +21,7 @@ use operator_api::objects::labels;
 pub use self::addresses::{EntryPoints, IngressRoute, ingress_routes, node_addresses};
 use self::addresses::{Origin, Resolver, Target};
 use self::annotations::{Annotations, OWN_PAIRS_MAX};
+use crate::teams::Roster;
 use crate::{Instance, Instances, OWNER};
 
 /// Maximum length of a service name in DNS.
@@ -51,7 +52,7 @@ pub enum Warning {
         "port {0} of the annotation service-port is registered, but the Service does not open it at the registered addresses: use the name of a port"
     )]
     PortNotExposed(i32),
-    /// Concord uses this name itself.
+    /// Concord uses this name itself, or it belongs to a team.
     #[error("the name {0} is reserved: choose another one with the annotation service-name")]
     ReservedName(String),
     /// The name does not fit into a DNS label.
@@ -111,6 +112,7 @@ pub fn desired(
     options: &ToConsul,
     home: &str,
     owner: &str,
+    roster: &Roster,
 ) -> Desired {
     let mut slices = BTreeMap::<_, Vec<&EndpointSlice>>::new();
     for slice in &list.slices {
@@ -139,7 +141,7 @@ pub fn desired(
             choice: annotations.port,
             warnings: ignored.cloned().map(Warning::Annotation).collect(),
         };
-        match template(service, &annotations, options, owner) {
+        match template(service, &annotations, options, owner, roster) {
             Ok(Some(template)) => {
                 for target in resolver.targets(options.addresses) {
                     desired.add(service, &template, &target, options);
@@ -221,6 +223,7 @@ fn template(
     annotations: &Annotations<'_>,
     options: &ToConsul,
     owner: &str,
+    roster: &Roster,
 ) -> Result<Option<Instance>, Warning> {
     let type_ = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
     if type_ == Some("ClusterIP") && options.addresses.cluster_ip == ClusterIpAddresses::None {
@@ -232,9 +235,12 @@ fn template(
     let (namespace, own) = key(service);
     let name = match annotations.name {
         Some(name) => name.to_owned(),
-        None if options.namespace_suffix => format!("{}{own}-{namespace}", options.prefix),
+        None if options.namespace_suffix && !roster.qualifies(namespace) => {
+            format!("{}{own}-{namespace}", options.prefix)
+        }
         None => format!("{}{own}", options.prefix),
     };
+    let name = roster.claim(namespace, &name).ok_or(Warning::ReservedName(name))?;
     if name.len() > NAME_MAX {
         return Err(Warning::LongName);
     }

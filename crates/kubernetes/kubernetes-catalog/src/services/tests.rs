@@ -31,7 +31,7 @@ fn on() -> ToConsul {
 }
 
 fn instances(list: &FullList, options: &ToConsul, home: &str, owner: &str) -> Instances {
-    desired(list, &EntryPoints::default(), options, home, owner).instances
+    desired(list, &EntryPoints::default(), options, home, owner, &Roster::default()).instances
 }
 
 #[test]
@@ -164,7 +164,8 @@ fn sync(
     }})));
     let list = FullList { services: vec![Arc::new(web)], slices: vec![slice("web", &endpoints)] };
     let options = ToConsul { enabled: true, ..parse(options.clone()) };
-    let found = desired(&list, &EntryPoints { nodes, routes }, &options, "prod", "o");
+    let found =
+        desired(&list, &EntryPoints { nodes, routes }, &options, "prod", "o", &Roster::default());
     let reasons = found.warnings.iter().map(|(_, warning)| warning.reason()).collect();
     (found.instances.into_values().collect(), reasons)
 }

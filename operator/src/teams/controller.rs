@@ -1,0 +1,195 @@
+//! Controller of the teams: it keeps their permissions, applies renames, and writes `status.teams`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kube::api::{Api, Patch, PatchParams};
+use kube::runtime::events::EventType;
+use kube::{Resource as _, ResourceExt as _};
+use kubernetes_catalog::teams::rename::missing_denials;
+use kubernetes_catalog::teams::{Roster, service_prefix};
+use model::{Intention, List};
+use operator_api::ConsulCluster;
+use operator_api::names::MANAGER;
+use operator_api::teams::{TeamStatus, TeamsStatus};
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::records::{Record, Records, advice};
+use super::registry::{ClusterTeams, TeamsError, can_have_teams, update};
+use super::{acl, used_names};
+use crate::connect::connect;
+use crate::mesh::node_access::{IssuerCache, consistent};
+use crate::process::shutdown;
+use crate::resources::ResourceContext;
+use crate::resources::context::REQUEUE_FAILED;
+
+/// Interval for comparing the ACL objects, which a restore can change at any time.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(30);
+/// Time for which changes are collected before a reconciliation.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+/// Maximum number of missing denials in the status of a team.
+const DENIALS_MAX: usize = 10;
+
+/// Input of the last successful reconciliation of a cluster.
+#[derive(PartialEq)]
+struct Input {
+    generation: Option<i64>,
+    roster: Roster,
+    /// Resource versions of all namespaces.
+    versions: Vec<Option<String>>,
+}
+
+/// Memory of the controller about one cluster.
+#[derive(Default)]
+struct Progress {
+    settled: Option<(Input, Instant)>,
+    /// Teams that the other controllers were notified of.
+    announced: Option<Roster>,
+}
+
+/// Runs the controller until the program is stopped.
+pub async fn run(resources: Arc<ResourceContext>) {
+    tokio::select! {
+        () = shutdown::requested() => {}
+        () = Box::pin(follow(&resources)) => {}
+    }
+}
+
+async fn follow(resources: &ResourceContext) {
+    let (wake, mut woken) = mpsc::channel(1);
+    resources.caches.clusters().notify(&wake);
+    resources.caches.namespaces().notify(&wake);
+    let issuers = IssuerCache::default();
+    let mut all = BTreeMap::<String, Progress>::new();
+    loop {
+        if resources.caches.clusters().ready().await.is_ok() {
+            let clusters = resources.caches.clusters().all();
+            let exists = |uid: &String| clusters.iter().any(|it| it.uid().as_ref() == Some(uid));
+            all.retain(|uid, _| exists(uid));
+            resources.teams.retain(exists);
+            for cluster in &clusters {
+                let progress = all.entry(cluster.uid().unwrap_or_default()).or_default();
+                if let Err(error) = reconcile(resources, cluster, &issuers, progress).await {
+                    tracing::warn!(cluster = cluster.name_any(), "teams: {error}");
+                }
+            }
+        }
+        let _ = tokio::time::timeout(REQUEUE_FAILED, woken.recv()).await;
+        tokio::time::sleep(DEBOUNCE).await;
+    }
+}
+
+async fn reconcile(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+    issuers: &IssuerCache,
+    progress: &mut Progress,
+) -> Result<(), TeamsError> {
+    let spec = &cluster.spec;
+    if !can_have_teams(resources, cluster) {
+        let problem = "teams need a trusted namespace, and an operator for all namespaces";
+        let status = TeamsStatus { problem: Some(problem.to_owned()), namespaces: Vec::new() };
+        return Ok(report(resources, cluster, spec.teams.as_ref().map(|_| status)).await?);
+    }
+    let ClusterTeams { roster, namespaces, .. } = &ClusterTeams::read(resources, cluster).await?;
+    if !roster.is_declared || cluster.metadata.deletion_timestamp.is_some() {
+        return Ok(());
+    }
+    let versions = namespaces.values().map(|it| it.resource_version()).collect();
+    let input = Input { generation: cluster.metadata.generation, roster: roster.clone(), versions };
+    progress.settled.take_if(|(old, at)| *old != input || at.elapsed() > REPAIR_INTERVAL);
+    if progress.settled.is_some() {
+        return Ok(());
+    }
+    let mut waiting = BTreeMap::new();
+    let problem = if spec.paused || spec.hibernate || cluster.seeding().is_some() {
+        Some("nothing changes while the cluster is paused, hibernated or restored".to_owned())
+    } else {
+        let mut outcome = Box::pin(update_records(resources, cluster, &mut waiting)).await;
+        if spec.acl.enabled {
+            outcome = outcome.and(Box::pin(acl::ensure(resources, cluster, issuers)).await);
+        }
+        outcome.err().map(|error| error.to_string())
+    };
+    let teams = ClusterTeams::read(resources, cluster).await?;
+    let old = progress.announced.replace(teams.roster.clone()).unwrap_or(input.roster.clone());
+    let has_changed = old
+        .teams
+        .iter()
+        .any(|(name, old)| teams.roster.teams.get(name).is_some_and(|it| it != old));
+    if has_changed || old.listed != teams.roster.listed {
+        resources.teams.announce();
+    }
+    // The status must not show a change that came after the permissions were compared.
+    if teams.roster != input.roster {
+        return Ok(());
+    }
+    let is_settled = problem.is_none() && waiting.is_empty();
+    let namespaces = teams.roster.teams.iter().map(|(name, team)| TeamStatus {
+        name: name.clone(),
+        state: team.state,
+        service_prefix: service_prefix(name),
+        message: waiting.remove(name).or_else(|| advice(&teams.namespaces[name], team.state)),
+    });
+    let status = TeamsStatus { namespaces: namespaces.collect(), problem };
+    report(resources, cluster, Some(status)).await?;
+    progress.settled = is_settled.then(|| (input, Instant::now()));
+    Ok(())
+}
+
+/// Removes the records of deleted namespaces, and applies the requested renames. Those that would
+/// end a denial are added to `waiting`, with a message.
+async fn update_records(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+    waiting: &mut BTreeMap<String, String>,
+) -> Result<(), TeamsError> {
+    let exists = |name: &str| resources.caches.namespaces().get("", name).is_some();
+    update(resources, cluster, |all: &mut Records| all.retain(|name, _| exists(name))).await?;
+    let teams = ClusterTeams::complete(resources, cluster).await?;
+    for (name, team) in &teams.roster.teams {
+        let requested = Record::requested(&teams.namespaces[name]).filter(|it| match it {
+            Record::Qualified => team.state.is_granted() && !team.state.is_qualified(),
+            Record::Ordinary(_) => team.state.is_qualified(),
+        });
+        let Some(record) = requested else { continue };
+        let renames = used_names::renames(resources, cluster, &teams.roster, name).await?;
+        let consul = connect(&resources.client, cluster).await?;
+        let intentions: List<Intention> =
+            consul.document(&["connect", "intentions"], &[], &consistent("")).await?;
+        let missing = missing_denials(&intentions, &renames);
+        if missing.is_empty() {
+            update(resources, cluster, |all| drop(all.insert(name.clone(), record))).await?;
+            let note = format!("renamed the services of the namespace {name}");
+            resources.event(cluster, EventType::Normal, "TeamRenamed", &note).await;
+        } else {
+            let first = Vec::from_iter(missing.into_iter().take(DENIALS_MAX)).join(", ");
+            let message = format!("the rename would end denials; first copy them to {first}");
+            waiting.insert(name.clone(), message);
+        }
+    }
+    Ok(())
+}
+
+async fn report(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+    status: Option<TeamsStatus>,
+) -> kube::Result<()> {
+    if status.as_ref() == cluster.status.as_ref().and_then(|it| it.teams.as_ref()) {
+        return Ok(());
+    }
+    let object = json!({
+        "apiVersion": ConsulCluster::api_version(&()),
+        "kind": ConsulCluster::kind(&()),
+        "metadata": {"name": cluster.name_any()},
+        "status": status.map_or_else(|| json!({}), |teams| json!({"teams": teams})),
+    });
+    let api: Api<ConsulCluster> = resources.api_in_namespace_of(cluster);
+    // With its own field manager, it does not affect the rest of the status.
+    let params = PatchParams::apply(&format!("{MANAGER}-teams")).force();
+    api.patch_status(&cluster.name_any(), &params, &Patch::Apply(object)).await.map(drop)
+}

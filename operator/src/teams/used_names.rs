@@ -1,0 +1,107 @@
+//! Service names that namespaces use, and the names that a rename would give them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::QueryOptions;
+use kube::ResourceExt as _;
+use kubernetes_catalog::identity::assign_claims;
+use kubernetes_catalog::teams::rename::Renames;
+use kubernetes_catalog::teams::{Roster, is_qualified, owns, service_prefix};
+use model::{mesh_pod, reserved};
+use operator_api::ConsulCluster;
+use operator_api::teams::TeamState;
+
+use super::registry::TeamsError;
+use crate::connect::{ConnectError, connect};
+use crate::mesh::services::read_owners;
+use crate::resources::ResourceContext;
+use crate::sync::catalog_node;
+
+/// Returns the names of the pods and Services of each namespace in the catalog, and the names that
+/// it owns in the mesh.
+pub(super) async fn read(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+    namespaces: &BTreeSet<String>,
+) -> Result<BTreeMap<String, BTreeSet<String>>, TeamsError> {
+    if cluster.seeding().is_some() {
+        // Its catalog is still empty.
+        return Err(ConnectError::NoServer(cluster.name_any()).into());
+    }
+    let mut used = BTreeMap::from_iter(namespaces.iter().map(|it| (it.clone(), BTreeSet::new())));
+    let mut add = |namespace: &str, name: &str| {
+        // Another team can register its services with any metadata.
+        let is_foreign = is_qualified(name) && !owns(namespace, name);
+        if let Some(own) = used.get_mut(namespace)
+            && !is_foreign
+            && !reserved::is_service_name(name)
+        {
+            own.insert(name.to_ascii_lowercase());
+        }
+    };
+    for (name, owner) in read_owners(&resources.client, cluster).await? {
+        add(owner.split('/').next().unwrap_or_default(), &name);
+    }
+    let only = namespaces.first().filter(|_| namespaces.len() == 1);
+    let filter = only.map(|name| format!("Meta[{:?}] == {name:?}", mesh_pod::NAMESPACE));
+    let filter = filter.unwrap_or_default();
+    let options = QueryOptions { consistent: true, filter, ..QueryOptions::default() };
+    let consul = connect(&resources.client, cluster).await?;
+    for node in [reserved::MESH_NODE.to_owned(), catalog_node(resources).await?.0] {
+        let found = consul.node(&node, &options).await?.rows;
+        for instance in found.iter().flat_map(|it| it.services.values()) {
+            let proxied = instance.proxy.destination_service_name.as_str();
+            let name = if proxied.is_empty() { instance.service.as_str() } else { proxied };
+            if let Some(namespace) = instance.meta.iter().find_map(|it| it.get(mesh_pod::NAMESPACE))
+            {
+                add(namespace, name);
+            }
+        }
+    }
+    Ok(used)
+}
+
+/// Returns the names that change if a team gets the other form of names.
+pub(super) async fn renames(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+    before: &Roster,
+    namespace: &str,
+) -> Result<Renames, TeamsError> {
+    let was_qualified = before.qualifies(namespace);
+    let mut after = before.clone();
+    if let Some(team) = after.teams.get_mut(namespace) {
+        team.state = if was_qualified { TeamState::RenamePending } else { TeamState::Active };
+    }
+    let only = BTreeSet::from([namespace.to_owned()]);
+    let used = read(resources, cluster, &only).await?.remove(namespace).unwrap_or_default();
+    let mut renames = Renames::new();
+    if cluster.spec.mesh.enabled {
+        let owners = read_owners(&resources.client, cluster).await?;
+        resources.caches.pods().ready().await?;
+        let mut pods = resources.caches.pods().in_namespace(namespace);
+        pods.retain(|pod| pod.takes_part);
+        pods.sort_by_key(|pod| (pod.created, pod.uid.clone()));
+        let claims = Vec::from_iter(pods.iter().map(|pod| pod.claim.clone()));
+        let others = owners.values().filter_map(|it| it.split('/').next()).map(str::to_owned);
+        let all: BTreeSet<String> = others.chain(only).collect();
+        let [old, new] = [before, &after].map(|roster| {
+            assign_claims(&claims, &all, roster, &mut owners.clone())
+                .into_iter()
+                .map(|it| it.service)
+        });
+        let pairs = old.map(|name| name.to_ascii_lowercase()).zip(new);
+        renames.extend(pairs.filter(|(old, _)| used.contains(old)));
+    }
+    // Synchronized Services, and services that have no pods at the moment.
+    let of_pods = BTreeSet::from_iter(renames.iter().map(|(old, _)| old.clone()));
+    for old in used.difference(&of_pods) {
+        let new = if was_qualified {
+            old.strip_prefix(&service_prefix(namespace)).unwrap_or(old).to_owned()
+        } else {
+            after.qualified(namespace, old)
+        };
+        renames.insert((old.clone(), new));
+    }
+    Ok(renames)
+}
