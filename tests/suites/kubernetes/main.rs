@@ -144,6 +144,7 @@ const CASES: &[Grouped<Test>] = &[
     ("all_cells_of_the_matrix_hold", matrix::all_cells, &[MATRIX]),
     ("a_split_of_the_matrix_moves_without_a_failed_call", matrix::release::under_load, &[MATRIX]),
     ("the_shop_releases_a_canary_and_rolls_it_back", matrix::shop::tutorial, &[MATRIX]),
+    ("two_teams_run_the_same_files", matrix::teams::same_files, &[MATRIX]),
     ("a_deleted_namespace_returns_from_s3", drill::from_the_docs, &[INSTALLATION]),
     ("an_operator_with_injected_faults_loses_nothing", interrupted::whole_life, &[INSTALLATION]),
     ("two_datacenters_answer_for_each_other", federation::two_datacenters, &[INSTALLATION]),

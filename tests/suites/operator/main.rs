@@ -26,6 +26,7 @@ mod recreated;
 mod refusals;
 mod scale;
 mod switching;
+mod teams;
 mod tenants;
 mod world;
 
@@ -50,6 +51,8 @@ const CLUSTERS: &str = "clusters";
 const ACCESS: &str = "access";
 /// Group with the resources of consul-k8s.
 const CONSUL_K8S: &str = "consul-k8s";
+/// Group with the teams of one cluster.
+const TEAMS: &str = "teams";
 /// Group with the instances that end with their pods.
 const OWNERS: &str = "owners";
 /// Group with random histories of all resources that declare objects in Consul.
@@ -109,6 +112,11 @@ const CASES: &[Grouped<Test>] = &[
     ("forged_lists_of_the_mesh_are_removed", mesh_access::forgeries, &[ACCESS]),
     ("a_tenant_affects_only_its_namespace", tenants::confined, &[ACCESS]),
     ("a_team_declares_only_its_own_services", tenants::teams, &[ACCESS]),
+    ("teams_apply_the_same_resources", teams::equal_names, &[TEAMS]),
+    ("a_hostile_team_reaches_nothing_of_another", teams::hostile::attacks, &[TEAMS]),
+    ("no_denial_ends_with_a_rename", teams::life_cycle::rename, &[TEAMS]),
+    ("tokens_follow_the_grant_and_the_namespace", teams::life_cycle::withdrawal, &[TEAMS]),
+    ("names_outlast_the_declaration_of_teams", teams::life_cycle::end, &[TEAMS]),
     ("an_author_needs_the_permissions_that_a_resource_uses", tenants::authors, &[ACCESS]),
     ("an_unreadable_resource_affects_only_itself", tenants::unreadable, &[ACCESS]),
     ("an_intention_is_deleted_in_any_spelling", tenants::spelling, &[ACCESS]),
@@ -157,7 +165,8 @@ fn main() -> ExitCode {
         scale::run(plan);
         return ExitCode::SUCCESS;
     }
-    let world = Arc::new(World::start());
+    let has_teams = words.contains(&format!("--group={TEAMS}"));
+    let world = Arc::new(if has_teams { World::with_shared_services() } else { World::start() });
     let cases = ordered::select_group(CASES, &mut words).into_iter().map(|(name, case)| {
         let world = Arc::clone(&world);
         (name, move || {

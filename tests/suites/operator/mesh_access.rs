@@ -10,7 +10,7 @@ use super::operations::start_pod;
 use super::world::{MANAGEMENT, TIMEOUT, World};
 
 /// Creates a pod on a node and reports it as running.
-fn run_pod(world: &World, metadata: &Value, node: &str, address: &str) -> Value {
+pub fn run_pod(world: &World, metadata: &Value, node: &str, address: &str) -> Value {
     let containers = json!([{"name": "main", "image": "any"}]);
     let spec =
         json!({"nodeName": node, "serviceAccountName": "consul-mesh", "containers": containers});

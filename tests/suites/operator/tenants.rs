@@ -24,23 +24,32 @@ fn bind(world: &World, namespace: &str, user: &str, role: &str) {
 /// Gives a user the role `edit`, which is the sum of these roles. The controller that adds them up
 /// does not run here.
 fn make_editor(world: &World, namespace: &str, user: &str) {
-    for level in ["view", "edit"] {
+    bind_levels(world, namespace, user, &["view", "edit"]);
+}
+
+/// Gives a user the parts of these default roles.
+pub fn bind_levels(world: &World, namespace: &str, user: &str, levels: &[&str]) {
+    let mut bound = std::collections::BTreeSet::new();
+    for level in levels {
         let path =
             format!("/apis/{RBAC}/v1/clusterroles?labelSelector={RBAC}/aggregate-to-{level}=true");
         let roles = world.call("GET", &path, None).expect("the roles");
         for role in roles["items"].as_array().expect("a list") {
-            bind(world, namespace, user, role["metadata"]["name"].as_str().expect("a name"));
+            let name = role["metadata"]["name"].as_str().expect("a name");
+            if bound.insert(name.to_owned()) {
+                bind(world, namespace, user, name);
+            }
         }
     }
 }
 
-fn resource(namespace: &str, kind: &str, name: &str, spec: &Value) -> Value {
+pub fn resource(namespace: &str, kind: &str, name: &str, spec: &Value) -> Value {
     let metadata = json!({"name": name, "namespace": namespace});
     json!({"apiVersion": "concord.dev/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec})
 }
 
 /// Creates an object as a user, as soon as the API server knows the user's roles. Returns its path.
-fn create_as(world: &World, user: &str, object: &Value) -> String {
+pub fn create_as(world: &World, user: &str, object: &Value) -> String {
     eventually(&object.to_string(), TIMEOUT, || {
         world.call_as(Some(user), "POST", &World::path(object), Some(object))
     });

@@ -89,7 +89,12 @@ fn named(variable: &str) -> PathBuf {
 impl World {
     /// Starts all programs. The operator installs its own definitions.
     pub fn start() -> Self {
-        Self::start_with(|dir| Some(start_consul(dir)))
+        Self::start_with(|dir| Some(start_consul(dir, false)))
+    }
+
+    /// Like [`Self::start`], with a server that shares registrations and sessions.
+    pub fn with_shared_services() -> Self {
+        Self::start_with(|dir| Some(start_consul(dir, true)))
     }
 
     /// Starts all programs except the server agent.
@@ -419,8 +424,8 @@ impl World {
 }
 
 /// Starts the server agent.
-fn start_consul(dir: &Path) -> Running {
-    let settings = json!({"bootstrap_expect": 1, "client_addr": format!("{SERVER} 127.0.0.1"), "external_checks": {"enabled": true}, "track_service_owners": true});
+fn start_consul(dir: &Path, shares_services: bool) -> Running {
+    let settings = json!({"bootstrap_expect": 1, "client_addr": format!("{SERVER} 127.0.0.1"), "external_checks": {"enabled": true}, "shared_services": {"enabled": shares_services}, "track_service_owners": true});
     Running::start(
         &mut server(&dir.join("consul"), "consul-server-0", SERVER, settings),
         &dir.join("consul.log"),

@@ -8,6 +8,7 @@ mod cells;
 pub mod program;
 pub mod release;
 pub mod shop;
+pub mod teams;
 mod workloads;
 
 use std::collections::BTreeMap;
