@@ -149,7 +149,7 @@ fn dispatch(command: Command) -> Result<()> {
             "release": rules::release_rules(),
             "authors": authors::objects(""),
             "consulK8s": authors::consul_k8s_roles(""),
-            "webhook": manifest::webhook_for_chart(),
+            "webhooks": manifest::webhooks_for_chart(),
         })]),
         Command::PrepareDataDir { dir, created, valid_since } => {
             prepare_data_dir(&dir, created.zip(valid_since))

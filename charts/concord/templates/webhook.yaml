@@ -7,9 +7,11 @@ metadata:
   name: concord-sidecar-injector
   labels: {{- include "concord.labels" . | nindent 4 }}
 webhooks:
+  {{- range $rules.webhooks }}
   - clientConfig:
-      service: {name: concord-sidecar-injector, namespace: {{ .Release.Namespace }}, path: /pods}
-    {{- $rules.webhook | toYaml | nindent 4 }}
+      service: {name: concord-sidecar-injector, namespace: {{ $.Release.Namespace }}, path: /pods}
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 ---
 apiVersion: v1
 kind: Service

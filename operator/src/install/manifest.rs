@@ -13,6 +13,7 @@ use k8s_openapi::api::rbac::v1::{
     ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubernetes_catalog::envoy::NAMESPACE_DEFAULT;
 use kubernetes_catalog::pods::LABEL;
 use operator_api::names::MANAGER;
 use operator_api::objects::{
@@ -31,13 +32,27 @@ use crate::mesh::webhook;
 /// Namespace of the operator in `operator.yaml`.
 const NAMESPACE: &str = "concord-system";
 
-/// Returns the webhook that adds Envoy to pods, without `clientConfig`, which the chart adds.
-pub fn webhook_for_chart() -> Value {
-    let mut webhook = to_json(&sidecar_webhook());
-    if let Value::Object(fields) = &mut webhook {
+/// Returns the webhooks that add Envoy to pods, without `clientConfig`, which the chart adds.
+pub fn webhooks_for_chart() -> Value {
+    let mut webhooks = sidecar_webhooks().map(|webhook| to_json(&webhook));
+    for fields in webhooks.iter_mut().filter_map(Value::as_object_mut) {
         fields.shift_remove("clientConfig");
     }
-    webhook
+    Value::from_iter(webhooks)
+}
+
+/// Returns the webhook for pods that ask for Envoy, and the one for the default of a namespace.
+fn sidecar_webhooks() -> [MutatingWebhook; 2] {
+    let by_default = MutatingWebhook {
+        name: format!("default.{}", webhook::WEBHOOK),
+        namespace_selector: Some(selector(labels(&[LABEL, NAMESPACE_DEFAULT]))),
+        match_conditions: Some(vec![MatchCondition {
+            name: "chooses-no-proxy".into(),
+            expression: sidecar_injector::default_condition(),
+        }]),
+        ..sidecar_webhook()
+    };
+    [sidecar_webhook(), by_default]
 }
 
 fn sidecar_webhook() -> MutatingWebhook {
@@ -83,7 +98,7 @@ fn metadata(namespace: Option<&str>, name: &str) -> ObjectMeta {
 fn webhook_objects() -> [Value; 2] {
     let configuration = MutatingWebhookConfiguration {
         metadata: metadata(None, webhook::NAME),
-        webhooks: Some(vec![sidecar_webhook()]),
+        webhooks: Some(sidecar_webhooks().into()),
     };
     let port = ServicePort {
         name: some("webhook"),

@@ -200,7 +200,12 @@ impl Registrar {
             self.servers.foreign.remove(&id);
             let summary = entry.and_then(|entry| match entry {
                 Entry::Pod(summary) => Some(summary),
-                Entry::Data(instance) => Some(Summary::of(&instance)),
+                Entry::Data(instance) => {
+                    if is_complete {
+                        self.index.recall_route(&instance);
+                    }
+                    Some(Summary::of(&instance))
+                }
                 Entry::Foreign => {
                     self.servers.foreign.insert(id.clone());
                     None
@@ -230,12 +235,19 @@ impl Registrar {
             // The other controllers and the Lease share this task.
             tokio::task::coop::consume_budget().await;
         }
+        self.want_routes();
         for (id, list) in self.index.take_lists(self.resources.trust.own()).unwrap_or_default() {
             // Without this list, the node proxies remove their network plugin.
             let is_used = id != mesh_pod::NAMESPACES || cluster.spec.mesh.cni.enabled;
             self.want_data(id, (is_used && self.stage != Stage::Disabled).then_some(list));
         }
         Ok(())
+    }
+
+    fn want_routes(&mut self) {
+        while let Some((id, route)) = self.index.next_route() {
+            self.want_data(id, route);
+        }
     }
 
     fn want_data(&mut self, id: String, instance: Option<Instance>) {
@@ -251,6 +263,7 @@ impl Registrar {
         self.servers.follower = None;
         let is_trusted = self.resources.trust.includes(&Names::of(cluster).namespace);
         self.observe(catalog::read(consul, is_trusted).await?);
+        self.want_routes();
         Ok(())
     }
 

@@ -28,7 +28,7 @@ use crate::secrets::texts;
 
 /// Name of the webhook's configuration, its Service and the Secret with its CA.
 pub const NAME: &str = crate::access::rules::WEBHOOK;
-/// Name of the webhook in its configuration.
+/// End of the names of the webhooks in their configuration.
 pub const WEBHOOK: &str = "sidecar-injector.concord.dev";
 /// Port on which each replica serves.
 pub const PORT: u16 = 9443;
@@ -117,7 +117,7 @@ async fn settings(client: &Client, scope: &Scope) -> Result<InjectorSettings, St
     let clusters = Api::<ConsulCluster>::all(client.clone()).list(&ListParams::default()).await;
     let clusters = clusters.map_err(|error| format!("cannot list the ConsulClusters: {error}"))?;
     let cluster = crate::access::mesh::holder(&scope.trust, &clusters.items)
-        .ok_or("no ConsulCluster has a mesh: set spec.mesh.enabled, or remove the annotation that asks for Envoy")?;
+        .ok_or("no ConsulCluster has a mesh: set spec.mesh.enabled, or remove the annotation or namespace label that asks for Envoy")?;
     let spec = &cluster.spec;
     let names = Names::of(cluster);
     let (agent, (scheme, port)) = (names.agent_host(), spec.tls.http.simplest());
@@ -187,14 +187,16 @@ async fn ensure_authority(client: &Client, namespace: &str) -> Result<()> {
     let Some(authority) = next.or(old) else { return Ok(()) };
     let trusted = ByteString(authority.trusted().into_bytes());
     let webhooks = configuration.webhooks.iter().flatten();
-    if webhooks
-        .filter(|webhook| webhook.name == WEBHOOK)
-        .any(|webhook| webhook.client_config.ca_bundle.as_ref() == Some(&trusted))
-    {
+    let outdated = webhooks.filter(|it| {
+        it.name.ends_with(WEBHOOK) && it.client_config.ca_bundle.as_ref() != Some(&trusted)
+    });
+    let changes = Vec::from_iter(
+        outdated.map(|it| json!({"name": it.name, "clientConfig": {"caBundle": trusted}})),
+    );
+    if changes.is_empty() {
         return Ok(());
     }
-    let webhook = json!({"name": WEBHOOK, "clientConfig": {"caBundle": trusted}});
-    let patch: Value = json!({"webhooks": [webhook]});
+    let patch: Value = json!({"webhooks": changes});
     configurations.patch(NAME, &PatchParams::default(), &Patch::Strategic(&patch)).await?;
     Ok(())
 }

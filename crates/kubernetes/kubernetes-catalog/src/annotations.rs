@@ -10,6 +10,7 @@ use model::mesh_pod;
 use crate::annotation_error::{AnnotationError, Problem};
 use crate::envoy::{self, REQUESTS, RESOURCES, SERVICE_PORT, UPSTREAMS, runs_envoy};
 use crate::identity::SERVICE_NAMES;
+use crate::metadata::Metadata;
 
 /// Annotations that keep a pod out of the mesh, with their values. The second one comes from
 /// consul-k8s.
@@ -108,7 +109,8 @@ pub fn ignored(pod: &Pod) -> Option<String> {
         envoy::upstreams(pod).err(),
     ];
     let mut messages: Vec<String> = invalid.iter().flatten().map(ToString::to_string).collect();
-    for (name, value) in pod.annotations() {
+    messages.extend(Metadata::of(pod).ignored);
+    for (name, value) in pod.annotations().iter().filter(|(name, _)| !Metadata::reads(name)) {
         let name = name.as_str();
         if name == INBOUND_EXCEPTIONS || IMPLIED.contains(&(name, value)) {
             continue;
@@ -117,6 +119,8 @@ pub fn ignored(pod: &Pod) -> Option<String> {
             name == UPSTREAMS || RESOURCES.iter().any(|(annotation, ..)| *annotation == name);
         let cause = if is_for_envoy || REQUESTS.contains(&(name, value)) {
             (!runs_envoy(pod)).then_some("the pod was created without Envoy")
+        } else if (name, value.as_str()) == envoy::NODE_PROXY {
+            runs_envoy(pod).then_some("the pod was created with Envoy")
         } else if REQUESTS.iter().any(|(request, _)| *request == name) {
             (!opts_out(pod)).then_some("its value is not supported")
         } else {
@@ -177,6 +181,7 @@ mod tests {
         for (name, value) in [
             ("consul.hashicorp.com/transparent-proxy", "false"),
             (INBOUND_EXCEPTIONS, "80-90"),
+            ("consul.hashicorp.com/service-meta-concord-owner", "a"),
             ("consul.hashicorp.com/connect-inject", "no"),
             ("consul.hashicorp.com/sidecar-proxy-cpu-limit", "1"),
             ("concord.dev/proxy", "envoy"),
@@ -190,9 +195,12 @@ mod tests {
                 "{name}"
             );
         }
-        for (name, value) in
-            [(SERVICE_PORT, "metrics"), (SERVICE_NAMES[1], "web"), ("example.com/a", "b")]
-        {
+        for (name, value) in [
+            (SERVICE_PORT, "metrics"),
+            (SERVICE_NAMES[1], "web"),
+            ("example.com/a", "b"),
+            envoy::NODE_PROXY,
+        ] {
             assert_eq!(ignored(&pod(name, value)), None, "{name}");
         }
     }

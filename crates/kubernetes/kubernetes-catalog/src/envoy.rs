@@ -11,6 +11,10 @@ use crate::teams::Roster;
 /// Annotations that request Envoy, with their values. The second one comes from consul-k8s.
 pub const REQUESTS: [(&str, &str); 2] =
     [("concord.dev/proxy", "envoy"), ("consul.hashicorp.com/connect-inject", "true")];
+/// Label of a namespace whose pods run Envoy unless they have one of these annotations.
+pub const NAMESPACE_DEFAULT: (&str, &str) = REQUESTS[0];
+/// Annotation of a pod in such a namespace that only uses the node proxy.
+pub const NODE_PROXY: (&str, &str) = (REQUESTS[0].0, "node");
 /// Annotation of pods in which Envoy runs. The operator adds it together with the containers.
 pub const RUNS_ENVOY: (&str, &str) = ("concord.dev/proxy-status", "envoy");
 /// Annotation with services that the pod reaches through local ports.

@@ -9,6 +9,7 @@ pub mod envoy;
 pub mod envoy_metrics;
 pub mod identity;
 pub mod mesh_index;
+mod metadata;
 mod multi_map;
 pub mod node_access;
 pub mod owners;

@@ -16,6 +16,7 @@ use crate::annotations::{PlaintextPorts, excluded_ports, opts_out, plaintext_por
 use crate::envoy::{self, runs_envoy};
 use crate::envoy_metrics::{self, CALL_METRICS};
 use crate::identity::{Services, requested};
+use crate::metadata::{Metadata, POD_NAME};
 use crate::services::FullList;
 use crate::workers::{Role, Selection, WORKER};
 use crate::{Instance, Instances, OWNER, ProxyFor};
@@ -231,10 +232,15 @@ fn instance(
         (OWNER, MESH.to_owned()),
         ("external-source", "kubernetes".to_owned()),
         (mesh_pod::NAMESPACE, namespace),
-        ("pod-name", pod.name_any()),
+        (POD_NAME, pod.name_any()),
     ];
     let meta = meta.into_iter().chain(optional.into_iter().filter(|(_, value)| !value.is_empty()));
-    let meta: TextMap = meta.map(|(key, value)| (key.to_owned(), value)).chain(addresses).collect();
+    let mut meta: TextMap =
+        meta.map(|(key, value)| (key.to_owned(), value)).chain(addresses).collect();
+    let own = Metadata::of(pod);
+    // Without the address of a Service, calls would bypass the mesh. A worker needs one more pair.
+    let free = model::META_PAIRS_MAX.saturating_sub(meta.len() + 1);
+    meta.extend(own.meta.into_iter().take(free));
     let conditions = status.conditions.iter().flatten();
     let ready = pod.metadata.deletion_timestamp.is_none()
         && conditions
@@ -246,7 +252,7 @@ fn instance(
         name: service.to_owned(),
         address,
         port,
-        tags: Vec::new(),
+        tags: own.tags,
         meta,
         ready,
         weights: model::Weights::default(),
@@ -394,7 +400,7 @@ fn routes(list: &FullList) -> Routes<'_> {
 
 /// Returns the addresses of a Service, one for each version of IP. Headless Services have none:
 /// their names lead to the addresses of the pods.
-fn cluster_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
+pub(crate) fn cluster_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
     let all = service
         .spec
         .iter()
@@ -440,7 +446,7 @@ fn endpoints<'a>(
     chosen.collect()
 }
 
-fn is_tcp(protocol: Option<&str>) -> bool {
+pub(crate) fn is_tcp(protocol: Option<&str>) -> bool {
     protocol.is_none_or(|protocol| protocol == "TCP")
 }
 
@@ -650,6 +656,21 @@ mod tests {
             &json!({"/spec/containers": containers, "/spec/initContainers": sidecars}),
         )]);
         assert_eq!(found["a-sidecar-proxy"].meta[mesh_pod::PROBE_PORTS], "81,82,83,84");
+    }
+
+    #[test]
+    fn the_instance_and_the_proxy_have_the_tags_and_the_version_of_the_pod() {
+        let tags = json!({"consul.hashicorp.com/service-tags": "canary"});
+        let pod = pod(
+            "a",
+            "10.0.0.1",
+            &json!({"/metadata/annotations": tags, "/metadata/labels/version": "v2"}),
+        );
+        assert_eq!(crate::annotations::ignored(&pod), None);
+        let found = found(&[pod]);
+        for id in ["a", "a-sidecar-proxy"] {
+            assert_eq!((&*found[id].tags[0], &*found[id].meta["version"]), ("canary", "v2"));
+        }
     }
 
     #[test]

@@ -10,5 +10,5 @@ mod server;
 pub mod tokens;
 
 pub use containers::InjectorSettings;
-pub use review::{NotAReview, condition, review};
+pub use review::{NotAReview, condition, default_condition, review};
 pub use server::{CertificateError, certificate, serve};

@@ -2,8 +2,9 @@
 
 use std::fmt::Display;
 
-use kubernetes_catalog::envoy::REQUESTS;
+use kubernetes_catalog::envoy::{REQUESTS, RUNS_ENVOY};
 use model::encode_base64;
+use operator_api::MANAGER;
 use serde_json::{Value as Json, json};
 
 use crate::containers::{InjectorSettings, patch};
@@ -17,6 +18,20 @@ pub fn condition() -> String {
         format!("'{name}' in {annotations} && {annotations}['{name}'] == '{value}'")
     });
     format!("has({annotations}) && ({})", asks.join(" || "))
+}
+
+/// Returns the CEL expression for the pods that get Envoy as the default of their namespace: those
+/// that take part in the mesh, and have not chosen a proxy.
+#[must_use]
+pub fn default_condition() -> String {
+    let chosen = [REQUESTS[0].0, REQUESTS[1].0, RUNS_ENVOY.0, "kubernetes.io/config.mirror"];
+    let owners = ["app.kubernetes.io/managed-by", "app.kubernetes.io/name"];
+    let (annotations, labels) = ("object.metadata.annotations", "object.metadata.labels");
+    format!(
+        "!(has({annotations}) && {chosen:?}.exists(name, name in {annotations})) \
+         && !(has({labels}) && {owners:?}.exists(name, name in {labels} && {labels}[name] == '{MANAGER}')) \
+         && !(has(object.spec.hostNetwork) && object.spec.hostNetwork)"
+    )
 }
 
 /// Error for a document that is not an admission request.

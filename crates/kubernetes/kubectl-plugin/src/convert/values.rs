@@ -353,7 +353,11 @@ fn mesh(input: &mut Input, spec: &mut Value, conversion: &mut Conversion) -> Res
         );
     }
     let joins_all = input.flag("connectInject.default")?.unwrap_or(false);
-    let advice = "pods only join the mesh in namespaces with the label concord.dev/mesh=enabled";
+    let advice = if joins_all {
+        "pods only join the mesh in namespaces with the label concord.dev/mesh=enabled; add the label concord.dev/proxy=envoy to give each pod Envoy"
+    } else {
+        "pods only join the mesh in namespaces with the label concord.dev/mesh=enabled"
+    };
     conversion.report_unsupported(
         if joins_all { "connectInject.default" } else { "the selection of pods for the mesh" },
         advice,

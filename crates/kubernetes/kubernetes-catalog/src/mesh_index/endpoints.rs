@@ -15,7 +15,7 @@ use crate::services::FullList;
 #[derive(Default)]
 pub(super) struct EndpointIndex {
     pub services: BTreeMap<ObjectName, Arc<Service>>,
-    slices: BTreeMap<ObjectName, Arc<EndpointSlice>>,
+    pub(super) slices: BTreeMap<ObjectName, Arc<EndpointSlice>>,
     /// Names of the slices by their Service.
     by_service: MultiMap<ObjectName, Arc<ObjectName>>,
     /// Names of the slices by the addresses in them.
@@ -116,11 +116,11 @@ fn by_address(slice: Option<&Arc<EndpointSlice>>) -> BTreeMap<&String, Vec<&Endp
     all
 }
 
-fn service_of(slice: &EndpointSlice) -> Option<ObjectName> {
+pub(super) fn service_of(slice: &EndpointSlice) -> Option<ObjectName> {
     Some((slice.namespace()?, slice.labels().get("kubernetes.io/service-name")?.clone()))
 }
 
-fn is_ready(endpoint: &Endpoint) -> bool {
+pub(super) fn is_ready(endpoint: &Endpoint) -> bool {
     endpoint.conditions.as_ref().is_none_or(|state| state.ready != Some(false))
 }
 

@@ -4,6 +4,7 @@
 //! then takes all results of [`MeshIndex::next_update`]. Instances are large, so none is stored.
 
 mod endpoints;
+mod routes;
 #[cfg(test)]
 mod tests;
 
@@ -12,15 +13,17 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use mesh_node::routing::ServiceRoute;
 
-use self::endpoints::EndpointIndex;
+use self::endpoints::{EndpointIndex, is_ready, service_of};
+use self::routes::RouteIndex;
 use crate::cached_pod::CachedPod;
 use crate::identity::{Claim, Identity};
 use crate::multi_map::MultiMap;
 use crate::pods::{self, Candidate};
 use crate::teams::Roster;
 use crate::workers::Role;
-use crate::{Instances, annotations};
+use crate::{Instance, Instances, annotations};
 
 /// Namespace and name of an object.
 pub type ObjectName = (String, String);
@@ -66,6 +69,7 @@ pub struct MeshIndex {
     roles: BTreeMap<Uid, (String, Role)>,
     by_role: MultiMap<(String, Role), Uid>,
     endpoints: EndpointIndex,
+    routes: RouteIndex,
     /// Pods that must be evaluated.
     stale: BTreeSet<Uid>,
     /// Teams, for the names of upstreams.
@@ -80,6 +84,7 @@ impl MeshIndex {
         if self.namespaces.get(name) == new.as_ref() {
             return;
         }
+        self.routes.expire_namespace(name);
         let is_member = new.is_some();
         match new {
             Some(new) => self.namespaces.insert(name.to_owned(), new),
@@ -162,6 +167,7 @@ impl MeshIndex {
 
     /// Stores or removes a Service.
     pub fn set_service(&mut self, name: &ObjectName, new: Option<Arc<Service>>) {
+        self.routes.set_service(name, new.as_ref());
         match new {
             Some(new) => self.endpoints.services.insert(name.clone(), new),
             None => self.endpoints.services.remove(name),
@@ -178,6 +184,11 @@ impl MeshIndex {
 
     /// Stores or removes an EndpointSlice.
     pub fn set_slice(&mut self, name: ObjectName, new: Option<&Arc<EndpointSlice>>) {
+        if let Some(service) =
+            new.or(self.endpoints.slices.get(&name)).and_then(|it| service_of(it))
+        {
+            self.routes.expire(service);
+        }
         for address in self.endpoints.set_slice(name, new) {
             self.stale.extend(self.by_address.get(&address).cloned());
         }
@@ -232,7 +243,25 @@ impl MeshIndex {
         let candidate = candidate.flatten();
         self.set_role(&uid, candidate.as_ref().map(|it| (it.service(), it.role)));
         let instances = member.as_ref().map(|(pod, _)| self.finish(pod, candidate));
+        let own = instances.as_ref().and_then(|all| all.get(&*uid));
+        self.routes.set_pod(&uid, member.as_ref().map(|(pod, _)| &**pod).zip(own));
         Some(PodUpdate { uid, member, instances: instances.unwrap_or_default() })
+    }
+
+    /// Evaluates one of the Services that changes have affected, after all pods. Returns the ID of its
+    /// [`ServiceRoute`] in the catalog, and that instance if the Service is routed.
+    pub fn next_route(&mut self) -> Option<(String, Option<Instance>)> {
+        // Ready endpoints without a pod in the mesh are outside of it, and must stay reachable.
+        self.routes.next_update(|name| {
+            self.namespaces.contains_key(&name.0) && !self.endpoints.endpoints(name).any(is_ready)
+        })
+    }
+
+    /// Learns from a registered instance to which service a Service without pods belongs.
+    pub fn recall_route(&mut self, instance: &Instance) {
+        if let Some(route) = ServiceRoute::of(&instance.meta) {
+            self.routes.recall(route);
+        }
     }
 
     /// Returns the instances of a pod again.

@@ -7,9 +7,9 @@ use kube::ResourceExt as _;
 use model::{InvalidMeta, META_PAIRS_MAX, TextMap, Weights, reserved};
 
 /// Prefixes of the annotations. If a Service has both forms of an annotation, the last one applies.
-const PREFIXES: [&str; 2] = ["consul.hashicorp.com/service-", "concord.dev/service-"];
+pub(crate) const PREFIXES: [&str; 2] = ["consul.hashicorp.com/service-", "concord.dev/service-"];
 /// Start of the annotations with metadata, after the prefix.
-const META: &str = "meta-";
+pub(crate) const META: &str = "meta-";
 /// Maximum number of metadata pairs from annotations and ports. The sync adds up to seven more.
 pub(super) const OWN_PAIRS_MAX: usize = META_PAIRS_MAX - 7;
 
@@ -24,7 +24,7 @@ pub(super) enum PortChoice<'a> {
 
 /// Reason why an annotation is ignored.
 #[derive(Debug, thiserror::Error)]
-enum Invalid {
+pub(crate) enum Invalid {
     #[error("use true or false")]
     Flag,
     #[error("use the name of a port of the Service, or a number from 1 to 65535")]
@@ -35,8 +35,10 @@ enum Invalid {
     ReservedKey,
     #[error("{0}")]
     Pair(String),
-    #[error("use at most {OWN_PAIRS_MAX} annotations with metadata")]
-    TooManyPairs,
+    #[error("use at most {0} annotations with metadata")]
+    TooManyPairs(usize),
+    #[error("use at most {0} bytes of tags and metadata")]
+    TooLarge(usize),
     #[error("only service-sync, -name, -port, -tags, -weight and -meta-KEY are supported")]
     Unknown,
 }
@@ -95,23 +97,29 @@ impl<'a> Annotations<'a> {
     }
 
     fn add_meta(&mut self, key: &str, value: &str) -> Result<(), Invalid> {
-        if reserved::is_meta_key(key) {
-            return Err(Invalid::ReservedKey);
-        }
-        let pair = TextMap::from([(key.to_owned(), value.to_owned())]);
-        if let Err(InvalidMeta::Pair { reason, .. }) = model::validate_meta(&pair) {
-            return Err(Invalid::Pair(reason));
-        }
+        check_pair(key, value)?;
         if self.meta.len() >= OWN_PAIRS_MAX {
-            return Err(Invalid::TooManyPairs);
+            return Err(Invalid::TooManyPairs(OWN_PAIRS_MAX));
         }
-        self.meta.extend(pair);
+        self.meta.insert(key.to_owned(), value.to_owned());
         Ok(())
     }
 }
 
+/// Checks that an annotation may set a metadata pair.
+pub(crate) fn check_pair(key: &str, value: &str) -> Result<(), Invalid> {
+    if reserved::is_meta_key(key) {
+        return Err(Invalid::ReservedKey);
+    }
+    let pair = TextMap::from([(key.to_owned(), value.to_owned())]);
+    if let Err(InvalidMeta::Pair { reason, .. }) = model::validate_meta(&pair) {
+        return Err(Invalid::Pair(reason));
+    }
+    Ok(())
+}
+
 /// Splits a list at its commas. `\,` is a comma inside of a tag.
-fn split_tags(list: &str) -> Vec<String> {
+pub(crate) fn split_tags(list: &str) -> Vec<String> {
     let mut previous = ',';
     let is_separator = |next: char| std::mem::replace(&mut previous, next) != '\\' && next == ',';
     let tags = list.split(is_separator).map(str::trim).filter(|tag| !tag.is_empty());

@@ -5,7 +5,7 @@
 //! out becomes a [`Warning`].
 
 mod addresses;
-mod annotations;
+pub(crate) mod annotations;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
