@@ -124,14 +124,14 @@ pub fn pair() -> [Pod; 2] {
     pods
 }
 
-/// Starts a node with a bridge, and two pods on it whose gateway it is. The node comes first.
+/// Starts a node with a bridge, and pods on it whose gateway it is. The node comes first.
 ///
 /// # Panics
 /// Panics when they cannot be started.
 #[must_use]
-pub fn node_with_pods() -> [Pod; 3] {
-    let all: [Pod; 3] = start();
-    let [node, pods @ ..] = &all;
+pub fn node_with_pods<const N: usize>() -> [Pod; N] {
+    let all: [Pod; N] = start();
+    let (node, pods) = all.split_first().expect("a node");
     for command in ["link set lo up", "link add bridge0 type bridge", "link set bridge0 up"] {
         node.ip(command);
     }

@@ -130,6 +130,7 @@ pub fn on_request(environment: &Environment) -> Result<()> {
         Ok((call(kubectl, "web", "127.0.0.1:1235")? == web).then_some(()))
     })?;
     path_denied(kubectl)?;
+    default_of_the_namespace(environment)?;
     job_completes(environment)?;
     independent_of_the_operator(environment)?;
 
@@ -153,6 +154,30 @@ fn path_denied(kubectl: &Kubectl) -> Result<()> {
     })?;
     call(kubectl, "web", "127.0.0.1:1234").context("other paths are allowed")?;
     kubectl.run(&["delete", "consulintention/web-to-api"]).map(drop)
+}
+
+/// Checks which pods get Envoy in a namespace that makes it the default, without starting them.
+fn default_of_the_namespace(environment: &Environment) -> Result<()> {
+    let kubectl = &environment.kubectl;
+    let has_envoy = |flag: &str| {
+        let run = ["run", "new", "-n", NAMESPACE, "--image=none", "--dry-run=server", flag];
+        let names =
+            kubectl.run(&[&run[..], &["-o=jsonpath={.spec.initContainers[*].name}"]].concat())?;
+        anyhow::Ok(names.contains("envoy"))
+    };
+    ensure!(!has_envoy("--labels=app=new")?, "a pod has Envoy without asking for it");
+    kubectl.run(&["label", "namespace", NAMESPACE, "concord.dev/proxy=envoy"])?;
+    wait_for("Envoy by default", CHANGED_MAX, || Ok(has_envoy("--labels=app=new")?.then_some(())))?;
+    for (flag, expected) in [
+        ("--annotations=concord.dev/proxy=envoy", true),
+        ("--annotations=concord.dev/proxy=node", false),
+        ("--annotations=consul.hashicorp.com/connect-inject=false", false),
+        ("--labels=app.kubernetes.io/managed-by=concord-operator", false),
+        (r#"--overrides={"spec": {"hostNetwork": true}}"#, false),
+    ] {
+        ensure!(has_envoy(flag)? == expected, "wrong containers with {flag}");
+    }
+    kubectl.run(&["label", "namespace", NAMESPACE, "concord.dev/proxy-"]).map(drop)
 }
 
 fn job_completes(environment: &Environment) -> Result<()> {

@@ -13,6 +13,7 @@ mod locality;
 mod nomad;
 mod outage;
 mod peering;
+mod pods;
 mod precedence;
 mod protections;
 mod random;

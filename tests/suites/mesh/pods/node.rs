@@ -1,0 +1,233 @@
+//! A node with simulated pods, ACLs and a node proxy. The node is also a machine with an agent.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tests::pods::{Pod, node_with_pods};
+use tests::{Agent, Program, Running, eventually, http, text_of};
+
+use crate::{GRPC, TIMEOUT, entry, set_entry};
+
+/// Addresses of the Kubernetes Service `api`.
+pub(super) const SERVICE: &str = "10.96.0.7:80";
+pub(super) const SERVICE_V6: &str = "[fd96::7]:80";
+/// Management token, which requests without a token get.
+const ROOT: &str = "11111111-2222-4333-8444-555555555555";
+
+pub(super) struct Node {
+    pub agent: Agent,
+    /// The node proxy and its helper.
+    pub proxy: Vec<Running>,
+    dir: tempfile::TempDir,
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let files = std::fs::read_dir(self.dir.path()).into_iter().flatten().flatten();
+        for file in files.filter(|_| std::thread::panicking()) {
+            let log = text_of(&file.path());
+            eprintln!(
+                "{}: {:#?}",
+                file.path().display(),
+                Vec::from_iter(log.lines().rev().take(15))
+            );
+        }
+    }
+}
+
+/// Runs a test in the network of a node with four pods.
+pub(super) fn with_node(test: impl FnOnce(Node, &[Pod; 4]) + Send) {
+    let [machine, pods @ ..] = node_with_pods::<5>();
+    for pod in &pods {
+        pod.run(&format!("ip address add {}/64 dev eth0 nodad", ipv6(pod)));
+        pod.run("ip -6 route add default dev eth0");
+    }
+    machine.inside(|| test(Node::start(), &pods));
+}
+
+fn ipv6(pod: &Pod) -> String {
+    format!("fd00::{}", pod.address.octets()[3])
+}
+
+impl Node {
+    fn start() -> Self {
+        let acl = format!(
+            r#"-hcl=acl {{ enabled = true default_policy = "deny" tokens {{ initial_management = "{ROOT}" default = "{ROOT}" }} }}"#
+        );
+        let flags = ["-node=n1", GRPC, "-bind=10.88.0.1", "-client=0.0.0.0", &acl];
+        let agent = Agent::server(&Program::ours(), &flags);
+        eventually("the management token", TIMEOUT, || {
+            let reply = agent.request("GET", "/v1/acl/token/self", b"")?;
+            if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
+        });
+        let mut node = Self {
+            agent,
+            proxy: Vec::new(),
+            dir: tempfile::tempdir().expect("a temporary folder"),
+        };
+        let socket = format!("-socket={}/helper.sock", node.dir.path().display());
+        for role in ["-helper", "-node=node"] {
+            let part = node.run(role, &["web", "api", "db"], &["node-proxy", role, &socket]);
+            node.proxy.push(part);
+        }
+        node
+    }
+
+    /// Returns a new token for some services.
+    pub(super) fn token(&self, services: &[&str]) -> String {
+        let own = Value::from_iter(services.iter().map(|name| json!({"ServiceName": name})));
+        let token = self.agent.put("/v1/acl/token", &json!({"ServiceIdentities": own}).to_string());
+        let token: Value = serde_json::from_str(&token).expect("a token");
+        token["SecretID"].as_str().expect("a secret").to_owned()
+    }
+
+    fn command(&self, services: &[&str], arguments: &[&str]) -> Command {
+        let mut command = Command::new(Program::ours().path());
+        command.arg("connect").args(arguments).env("CONSUL_HTTP_TOKEN", self.token(services));
+        command.env("CONSUL_HTTP_ADDR", "10.88.0.1:8500").env("CONSUL_GRPC_ADDR", "10.88.0.1:8502");
+        command
+    }
+
+    /// Starts `consul connect` with a token for some services.
+    pub(super) fn run(&self, log: &str, services: &[&str], arguments: &[&str]) -> Running {
+        Running::start(&mut self.command(services, arguments), &self.dir.path().join(log))
+    }
+
+    fn register(&self, service: &Value) {
+        let body = json!({"Node": "kubernetes-pods", "Address": "127.0.0.1", "Service": service});
+        self.agent.put("/v1/catalog/register", &body.to_string());
+    }
+
+    /// Registers a pod as the operator does.
+    pub(super) fn add(&self, pod: &Pod, service: &str, version: &str) {
+        let mut proxy = registration(pod, service, version);
+        proxy["Meta"]["concord-k8s-node"] = "node".into();
+        self.register(&proxy);
+    }
+
+    /// Registers a pod with Envoy, and waits until Envoy is ready.
+    pub(super) fn add_with_envoy(&self, pod: &Pod, service: &str, upstreams: &Value) -> Running {
+        let mut proxy = registration(pod, service, "v1");
+        (proxy["Meta"]["concord-envoy-node"], proxy["Port"]) = ("node".into(), 20000.into());
+        proxy["Proxy"]["Upstreams"] = upstreams.clone();
+        self.register(&proxy);
+        let envoy = std::env::var("CONCORD_ENVOY").expect("run `cargo xtask test mesh`");
+        let mut command = self.command(&[service], &["envoy", "-envoy-binary", &envoy]);
+        command.args(["-node-name=kubernetes-pods", "-wait=60s", "-proxy-id", &pod.uid]);
+        command.args(["--", "--log-level", "warning", "--concurrency", "1"]);
+        let running = pod.inside(|| Running::start(&mut command, &self.dir.path().join(&pod.uid)));
+        eventually("Envoy to be ready", TIMEOUT, || get(pod, "127.0.0.1:19000", "/ready"));
+        running
+    }
+
+    pub(super) fn remove(&self, pod: &Pod, revision: u64) {
+        let body = json!({"Node": "kubernetes-pods", "ServiceID": pod.uid});
+        self.agent.put("/v1/catalog/deregister", &body.to_string());
+        let meta = json!({"concord-revision": revision.to_string()});
+        self.register(
+            &json!({"Service": "kubernetes-mesh", "ID": "kubernetes-mesh-revision", "Meta": meta}),
+        );
+    }
+
+    /// Registers the Kubernetes Service `api`, and lets `web` call it.
+    pub(super) fn add_service(&self) {
+        let meta = json!({
+            "concord-routed-service": "api", "external-k8s-ns": "shop", "concord-k8s-service": "api",
+            "concord-routed-addresses": format!("{SERVICE},{SERVICE_V6}"),
+        });
+        self.register(&json!({"Service": "kubernetes-mesh-routes", "Meta": meta}));
+        self.intention("api", "allow");
+    }
+
+    pub(super) fn intention(&self, destination: &str, action: &str) {
+        self.set(
+            "intentions",
+            destination,
+            json!({"Sources": [{"Name": "web", "Action": action}]}),
+        );
+    }
+
+    /// Writes the entry `service-KIND`.
+    pub(super) fn set(&self, kind: &str, name: &str, fields: Value) {
+        set_entry(&self.agent, &entry(&format!("service-{kind}"), name, fields));
+    }
+
+    pub(super) fn delete(&self, kind: &str, name: &str) {
+        let path = format!("/v1/config/service-{kind}/{name}");
+        assert_eq!(self.agent.request_with_retry("DELETE", &path, b"").status, 200);
+    }
+
+    /// Defines the subsets of `api`, with `v1` as the default.
+    pub(super) fn define_versions(&self) {
+        let subsets = json!({"v1": {"Filter": "Service.Meta.version == v1"}, "v2": {"Filter": "v2 in Service.Tags"}});
+        self.set("resolver", "api", json!({"DefaultSubset": "v1", "Subsets": subsets}));
+    }
+
+    /// Gives a percentage of the calls to `v2`.
+    pub(super) fn split(&self, share: u32) {
+        let splits = json!([{"Weight": 100 - share, "ServiceSubset": "v1"}, {"Weight": share, "ServiceSubset": "v2"}]);
+        self.set("splitter", "api", json!({"Splits": splits}));
+    }
+
+    pub(super) fn virtual_address(&self, service: &str) -> String {
+        let all = self.agent.get_json("/v1/internal/service-virtual-ips");
+        format!("{}:1", all[service].as_str().expect("a virtual address"))
+    }
+}
+
+fn registration(pod: &Pod, service: &str, version: &str) -> Value {
+    let addresses = format!("{SERVICE}=8080,{SERVICE_V6}=8080,10.96.0.7:81=9090");
+    json!({
+        "Kind": "connect-proxy", "ID": pod.uid, "Service": format!("{service}-sidecar-proxy"), "Port": 15008,
+        "Address": pod.address.to_string(), "Tags": [version],
+        "Meta": {
+            "concord-pod-uid": pod.uid, "external-k8s-ns": "shop", "version": version, "concord-other-addresses": ipv6(pod),
+            "concord-service-addresses": if service == "api" { addresses.as_str() } else { "" },
+        },
+        "Proxy": {"DestinationServiceName": service, "LocalServicePort": 8080},
+    })
+}
+
+/// Sends a request from a pod over a new connection. Returns the body if the status is 200.
+pub(super) fn get(pod: &Pod, address: &str, path: &str) -> Result<String, String> {
+    let address = address.parse().expect("an address");
+    let reply = pod.inside(|| http::request(address, "GET", path, &[], b""))?;
+    if reply.status == 200 {
+        Ok(reply.text())
+    } else {
+        Err(format!("{} {}", reply.status, reply.text()))
+    }
+}
+
+/// An HTTP connection that stays open.
+pub(super) struct Connection(BufReader<TcpStream>);
+
+impl Connection {
+    /// Connects in the network of this thread.
+    pub(super) fn open(address: &str) -> Result<Self, String> {
+        let address: SocketAddr = address.parse().expect("an address");
+        let stream =
+            TcpStream::connect_timeout(&address, TIMEOUT / 12).map_err(|it| it.to_string())?;
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+        Ok(Self(BufReader::new(stream)))
+    }
+
+    /// Returns the name of the server that responds with the status 200.
+    pub(super) fn get(&mut self, path: &str) -> Result<String, String> {
+        let request = format!("GET {path} HTTP/1.1\r\nhost: api\r\n\r\n");
+        self.0.get_mut().write_all(request.as_bytes()).map_err(|it| it.to_string())?;
+        let lines = (&mut self.0).lines().map_while(Result::ok);
+        let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+        let length =
+            head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let mut body = String::new();
+        (&mut self.0)
+            .take(length.unwrap_or(0))
+            .read_to_string(&mut body)
+            .map_err(|it| it.to_string())?;
+        let name = body.split_once(' ').filter(|_| head[0].contains(" 200 "));
+        name.map(|(name, _)| name.to_owned()).ok_or_else(|| format!("{head:?} {body}"))
+    }
+}
