@@ -1,8 +1,11 @@
 //! Pods keep their rules until they have left the mesh, and the proxy reports what it protects.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::process::Command;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tests::pods::{Pod, node_with_pods};
@@ -119,6 +122,14 @@ impl Node {
         reply.map(|reply| reply.text()).map_err(|error| format!("{error:?}"))
     }
 
+    /// Sends the readiness probe of the kubelet.
+    fn probe(&self) -> std::io::Result<()> {
+        let mut stream = TcpStream::connect(self.server.address().port(METRICS_PORT))?;
+        stream.set_read_timeout(Some(Duration::from_secs(1)))?;
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+        stream.read_exact(&mut [0])
+    }
+
     /// Waits until a field of the report contains a text. Returns the report.
     fn reports(&self, field: &str, text: &str) -> Value {
         eventually(&format!("{text} in {field}"), 2 * TIMEOUT, || {
@@ -219,10 +230,15 @@ fn a_proxy_whose_helper_can_enter_no_pod_is_only_ready_on_an_empty_node() {
         node.publish(1, "shop", services);
         let capabilities = format!("{CAPABILITIES},-{}", missing.to_lowercase());
         let _parts = (Part::spawn(&mut node.privileged("-helper", &capabilities)), node.proxy());
-        node.reports("stage", "Blocked");
+        eventually("a blocked proxy", 2 * TIMEOUT, || {
+            let report = node.get("/status")?;
+            assert!(node.probe().is_err(), "the proxy is ready without {missing}");
+            if report.contains("Blocked") { Ok(()) } else { Err(report) }
+        });
         node.reports("missed", missing);
         node.publish(2, "shop", &[]);
         node.reports("stage", "Ready");
+        eventually("readiness", TIMEOUT, || node.probe().map_err(|error| error.to_string()));
     }
 }
 
