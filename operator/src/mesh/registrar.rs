@@ -311,6 +311,10 @@ impl Registrar {
         if has_acls(cluster) {
             Box::pin(self.write_tokens(consul, cluster)).await?;
         }
+        if let (Err(MeshError::Incomplete { count, .. }), Err(error)) = (&confirmed, &extended) {
+            let cause = format!("cannot change their access: {error}");
+            return Err(MeshError::Incomplete { count: *count, cause });
+        }
         extended?;
         confirmed?;
         match self.stage {

@@ -17,6 +17,7 @@ mod kubelet;
 mod leader_election;
 mod machines;
 mod mesh_access;
+mod mesh_catalog;
 mod mistakes;
 mod operations;
 mod owners;
@@ -55,6 +56,8 @@ const CONSUL_K8S: &str = "consul-k8s";
 const TEAMS: &str = "teams";
 /// Group with the instances that end with their pods.
 const OWNERS: &str = "owners";
+/// Group with the pods of the mesh in the catalog.
+const PODS: &str = "pods";
 /// Group with random histories of all resources that declare objects in Consul.
 const GITOPS: &str = "gitops";
 
@@ -145,6 +148,9 @@ const CASES: &[Grouped<Test>] = &[
     ("a_lost_consul_holds_nobody_up", declared::end_lost, &[MAIN]),
     ("an_instance_only_ends_with_its_own_pod", owners::only_with_proof, &[OWNERS]),
     ("the_operator_has_memory_for_10000_pods", owners::many_pods, &[OWNERS]),
+    ("a_worker_is_healthy_but_no_endpoint", mesh_catalog::worker, &[PODS]),
+    ("the_pods_of_the_mesh_are_repaired", mesh_catalog::repairs, &[PODS]),
+    ("a_catalog_that_lacks_a_pod_is_never_confirmed", mesh_catalog::incomplete, &[PODS]),
 ];
 
 /// Environment variable that marks the process inside the namespaces.

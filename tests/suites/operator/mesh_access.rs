@@ -21,7 +21,7 @@ pub fn run_pod(world: &World, metadata: &Value, node: &str, address: &str) -> Va
     pod
 }
 
-fn path_of(pod: &Value) -> String {
+pub fn path_of(pod: &Value) -> String {
     format!("{}/{}", World::path(pod), pod["metadata"]["name"].as_str().expect("a name"))
 }
 
