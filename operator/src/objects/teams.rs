@@ -164,6 +164,15 @@ pub fn belongs_to(live: &LiveObject, namespace: &str) -> bool {
         || has_only_marked_sources
 }
 
+/// Returns whether an entry, or one of its intentions, is marked as owned by a namespace.
+#[must_use]
+pub fn has_part_of(live: &LiveObject, namespace: &str) -> bool {
+    let Body::Document(body) = &live.body else { return false };
+    let sources = body["Sources"].as_array().into_iter().flatten();
+    let mut descriptions = sources.filter_map(|it| it["Description"].as_str());
+    belongs_to(live, namespace) || descriptions.any(|text| text.ends_with(&suffix(namespace)))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -7,18 +7,19 @@ use kube::ResourceExt as _;
 use kubernetes_catalog::identity::assign_claims;
 use kubernetes_catalog::teams::rename::Renames;
 use kubernetes_catalog::teams::{Roster, is_qualified, owns, service_prefix};
-use model::{mesh_pod, reserved};
+use model::{EntryKind, mesh_pod, reserved};
 use operator_api::ConsulCluster;
 use operator_api::teams::TeamState;
 
 use super::registry::TeamsError;
 use crate::connect::{ConnectError, connect};
 use crate::mesh::services::read_owners;
+use crate::objects::{self, ObjectLocation, teams};
 use crate::resources::ResourceContext;
 use crate::sync::catalog_node;
 
-/// Returns the names of the pods and Services of each namespace in the catalog, and the names that
-/// it owns in the mesh.
+/// Returns the names of the pods and Services of each namespace in the catalog, the names that it
+/// owns in the mesh, and the listed services for which it has written intentions.
 pub(super) async fn read(
     resources: &ResourceContext,
     cluster: &ConsulCluster,
@@ -58,7 +59,27 @@ pub(super) async fn read(
             }
         }
     }
+    // A listed service keeps its name, but the sources of its intentions would change theirs.
+    for listed in &cluster.spec.mesh.services {
+        let owners = listed.service_accounts.iter().filter_map(|it| it.split('/').next());
+        for owner in Vec::from_iter(owners.filter(|it| namespaces.contains(*it))) {
+            if has_intentions(&consul, owner, &listed.name).await? {
+                add(owner, &listed.name);
+            }
+        }
+    }
     Ok(used)
+}
+
+/// Returns whether a namespace has written an intention for a destination.
+async fn has_intentions(
+    consul: &client::Client,
+    namespace: &str,
+    destination: &str,
+) -> Result<bool, client::Error> {
+    let kind = EntryKind::ServiceIntentions.as_str().to_owned();
+    let location = ObjectLocation::Entry { kind, name: destination.to_owned() };
+    Ok(objects::read(consul, &location).await?.is_some_and(|it| teams::has_part_of(&it, namespace)))
 }
 
 /// Returns the names that change if a team gets the other form of names.

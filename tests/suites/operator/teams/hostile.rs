@@ -141,6 +141,12 @@ fn with_resources(attacker: Team<'_>) {
         world.wait_for(&path, "Ready", "NotPermitted");
         world.delete(&path);
     }
+    attacker.service_intentions("full", &json!({"name": DB}), "NotPermitted");
+    attacker.service_intentions(
+        "short",
+        &json!({"name": "web", "namespace": "blue"}),
+        "NotPermitted",
+    );
     // The other kinds cannot name the namespace of the cluster.
     for kind in [
         "ConsulACLPolicy",

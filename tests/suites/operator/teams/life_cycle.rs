@@ -41,7 +41,9 @@ pub fn rename(world: &World) {
     team.synced("ConsulIntention", "front", allowance);
     deny("ledger", "safe");
 
-    for team in [team, synced] {
+    let delegate = Team::create(world, "delegate", false);
+    delegate.synced("ConsulIntention", "vm", intention("front", "vm", "deny"));
+    for team in [team, synced, delegate] {
         select(team, true);
         team.wait_for("RenamePending");
     }

@@ -60,6 +60,17 @@ impl<'a> Team<'a> {
         path
     }
 
+    /// Creates `ServiceIntentions` of consul-k8s for the `web` of this team and the `job` of `blue`.
+    fn service_intentions(self, name: &str, destination: &Value, reason: &str) {
+        let sources = json!([{"name": "web", "action": "allow"}, {"name": "job", "namespace": "blue", "action": "deny"}]);
+        let mut object = self.object("ServiceIntentions", name);
+        object["apiVersion"] = json!("consul.hashicorp.com/v1alpha1");
+        object["spec"] = json!({"destination": destination, "sources": sources});
+        let all = World::path(&object);
+        eventually("the definition", TIMEOUT, || self.world.call("POST", &all, Some(&object)));
+        self.world.wait_for(&format!("{all}/{name}"), "Synced", reason);
+    }
+
     fn secret(self, name: &str, key: &str) -> String {
         let secret = self.world.call("GET", &format!("{}/secrets/{name}", self.path()), None);
         let value = secret.expect("a Secret")["data"][key].take();
@@ -168,9 +179,9 @@ fn leaf(service: &str) -> String {
 pub fn equal_names(world: &World) {
     world.namespace(HOME);
     world.secret(HOME, "consul-bootstrap-acl-token", &json!({"token": MANAGEMENT}));
-    let services = json!([{"name": "db"}, {"name": "billing", "serviceAccounts": ["blue/*"]}]);
+    let services = json!([{"name": "db"}, {"name": "billing", "serviceAccounts": ["blue/*"]}, {"name": "vm", "serviceAccounts": ["delegate/*"]}]);
     let spec = json!({
-        "server": {"replicas": 1}, "acl": {"enabled": true},
+        "server": {"replicas": 1}, "acl": {"enabled": true}, "consulK8s": {"enabled": true},
         "mesh": {"enabled": true, "services": services, "delegation": "Owned"},
         "teams": {"namespaceSelector": {"matchLabels": {"team": "true"}}, "login": true},
     });
@@ -219,6 +230,10 @@ fn deploy(team: Team<'_>) {
     team.synced("ConsulConfigEntry", "db", entry);
     for source in [&*own("web"), "team-blue--job", "vm"] {
         assert_eq!(world.consul("GET", &exact(source, &db), "").status, 200, "{source}");
+    }
+    team.service_intentions("cache", &json!({"name": "cache", "namespace": team.name}), "Synced");
+    for source in [&*own("web"), "team-blue--job"] {
+        assert_eq!(world.consul("GET", &exact(source, &own("cache")), "").status, 200, "{source}");
     }
     let redirect = json!({"kind": "service-resolver", "name": "sql", "entry": {"Redirect": {"Service": "db"}}});
     team.synced("ConsulConfigEntry", "sql", redirect);
