@@ -23,6 +23,7 @@ pub mod cluster;
 pub mod connect;
 pub mod consul_k8s;
 pub mod custom_resources;
+pub mod effects;
 pub mod install;
 pub mod kubernetes;
 pub mod mesh;

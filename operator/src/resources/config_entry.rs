@@ -8,6 +8,8 @@ use super::secrets::Input;
 use crate::objects::{DesiredState, ObjectLocation};
 
 impl DesiredObject for ConsulConfigEntry {
+    const HAS_EFFECT: bool = true;
+
     common_parts!();
 
     fn cluster_namespace(&self) -> Option<&str> {

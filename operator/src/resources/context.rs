@@ -24,6 +24,7 @@ use serde_json::json;
 
 use crate::access::Trust;
 use crate::cluster::build::Defaults;
+use crate::effects::Effects;
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::finalizers;
@@ -126,6 +127,8 @@ pub struct ResourceContext {
     pub caches: Caches,
     /// Teams of the clusters.
     pub teams: TeamRegistry,
+    /// Objects whose effect is observed.
+    pub effects: Effects,
     recorder: Recorder,
 }
 
@@ -140,6 +143,7 @@ impl ResourceContext {
             namespace: scope.namespace,
             trust: scope.trust,
             locks: scope.locks,
+            effects: Effects::default(),
             object_locks: NamedLocks::default(),
             applied: Applied::default(),
             teams: TeamRegistry::default(),

@@ -26,7 +26,7 @@ use super::revocation::Issuance;
 use super::secrets::{self, Input, Prerequisite, PrerequisiteError, resolve};
 use super::team_tokens::TokenIssuer;
 use super::teams::{ClusterContext, record_names, source_without_team};
-use super::{overlap, removal};
+use super::{effect, overlap, removal};
 use crate::kubernetes::lookup::Lookup as _;
 use crate::objects::{self, Decision, DesiredState, LiveObject, ObjectLocation, decide, teams};
 
@@ -130,6 +130,7 @@ async fn report<K: DesiredObject>(
     let generation = object.meta().generation.unwrap_or_default();
     let now = Timestamp::now().to_string();
     status.conditions = vec![condition("Ready", verdict, &old, generation, &now)];
+    effect::carry_over(resources, object, verdict.state, &old, &mut status.conditions);
     if object.status() != Some(&status) {
         resources.write_status(object, &status).await?;
     }
@@ -249,6 +250,8 @@ async fn synchronize<K: DesiredObject>(
             format!("a ConsulIntention in another namespace decides for the source {source}");
         return Ok(ConditionUpdate::no("Overridden", text));
     }
+    let stored = (&desired.location, &live);
+    effect::observe(&context.resources, &context.all, object, stored, &mut status.conditions);
     Ok(synced(resources, &desired))
 }
 

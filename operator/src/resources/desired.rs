@@ -49,6 +49,9 @@ pub enum SpecError {
 
 /// A Kubernetes object that declares an object of Consul.
 pub trait DesiredObject: NamespacedResource {
+    /// The status has the condition `Effective`.
+    const HAS_EFFECT: bool = false;
+
     /// Returns the reference to the cluster.
     fn cluster(&self) -> ClusterRef;
     /// Returns the namespace of the cluster, if the spec names one.

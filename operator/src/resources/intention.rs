@@ -10,6 +10,8 @@ use super::secrets::Input;
 use crate::objects::{DesiredState, ObjectLocation};
 
 impl DesiredObject for ConsulIntention {
+    const HAS_EFFECT: bool = true;
+
     common_parts!();
 
     fn cluster_namespace(&self) -> Option<&str> {

@@ -12,6 +12,7 @@ pub mod config_entry;
 pub mod context;
 mod controller;
 pub mod desired;
+mod effect;
 mod error;
 pub mod external_service;
 pub mod intention;

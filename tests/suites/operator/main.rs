@@ -11,6 +11,7 @@ mod catalog;
 mod cluster_set;
 mod consul_k8s;
 mod declared;
+mod effects;
 mod gitops;
 mod kubectl_plugin;
 mod kubelet;
@@ -126,6 +127,7 @@ const CASES: &[Grouped<Test>] = &[
     ("two_resources_do_not_rewrite_one_object", declared::conflict, &[MAIN]),
     ("a_token_gets_a_reverted_policy_back", gitops::reverted_policy, &[MAIN]),
     ("a_renamed_resource_keeps_its_object", gitops::renamed_resources, &[MAIN]),
+    ("the_effect_of_entries_follows_the_mesh", effects::observed, &[ACCESS]),
     ("entries_are_pruned_in_any_order", gitops::pruned_too_early, &[GITOPS]),
     ("each_history_ends_like_a_fresh_apply", gitops::generated::histories, &[GITOPS]),
     ("operations_are_done_once_and_recorded", operations::one_shots, &[CLUSTERS]),

@@ -40,6 +40,7 @@ const PURE: &[&str] = &[
     "hcl",
     "jwt",
     "lenient",
+    "mesh-effects",
     "model",
     "msgpack",
     "server",

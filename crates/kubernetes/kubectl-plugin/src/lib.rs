@@ -13,6 +13,7 @@ mod calls;
 mod cluster;
 mod convert;
 mod diagnose;
+mod effects;
 mod history;
 mod join;
 mod peer;
@@ -46,7 +47,11 @@ pub async fn run(arguments: &Arguments) -> Result<Output> {
             // Manifests must stay exact.
             return Ok(Output { text: convert::convert(&files, cluster, *is_partial)?, status });
         }
-        Command::Status => Ok(show::status(&find().await?.resource)),
+        Command::Status => {
+            let cluster = find().await?;
+            let effects = effects::show(&cluster).await;
+            Ok(show::status(&cluster.resource) + effects.as_str())
+        }
         Command::Peers => Ok(show::peers(&find().await?.raft().await?)),
         Command::Peer(options) => peer::run(arguments, options).await,
         Command::Calls => calls::show(&find().await?).await,

@@ -27,6 +27,8 @@ use crate::{DeclaredStatus, SharedClusterRef, SyncOptions};
     printcolumn = r#"{"name": "Entry", "type": "string", "jsonPath": ".spec.name"}"#,
     printcolumn = r#"{"name": "Ready", "type": "string", "jsonPath": ".status.conditions[?(@.type=='Ready')].status"}"#,
     printcolumn = r#"{"name": "Reason", "type": "string", "jsonPath": ".status.conditions[?(@.type=='Ready')].reason"}"#,
+    printcolumn = r#"{"name": "Effective", "type": "string", "jsonPath": ".status.conditions[?(@.type=='Effective')].status"}"#,
+    printcolumn = r#"{"name": "Effect", "type": "string", "jsonPath": ".status.conditions[?(@.type=='Effective')].reason"}"#,
     printcolumn = r#"{"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}"#
 )]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::validation::rules;
 use crate::{Condition, SecretKey};
 
+/// Type of the condition that says whether a config entry or an intention reaches all its calls.
+pub const EFFECTIVE: &str = "Effective";
+
 /// Options for the synchronization of an object with Consul.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -54,7 +57,7 @@ pub struct DeclaredStatus {
     /// example with default values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stored_form: Option<String>,
-    /// Condition Ready.
+    /// Condition Ready; for config entries and intentions also Effective.
     pub conditions: Vec<Condition>,
 }
 

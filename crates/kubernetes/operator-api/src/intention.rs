@@ -24,6 +24,8 @@ use crate::{DeclaredStatus, SharedClusterRef, SyncOptions};
     printcolumn = r#"{"name": "Destination", "type": "string", "jsonPath": ".spec.destination"}"#,
     printcolumn = r#"{"name": "Action", "type": "string", "jsonPath": ".spec.action"}"#,
     printcolumn = r#"{"name": "Ready", "type": "string", "jsonPath": ".status.conditions[?(@.type=='Ready')].status"}"#,
+    printcolumn = r#"{"name": "Effective", "type": "string", "jsonPath": ".status.conditions[?(@.type=='Effective')].status"}"#,
+    printcolumn = r#"{"name": "Effect", "type": "string", "jsonPath": ".status.conditions[?(@.type=='Effective')].reason"}"#,
     printcolumn = r#"{"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}"#
 )]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -1,0 +1,163 @@
+//! Assessments in a small mesh: `web` and `api` have no Envoy, `edge` and `rich` have it, and `bank`
+//! belongs to another namespace.
+
+use mesh_node::routing::ServiceRoute;
+use model::{ConfigEntry, Json, mesh_pod};
+use serde_json::json;
+
+use crate::Reason::{
+    self, CallsDenied, DryRun, EmptyTarget, NeedsEnvoy, NeedsHttp, NotEnforced, NotInMesh,
+    NotRouted, TargetDenied, UnknownCluster, UnsupportedField, Unused,
+};
+use crate::{Assessment, Member, Observation, Reader, assess};
+
+fn member(service: &Json) -> Member {
+    let row =
+        json!({"Node": {"Node": model::reserved::MESH_NODE}, "Service": service, "Checks": []});
+    Member::of(&serde_json::from_value(row).unwrap()).unwrap()
+}
+
+fn pod(service: &str, namespace: &str, key: &str) -> Member {
+    let proxy = json!({"DestinationServiceName": service, "LocalServicePort": 80});
+    let meta = json!({mesh_pod::NAMESPACE: namespace, key: "80"});
+    member(&json!({"Kind": "connect-proxy", "Service": "proxy", "Proxy": proxy, "Meta": meta}))
+}
+
+/// Parses `KIND NAME FIELDS`.
+fn entry(text: &str) -> ConfigEntry {
+    let parts: Vec<_> = text.splitn(3, ' ').collect();
+    ConfigEntry::from_fields(
+        parts[0].parse().unwrap(),
+        parts[1],
+        &serde_json::from_str(parts[2]).unwrap(),
+    )
+    .unwrap()
+}
+
+fn mesh(entries: &[&str]) -> Observation {
+    let mut mesh = Observation::default();
+    for (service, key) in [
+        ("web", ""),
+        ("api", ""),
+        ("edge", mesh_pod::ENVOY_NODE),
+        ("rich", mesh_pod::ENVOY_NODE),
+        ("open", mesh_pod::EXCLUDED_PORTS),
+    ] {
+        mesh.catalog.add(pod(service, "shop", key));
+        let (service, namespace) = (service.to_owned(), "shop".to_owned());
+        let route =
+            ServiceRoute { name: service.clone(), service, namespace, addresses: Vec::new() };
+        mesh.catalog.add(member(&json!({"Service": ServiceRoute::SERVICE, "Meta": route.meta()})));
+    }
+    mesh.catalog.add(pod("bank", "bank", ""));
+    mesh.settings.peers = Some(["west".to_owned()].into());
+    let base = [
+        r#"proxy-defaults global {"Config": {"protocol": "http"}}"#,
+        r#"service-resolver api {"Subsets": {"v1": {"Filter": "full"}, "v2": {"Filter": "empty"}}}"#,
+        r#"service-intentions api {"Sources": [{"Name": "Web", "Action": "allow"}]}"#,
+        r#"service-intentions rich {"Sources": [{"Name": "edge", "Action": "allow"}]}"#,
+    ];
+    let all: Vec<_> = base.iter().chain(entries).map(|it| entry(it)).collect();
+    for kind in Observation::KINDS {
+        mesh.set_entries(kind, all.iter().filter(|it| it.kind() == kind).cloned().collect());
+    }
+    mesh
+}
+
+fn assessed(text: &str, mesh: &mut Observation, reader: &Reader) -> Assessment {
+    let first = assess(&entry(text), mesh, reader);
+    assert_eq!(first.is_incomplete, !first.subsets.is_empty(), "{text}");
+    mesh.subsets.extend(first.subsets.into_iter().map(|it| (it.clone(), it.filter == "full")));
+    assess(&entry(text), mesh, reader)
+}
+
+const ROUTER: &str =
+    r#"service-router api {"Routes": [{"Match": {"HTTP": {"PathPrefix": "/a"}}}]}"#;
+const SPLITTER: &str = r#"service-splitter api {"Splits": [{"Weight": 100, "ServiceSubset": "v1"}, {"Weight": 0, "ServiceSubset": "v2"}]}"#;
+const OPEN: &str = r#"service-intentions * {"Sources": [{"Name": "*", "Action": "allow"}]}"#;
+
+/// Entries, with the findings about the first one.
+#[rustfmt::skip]
+const CASES: &[(&[&str], &[Reason])] = &[
+    (&[ROUTER], &[NeedsEnvoy]),
+    (&[ROUTER, r#"service-intentions api {"Sources": [{"Name": "edge", "Action": "allow"}, {"Name": "*", "Action": "deny"}]}"#, OPEN], &[]),
+    (&[r#"service-router rich {"Routes": [{"Destination": {"NumRetries": 2}}]}"#], &[]),
+    (&[r#"service-router rich {"Routes": [{"Destination": {"NumRetries": 2}}]}"#, OPEN], &[NeedsEnvoy]),
+    (&[r#"service-router api {"Routes": [{"Destination": {"ServiceSubset": "v1"}}, {}]}"#], &[Unused]),
+    (&[SPLITTER], &[]),
+    (&[SPLITTER, r#"service-router api {"Routes": [{"Destination": {"ServiceSubset": "v1"}}]}"#], &[Unused]),
+    (&[r#"service-splitter api {"Splits": [{"Weight": 90}, {"Weight": 10, "ServiceSubset": "v2"}]}"#], &[EmptyTarget]),
+    (&[r#"service-splitter api {"Splits": [{"Weight": 100, "Service": "rich"}]}"#], &[TargetDenied]),
+    (&[r#"service-splitter virtual {"Splits": [{"Weight": 100, "Service": "api"}]}"#], &[]),
+    (&[r#"service-splitter bank {"Splits": [{"Weight": 100}]}"#], &[NotRouted]),
+    (&[r#"service-resolver alias {"Redirect": {"Service": "typo"}}"#], &[EmptyTarget]),
+    (&[r#"service-resolver a {"Redirect": {"Service": "b"}}"#, r#"service-resolver b {"Redirect": {"Service": "a"}}"#], &[NotInMesh]),
+    (&[r#"service-resolver api {"DefaultSubset": "v2", "Subsets": {"v2": {"Filter": "empty"}}}"#], &[EmptyTarget]),
+    (&[r#"service-resolver api {"Failover": {"*": {"Targets": [{"Peer": "west"}]}}}"#], &[NeedsEnvoy]),
+    (&[r#"service-resolver rich {"Failover": {"*": {"Targets": [{"Peer": "west"}]}}}"#], &[]),
+    (&[r#"service-resolver rich {"Redirect": {"Peer": "east"}}"#], &[UnknownCluster]),
+    (&[r#"service-resolver api {"Failover": {"*": {"Datacenters": ["dc9"]}}}"#], &[UnknownCluster]),
+    (&[r#"service-resolver api {"LoadBalancer": {"Policy": "maglev"}}"#], &[NeedsEnvoy]),
+    (&[r#"service-intentions api {"Sources": [{"Name": "web", "Action": "deny"}]}"#], &[]),
+    (&[r#"service-intentions typo {"Sources": [{"Name": "web", "Action": "deny"}]}"#], &[NotInMesh]),
+    (&[r#"service-intentions api {"Sources": [{"Name": "typo", "Action": "deny"}]}"#], &[NotInMesh]),
+    (&[r#"service-intentions open {"Sources": [{"Name": "web", "Action": "deny"}]}"#], &[NotEnforced]),
+    (&[r#"service-intentions api {"Sources": [{"Name": "web", "Action": "deny", "DryRun": true}]}"#], &[DryRun]),
+    (&[r#"service-intentions api {"Sources": [{"Name": "web", "Permissions": [{"Action": "allow"}]}]}"#], &[CallsDenied]),
+    (&[r#"service-intentions rich {"Sources": [{"Name": "web", "Permissions": [{"Action": "allow"}]}]}"#], &[]),
+    (&[r#"service-intentions alias {"Sources": [{"Name": "web", "Action": "deny"}]}"#, r#"service-resolver alias {"Redirect": {"Service": "api"}}"#], &[Unused]),
+    (&[r#"service-defaults api {"Protocol": "http", "MaxInboundConnections": 5}"#], &[]),
+    (&[r#"service-defaults typo {"Protocol": "http"}"#], &[NotInMesh]),
+    (&[r#"service-defaults api {"Protocol": "grpc"}"#], &[NeedsEnvoy]),
+    (&[r#"service-defaults api {"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 5}}}"#], &[CallsDenied]),
+    (&[r#"service-defaults rich {"Protocol": "tcp", "LocalRequestTimeoutMs": 5}"#], &[NeedsHttp]),
+    (&[r#"service-defaults rich {"MutualTLSMode": "permissive"}"#], &[UnsupportedField]),
+    (&[r#"proxy-defaults global {"Config": {"protocol": "http"}}"#], &[]),
+    (&[r#"proxy-defaults global {"AccessLogs": {"Enabled": true}}"#], &[NeedsEnvoy]),
+    (&[r#"mesh mesh {"HTTP": {"SanitizeXForwardedClientCert": true}}"#], &[CallsDenied]),
+    (&[r#"mesh mesh {"ValidateClusters": true}"#], &[UnsupportedField]),
+    (&[r#"ingress-gateway door {"Listeners": [{"Services": [{"Name": "api"}]}]}"#], &[NotInMesh, TargetDenied]),
+    (&[r#"exported-services default {"Services": [{"Name": "api", "Consumers": [{"Peer": "east"}]}]}"#], &[UnknownCluster]),
+    (&["jwt-provider login {}"], &[Unused]),
+];
+
+#[test]
+fn each_kind_reports_what_has_no_effect() {
+    let wrong = CASES.iter().filter_map(|(entries, expected)| {
+        let found = assessed(entries[0], &mut mesh(entries), &Reader::Administrator).findings;
+        found.iter().map(|it| &it.reason).ne(*expected).then(|| format!("{entries:?}: {found:?}"))
+    });
+    assert_eq!(Vec::from_iter(wrong).join("\n"), "");
+}
+
+#[test]
+fn other_namespaces_do_not_change_what_a_team_reads() {
+    let probe = r#"service-intentions api {"Sources": [{"Name": "bank", "Action": "allow"}, {"Name": "x", "Peer": "west", "Action": "allow"}]}"#;
+    for text in [probe, ROUTER] {
+        let read = |has_others: bool, is_public: bool| {
+            let mut mesh = mesh(&[probe, ROUTER]);
+            mesh.settings.is_public = is_public;
+            if !has_others {
+                mesh.catalog.remove(&pod("bank", "bank", ""));
+                mesh.settings.peers = None;
+            }
+            assessed(text, &mut mesh, &Reader::Team("shop".to_owned()))
+        };
+        assert_eq!(read(true, false), read(false, false));
+        assert_ne!(read(true, true), read(false, true));
+    }
+}
+
+#[test]
+fn a_large_open_mesh_has_short_messages() {
+    let routers: Vec<_> = (0..1000).map(|it| ROUTER.replace("api", &format!("s{it}"))).collect();
+    let mut mesh = mesh(&Vec::from_iter(routers.iter().map(String::as_str).chain([OPEN])));
+    let template = pod("s", "shop", "");
+    for number in 0..20_000 {
+        mesh.catalog.add(Member { service: format!("s{}", number % 2000), ..template.clone() });
+    }
+    for router in &routers {
+        let message = assess(&entry(router), &mesh, &Reader::Administrator).message();
+        assert!(message.len() < 500 && message.contains(" and others)"), "{message}");
+    }
+}
