@@ -29,6 +29,8 @@ pub(crate) struct Machine {
     verified: Option<SocketAddr>,
     /// Verified address of the service behind a sidecar, as `NAME.service.consul` returns it.
     dialed: Option<SocketAddr>,
+    /// Raft index of its registration.
+    created: u64,
     is_critical: bool,
     is_warning: bool,
     description: Description,
@@ -55,6 +57,7 @@ impl Machine {
             address,
             verified,
             dialed: verified.zip(local_port).map(|(it, port)| SocketAddr::new(it.ip(), port)),
+created: row.service.create_index,
             is_critical: has(Status::Critical),
             is_warning: has(Status::Warning),
             description: Description::of(row),
@@ -79,8 +82,8 @@ pub(crate) struct Machines {
     all: BTreeMap<InstanceName, Machine>,
     /// By the name of the service in lower case.
     services: Index<String, InstanceName>,
-    proxies: Index<SocketAddr, InstanceName>,
-    dialed: Index<SocketAddr, InstanceName>,
+    /// By both verified addresses, the oldest one first.
+    claims: Index<SocketAddr, (u64, InstanceName)>,
     terminating_gateways: BTreeSet<InstanceName>,
     pub is_loaded: bool,
 }
@@ -105,12 +108,9 @@ impl Machines {
         if let Some(service) = &machine.service {
             self.services.set(service.to_lowercase(), name.clone(), is_present);
         }
-        if let Some(address) = machine.verified {
-            self.proxies.set(address, name.clone(), is_present);
-        }
-        if let Some(address) = machine.dialed {
-            self.dialed.set(address, name.clone(), is_present);
-        }
+for address in machine.verified.into_iter().chain(machine.dialed) {
+self.claims.set(address, (machine.created, name.clone()), is_present);
+}
         if is_present && machine.is_terminating_gateway {
             self.terminating_gateways.insert(name.clone());
         } else {
@@ -127,9 +127,14 @@ impl Machines {
         !self.terminating_gateways.is_empty()
     }
 
+    /// Returns the oldest instance with an address, so that a later registration cannot take it.
+    fn owner(&self, address: SocketAddr) -> Option<&Machine> {
+        self.all.get(&self.claims.get(address).next()?.1)
+    }
+
     /// Returns whether a proxy or gateway listens at an address.
     pub(crate) fn is_proxy(&self, address: SocketAddr) -> bool {
-        self.proxies.has(address)
+        self.owner(address).is_some_and(|it| it.verified == Some(address))
     }
 
     /// Returns the addresses of the services behind sidecars.
@@ -137,11 +142,9 @@ impl Machines {
         self.all.values().filter_map(|it| it.dialed).filter(|it| !self.is_proxy(*it))
     }
 
-    /// Returns the sidecars of the service at one of these addresses; `None` for other addresses.
+    /// Returns the sidecar of the service at one of these addresses; `None` for other addresses.
     pub(crate) fn at(&self, address: SocketAddr) -> Option<Vec<Instance>> {
-        let names = self.dialed.get(address).filter(|_| !self.is_proxy(address));
-        let found = Vec::from_iter(names.filter_map(|name| self.all.get(name)?.instance()));
-        (!found.is_empty()).then_some(found)
+Some(vec![self.owner(address).filter(|it| it.verified != Some(address))?.instance()?])
     }
 
     /// Returns the healthy instances of a target in this datacenter.

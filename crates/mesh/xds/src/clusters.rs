@@ -405,6 +405,7 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
         "transport_socket": tls,
         "upstream_connection_options": options,
     });
+    crate::pod_calls::remove_default_limits(snapshot, &mut cluster);
     if let Some(metrics_name) = metrics_name {
         cluster["alt_stat_name"] = json!(metrics_name);
     }

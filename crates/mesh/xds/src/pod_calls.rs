@@ -4,23 +4,36 @@
 //! an abstract Unix socket for each service that the pod may call and that has HTTP requests or
 //! routing entries. Without such a socket, the node proxy makes the call itself. No call is lost
 //! while only one of them knows a service.
+//!
+//! A call that works through the node proxy must also work here, so Envoy's default timeouts and
+//! limits do not apply. Only config entries set them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh_node::routing::{ROUTING_KINDS, References, envoy_socket};
-use model::entry::ProxyDefaults;
+use model::entry::{ProxyDefaults, RouteDestination};
 use model::{EntryKind, Intention, IntentionRule, Json, WILDCARD, mesh_pod};
 
 use crate::document::Content;
 use crate::envoy::{self, extension, pipe};
 use crate::inputs::InputKey;
+use crate::routes::{configuration, retry_policy, routes_of};
 use crate::snapshot::{Role, Snapshot, Upstream};
 use crate::{filters, meter, transparent};
 
+/// Duration that turns a timeout off.
+const NO_TIMEOUT: &str = "0s";
+/// Further instances that are tried if one cannot be reached, as in the node proxy.
+const CONNECT_RETRIES: u64 = 3;
+
+fn is_pod(snapshot: &Snapshot<'_>) -> bool {
+    let meta = snapshot.proxy.service.meta.as_ref();
+    snapshot.role == Role::Sidecar && meta.is_some_and(|it| it.contains_key(mesh_pod::ENVOY_NODE))
+}
+
 /// Returns the intentions that can apply to the calls of a pod; `None` for other proxies.
 fn intentions(snapshot: &Snapshot<'_>) -> Option<Vec<Intention>> {
-    let meta = snapshot.proxy.service.meta.as_ref()?;
-    (snapshot.role == Role::Sidecar && meta.contains_key(mesh_pod::ENVOY_NODE)).then(|| {
+is_pod(snapshot).then(|| {
         snapshot.intentions(&InputKey::IntentionsFrom, &snapshot.service).unwrap_or_default()
     })
 }
@@ -90,7 +103,17 @@ pub(crate) fn services(snapshot: &Snapshot<'_>, global: &ProxyDefaults) -> BTree
 /// Returns the listener for one of these upstreams; `None` if Envoy would add nothing to its calls.
 pub(crate) fn listener(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Json> {
     upstream.chain.as_ref().filter(|chain| upstream.is_http() || !chain.default)?;
-    let chains = [json!({"filters": filters::upstream_filters(snapshot, upstream)?})];
+    let mut filters = filters::upstream_filters(snapshot, upstream)?;
+    let settings = &mut filters.last_mut()?["typed_config"];
+    if upstream.is_http() {
+        settings["rds"]["route_config_name"] = routes_name(upstream).into();
+        settings["stream_idle_timeout"] = NO_TIMEOUT.into();
+        settings["http_protocol_options"] = json!({"accept_http_10": true, "default_host_for_http_10": upstream.id});
+    } else {
+        settings["idle_timeout"] = NO_TIMEOUT.into();
+        settings["max_connect_attempts"] = (1 + CONNECT_RETRIES).into();
+    }
+    let chains = [json!({"filters": filters})];
     let path = format!("@{}", envoy_socket(&upstream.id));
     let mut found = envoy::listener("outbound_listener", &path, 0, "OUTBOUND", &chains);
     found["address"] = pipe(&path);
@@ -99,4 +122,38 @@ pub(crate) fn listener(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<J
     let message = "envoy.extensions.filters.listener.proxy_protocol.v3.ProxyProtocol";
     found["listener_filters"] = json!([extension("proxy_protocol", message, json!({}))]);
     Some(found)
+}
+
+/// Returns the name of the routes of that listener. A listed upstream keeps the defaults of Consul.
+fn routes_name(upstream: &Upstream) -> String {
+    format!("{}?pod", upstream.id)
+}
+
+/// Returns these routes.
+pub(crate) fn routes(upstream: &Upstream) -> Option<Json> {
+    let retries = RouteDestination { num_retries: CONNECT_RETRIES, ..RouteDestination::default() };
+    let mut routes = routes_of(upstream.chain.as_ref()?)?;
+    for action in routes.iter_mut().filter_map(|route| route.get_mut("route")) {
+        set_default(&mut action["timeout"], NO_TIMEOUT);
+        set_default(&mut action["retry_policy"], retry_policy(&retries));
+    }
+    Some(configuration(&routes_name(upstream), &routes))
+}
+
+/// Removes the limits that no entry has set from a cluster of a pod.
+pub(crate) fn remove_default_limits(snapshot: &Snapshot<'_>, cluster: &mut Json) {
+    if !is_pod(snapshot) {
+        return;
+    }
+    let breakers = &mut cluster["circuit_breakers"];
+    set_default(breakers, json!({"thresholds": [{}]}));
+    for name in ["max_connections", "max_pending_requests", "max_requests", "max_retries"] {
+        set_default(&mut breakers["thresholds"][0][name], u32::MAX);
+    }
+}
+
+fn set_default(field: &mut Json, value: impl Into<Json>) {
+    if field.is_null() {
+        *field = value.into();
+    }
 }

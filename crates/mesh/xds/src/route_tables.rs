@@ -12,7 +12,7 @@ use crate::meter::{self, Part, Plan};
 use crate::paths::{PathRule, start, traversal};
 use crate::routes::{INVALID, ambiguous, configuration, response, routes_of};
 use crate::snapshot::{Role, Snapshot, Upstream};
-use crate::{cluster_names, edge};
+use crate::{cluster_names, edge, pod_calls};
 
 /// Returns the routes of each HTTP upstream, or of each HTTP listener of a gateway.
 pub(crate) fn routes<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
@@ -29,11 +29,12 @@ pub(crate) fn routes<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
         };
         Some(configuration(&upstream.id, &routes))
     };
-    // The open connections of a pod still use the routes of a service that no longer has HTTP.
-    let upstreams =
-        snapshot.upstreams.iter().filter(|it| it.is_http() || snapshot.pod_calls.contains(&it.id));
+    let upstreams = snapshot.upstreams.iter().filter(|upstream| upstream.is_http());
     let parts = upstreams.map(|it| Part::new(&it.id, move || Vec::from_iter(of_upstream(it))));
-    Plan { own: Vec::new(), parts: parts.collect() }
+    // The open connections of a pod still use the routes of a service that no longer has HTTP.
+    let of_pod = snapshot.upstreams.iter().filter(|it| snapshot.pod_calls.contains(&it.id));
+    let of_pod = of_pod.map(|it| Part::new(&it.id, move || Vec::from_iter(pod_calls::routes(it))));
+    Plan { own: Vec::new(), parts: parts.chain(of_pod).collect() }
 }
 
 fn of_gateway(listener: gateway::GatewayListener) -> Option<Json> {

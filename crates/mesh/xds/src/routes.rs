@@ -215,7 +215,7 @@ fn parameter_matcher(QueryMatch { name, present: _, exact, regex }: &QueryMatch)
 }
 
 /// Returns when a request is repeated; `None` for never.
-fn retry_policy(destination: &RouteDestination) -> Option<Json> {
+pub(crate) fn retry_policy(destination: &RouteDestination) -> Option<Json> {
     let mut reasons: Vec<&str> = destination.retry_on.iter().map(String::as_str).collect();
     if destination.retry_on_connect_failure {
         reasons.push("connect-failure");

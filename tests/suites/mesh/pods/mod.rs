@@ -92,11 +92,14 @@ fn a_split_moves_the_calls_to_a_service_without_a_failure() {
             reach(&node.virtual_address("api"), "v2");
             reach(&format!("{}:8080", v1.address), "v1");
             reach("10.96.0.7:81", "v1 v2");
-            let destination = json!({"ServiceSubset": "v1"});
+            let limit = "/header/x-envoy-expected-rq-timeout-ms";
+            assert_eq!(get(with_envoy, SERVICE, limit).as_deref(), Ok("v2 "), "no default timeout");
+            let destination = json!({"ServiceSubset": "v1", "RequestTimeout": "90s"});
             let route =
-                json!({"Match": {"HTTP": {"PathPrefix": "/old"}}, "Destination": destination});
+                json!({"Match": {"HTTP": {"PathPrefix": "/header"}}, "Destination": destination});
             node.set("router", "api", json!({"Routes": [route]}));
-            until_all("v1", || moved.get("/old"));
+            until_all("v1", || moved.get(limit));
+assert_eq!(get(with_envoy, SERVICE, limit).as_deref(), Ok("v1 90000"));
             for kind in ["router", "splitter", "resolver", "defaults"] {
                 node.delete(kind, "api");
             }
@@ -133,6 +136,10 @@ fn calls_reach_machines_and_fail_over_without_any_pod() {
         for address in ["10.88.0.1:7000", &node.virtual_address("billing"), &alias] {
             reach(address, "machine");
         }
+        // A later registration cannot take the address of a sidecar or of its service.
+        let proxy = json!({"DestinationServiceName": "late", "LocalServicePort": 21000});
+        let late = json!({"Kind": "connect-proxy", "Name": "a-proxy", "Port": 7000, "Proxy": proxy});
+        node.agent.put("/v1/agent/service/register", &late.to_string());
         let _api = start_machine(&node, "api", 7001);
         reach(SERVICE, "machine v1 v2");
         node.agent.put("/v1/agent/service/deregister/api", "");
@@ -188,16 +195,14 @@ fn until_listeners(pod: &Pod, wanted: &[&str]) {
 #[test]
 fn proxies_do_not_grow_with_services_that_a_pod_may_not_call() {
     with_node(|node, [plain, with_envoy, v1, v2]| {
-        // More than the connections that the agent allows.
-        for number in 0..220 {
-            node.set(
-                "resolver",
-                &format!("other-{number}"),
-                json!({"Redirect": {"Service": "secret"}}),
-            );
-        }
         start_api(&node, [v1, v2]);
         node.add(plain, "web", "v1");
+        until(plain, SERVICE, "v1 v2");
+        let files = || std::fs::read_dir(format!("/proc/{}/fd", node.proxy[1].0.id())).expect("the proxy").count();
+        let (before, others) = (files(), Vec::from_iter((0..40).map(|it| format!("other-{it}"))));
+        for name in &others {
+            node.set("resolver", name, json!({"Redirect": {"Service": "secret"}}));
+        }
         node.set("resolver", "store", json!({"Redirect": {"Service": "api"}}));
         node.set("defaults", "news", json!({"Protocol": "http"}));
         node.set("defaults", "db", json!({"Protocol": "tcp"}));
@@ -207,12 +212,16 @@ fn proxies_do_not_grow_with_services_that_a_pod_may_not_call() {
         until_listeners(with_envoy, &["api", "store"]);
         let clusters = get(with_envoy, "127.0.0.1:19000", "/clusters").expect("the clusters");
         assert!(!clusters.contains("secret") && !clusters.contains("news"), "{clusters}");
+        assert!(clusters.contains("::max_requests::4294967295"), "{clusters}");
+        eventually("no query for each service", TIMEOUT, || {
+            if files() < before + others.len() / 2 { Ok(()) } else { Err(files().to_string()) }
+        });
         let token = node.token(&[]);
         let (agent, path) = (node.agent.address().port(8500), "/v1/internal/service-virtual-ips");
         let hidden = tests::http::request(agent, "GET", path, &[("X-Consul-Token", &token)], b"");
         assert_eq!(hidden.expect("a response").json(), json!({}));
 
-        (0..220).for_each(|number| node.delete("resolver", &format!("other-{number}")));
+for name in &others { node.delete("resolver", name); }
         node.intention("*", "allow");
         until_listeners(with_envoy, &["api", "news", "store"]);
         node.intention("news", "deny");
