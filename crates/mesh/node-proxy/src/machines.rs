@@ -57,7 +57,7 @@ impl Machine {
             address,
             verified,
             dialed: verified.zip(local_port).map(|(it, port)| SocketAddr::new(it.ip(), port)),
-created: row.service.create_index,
+            created: row.service.create_index,
             is_critical: has(Status::Critical),
             is_warning: has(Status::Warning),
             description: Description::of(row),
@@ -108,9 +108,9 @@ impl Machines {
         if let Some(service) = &machine.service {
             self.services.set(service.to_lowercase(), name.clone(), is_present);
         }
-for address in machine.verified.into_iter().chain(machine.dialed) {
-self.claims.set(address, (machine.created, name.clone()), is_present);
-}
+        for address in machine.verified.into_iter().chain(machine.dialed) {
+            self.claims.set(address, (machine.created, name.clone()), is_present);
+        }
         if is_present && machine.is_terminating_gateway {
             self.terminating_gateways.insert(name.clone());
         } else {
@@ -144,7 +144,7 @@ self.claims.set(address, (machine.created, name.clone()), is_present);
 
     /// Returns the sidecar of the service at one of these addresses; `None` for other addresses.
     pub(crate) fn at(&self, address: SocketAddr) -> Option<Vec<Instance>> {
-Some(vec![self.owner(address).filter(|it| it.verified != Some(address))?.instance()?])
+        Some(vec![self.owner(address).filter(|it| it.verified != Some(address))?.instance()?])
     }
 
     /// Returns the healthy instances of a target in this datacenter.

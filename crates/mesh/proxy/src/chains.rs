@@ -176,7 +176,7 @@ async fn follow_chains(
     }
 }
 
-async fn read_chain(client: &Api, service: &str) -> Result<DiscoveryChain, ProxyError> {
+pub(crate) async fn read_chain(client: &Api, service: &str) -> Result<DiscoveryChain, ProxyError> {
     // A chain that is older than the lists would not be read again.
     let options = QueryOptions { consistent: true, ..QueryOptions::default() };
     let found = client.read_text("/v1/discovery-chain", service, &[], &options).await?;

@@ -75,7 +75,7 @@ pub async fn run(
     grace: Duration,
 ) -> Result<(), ProxyError> {
     let ProxyConfig { service, access_logs, .. } = settings.borrow_and_update().clone();
-    let datacenter = registration::datacenter(&client);
+    let datacenter = registration::datacenter(&client, &service);
     let Some(datacenter) = stop.run_until_cancelled(datacenter).await else { return Ok(()) };
     let client = Api::from(client);
     let connections = TaskTracker::new();

@@ -118,12 +118,17 @@ pub async fn sidecar_of(client: &Client, instance: &str) -> Result<String, Proxy
 }
 
 /// Returns the datacenter of the agent. Waits until the agent is reachable.
-pub(crate) async fn datacenter(client: &Client) -> String {
+pub(crate) async fn datacenter(client: &Client, service: &str) -> String {
     let mut failures = 0;
     loop {
         match read_datacenter(client).await {
             Ok(datacenter) => return datacenter,
             Err(error) => {
+                // The token of a service lacks `agent:read`.
+                if let Ok(chain) = crate::chains::read_chain(&client.clone().into(), service).await
+                {
+                    return chain.datacenter;
+                }
                 failures += 1;
                 tracing::warn!(target: "agent::proxy", %error, "cannot ask the agent for its datacenter, will retry");
                 sleep(backoff(failures)).await;

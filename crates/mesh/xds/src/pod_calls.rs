@@ -33,7 +33,7 @@ fn is_pod(snapshot: &Snapshot<'_>) -> bool {
 
 /// Returns the intentions that can apply to the calls of a pod; `None` for other proxies.
 fn intentions(snapshot: &Snapshot<'_>) -> Option<Vec<Intention>> {
-is_pod(snapshot).then(|| {
+    is_pod(snapshot).then(|| {
         snapshot.intentions(&InputKey::IntentionsFrom, &snapshot.service).unwrap_or_default()
     })
 }
@@ -108,7 +108,8 @@ pub(crate) fn listener(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<J
     if upstream.is_http() {
         settings["rds"]["route_config_name"] = routes_name(upstream).into();
         settings["stream_idle_timeout"] = NO_TIMEOUT.into();
-        settings["http_protocol_options"] = json!({"accept_http_10": true, "default_host_for_http_10": upstream.id});
+        settings["http_protocol_options"] =
+            json!({"accept_http_10": true, "default_host_for_http_10": upstream.id});
     } else {
         settings["idle_timeout"] = NO_TIMEOUT.into();
         settings["max_connect_attempts"] = (1 + CONNECT_RETRIES).into();

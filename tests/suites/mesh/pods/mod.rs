@@ -99,7 +99,7 @@ fn a_split_moves_the_calls_to_a_service_without_a_failure() {
                 json!({"Match": {"HTTP": {"PathPrefix": "/header"}}, "Destination": destination});
             node.set("router", "api", json!({"Routes": [route]}));
             until_all("v1", || moved.get(limit));
-assert_eq!(get(with_envoy, SERVICE, limit).as_deref(), Ok("v1 90000"));
+            assert_eq!(get(with_envoy, SERVICE, limit).as_deref(), Ok("v1 90000"));
             for kind in ["router", "splitter", "resolver", "defaults"] {
                 node.delete(kind, "api");
             }
@@ -138,7 +138,8 @@ fn calls_reach_machines_and_fail_over_without_any_pod() {
         }
         // A later registration cannot take the address of a sidecar or of its service.
         let proxy = json!({"DestinationServiceName": "late", "LocalServicePort": 21000});
-        let late = json!({"Kind": "connect-proxy", "Name": "a-proxy", "Port": 7000, "Proxy": proxy});
+        let late =
+            json!({"Kind": "connect-proxy", "Name": "a-proxy", "Port": 7000, "Proxy": proxy});
         node.agent.put("/v1/agent/service/register", &late.to_string());
         let _api = start_machine(&node, "api", 7001);
         reach(SERVICE, "machine v1 v2");
@@ -198,7 +199,11 @@ fn proxies_do_not_grow_with_services_that_a_pod_may_not_call() {
         start_api(&node, [v1, v2]);
         node.add(plain, "web", "v1");
         until(plain, SERVICE, "v1 v2");
-        let files = || std::fs::read_dir(format!("/proc/{}/fd", node.proxy[1].0.id())).expect("the proxy").count();
+        let files = || {
+            std::fs::read_dir(format!("/proc/{}/fd", node.proxy[1].0.id()))
+                .expect("the proxy")
+                .count()
+        };
         let (before, others) = (files(), Vec::from_iter((0..40).map(|it| format!("other-{it}"))));
         for name in &others {
             node.set("resolver", name, json!({"Redirect": {"Service": "secret"}}));
@@ -221,7 +226,9 @@ fn proxies_do_not_grow_with_services_that_a_pod_may_not_call() {
         let hidden = tests::http::request(agent, "GET", path, &[("X-Consul-Token", &token)], b"");
         assert_eq!(hidden.expect("a response").json(), json!({}));
 
-for name in &others { node.delete("resolver", name); }
+        for name in &others {
+            node.delete("resolver", name);
+        }
         node.intention("*", "allow");
         until_listeners(with_envoy, &["api", "news", "store"]);
         node.intention("news", "deny");

@@ -117,7 +117,9 @@ impl Node {
         let mut command = self.command(&[service], &["envoy", "-envoy-binary", &envoy]);
         command.args(["-node-name=kubernetes-pods", "-wait=60s", "-proxy-id", &pod.uid]);
         command.args(["--", "--log-level", "warning", "--concurrency", "1"]);
-        let running = pod.inside(|| Running::start(&mut command, &self.dir.path().join(pod.address.to_string())));
+        let running = pod.inside(|| {
+            Running::start(&mut command, &self.dir.path().join(pod.address.to_string()))
+        });
         eventually("Envoy to be ready", TIMEOUT, || get(pod, "127.0.0.1:19000", "/ready"));
         running
     }
