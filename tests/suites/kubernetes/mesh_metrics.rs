@@ -46,7 +46,7 @@ pub fn one_setting(environment: &Environment) -> Result<()> {
     let route = on_node(environment).args(["ip", "-j", "route", "get", server]).output()?;
     let route: Value = serde_json::from_slice(&route.stdout)?;
     let address = host_and_port(route[0]["prefsrc"].as_str().context("no route")?, PORT);
-    let had_mesh = read(kubectl, &["consulcluster/consul"])?["spec"]["mesh"]["enabled"] == true;
+    let before = read(kubectl, &["consulcluster/consul"])?["spec"].take();
     let mesh =
         json!({"enabled": true, "plaintext": "Refused", "envoyImage": environment.envoy_image});
     patch(kubectl, &json!({"mesh": mesh, "metrics": {"prometheus": format!("http://{address}")}}))?;
@@ -71,8 +71,7 @@ pub fn one_setting(environment: &Environment) -> Result<()> {
         .current_dir(&dir)
         .stderr(Stdio::null())
         .spawn()?;
-    let result =
-        wait_for("the calls on the map", 3 * CHANGED_MAX, || check_map(environment).map(Some));
+    let result = calls_and_outage(environment);
     prometheus.kill()?;
     prometheus.wait()?;
     result?;
@@ -85,8 +84,8 @@ pub fn one_setting(environment: &Environment) -> Result<()> {
     ])?;
     kubectl.run(&["delete", "namespace", NAMESPACE, "--timeout=180s"])?;
     kubectl.run(&["delete", "pod/scraper"])?;
-    patch(kubectl, &json!({"metrics": {"prometheus": null}}))?;
-    if had_mesh { Ok(()) } else { disable_mesh(kubectl) }
+    patch(kubectl, &json!({"metrics": {"prometheus": before["metrics"]["prometheus"]}}))?;
+    if before["mesh"]["enabled"] == true { Ok(()) } else { disable_mesh(kubectl) }
 }
 
 fn deploy(environment: &Environment) -> Result<()> {
@@ -162,7 +161,22 @@ fn only_metrics_are_open(kubectl: &Kubectl) -> Result<()> {
     Ok(())
 }
 
-fn check_map(environment: &Environment) -> Result<()> {
+fn calls_and_outage(environment: &Environment) -> Result<()> {
+    let calls = [
+        ("till", "/Requests/Subsets//Total"),
+        ("till", "/Requests/Versions/v7/Total"),
+        ("thief", "/Connections/Rates/Total"),
+        ("thief", "/Requests/Rates/Denied"),
+    ];
+    wait_for("the calls on the map", CHANGED_MAX, || check_map(environment, &calls).map(Some))?;
+    let kubectl = &environment.kubectl;
+    kubectl.run(&["delete", "-n", NAMESPACE, "pod/stock"])?;
+    let failures = [("till", "/Requests/Rates/Failed"), ("thief", "/Connections/Rates/Failed")];
+    wait_for("the outage on the map", CHANGED_MAX, || check_map(environment, &failures).map(Some))
+}
+
+/// Checks that these rates of these callers are positive.
+fn check_map(environment: &Environment, rates: &[(&str, &str)]) -> Result<()> {
     let kubectl = &environment.kubectl;
     let server =
         address_of(&read(kubectl, &["pod/consul-server-0"])?, 8500).context("no address")?;
@@ -185,12 +199,7 @@ fn check_map(environment: &Environment) -> Result<()> {
     };
     let (_, text) = get("traffic")?;
     let map: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
-    for (source, pointer) in [
-        ("till", "/Requests/Subsets//Total"),
-        ("till", "/Requests/Versions/v7/Total"),
-        ("thief", "/Connections/Rates/Total"),
-        ("thief", "/Requests/Rates/Denied"),
-    ] {
+    for &(source, pointer) in rates {
         let mut services = map["Services"].as_array().into_iter().flatten();
         let at = services.position(|it| it["Name"] == source && it["Metrics"] == "Complete");
         let calls =

@@ -255,12 +255,23 @@ impl PodProxy {
         let handled = match Box::pin(self.path(destination)).await {
             Ok(Path::Envoy(envoy)) => pass_to_envoy(stream, envoy, address, destination).await,
             Ok(Path::Mesh(service, found)) => self.call(stream, address, service, found).await,
-            Ok(Path::Outside) => self.pass(stream, destination).await,
+            Ok(Path::Outside) => {
+                self.pass(stream, destination).await.inspect_err(|_| self.count_outage(destination))
+            }
             Err(cause) => Err(cause),
         };
         if let Err(cause) = handled {
             let service = &self.service;
             tracing::info!(target: "agent::proxy", service, %destination, %cause, "cannot connect a pod");
+        }
+    }
+
+    /// Counts a failed plain connection if it was for a service of the mesh. Kubernetes refuses the
+    /// connections to a Service without ready pods.
+    fn count_outage(&self, destination: SocketAddr) {
+        if let Some(call) = discovery::named(&self.node, &self.uid, destination) {
+            let purpose = Purpose::Upstream { service: call.service, datacenter: String::new() };
+            self.monitor(purpose).count_without_instance();
         }
     }
 

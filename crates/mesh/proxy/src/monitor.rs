@@ -65,6 +65,11 @@ impl Monitor {
             .count(Ends::Incoming { source: caller.to_owned(), destination, version }, outcome);
     }
 
+    /// Counts a connection that has failed because the upstream has no instance.
+    pub fn count_without_instance(&self) {
+        self.count_outgoing(None, Outcome::Failed);
+    }
+
     /// Counts a connection to an instance, or to the upstream if it has none.
     pub(crate) fn count_outgoing(&self, instance: Option<&Instance>, outcome: Outcome) -> OpenCall {
         let ends = Ends::Outgoing {

@@ -79,7 +79,7 @@ pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
     if candidates.instances.is_empty() {
         let cause = ConnectionError::NoInstance;
         record.failed(&cause);
-        monitor.count_outgoing(None, Outcome::Failed);
+        monitor.count_without_instance();
         return Err(cause);
     }
     let mut failures = Vec::new();

@@ -119,6 +119,8 @@ pub(super) struct Pair {
     pub open: f64,
     /// Some callers use a proxy that does not read HTTP.
     pub has_tcp_callers: bool,
+    /// Rate of the connections of these callers that have reached no instance.
+    pub unreached: f64,
 }
 
 /// All reports in a window.
@@ -235,7 +237,10 @@ impl Pair {
         if is_complete && !self.has_tcp_callers && sent.total > 0.0 {
             return consistent(sent.total, failed, denied);
         }
-        consistent(sent.total.max(received.total), failed.max(received.failed), denied)
+        let total = sent.total.max(received.total);
+        // No proxy has seen the request for which such a connection was opened.
+        let lost = if total > 0.0 { self.unreached } else { 0.0 };
+        consistent(total + lost, failed.max(received.failed) + lost, denied)
     }
 
     fn connection_rates(&self, is_complete: bool) -> TrafficRates {

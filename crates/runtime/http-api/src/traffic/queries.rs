@@ -167,7 +167,9 @@ impl Metric {
                 Self::EnvoyConnectionsReceived | Self::ConnectionsReceived => {
                     (&mut pair.connections.of_destination, rates)
                 }
-                Self::EnvoyConnectionsTried | Self::ConnectionsSent => {
+                Self::EnvoyConnectionsTried => (&mut pair.connections.of_source, rates),
+                Self::ConnectionsSent => {
+                    pair.unreached += rates.failed;
                     (&mut pair.connections.of_source, rates)
                 }
                 // They are among the tried ones.
