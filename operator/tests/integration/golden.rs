@@ -42,6 +42,7 @@ const CASES: &[(&str, &str, Option<&str>)] = &[
           extraAuthorities: {name: company, key: roots}}, acl: {enabled: true}, \
           networkPolicy: {enabled: true, agents: [{cidr: 10.9.0.0/16}], clients: [{namespaceLabels: {team: a}}], \
           peers: [{cidr: 192.0.2.0/24}]}, peering: {clusterName: east, service: {type: NodePort, nodePort: 30503}}, \
+          metrics: {prometheus: 'http://prometheus.monitoring:9090'}, \
           disruption: {maxUnavailable: 2}, mesh: {enabled: true, plaintext: Refused}}",
         Some("10.96.0.53"),
     ),
