@@ -24,11 +24,13 @@ pub struct TrafficMap {
 #[derive(Debug, JsonSchema, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct TrafficService {
+    /// Name of the service.
     name: String,
     /// Datacenter, if it is not the datacenter of the agent.
     datacenter: Option<String>,
     /// The service belongs to a peer.
     peer: bool,
+    /// Proxies of the service that report.
     metrics: TrafficCoverage,
 }
 
@@ -62,6 +64,7 @@ struct TrafficCalls {
 #[derive(Debug, Default, JsonSchema, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct TrafficFlow {
+    /// Rates of all subsets and versions.
     rates: TrafficRates,
     /// Calls by the subset that the source has chosen, which can be empty.
     subsets: Parts,
@@ -75,7 +78,9 @@ struct TrafficFlow {
 pub(super) struct TrafficRates {
     /// All calls, including failed and denied ones.
     pub total: f64,
+    /// Calls that have failed.
     pub failed: f64,
+    /// Calls that an intention has denied.
     pub denied: f64,
 }
 
