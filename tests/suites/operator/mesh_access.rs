@@ -156,6 +156,14 @@ pub fn names(world: &World) {
     let ledger = run_service(world, "bank", "ledger", "n1", "10.244.3.3");
     has("ledger", 1);
     has("consul-mesh__thief", 2);
+    let (labels, port) =
+        (json!({"app": "books"}), json!({"consul.hashicorp.com/connect-service-port": "80"}));
+    world.patch(&path_of(&ledger), &json!({"metadata": {"labels": labels, "annotations": port}}));
+    let books = world.create(&json!({
+        "apiVersion": "v1", "kind": "Service", "metadata": {"name": "books", "namespace": "bank"},
+        "spec": {"selector": labels, "ports": [{"port": 80}]},
+    }));
+    has("kubernetes-mesh-routes", 1);
     world
         .call("DELETE", &format!("{}?gracePeriodSeconds=0", path_of(&ledger)), None)
         .expect("the pod is deleted");
@@ -165,6 +173,10 @@ pub fn names(world: &World) {
     has("ledger__consul-mesh__thief", 1);
     run_service(world, "thief", "LEDGER", "n2", "10.244.3.5");
     has("ledger__consul-mesh__thief", 2);
+    // The Service stays routed without pods, so that its calls can fail over.
+    has("kubernetes-mesh-routes", 1);
+    world.delete(&path_of(&books));
+    has("kubernetes-mesh-routes", 0);
     has("ledger", 0);
     super::problems::wait_for_event(world, "thief", "belongs to another namespace");
 
