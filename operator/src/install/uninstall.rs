@@ -30,8 +30,8 @@ pub async fn release_all(client: &Client, namespace: Option<&str>) -> kube::Resu
             None => Api::all_with(client.clone(), &kind),
         };
         let objects = match api.list(&ListParams::default()).await {
-            // The definition and its resources are already deleted.
-            Err(kube::Error::Api(status)) if status.is_not_found() => continue,
+            // The kind has no definition. That response has no reason, which `is_not_found` needs.
+            Err(kube::Error::Api(status)) if status.code == 404 => continue,
             other => other?.items,
         };
         for object in objects

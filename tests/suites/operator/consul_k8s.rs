@@ -81,6 +81,14 @@ fn enable(world: &World, is_enabled: bool) {
     world.patch(CLUSTER, &json!({"spec": {"consulK8s": {"enabled": is_enabled}}}));
 }
 
+/// Removes the finalizers in the namespace of the team, as the chart does when it is uninstalled.
+fn release(world: &World) {
+    let mut command = std::process::Command::new(world.operator().get_program());
+    command.env("KUBECONFIG", world.dir.path().join("operator"));
+    let output = command.args(["release", "--namespace", TEAM]).output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+}
+
 /// Installs a definition whose status has only the fields of consul-k8s, and a webhook like that
 /// of its controller. Returns the path of the webhook.
 fn install_old_chart(world: &World) -> String {
@@ -123,6 +131,8 @@ pub fn migration(world: &World) {
     for name in [HOME, TEAM, ADMIN] {
         world.namespace(name);
     }
+    // The operator can be uninstalled where these kinds are unknown.
+    release(world);
     let webhook = install_old_chart(world);
     let path = denial(world, "till", "till");
     let before = world.patch(&path, &json!({"metadata": {"finalizers": [OLD_FINALIZER]}}));
