@@ -660,6 +660,26 @@ spec:
                 x-kubernetes-validations:
                 - message: spec.client.updateMaxUnavailable must be a number of at least 1 or a percentage such as 10%
                   rule: string(self.updateMaxUnavailable).matches('^[1-9][0-9]*$|^[1-9][0-9]?%$|^100%$')
+              consulK8s:
+                description: Resources of consul-k8s, such as `ServiceDefaults` and `ServiceIntentions`.
+                nullable: true
+                properties:
+                  adminNamespaces:
+                    description: |-
+                      Other namespaces whose resources can declare any config entry, like those in the namespace
+                      of the cluster.
+                    items:
+                      pattern: ^[a-z0-9-]{1,63}$
+                      type: string
+                    type: array
+                  enabled:
+                    default: false
+                    description: |-
+                      Applies these resources from all namespaces to this cluster, with the permissions of a
+                      `ConsulConfigEntry` in their namespace. Turning it off deletes no config entry. Needs a
+                      trusted namespace.
+                    type: boolean
+                type: object
               datacenter:
                 default: dc1
                 description: Name of the datacenter. Immutable.
@@ -1109,12 +1129,24 @@ spec:
                   monitor: Auto
                 description: Monitoring.
                 properties:
+                  mesh:
+                    description: |-
+                      Lets Prometheus scrape the node proxies, and Envoy in new pods. Port 20200 of these pods
+                      then serves metrics to all callers. Defaults to true if `prometheus` is set.
+                    nullable: true
+                    type: boolean
                   monitor:
                     default: Auto
                     description: Creates a `ServiceMonitor` and a `PrometheusRule` for the Prometheus operator.
                     enum:
                     - Auto
                     - Disabled
+                    type: string
+                  prometheus:
+                    description: URL of Prometheus, from which the web UI draws the traffic map. It also enables `mesh`.
+                    maxLength: 512
+                    nullable: true
+                    pattern: ^https?://[^@?#\s]+$
                     type: string
                 type: object
               migration:
@@ -1641,6 +1673,38 @@ spec:
                         type: string
                     type: object
                 type: object
+              teams:
+                description: Namespaces with their own service names, keys and tokens. Needs a trusted namespace.
+                nullable: true
+                properties:
+                  login:
+                    default: false
+                    description: |-
+                      Lets each ServiceAccount of a team log in with the auth method `concord-teams`, for a token
+                      with all permissions of the team. Needs ACLs.
+                    type: boolean
+                  namespaceSelector:
+                    description: Labels of further namespaces.
+                    nullable: true
+                    properties:
+                      matchLabels:
+                        additionalProperties:
+                          type: string
+                        description: Labels that a namespace must all have.
+                        type: object
+                    required:
+                    - matchLabels
+                    type: object
+                    x-kubernetes-validations:
+                    - message: spec.teams.namespaceSelector.matchLabels needs a label
+                      rule: size(self.matchLabels) > 0
+                  namespaces:
+                    description: Names of the namespaces.
+                    items:
+                      pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                      type: string
+                    type: array
+                type: object
               tls:
                 default:
                   mode: OperatorManaged
@@ -1853,6 +1917,12 @@ spec:
               rule: '!has(self.tls.secrets) || has(self.tls.secrets.server) != has(self.externalServers)'
             - message: 'spec.server.network: HostPort opens the servers to the network of the nodes: it needs spec.gossip.encrypted, spec.tls.mode, and spec.acl.enabled with defaultPolicy deny'
               rule: self.server.network != 'HostPort' || self.gossip.encrypted && self.tls.mode != 'None' && self.acl.enabled && self.acl.defaultPolicy == 'deny'
+            - message: spec.consulK8s needs servers that the operator manages; use kubectl consul convert
+              rule: '!has(self.externalServers) || !has(self.consulK8s) || !self.consulK8s.enabled'
+            - message: 'spec.teams needs servers that the operator manages: remove it, or spec.externalServers'
+              rule: '!has(self.teams) || !has(self.externalServers)'
+            - message: spec.teams.login needs spec.acl.enabled
+              rule: '!has(self.teams) || !self.teams.login || self.acl.enabled'
             - message: 'spec.mesh needs the client agents: set spec.client.enabled'
               rule: '!self.mesh.enabled || self.client.enabled'
             - message: spec.federation.primaryDatacenter must be another one than spec.datacenter
@@ -1903,7 +1973,7 @@ spec:
                 description: |-
                   Ready, Available, Reconciling, Stalled, Degraded, QuorumLost and Secure, and with some specs
                   DNSReady, TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept,
-                  PrimaryReachable, RestartNeeded, Paused and Hibernated.
+                  PrimaryReachable, TeamsSeparated, RestartNeeded, Paused and Hibernated.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -1935,6 +2005,24 @@ spec:
                   - type
                   type: object
                 type: array
+              consulK8s:
+                description: Support for the resources of consul-k8s, if it is enabled.
+                nullable: true
+                properties:
+                  message:
+                    description: Cause and remedy, unless the phase is `Active`.
+                    type: string
+                  phase:
+                    description: Summary.
+                    enum:
+                    - Active
+                    - Standby
+                    - Conflict
+                    - Failed
+                    type: string
+                required:
+                - phase
+                type: object
               coreDNSSnippet:
                 description: ConfigMap with the block for CoreDNS, if you have to add it manually.
                 nullable: true
@@ -2265,6 +2353,45 @@ spec:
                 default: ''
                 description: Ready and desired servers, such as `3/3`.
                 type: string
+              teams:
+                description: Teams, if the cluster has or had `spec.teams`.
+                nullable: true
+                properties:
+                  namespaces:
+                    default: []
+                    description: Namespaces that are or were teams.
+                    items:
+                      description: State of one team.
+                      properties:
+                        message:
+                          description: Next step of a rename.
+                          nullable: true
+                          type: string
+                        name:
+                          description: Name of the namespace.
+                          type: string
+                        servicePrefix:
+                          description: Start of its qualified service names.
+                          type: string
+                        state:
+                          description: Grant of the namespace, and the form of its service names.
+                          enum:
+                          - Active
+                          - RenamePending
+                          - Withdrawn
+                          - Former
+                          type: string
+                      required:
+                      - name
+                      - servicePrefix
+                      - state
+                      type: object
+                    type: array
+                  problem:
+                    description: Reason why the declaration is not applied completely.
+                    nullable: true
+                    type: string
+                type: object
               version:
                 default: ''
                 description: Requested version of the agents.
@@ -2478,7 +2605,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -2519,6 +2646,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.
@@ -2675,7 +2807,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -2716,6 +2848,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.
@@ -2861,7 +2998,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -2902,6 +3039,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.
@@ -3084,7 +3226,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -3125,6 +3267,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.
@@ -3190,9 +3337,19 @@ spec:
                     pattern: ^https?://[^/\s]+$
                     type: string
                   name:
-                    description: Name of a `ConsulCluster` in the same namespace.
+                    description: Name of a `ConsulCluster`.
                     minLength: 1
                     nullable: true
+                    pattern: ^[a-z0-9][a-z0-9.-]*$
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the `ConsulCluster`. If this resource is in another namespace, it can only
+                      concern what the cluster delegates to its namespace, with `spec.teams` or `spec.mesh`.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[a-z0-9-]+$
                     type: string
                   token:
                     description: ACL token. Defaults to the management token of the `ConsulCluster`.
@@ -3212,10 +3369,14 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                - message: spec.cluster needs one of name (of a ConsulCluster) and address
                   rule: has(self.name) != has(self.address)
                 - message: spec.cluster.name cannot be changed
                   rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+                - message: spec.cluster.namespace cannot be set with address or token
+                  rule: '!has(self.__namespace__) || !has(self.address) && !has(self.token)'
+                - message: spec.cluster.namespace cannot be changed
+                  rule: has(self.__namespace__) == has(oldSelf.__namespace__) && (!has(self.__namespace__) || self.__namespace__ == oldSelf.__namespace__)
               description:
                 description: Description.
                 type: string
@@ -3272,7 +3433,7 @@ spec:
                 type: array
               policies:
                 default: []
-                description: Names of policies.
+                description: Names of policies. A team has `discovery`, `read-keys`, `write-keys` and `services`.
                 items:
                   type: string
                 type: array
@@ -3322,7 +3483,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -3363,6 +3524,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.
@@ -4194,6 +4360,12 @@ spec:
     - jsonPath: .status.conditions[?(@.type=='Ready')].reason
       name: Reason
       type: string
+    - jsonPath: .status.conditions[?(@.type=='Effective')].status
+      name: Effective
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Effective')].reason
+      name: Effect
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -4222,7 +4394,7 @@ spec:
                   namespace:
                     description: |-
                       Namespace of the `ConsulCluster`. If this resource is in another namespace, it can only
-                      concern services that the mesh of the cluster delegates to its namespace.
+                      concern what the cluster delegates to its namespace, with `spec.teams` or `spec.mesh`.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -4311,7 +4483,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -4352,6 +4524,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.
@@ -4471,9 +4648,19 @@ spec:
                     pattern: ^https?://[^/\s]+$
                     type: string
                   name:
-                    description: Name of a `ConsulCluster` in the same namespace.
+                    description: Name of a `ConsulCluster`.
                     minLength: 1
                     nullable: true
+                    pattern: ^[a-z0-9][a-z0-9.-]*$
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the `ConsulCluster`. If this resource is in another namespace, it can only
+                      concern what the cluster delegates to its namespace, with `spec.teams` or `spec.mesh`.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[a-z0-9-]+$
                     type: string
                   token:
                     description: ACL token. Defaults to the management token of the `ConsulCluster`.
@@ -4493,10 +4680,14 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                - message: spec.cluster needs one of name (of a ConsulCluster) and address
                   rule: has(self.name) != has(self.address)
                 - message: spec.cluster.name cannot be changed
                   rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+                - message: spec.cluster.namespace cannot be set with address or token
+                  rule: '!has(self.__namespace__) || !has(self.address) && !has(self.token)'
+                - message: spec.cluster.namespace cannot be changed
+                  rule: has(self.__namespace__) == has(oldSelf.__namespace__) && (!has(self.__namespace__) || self.__namespace__ == oldSelf.__namespace__)
               management:
                 default:
                   deletion: Delete
@@ -4561,7 +4752,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -4602,6 +4793,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.
@@ -4650,6 +4846,12 @@ spec:
     - jsonPath: .status.conditions[?(@.type=='Ready')].status
       name: Ready
       type: string
+    - jsonPath: .status.conditions[?(@.type=='Effective')].status
+      name: Effective
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Effective')].reason
+      name: Effect
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -4685,7 +4887,7 @@ spec:
                   namespace:
                     description: |-
                       Namespace of the `ConsulCluster`. If this resource is in another namespace, it can only
-                      concern services that the mesh of the cluster delegates to its namespace.
+                      concern what the cluster delegates to its namespace, with `spec.teams` or `spec.mesh`.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -4850,7 +5052,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -4891,6 +5093,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.
@@ -4956,9 +5163,19 @@ spec:
                     pattern: ^https?://[^/\s]+$
                     type: string
                   name:
-                    description: Name of a `ConsulCluster` in the same namespace.
+                    description: Name of a `ConsulCluster`.
                     minLength: 1
                     nullable: true
+                    pattern: ^[a-z0-9][a-z0-9.-]*$
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the `ConsulCluster`. If this resource is in another namespace, it can only
+                      concern what the cluster delegates to its namespace, with `spec.teams` or `spec.mesh`.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[a-z0-9-]+$
                     type: string
                   token:
                     description: ACL token. Defaults to the management token of the `ConsulCluster`.
@@ -4978,10 +5195,14 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                - message: spec.cluster needs one of name (of a ConsulCluster) and address
                   rule: has(self.name) != has(self.address)
                 - message: spec.cluster.name cannot be changed
                   rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+                - message: spec.cluster.namespace cannot be set with address or token
+                  rule: '!has(self.__namespace__) || !has(self.address) && !has(self.token)'
+                - message: spec.cluster.namespace cannot be changed
+                  rule: has(self.__namespace__) == has(oldSelf.__namespace__) && (!has(self.__namespace__) || self.__namespace__ == oldSelf.__namespace__)
               flags:
                 default: 0
                 description: Flags of the entry.
@@ -4989,7 +5210,7 @@ spec:
                 minimum: 0.0
                 type: integer
               key:
-                description: Key, without a slash at the start.
+                description: Key, without a slash at the start. The key of a team is relative to its prefix.
                 maxLength: 512
                 pattern: ^[^/]
                 type: string
@@ -5080,7 +5301,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -5121,6 +5342,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.
@@ -6033,6 +6259,7 @@ rules:
   - monitoring.coreos.com
   resources:
   - servicemonitors
+  - podmonitors
   - prometheusrules
   verbs:
   - get
@@ -6189,6 +6416,47 @@ rules:
   - list
   - watch
 - apiGroups:
+  - consul.hashicorp.com
+  resources:
+  - exportedservices
+  - jwtproviders
+  - meshes
+  - proxydefaults
+  - servicedefaults
+  - serviceintentions
+  - serviceresolvers
+  - servicerouters
+  - servicesplitters
+  - terminatinggateways
+  verbs:
+  - get
+  - list
+  - watch
+  - patch
+- apiGroups:
+  - consul.hashicorp.com
+  resources:
+  - exportedservices/status
+  - jwtproviders/status
+  - meshes/status
+  - proxydefaults/status
+  - servicedefaults/status
+  - serviceintentions/status
+  - serviceresolvers/status
+  - servicerouters/status
+  - servicesplitters/status
+  - terminatinggateways/status
+  verbs:
+  - patch
+- apiGroups:
+  - concord.dev
+  resources:
+  - consulconfigentries
+  verbs:
+  - create
+  - update
+  - delete
+- apiGroups:
   - ''
   resources:
   - nodes
@@ -6241,6 +6509,29 @@ rules:
   - list
   - watch
   - patch
+- apiGroups:
+  - admissionregistration.k8s.io
+  resources:
+  - mutatingwebhookconfigurations
+  verbs:
+  - list
+- apiGroups:
+  - apiextensions.k8s.io
+  resourceNames:
+  - exportedservices.consul.hashicorp.com
+  - jwtproviders.consul.hashicorp.com
+  - meshes.consul.hashicorp.com
+  - proxydefaults.consul.hashicorp.com
+  - servicedefaults.consul.hashicorp.com
+  - serviceintentions.consul.hashicorp.com
+  - serviceresolvers.consul.hashicorp.com
+  - servicerouters.consul.hashicorp.com
+  - servicesplitters.consul.hashicorp.com
+  - terminatinggateways.consul.hashicorp.com
+  resources:
+  - customresourcedefinitions
+  verbs:
+  - get
 - apiGroups:
   - admissionregistration.k8s.io
   resourceNames:
@@ -6362,6 +6653,32 @@ webhooks:
   namespaceSelector:
     matchLabels:
       concord.dev/mesh: enabled
+  rules:
+  - apiGroups:
+    - ''
+    apiVersions:
+    - v1
+    operations:
+    - CREATE
+    resources:
+    - pods
+  sideEffects: None
+- admissionReviewVersions:
+  - v1
+  clientConfig:
+    service:
+      name: concord-sidecar-injector
+      namespace: concord-system
+      path: /pods
+  failurePolicy: Fail
+  matchConditions:
+  - expression: '!(has(object.metadata.annotations) && ["concord.dev/proxy", "consul.hashicorp.com/connect-inject", "concord.dev/proxy-status", "kubernetes.io/config.mirror"].exists(name, name in object.metadata.annotations)) && !(has(object.metadata.labels) && ["app.kubernetes.io/managed-by", "app.kubernetes.io/name"].exists(name, name in object.metadata.labels && object.metadata.labels[name] == ''concord-operator'')) && !(has(object.spec.hostNetwork) && object.spec.hostNetwork)'
+    name: chooses-no-proxy
+  name: default.sidecar-injector.concord.dev
+  namespaceSelector:
+    matchLabels:
+      concord.dev/mesh: enabled
+      concord.dev/proxy: envoy
   rules:
   - apiGroups:
     - ''

@@ -161,7 +161,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -202,6 +202,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.

@@ -44,9 +44,19 @@ spec:
                     pattern: ^https?://[^/\s]+$
                     type: string
                   name:
-                    description: Name of a `ConsulCluster` in the same namespace.
+                    description: Name of a `ConsulCluster`.
                     minLength: 1
                     nullable: true
+                    pattern: ^[a-z0-9][a-z0-9.-]*$
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the `ConsulCluster`. If this resource is in another namespace, it can only
+                      concern what the cluster delegates to its namespace, with `spec.teams` or `spec.mesh`.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[a-z0-9-]+$
                     type: string
                   token:
                     description: ACL token. Defaults to the management token of the `ConsulCluster`.
@@ -66,10 +76,14 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                - message: spec.cluster needs one of name (of a ConsulCluster) and address
                   rule: has(self.name) != has(self.address)
                 - message: spec.cluster.name cannot be changed
                   rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+                - message: spec.cluster.namespace cannot be set with address or token
+                  rule: '!has(self.__namespace__) || !has(self.address) && !has(self.token)'
+                - message: spec.cluster.namespace cannot be changed
+                  rule: has(self.__namespace__) == has(oldSelf.__namespace__) && (!has(self.__namespace__) || self.__namespace__ == oldSelf.__namespace__)
               description:
                 description: Description.
                 type: string
@@ -126,7 +140,7 @@ spec:
                 type: array
               policies:
                 default: []
-                description: Names of policies.
+                description: Names of policies. A team has `discovery`, `read-keys`, `write-keys` and `services`.
                 items:
                   type: string
                 type: array
@@ -176,7 +190,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -217,6 +231,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.

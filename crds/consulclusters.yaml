@@ -660,6 +660,26 @@ spec:
                 x-kubernetes-validations:
                 - message: spec.client.updateMaxUnavailable must be a number of at least 1 or a percentage such as 10%
                   rule: string(self.updateMaxUnavailable).matches('^[1-9][0-9]*$|^[1-9][0-9]?%$|^100%$')
+              consulK8s:
+                description: Resources of consul-k8s, such as `ServiceDefaults` and `ServiceIntentions`.
+                nullable: true
+                properties:
+                  adminNamespaces:
+                    description: |-
+                      Other namespaces whose resources can declare any config entry, like those in the namespace
+                      of the cluster.
+                    items:
+                      pattern: ^[a-z0-9-]{1,63}$
+                      type: string
+                    type: array
+                  enabled:
+                    default: false
+                    description: |-
+                      Applies these resources from all namespaces to this cluster, with the permissions of a
+                      `ConsulConfigEntry` in their namespace. Turning it off deletes no config entry. Needs a
+                      trusted namespace.
+                    type: boolean
+                type: object
               datacenter:
                 default: dc1
                 description: Name of the datacenter. Immutable.
@@ -1109,12 +1129,24 @@ spec:
                   monitor: Auto
                 description: Monitoring.
                 properties:
+                  mesh:
+                    description: |-
+                      Lets Prometheus scrape the node proxies, and Envoy in new pods. Port 20200 of these pods
+                      then serves metrics to all callers. Defaults to true if `prometheus` is set.
+                    nullable: true
+                    type: boolean
                   monitor:
                     default: Auto
                     description: Creates a `ServiceMonitor` and a `PrometheusRule` for the Prometheus operator.
                     enum:
                     - Auto
                     - Disabled
+                    type: string
+                  prometheus:
+                    description: URL of Prometheus, from which the web UI draws the traffic map. It also enables `mesh`.
+                    maxLength: 512
+                    nullable: true
+                    pattern: ^https?://[^@?#\s]+$
                     type: string
                 type: object
               migration:
@@ -1641,6 +1673,38 @@ spec:
                         type: string
                     type: object
                 type: object
+              teams:
+                description: Namespaces with their own service names, keys and tokens. Needs a trusted namespace.
+                nullable: true
+                properties:
+                  login:
+                    default: false
+                    description: |-
+                      Lets each ServiceAccount of a team log in with the auth method `concord-teams`, for a token
+                      with all permissions of the team. Needs ACLs.
+                    type: boolean
+                  namespaceSelector:
+                    description: Labels of further namespaces.
+                    nullable: true
+                    properties:
+                      matchLabels:
+                        additionalProperties:
+                          type: string
+                        description: Labels that a namespace must all have.
+                        type: object
+                    required:
+                    - matchLabels
+                    type: object
+                    x-kubernetes-validations:
+                    - message: spec.teams.namespaceSelector.matchLabels needs a label
+                      rule: size(self.matchLabels) > 0
+                  namespaces:
+                    description: Names of the namespaces.
+                    items:
+                      pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                      type: string
+                    type: array
+                type: object
               tls:
                 default:
                   mode: OperatorManaged
@@ -1853,6 +1917,12 @@ spec:
               rule: '!has(self.tls.secrets) || has(self.tls.secrets.server) != has(self.externalServers)'
             - message: 'spec.server.network: HostPort opens the servers to the network of the nodes: it needs spec.gossip.encrypted, spec.tls.mode, and spec.acl.enabled with defaultPolicy deny'
               rule: self.server.network != 'HostPort' || self.gossip.encrypted && self.tls.mode != 'None' && self.acl.enabled && self.acl.defaultPolicy == 'deny'
+            - message: spec.consulK8s needs servers that the operator manages; use kubectl consul convert
+              rule: '!has(self.externalServers) || !has(self.consulK8s) || !self.consulK8s.enabled'
+            - message: 'spec.teams needs servers that the operator manages: remove it, or spec.externalServers'
+              rule: '!has(self.teams) || !has(self.externalServers)'
+            - message: spec.teams.login needs spec.acl.enabled
+              rule: '!has(self.teams) || !self.teams.login || self.acl.enabled'
             - message: 'spec.mesh needs the client agents: set spec.client.enabled'
               rule: '!self.mesh.enabled || self.client.enabled'
             - message: spec.federation.primaryDatacenter must be another one than spec.datacenter
@@ -1903,7 +1973,7 @@ spec:
                 description: |-
                   Ready, Available, Reconciling, Stalled, Degraded, QuorumLost and Secure, and with some specs
                   DNSReady, TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept,
-                  PrimaryReachable, RestartNeeded, Paused and Hibernated.
+                  PrimaryReachable, TeamsSeparated, RestartNeeded, Paused and Hibernated.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -1935,6 +2005,24 @@ spec:
                   - type
                   type: object
                 type: array
+              consulK8s:
+                description: Support for the resources of consul-k8s, if it is enabled.
+                nullable: true
+                properties:
+                  message:
+                    description: Cause and remedy, unless the phase is `Active`.
+                    type: string
+                  phase:
+                    description: Summary.
+                    enum:
+                    - Active
+                    - Standby
+                    - Conflict
+                    - Failed
+                    type: string
+                required:
+                - phase
+                type: object
               coreDNSSnippet:
                 description: ConfigMap with the block for CoreDNS, if you have to add it manually.
                 nullable: true
@@ -2265,6 +2353,45 @@ spec:
                 default: ''
                 description: Ready and desired servers, such as `3/3`.
                 type: string
+              teams:
+                description: Teams, if the cluster has or had `spec.teams`.
+                nullable: true
+                properties:
+                  namespaces:
+                    default: []
+                    description: Namespaces that are or were teams.
+                    items:
+                      description: State of one team.
+                      properties:
+                        message:
+                          description: Next step of a rename.
+                          nullable: true
+                          type: string
+                        name:
+                          description: Name of the namespace.
+                          type: string
+                        servicePrefix:
+                          description: Start of its qualified service names.
+                          type: string
+                        state:
+                          description: Grant of the namespace, and the form of its service names.
+                          enum:
+                          - Active
+                          - RenamePending
+                          - Withdrawn
+                          - Former
+                          type: string
+                      required:
+                      - name
+                      - servicePrefix
+                      - state
+                      type: object
+                    type: array
+                  problem:
+                    description: Reason why the declaration is not applied completely.
+                    nullable: true
+                    type: string
+                type: object
               version:
                 default: ''
                 description: Requested version of the agents.

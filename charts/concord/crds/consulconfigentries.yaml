@@ -27,6 +27,12 @@ spec:
     - jsonPath: .status.conditions[?(@.type=='Ready')].reason
       name: Reason
       type: string
+    - jsonPath: .status.conditions[?(@.type=='Effective')].status
+      name: Effective
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Effective')].reason
+      name: Effect
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -55,7 +61,7 @@ spec:
                   namespace:
                     description: |-
                       Namespace of the `ConsulCluster`. If this resource is in another namespace, it can only
-                      concern services that the mesh of the cluster delegates to its namespace.
+                      concern what the cluster delegates to its namespace, with `spec.teams` or `spec.mesh`.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -144,7 +150,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: Condition Ready.
+                description: Condition Ready; for config entries and intentions also Effective.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -185,6 +191,11 @@ spec:
                 format: uint64
                 minimum: 0.0
                 type: integer
+              names:
+                description: Names in Consul of the key, config entry or intention of a team.
+                items:
+                  type: string
+                type: array
               observedGeneration:
                 default: 0
                 description: The generation of the spec that Consul has.

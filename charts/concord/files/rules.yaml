@@ -111,6 +111,7 @@ rules:
   - monitoring.coreos.com
   resources:
   - servicemonitors
+  - podmonitors
   - prometheusrules
   verbs:
   - get
@@ -266,6 +267,47 @@ rules:
   - get
   - list
   - watch
+- apiGroups:
+  - consul.hashicorp.com
+  resources:
+  - exportedservices
+  - jwtproviders
+  - meshes
+  - proxydefaults
+  - servicedefaults
+  - serviceintentions
+  - serviceresolvers
+  - servicerouters
+  - servicesplitters
+  - terminatinggateways
+  verbs:
+  - get
+  - list
+  - watch
+  - patch
+- apiGroups:
+  - consul.hashicorp.com
+  resources:
+  - exportedservices/status
+  - jwtproviders/status
+  - meshes/status
+  - proxydefaults/status
+  - servicedefaults/status
+  - serviceintentions/status
+  - serviceresolvers/status
+  - servicerouters/status
+  - servicesplitters/status
+  - terminatinggateways/status
+  verbs:
+  - patch
+- apiGroups:
+  - concord.dev
+  resources:
+  - consulconfigentries
+  verbs:
+  - create
+  - update
+  - delete
 cluster:
 - apiGroups:
   - ''
@@ -322,6 +364,29 @@ cluster:
   - patch
 - apiGroups:
   - admissionregistration.k8s.io
+  resources:
+  - mutatingwebhookconfigurations
+  verbs:
+  - list
+- apiGroups:
+  - apiextensions.k8s.io
+  resourceNames:
+  - exportedservices.consul.hashicorp.com
+  - jwtproviders.consul.hashicorp.com
+  - meshes.consul.hashicorp.com
+  - proxydefaults.consul.hashicorp.com
+  - servicedefaults.consul.hashicorp.com
+  - serviceintentions.consul.hashicorp.com
+  - serviceresolvers.consul.hashicorp.com
+  - servicerouters.consul.hashicorp.com
+  - servicesplitters.consul.hashicorp.com
+  - terminatinggateways.consul.hashicorp.com
+  resources:
+  - customresourcedefinitions
+  verbs:
+  - get
+- apiGroups:
+  - admissionregistration.k8s.io
   resourceNames:
   - concord-sidecar-injector
   resources:
@@ -374,6 +439,22 @@ release:
   - consuloperations
   - consulpeerings
   - consulrestores
+  verbs:
+  - list
+  - patch
+- apiGroups:
+  - consul.hashicorp.com
+  resources:
+  - exportedservices
+  - jwtproviders
+  - meshes
+  - proxydefaults
+  - servicedefaults
+  - serviceintentions
+  - serviceresolvers
+  - servicerouters
+  - servicesplitters
+  - terminatinggateways
   verbs:
   - list
   - patch
@@ -598,8 +679,91 @@ authors:
     - get
     - list
     - watch
-webhook:
-  admissionReviewVersions:
+consulK8s:
+- apiVersion: rbac.authorization.k8s.io/v1
+  kind: ClusterRole
+  metadata:
+    labels:
+      rbac.authorization.k8s.io/aggregate-to-view: 'true'
+    name: -consul-k8s-view
+  rules:
+  - apiGroups:
+    - consul.hashicorp.com
+    resources:
+    - exportedservices
+    - jwtproviders
+    - meshes
+    - proxydefaults
+    - servicedefaults
+    - serviceintentions
+    - serviceresolvers
+    - servicerouters
+    - servicesplitters
+    - terminatinggateways
+    verbs:
+    - get
+    - list
+    - watch
+- apiVersion: rbac.authorization.k8s.io/v1
+  kind: ClusterRole
+  metadata:
+    labels:
+      rbac.authorization.k8s.io/aggregate-to-edit: 'true'
+    name: -consul-k8s-edit
+  rules:
+  - apiGroups:
+    - consul.hashicorp.com
+    resources:
+    - exportedservices
+    - jwtproviders
+    - meshes
+    - proxydefaults
+    - servicedefaults
+    - serviceintentions
+    - serviceresolvers
+    - servicerouters
+    - servicesplitters
+    - terminatinggateways
+    verbs:
+    - get
+    - list
+    - watch
+    - create
+    - update
+    - patch
+    - delete
+    - deletecollection
+- apiVersion: rbac.authorization.k8s.io/v1
+  kind: ClusterRole
+  metadata:
+    labels:
+      rbac.authorization.k8s.io/aggregate-to-admin: 'true'
+    name: -consul-k8s-admin
+  rules:
+  - apiGroups:
+    - consul.hashicorp.com
+    resources:
+    - exportedservices
+    - jwtproviders
+    - meshes
+    - proxydefaults
+    - servicedefaults
+    - serviceintentions
+    - serviceresolvers
+    - servicerouters
+    - servicesplitters
+    - terminatinggateways
+    verbs:
+    - get
+    - list
+    - watch
+    - create
+    - update
+    - patch
+    - delete
+    - deletecollection
+webhooks:
+- admissionReviewVersions:
   - v1
   failurePolicy: Fail
   matchConditions:
@@ -609,6 +773,27 @@ webhook:
   namespaceSelector:
     matchLabels:
       concord.dev/mesh: enabled
+  rules:
+  - apiGroups:
+    - ''
+    apiVersions:
+    - v1
+    operations:
+    - CREATE
+    resources:
+    - pods
+  sideEffects: None
+- admissionReviewVersions:
+  - v1
+  failurePolicy: Fail
+  matchConditions:
+  - expression: '!(has(object.metadata.annotations) && ["concord.dev/proxy", "consul.hashicorp.com/connect-inject", "concord.dev/proxy-status", "kubernetes.io/config.mirror"].exists(name, name in object.metadata.annotations)) && !(has(object.metadata.labels) && ["app.kubernetes.io/managed-by", "app.kubernetes.io/name"].exists(name, name in object.metadata.labels && object.metadata.labels[name] == ''concord-operator'')) && !(has(object.spec.hostNetwork) && object.spec.hostNetwork)'
+    name: chooses-no-proxy
+  name: default.sidecar-injector.concord.dev
+  namespaceSelector:
+    matchLabels:
+      concord.dev/mesh: enabled
+      concord.dev/proxy: envoy
   rules:
   - apiGroups:
     - ''
