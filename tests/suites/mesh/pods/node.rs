@@ -100,11 +100,21 @@ impl Node {
         self.agent.put("/v1/catalog/register", &body.to_string());
     }
 
+    /// Waits for each pod, because an early call would eject it for half a minute.
+    fn join(&self, pod: &Pod, proxy: &Value) {
+        self.register(proxy);
+        eventually("the pod to join", 2 * TIMEOUT, || {
+            let log = text_of(&self.dir.path().join("-node=node"));
+            let has_joined = log.lines().any(|it| it.contains("joined") && it.contains(&pod.uid));
+            if has_joined { Ok(()) } else { Err(log) }
+        });
+    }
+
     /// Registers a pod as the operator does.
     pub(super) fn add(&self, pod: &Pod, service: &str, version: &str) {
         let mut proxy = registration(pod, service, version);
         proxy["Meta"]["concord-k8s-node"] = "node".into();
-        self.register(&proxy);
+        self.join(pod, &proxy);
     }
 
     /// Registers a pod with Envoy, and waits until Envoy is ready.
@@ -112,7 +122,7 @@ impl Node {
         let mut proxy = registration(pod, service, "v1");
         (proxy["Meta"]["concord-envoy-node"], proxy["Port"]) = ("node".into(), 20000.into());
         proxy["Proxy"]["Upstreams"] = upstreams.clone();
-        self.register(&proxy);
+        self.join(pod, &proxy);
         let envoy = std::env::var("CONCORD_ENVOY").expect("run `cargo xtask test mesh`");
         let mut command = self.command(&[service], &["envoy", "-envoy-binary", &envoy]);
         command.args(["-node-name=kubernetes-pods", "-wait=60s", "-proxy-id", &pod.uid]);
