@@ -9,7 +9,7 @@ use std::sync::mpsc::{TryRecvError, channel};
 
 use serde_json::json;
 use tests::pods::Pod;
-use tests::proxies::http_at;
+use tests::proxies::{RunningEnvoy, http_at};
 use tests::{Running, eventually};
 
 use self::node::{Connection, Node, SERVICE, SERVICE_V6, get, with_node};
@@ -180,6 +180,30 @@ fn calls_reach_machines_and_fail_over_without_any_pod() {
         http_at(([10, 88, 0, 1], 7000).into(), "plain text");
         call(plain, "10.88.0.1:7000").expect_err("a call into the mesh without a proxy");
         assert_eq!(call(plain, outside).as_deref(), Ok("outside"), "another port of the machine");
+    });
+}
+
+#[test]
+fn a_node_proxy_calls_a_service_behind_a_terminating_gateway() {
+    with_node(|node, [web, ..]| {
+        node.add(web, "web", "v1");
+        http_at(([10, 88, 0, 1], 7000).into(), "legacy");
+        set_entry(
+            &node.agent,
+            &json!({"Kind": "terminating-gateway", "Name": "exit", "Services": [{"Name": "legacy"}]}),
+        );
+        for service in [
+            json!({"Name": "legacy", "Port": 7000}),
+            json!({"Kind": "terminating-gateway", "Name": "exit", "Port": 8443}),
+        ] {
+            node.agent.put("/v1/agent/service/register", &service.to_string());
+        }
+        node.intention("legacy", "allow");
+        let (dir, token) =
+            (tempfile::tempdir().expect("a temporary folder"), node.token(&["exit", "legacy"]));
+        let flags = ["-proxy-id=exit", "-grpc-addr=10.88.0.1:8502", "-token", &token];
+        let _gateway = RunningEnvoy::start_as(&node.agent, &flags, 19000, dir.path());
+        until(web, &node.virtual_address("legacy"), "legacy");
     });
 }
 

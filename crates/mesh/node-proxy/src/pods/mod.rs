@@ -692,6 +692,36 @@ mod tests {
     }
 
     #[test]
+    fn a_routed_service_keeps_its_affinity_and_its_node() {
+        let address = |port: u16| SocketAddr::from(([10, 96, 0, 7], port));
+        let addresses = [80, 81, 82].map(address).into();
+        let route =
+            ServiceRoute { service: "web".to_owned(), addresses, ..ServiceRoute::default() };
+        let route = json!({"Service": ServiceRoute::SERVICE, "Meta": route.meta()});
+        let route = json!({"Node": {"Node": "kubernetes-pods"}, "Service": route, "Checks": []});
+        let listed = "10.96.0.7:80=8080/sticky,10.96.0.7:81=8080/local,10.96.0.7:82=8080";
+        let [own, mut other] = [("a", "10.0.0.1"), ("b", "10.0.0.2")]
+            .map(|(uid, address)| with_addresses(row(uid, address, "passing"), listed));
+        other["Service"]["Meta"][mesh_pod::KUBERNETES_NODE] = "n2".into();
+        let pods = read(&json!([route, own, other]));
+        let call = |port, seed| pods.named("a", address(port), seed).expect("a routed port");
+        let all = crate::subsets::SubsetFilter::new("");
+        let observe = |port| {
+            let found = pods.of_target(&call(port, 0), "web", &all, named::Readiness::Ready);
+            let is_sticky = call(port, 0).rank(&found[0]) == call(port, 1).rank(&found[0]);
+            (found.len(), is_sticky, call(port, 0).is_equivalent)
+        };
+        assert_eq!(
+            [80, 81, 82].map(observe),
+            [(2, true, false), (1, false, false), (2, false, true)]
+        );
+        assert!(pods.named("a", address(83), 0).is_none());
+        other["Service"]["Meta"][mesh_pod::NAMESPACE] = "staging".into();
+        let shared = read(&json!([route, own, other])).named("a", address(82), 0);
+        assert!(shared.is_some_and(|it| !it.is_equivalent), "Envoy would leave the namespace");
+    }
+
+    #[test]
     fn only_the_list_of_members_excludes_a_pod() {
         assert!(!read(&json!([])).excludes("a", "shop"));
         let service = json!({"Service": mesh_pod::MEMBERS, "Tags": ["shop", "excluded/b"]});
