@@ -33,7 +33,8 @@ data:
         "http": 8500,
         "dns": 8600,
         "server": 8300,
-        "serf_lan": 8301
+        "serf_lan": 8301,
+        "https": 8501
       },
       "retry_join": [
         "consul-server.prod.svc"
@@ -432,7 +433,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: c3c7cda797266340
+        concord.dev/config-hash: 3e8ca593d0992321
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul
@@ -832,6 +833,7 @@ metadata:
 # must not exist: v1 Service consul-restore
 # must not exist: cert-manager.io/v1 Certificate consul-server-tls
 # must not exist: cert-manager.io/v1 Certificate consul-client-tls
+# must not exist: v1 Service consul-fallback
 # must not exist: v1 Service consul-mesh
 # must not exist: v1 ServiceAccount consul-mesh
 # must not exist: apps/v1 DaemonSet consul-mesh

@@ -77,7 +77,14 @@ data:
       "server": true,
       "leave_on_terminate": false,
       "ui_config": {
-        "enabled": true
+        "enabled": true,
+        "metrics_provider": "prometheus",
+        "metrics_proxy": {
+          "base_url": "http://prometheus.monitoring:9090",
+          "path_allowlist": [
+            "/api/v1/status/buildinfo"
+          ]
+        }
       },
       "performance": {
         "raft_multiplier": 1
@@ -90,7 +97,8 @@ data:
       },
       "limits": {
         "kv_max_value_size": 1024,
-        "state_max_bytes": 178956970
+        "state_max_bytes": 178956970,
+        "http_max_conns_per_client": 2000
       }
     }
   bootstrap.json: |
@@ -554,6 +562,9 @@ data:
       "node_meta": {
         "rack": "a",
         "concord-cluster": "prod/consul"
+      },
+      "limits": {
+        "http_max_conns_per_client": 2000
       }
     }
 metadata:
@@ -778,7 +789,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: a852d25c7d954df5
+        concord.dev/config-hash: bb327e03ea9fe394
         example.test/owner: b
       labels:
         app.kubernetes.io/component: server
@@ -1229,6 +1240,36 @@ apiVersion: v1
 kind: Service
 metadata:
   labels:
+    app.kubernetes.io/component: fallback
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+    team: a
+  name: consul-fallback
+  annotations:
+    example.test/owner: b
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
+spec:
+  ports:
+  - name: https
+    port: 8501
+    protocol: TCP
+    targetPort: 8501
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
     app.kubernetes.io/component: mesh
     app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
@@ -1303,14 +1344,17 @@ spec:
       app.kubernetes.io/name: concord
   template:
     metadata:
+      annotations:
+        prometheus.io/path: /metrics
+        prometheus.io/port: '9102'
+        prometheus.io/scrape: 'true'
+        example.test/owner: b
       labels:
         app.kubernetes.io/component: mesh
         app.kubernetes.io/instance: consul
         app.kubernetes.io/managed-by: concord-operator
         app.kubernetes.io/name: concord
         team: a
-      annotations:
-        example.test/owner: b
     spec:
       automountServiceAccountToken: false
       containers:
@@ -1337,7 +1381,7 @@ spec:
         - name: CONCORD_FALLBACK_TLS_SERVER_NAME
           value: server.dc1.consul
         - name: CONCORD_FALLBACK_HTTP_ADDR
-          value: https://consul.prod.svc:8501
+          value: https://consul-fallback.prod.svc:8501
         image: registry.test/concord:1.2.3
         imagePullPolicy: Always
         name: proxy
@@ -1690,7 +1734,7 @@ spec:
   - name: prod.consul
     rules:
     - alert: ConsulMeshUnprotected
-      expr: max by (node, reason) (concord_mesh_problem{namespace="prod",service="consul-mesh"}) > 0 or min by (node) (up{namespace="prod",service="consul-mesh"}) == 0 or absent(up{namespace="prod",service="consul-mesh"})
+      expr: max by (node, reason) (concord_mesh_problem{namespace="prod",service="consul-mesh"}) > 0 or min by (node) (up{namespace="prod",service="consul-mesh"}) == 0 or absent(up{namespace="prod",service="consul-mesh"}) or label_replace(min(concord_mesh_nodes{namespace="prod",service="consul-mesh"}) > sum(max by (node) (concord_mesh_pods{namespace="prod",service="consul-mesh"} > bool 0)), "reason", "NoProxy", "", "")
       for: 5m
       labels:
         severity: warning
@@ -1698,5 +1742,37 @@ spec:
       annotations:
         summary: A node proxy does not protect its node, or does not report.
         runbook: docs/reference/mesh-kubernetes.md#status
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: consul-envoy
+  labels:
+    app.kubernetes.io/component: mesh
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+    team: a
+  annotations:
+    example.test/owner: b
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
+spec:
+  namespaceSelector:
+    any: true
+  selector:
+    matchLabels:
+      concord.dev/envoy-metrics: 'true'
+  podMetricsEndpoints:
+  - port: envoy-metrics
+    interval: 30s
+    params:
+      usedonly:
+      - 'true'
 # must not exist: v1 Service consul-restore
 # must not exist: v1 ConfigMap consul-coredns-snippet

@@ -33,7 +33,8 @@ data:
         "http": 8500,
         "dns": 8600,
         "server": 8300,
-        "serf_lan": 8301
+        "serf_lan": 8301,
+        "https": 8501
       },
       "retry_join": [
         "consul-server.prod.svc"
@@ -298,7 +299,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: ef5110388234cc0b
+        concord.dev/config-hash: bc42c4e2b6108c1c
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul
@@ -622,8 +623,10 @@ spec:
 # must not exist: cert-manager.io/v1 Certificate consul-client-tls
 # must not exist: policy/v1 PodDisruptionBudget consul-server
 # must not exist: apps/v1 DaemonSet consul-client
+# must not exist: v1 Service consul-fallback
 # must not exist: v1 Service consul-mesh
 # must not exist: v1 ServiceAccount consul-mesh
 # must not exist: apps/v1 DaemonSet consul-mesh
 # must not exist: monitoring.coreos.com/v1 ServiceMonitor consul-mesh
 # must not exist: monitoring.coreos.com/v1 PrometheusRule consul-mesh
+# must not exist: monitoring.coreos.com/v1 PodMonitor consul-envoy

@@ -337,6 +337,7 @@ spec:
 # must not exist: cert-manager.io/v1 Certificate consul-client-tls
 # must not exist: policy/v1 PodDisruptionBudget consul-server
 # must not exist: apps/v1 DaemonSet consul-client
+# must not exist: v1 Service consul-fallback
 # must not exist: v1 Service consul-mesh
 # must not exist: v1 ServiceAccount consul-mesh
 # must not exist: apps/v1 DaemonSet consul-mesh
