@@ -796,7 +796,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: spec.dns.service.clusterIP must be an address
-                      rule: '!has(self.clusterIP) || isIP(self.clusterIP)'
+                      rule: '!has(self.clusterIP) || (self.clusterIP + ''.'').matches(''^(((25[0-5]|(2[0-4]|1[0-9]|[1-9])?[0-9])[.]){4}|([0-9a-fA-F]{0,4}:){2,7}[0-9a-fA-F]{0,4}[.])$'')'
                     - message: spec.dns.service.nodePort needs the type NodePort or LoadBalancer
                       rule: '!has(self.nodePort) || self.type != ''ClusterIP'''
                     - message: spec.dns.service.clusterIP cannot be changed

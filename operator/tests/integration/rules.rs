@@ -162,6 +162,8 @@ fn acls_cannot_be_disabled() {
 #[test]
 fn the_dns_address_is_an_address_and_stays() {
     accepted("{dns: {service: {clusterIP: 10.96.0.53}}}");
+    accepted("{dns: {service: {clusterIP: 'fd96::35'}}}");
+    refused(cluster("{dns: {service: {clusterIP: 10.96.0.256}}}").validate_cel(), "an address");
     refused(cluster("{dns: {service: {clusterIP: here}}}").validate_cel(), "must be an address");
     change_accepted(
         "{dns: {service: {clusterIP: 10.0.0.1}}}",

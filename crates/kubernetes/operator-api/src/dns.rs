@@ -27,7 +27,8 @@ pub struct Dns {
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
-    ("!has(self.clusterIP) || isIP(self.clusterIP)", "spec.dns.service.clusterIP must be an address"),
+    // Kubernetes 1.30 does not accept the function `isIP`.
+    ("!has(self.clusterIP) || (self.clusterIP + '.').matches('^(((25[0-5]|(2[0-4]|1[0-9]|[1-9])?[0-9])[.]){4}|([0-9a-fA-F]{0,4}:){2,7}[0-9a-fA-F]{0,4}[.])$')", "spec.dns.service.clusterIP must be an address"),
     ("!has(self.nodePort) || self.type != 'ClusterIP'", "spec.dns.service.nodePort needs the type NodePort or LoadBalancer"),
     ("has(self.clusterIP) == has(oldSelf.clusterIP) && (!has(self.clusterIP) || self.clusterIP == oldSelf.clusterIP)", "spec.dns.service.clusterIP cannot be changed"),
 ])))]
