@@ -1,3 +1,5 @@
+//! Tests of the translation, the generated resources and the status.
+
 use operator_api::ConsulConfigEntry;
 use serde_json::{Value, from_value, json};
 
