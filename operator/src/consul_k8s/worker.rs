@@ -82,6 +82,10 @@ impl KindWorker {
             Mode::Apply(target) => Box::pin(self.apply(target)).await,
         };
         let Err(error) = result else { return std::future::pending().await };
+        // Watches expire in normal operation.
+        if matches!(&error, WorkerError::Watch(watcher::Error::WatchError(it)) if it.code == 410) {
+            return sleep(DEBOUNCE).await;
+        }
         let problem = format!("{}: {error}", self.reconciler.kind.definition_name());
         if self.problem.lock().replace(problem.clone()).as_ref() != Some(&problem) {
             tracing::warn!("{problem}");
