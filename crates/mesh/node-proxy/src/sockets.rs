@@ -209,13 +209,21 @@ pub(crate) struct Listeners {
 pub(crate) struct Sockets {
     path: PathBuf,
     connection: Arc<Mutex<Option<OwnedFd>>>,
+    /// Second connection, so that the calls of pods do not wait for slow tasks such as the
+    /// installation of the network plugin.
+    for_calls: Arc<Mutex<Option<OwnedFd>>>,
     /// Number of the listener for the network plugin, once there is one.
     listener: OnceLock<u64>,
 }
 
 impl Sockets {
     pub(crate) fn new(path: &Path) -> Self {
-        Self { path: path.to_owned(), connection: Arc::default(), listener: OnceLock::new() }
+        Self {
+            path: path.to_owned(),
+            connection: Arc::default(),
+            for_calls: Arc::default(),
+            listener: OnceLock::new(),
+        }
     }
 
     /// Returns the text and the sockets of the response.
@@ -225,7 +233,8 @@ impl Sockets {
         sent: Vec<OwnedFd>,
     ) -> io::Result<(String, Vec<OwnedFd>)> {
         let path = self.path.clone();
-        let connection = Arc::clone(&self.connection);
+        let is_call = matches!(task, Task::Connect(..) | Task::Envoy(..));
+        let connection = Arc::clone(if is_call { &self.for_calls } else { &self.connection });
         let request = task.to_string();
         spawn_blocking(move || {
             let mut connection = connection.lock();
