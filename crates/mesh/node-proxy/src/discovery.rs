@@ -62,11 +62,12 @@ impl Discovery {
 
 /// Keeps the knowledge and the redirected addresses current. Never ends.
 pub(crate) async fn follow(node: &NodeProxy) {
-    let discovery = &node.discovery;
-    let machines = catalog::follow(&node.client, machines::FILTER, Machine::read, |changes| {
-        discovery.machines.write().apply(changes);
-        discovery.changed.notify_one();
-    });
+    let NodeProxy { client, discovery, interrupted, .. } = node;
+    let machines =
+        catalog::follow(client, interrupted, machines::FILTER, Machine::read, |changes| {
+            discovery.machines.write().apply(changes);
+            discovery.changed.notify_one();
+        });
     let settle = || {
         node.destinations.send_if_modified(|it| !std::mem::replace(&mut it.is_complete, true));
         discovery.settled.cancel();

@@ -56,6 +56,10 @@ async fn outdated(node: &NodeProxy) -> Option<String> {
         let text = "new intentions do not arrive; check the servers and the node's client agent";
         return Some(text.to_owned());
     }
+    if !node.interrupted.lock().is_empty() {
+        let text = "changes of pods or machines do not arrive; see the log of the node proxy";
+        return Some(text.to_owned());
+    }
     if node.catalog.lock().is_behind {
         return Some(
             "the catalog has pods from a restored snapshot; check the operator".to_owned(),

@@ -92,6 +92,7 @@ pub async fn run(
         joined: watch::Sender::default(),
         unserved: Unserved::default(),
         catalog: Mutex::default(),
+        interrupted: Mutex::default(),
         status,
         removed: CancellationToken::new(),
         metrics,
@@ -101,7 +102,8 @@ pub async fn run(
     let serving = Arc::new(Serving::new(Arc::clone(&shared), node, tried.clone(), ending.clone()));
     let (sender, namespaces) = watch::channel(BTreeSet::default());
     let mut confirmation = Confirmation::default();
-    let changes = catalog::follow(&client, pods::FILTER, confirmation::Row::read, |changes| {
+    let read = confirmation::Row::read;
+    let changes = catalog::follow(&client, &shared.interrupted, pods::FILTER, read, |changes| {
         let changes = confirmation.filter(&shared.pods(), changes, SystemTime::now());
         let has_routes = changes.instances.keys().any(|it| it.service == ServiceRoute::SERVICE);
         let addresses = Arc::make_mut(&mut shared.pods.write()).apply(changes);

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::catalog::Interrupted;
 use crate::confirmation::CatalogState;
 use crate::discovery::Discovery;
 use crate::pods::Pods;
@@ -39,6 +40,7 @@ pub(crate) struct NodeProxy {
     pub joined: watch::Sender<BTreeSet<String>>,
     pub unserved: Unserved,
     pub catalog: Mutex<CatalogState>,
+    pub interrupted: Interrupted,
     pub status: Status,
     /// Canceled when the proxy stops because the mesh is removed.
     pub removed: CancellationToken,
