@@ -39,6 +39,8 @@ use crate::sync::is_denial;
 const AUDIT_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of concurrent writes, which the servers store together.
 const WRITES_MAX: usize = 32;
+/// Statuses for a registration that exceeds a limit of the servers.
+const OVER_LIMIT: [u16; 2] = [400, 413];
 
 /// Stage of the mesh of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,7 +238,13 @@ impl Registrar {
             tokio::task::coop::consume_budget().await;
         }
         self.want_routes();
-        for (id, list) in self.index.take_lists(self.resources.trust.own()).unwrap_or_default() {
+        let Some(lists) = self.index.take_lists(self.resources.trust.own()) else { return Ok(()) };
+        // The number of these lists varies.
+        let earlier = self.data.iter().filter(|(_, it)| it.name == mesh_pod::MEMBERS);
+        for id in Vec::from_iter(earlier.map(|(id, _)| id.clone())) {
+            self.want_data(id, None);
+        }
+        for (id, list) in lists {
             // Without this list, the node proxies remove their network plugin.
             let is_used = id != mesh_pod::NAMESPACES || cluster.spec.mesh.cni.enabled;
             self.want_data(id, (is_used && self.stage != Stage::Disabled).then_some(list));
@@ -368,8 +376,15 @@ impl Registrar {
                 Err(error) if error.status().is_none() || is_denial(&error) => return Err(error),
                 // Consul has the same status for invalid instances and for its own failures.
                 Err(error) => {
+                    if self.data.contains_key(id) {
+                        tracing::warn!("cannot register {id} for the node proxies: {error}");
+                    }
                     self.note_failure(uid_of(id), format!("cannot register the pod: {error}"));
-                    let refusal = Refusal { cause: error.to_string(), is_valid: is_valid(request) };
+                    // Lists must never be missing, whatever the cause.
+                    let is_own_fault = !self.data.contains_key(id)
+                        && error.status().is_some_and(|it| OVER_LIMIT.contains(&it));
+                    let is_valid = is_valid(request) && !is_own_fault;
+                    let refusal = Refusal { cause: error.to_string(), is_valid };
                     self.servers.refused.insert(id.clone(), refusal);
                 }
             }

@@ -19,4 +19,6 @@ pub(crate) enum Problem {
     Port(String),
     #[error("list at most {0} ports")]
     TooManyPorts(usize),
+    #[error("list at most {count} upstreams, in at most {bytes} bytes")]
+    TooManyUpstreams { count: usize, bytes: usize },
 }

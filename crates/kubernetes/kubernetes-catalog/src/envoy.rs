@@ -30,6 +30,10 @@ pub const RESOURCES: [(&str, &str, &str); 4] = [
 ];
 /// Port of Envoy for connections of other proxies.
 pub const PORT: u16 = 20_000;
+/// Limits of the upstreams of a pod. The servers must accept its registration, and send it to each
+/// node proxy.
+const UPSTREAMS_MAX: usize = 500;
+const UPSTREAMS_BYTES_MAX: usize = 64 << 10;
 
 /// A service that a pod reaches through a local port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -75,10 +79,15 @@ pub fn runs_envoy(pod: &Pod) -> bool {
 /// `api:1234, db:5432:dc2, prepared_query:near:9000`.
 ///
 /// # Errors
-/// Fails when the annotation is malformed.
+/// Fails when the annotation is malformed or too large.
 pub fn upstreams(pod: &Pod) -> Result<Vec<Upstream>, AnnotationError> {
     let Some(text) = pod.annotations().get(UPSTREAMS) else { return Ok(Vec::new()) };
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    if text.len() > UPSTREAMS_BYTES_MAX || entries.clone().count() > UPSTREAMS_MAX {
+        let problem =
+            Problem::TooManyUpstreams { count: UPSTREAMS_MAX, bytes: UPSTREAMS_BYTES_MAX };
+        return Err(AnnotationError { annotation: UPSTREAMS, problem });
+    }
     let read = |entry: &str| {
         upstream(entry).ok_or_else(|| AnnotationError {
             annotation: UPSTREAMS,
@@ -192,5 +201,14 @@ mod tests {
         assert_eq!(service_port(&pod(SERVICE_PORT, "7000")), Ok(Some(7000)));
         assert_eq!(service_port(&pod("other", "")), Ok(None));
         assert!(service_port(&pod(SERVICE_PORT, "grpc")).is_err());
+    }
+
+    #[test]
+    fn upstreams_are_limited_in_number_and_size() {
+        let read = |count: usize, length: usize| {
+            let all = Vec::from_iter((1..=count).map(|it| format!("{it:a<length$}:{it}:dc2")));
+            upstreams(&pod(UPSTREAMS, &all.join(", "))).ok().map(|all| all.len())
+        };
+        assert_eq!([read(500, 63), read(501, 4), read(2, 40_000)], [Some(500), None, None]);
     }
 }

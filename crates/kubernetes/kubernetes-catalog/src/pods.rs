@@ -32,6 +32,9 @@ pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
 /// Maximum number of metadata values with addresses of Services. The node proxies do not know
 /// further addresses.
 const ADDRESS_LISTS_MAX: usize = 48;
+/// Maximum number of excluded pods in one list of members. An instance can have 4,096 tags, and the
+/// namespaces need the others.
+const EXCLUDED_PER_LIST: usize = 1000;
 
 /// Returns the instances of the pods that have a service and a node. A pod that starts has only a
 /// proxy, without an address yet, and so has a worker.
@@ -104,6 +107,9 @@ impl Candidate {
 }
 
 /// Returns the instances that name the namespaces, and the UIDs of the pods that are `excluded`.
+///
+/// Node proxies merge the lists of members. Each has all namespaces, because a proxy that has
+/// received only one of them frees the pods of the namespaces that it lacks.
 pub(crate) fn lists<'a>(
     namespaces: &BTreeSet<String>,
     excluded: impl Iterator<Item = &'a str>,
@@ -111,11 +117,19 @@ pub(crate) fn lists<'a>(
 ) -> Instances {
     let mut members: BTreeSet<String> = namespaces.clone();
     members.insert([mesh_pod::OPERATOR, operator].concat());
-    members.extend(excluded.map(|uid| [mesh_pod::EXCLUDED, uid].concat()));
+    let mut excluded = Vec::from_iter(excluded.map(|uid| [mesh_pod::EXCLUDED, uid].concat()));
+    excluded.sort();
+    let mut parts = excluded.chunks(EXCLUDED_PER_LIST);
+    let with = |part: &[String]| BTreeSet::from_iter(members.iter().chain(part).cloned());
+    let first = [
+        (mesh_pod::NAMESPACES, String::new(), namespaces.clone()),
+        (mesh_pod::MEMBERS, String::new(), with(parts.next().unwrap_or_default())),
+    ];
+    let further = parts.zip(1..).map(|(it, at)| (mesh_pod::MEMBERS, format!("-{at}"), with(it)));
     let mut instances = Instances::new();
-    for (name, tags) in [(mesh_pod::NAMESPACES, namespaces), (mesh_pod::MEMBERS, &members)] {
+    for (name, suffix, tags) in first.into_iter().chain(further) {
         let meta = [(OWNER.to_owned(), MESH.to_owned())].into();
-        let tags = tags.iter().cloned().collect();
+        let tags = tags.into_iter().collect();
         let list = Instance {
             name: name.to_owned(),
             address: String::new(),
@@ -126,7 +140,7 @@ pub(crate) fn lists<'a>(
             weights: model::Weights::default(),
             proxy_for: None,
         };
-        instances.insert(name.to_owned(), list);
+        instances.insert(format!("{name}{suffix}"), list);
     }
     instances
 }
@@ -771,5 +785,18 @@ mod tests {
         let ending =
             pod("a", "10.0.0.1", &json!({"/metadata/deletionTimestamp": "2026-01-01T00:00:00Z"}));
         assert!(!found(&[ending])["a"].ready, "a pod that ends gets no new connections");
+    }
+
+    #[test]
+    fn many_excluded_pods_get_several_lists_with_all_namespaces() {
+        let namespaces = BTreeSet::from_iter((0..3000).map(|it| format!("n{it}")));
+        let uids = Vec::from_iter((0..5000).map(|it| format!("u{it}")));
+        let mut excluded = BTreeSet::new();
+        for list in lists(&namespaces, uids.iter().map(String::as_str), "system").into_values() {
+            let tags = BTreeSet::from_iter(list.tags);
+            assert!(tags.len() <= 4096 && tags.is_superset(&namespaces));
+            excluded.extend(tags.into_iter().filter(|it| it.starts_with(mesh_pod::EXCLUDED)));
+        }
+        assert_eq!(excluded.len(), uids.len());
     }
 }
