@@ -38,7 +38,7 @@ fn measure(name: &str, pod: &Pod, address: &str, proxies: &[&Running]) {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "needs an idle machine"]
 fn latency_and_cpu_time_of_a_call() {
     with_node(|node, [plain, with_envoy, api, api_with_envoy]| {
         println!(
