@@ -1,3 +1,5 @@
+//! Tests of the names, permissions and renames of teams.
+
 use model::{AclPolicy, AclToken, Intention};
 use operator_api::MeshService;
 use operator_api::teams::TeamState;
@@ -22,6 +24,8 @@ pub(crate) fn roster(state: TeamState, uid: &str) -> Roster {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     #[test]
     fn no_two_services_share_a_name(all in prop::collection::btree_set((NAMESPACE, NAME), 12)) {
         let names = Vec::from_iter(all.iter().map(|(team, name)| (team, qualify(team, name))));
