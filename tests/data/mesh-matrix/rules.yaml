@@ -76,7 +76,7 @@
   outcomes:
     "yes": {answers: {/: [standby]}}
     direct: {answers: {/: [v1, v2]}, status: {service-resolver: single pods}}
-    no address: {answers: {/: [failed]}, status: {service-resolver: single pods}}
+    no address: {answers: {/: [failed]}, or: {/: ["404"]}, status: {service-resolver: single pods}}
     closed: *closed
 
 # All calls of a cell share one connection.

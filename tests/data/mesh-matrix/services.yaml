@@ -10,4 +10,4 @@ spec: {selector: {app: $SERVICE}, ports: [{port: 8080}]}
 apiVersion: v1
 kind: Service
 metadata: {name: $SERVICE-pods, namespace: matrix}
-spec: {clusterIP: None, publishNotReadyAddresses: true, selector: {app: $SERVICE}, ports: [{port: 8080}]}
+spec: {clusterIP: None, selector: {app: $SERVICE}, ports: [{port: 8080}]}
