@@ -1,4 +1,5 @@
 //! Latency and CPU time of a call between pods. `CONCORD_BIN` can name an optimized or older program.
+//! `CALL_SECONDS` is the length of each measurement; without it, the test only checks each path.
 
 use std::time::{Duration, Instant};
 
@@ -11,18 +12,20 @@ use super::node::{Connection, SERVICE, with_node};
 use super::{serve, until};
 use crate::TIMEOUT;
 
-const MEASURED: Duration = Duration::from_secs(3);
 /// New connections in one measurement, so that the pod does not run out of ports.
 const CONNECTIONS_MAX: usize = 2000;
 
 /// Prints the costs of requests in a row, over one connection and over new ones.
 fn measure(name: &str, pod: &Pod, address: &str, proxies: &[&Running]) {
     until(pod, address, "api");
+    let seconds = std::env::var("CALL_SECONDS").map_or(0, |it| it.parse().expect("seconds"));
     let used = || proxies.iter().map(|it| cpu_time(it.0.id())).sum::<Duration>();
     let run = |reconnects: bool| {
         let mut connection = eventually("a connection", TIMEOUT, || Connection::open(address));
         let (before, start, mut times) = (used(), Instant::now(), Vec::new());
-        while start.elapsed() < MEASURED && (!reconnects || times.len() < CONNECTIONS_MAX) {
+        while times.is_empty()
+            || start.elapsed().as_secs() < seconds && (!reconnects || times.len() < CONNECTIONS_MAX)
+        {
             let sent = Instant::now();
             if reconnects {
                 connection = Connection::open(address).expect("a connection");
@@ -38,7 +41,6 @@ fn measure(name: &str, pod: &Pod, address: &str, proxies: &[&Running]) {
 }
 
 #[test]
-#[ignore = "needs an idle machine"]
 fn latency_and_cpu_time_of_a_call() {
     with_node(|node, [plain, with_envoy, api, api_with_envoy]| {
         println!(
