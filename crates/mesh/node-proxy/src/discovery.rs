@@ -138,11 +138,12 @@ pub(crate) fn named(node: &NodeProxy, caller: &str, destination: SocketAddr) -> 
 }
 
 /// Returns the instances for a call: those of the chosen target, then those for its failover.
-/// `datacenter` is the datacenter of the caller.
+/// `caller` is the calling service, and `datacenter` is its datacenter.
 pub(crate) async fn candidates(
     node: &NodeProxy,
     call: &NamedCall,
     chain: Option<&DiscoveryChain>,
+    caller: &str,
     datacenter: &str,
 ) -> Candidates {
     let datacenter = chain.map_or(datacenter, |chain| chain.datacenter.as_str());
@@ -158,7 +159,8 @@ pub(crate) async fn candidates(
         connect_timeout = route.connect_timeout;
     }
     let is_ejected = |it: &Instance| {
-        node.ejected.lock().get(&it.address).is_some_and(|it| it.elapsed() < EJECTION)
+        let key = (caller.to_owned(), it.address.clone());
+        node.ejected.lock().get(&key).is_some_and(|it| it.elapsed() < EJECTION)
     };
     let mut instances = Vec::new();
     for target in &targets {

@@ -314,7 +314,8 @@ impl PodProxy {
             return Ok(None);
         }
         let datacenter = self.pod.read().datacenter.clone();
-        let found = discovery::candidates(node, &call, chain.as_deref(), &datacenter).await;
+        let found =
+            discovery::candidates(node, &call, chain.as_deref(), &self.service, &datacenter).await;
         Ok(Some(Path::Mesh(call.service, found)))
     }
 
@@ -327,10 +328,11 @@ impl PodProxy {
         Candidates { mut instances, connect_timeout }: Candidates,
     ) -> Result<(), ConnectionError> {
         let ejected = || self.node.ejected.lock();
+        let key = |address: &str| (self.service.clone(), address.to_owned());
         {
             let mut ejected = ejected();
             ejected.retain(|_, since| since.elapsed() < EJECTION);
-            instances.sort_by_key(|instance| ejected.get(&instance.address).copied());
+            instances.sort_by_cached_key(|instance| ejected.get(&key(&instance.address)).copied());
         }
         instances.truncate(TRIES_MAX);
         let _permit = self.identity.protections().admit_call(&service).await?;
@@ -344,7 +346,7 @@ impl PodProxy {
             self.connect(None, usable.ok_or(io::ErrorKind::AddrNotAvailable)?).await
         };
         let eject = |address: &str| {
-            ejected().insert(address.to_owned(), Instant::now());
+            ejected().insert(key(address), Instant::now());
         };
         outbound::handle(&self.identity, &monitor, (stream, address), &candidates, dial, eject)
             .await

@@ -31,8 +31,9 @@ pub(crate) struct NodeProxy {
     /// connections.
     pub rules: tokio::sync::Mutex<Sockets>,
     pub destinations: watch::Sender<Destinations>,
-    /// Addresses of proxies that could not be reached, with the time of the failure.
-    pub ejected: Mutex<BTreeMap<String, Instant>>,
+    /// Times of failed connections, by the calling service and the address of the other proxy. The
+    /// cause can be the caller's own, such as a network policy, which must not make others fail over.
+    pub ejected: Mutex<BTreeMap<(String, String), Instant>>,
     pub pods: RwLock<Arc<Pods>>,
     /// Services of the pods on this node.
     pub identities: Mutex<BTreeMap<String, Arc<Identity>>>,

@@ -110,6 +110,25 @@ fn a_split_moves_the_calls_to_a_service_without_a_failure() {
     });
 }
 
+#[test]
+fn a_caller_that_cannot_reach_a_pod_makes_no_other_service_fail_over() {
+    with_node(|node, [web, isolated, v1, v2]| {
+        start_api(&node, [v1, v2]);
+        node.add(web, "web", "v1");
+        node.add(isolated, "db", "v1");
+        node.set("intentions", "api", json!({"Sources": [{"Name": "*", "Action": "allow"}]}));
+        let resolver = json!({
+            "DefaultSubset": "v1", "Failover": {"v1": {"ServiceSubset": "v2"}},
+            "Subsets": {"v1": {"Filter": "v1 in Service.Tags"}, "v2": {"Filter": "v2 in Service.Tags"}},
+        });
+        node.set("resolver", "api", resolver);
+        until(web, SERVICE, "v1");
+        isolated.run(&format!("ip route add unreachable {}", v1.address));
+        until(isolated, SERVICE, "v2");
+        assert_eq!(call(web, SERVICE).as_deref(), Ok("v1"));
+    });
+}
+
 /// Starts an instance with the built-in proxy on the machine.
 fn start_machine(node: &Node, service: &str, port: u16) -> Running {
     http_at(([127, 0, 0, 1], port).into(), "machine");
