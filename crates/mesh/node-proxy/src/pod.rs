@@ -305,8 +305,13 @@ impl PodProxy {
             || call.is_virtual
             || call.is_equivalent && node.discovery.machines.read().has(&call.service);
         let has_envoy = self.pod.read().ports.envoy.is_some();
-        let asks_envoy =
-            has_envoy && (is_routed || call.is_equivalent && node.pods().has_ready(&call.service));
+        // Envoy keeps old endpoints without its agent, and believes a restored catalog.
+        let is_envoy_current = || !node.client.bypasses_agent() && !node.catalog.lock().is_behind;
+        let asks_envoy = has_envoy
+            && (is_routed
+                || call.is_equivalent
+                    && is_envoy_current()
+                    && node.pods().has_ready(&call.service));
         if asks_envoy && let Some(envoy) = node.sockets.envoy(&self.uid, &call.service).await? {
             return Ok(Some(Path::Envoy(envoy)));
         }

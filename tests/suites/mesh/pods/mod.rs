@@ -129,6 +129,25 @@ fn a_caller_that_cannot_reach_a_pod_makes_no_other_service_fail_over() {
     });
 }
 
+#[test]
+fn a_pod_with_envoy_reaches_pods_that_a_restored_catalog_lacks() {
+    with_node(|node, [plain, with_envoy, v1, v2]| {
+        start_api(&node, [v1, v2]);
+        node.set("defaults", "api", json!({"Protocol": "http"}));
+        node.add(plain, "web", "v1");
+        let _envoy = node.add_with_envoy(with_envoy, "web", &json!([]));
+        until_listeners(with_envoy, &["api"]);
+        node.remove(v2, 2);
+        until(plain, SERVICE, "v1");
+        node.remove(v1, 1);
+        eventually("Envoy to lose the pod", TIMEOUT, || {
+            let clusters = get(with_envoy, "127.0.0.1:19000", "/clusters")?;
+            if clusters.contains(":15008::") { Err(clusters) } else { Ok(()) }
+        });
+        until(with_envoy, SERVICE, "v1");
+    });
+}
+
 /// Starts an instance with the built-in proxy on the machine.
 fn start_machine(node: &Node, service: &str, port: u16) -> Running {
     http_at(([127, 0, 0, 1], port).into(), "machine");
