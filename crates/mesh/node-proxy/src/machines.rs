@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use client::{InstanceChanges, InstanceName};
 use model::{ChainTarget, CheckServiceNode, SERF_CHECK_ID, ServiceKind, Status};
@@ -15,6 +16,14 @@ use crate::subsets::{Description, SubsetFilter};
 /// Filter expression for these instances.
 pub(crate) const FILTER: &str =
     "Node.Node != \"kubernetes-pods\" and (Service.Kind != \"\" or Service.Connect.Native == true)";
+
+/// Default range of the ports of a Kubernetes node that any Service can lead to its pods.
+const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
+
+/// Returns whether a name has the form `team-NAMESPACE--NAME`, in any spelling.
+fn is_of_team(service: &str) -> bool {
+    service.to_lowercase().strip_prefix("team-").is_some_and(|rest| rest.contains("--"))
+}
 
 /// One of these instances.
 pub(crate) struct Machine {
@@ -46,17 +55,22 @@ impl Machine {
         }
         let is_of_agent = host.as_str() == row.node.address
             && row.checks.iter().any(|check| check.check_id.as_str() == SERF_CHECK_ID);
-        let verified = address.parse::<SocketAddr>().ok().filter(|_| is_of_agent);
+        // A token for any service can register it on the node of any agent.
+        let service = row.service.mesh_destination().map(|it| it.to_string());
+        let may_claim =
+            is_of_agent && !is_of_team(service.as_deref().unwrap_or(row.service.service.as_str()));
+        let verified = address.parse::<SocketAddr>().ok().filter(|_| may_claim);
+        let sidecar = verified.filter(|it| !NODE_PORTS.contains(&it.port()));
         let local_port = u16::try_from(row.service.proxy.local_service_port).ok();
         let local_port = local_port.filter(|port| *port != 0 && !AGENT_PORTS.contains(port));
         let has = |status: Status| row.checks.iter().any(|check| check.status == status);
         Some(Self {
-            service: row.service.mesh_destination().map(|it| it.to_string()),
+            service,
             is_terminating_gateway: row.service.kind == ServiceKind::TerminatingGateway,
             datacenter: row.node.datacenter.clone(),
             address,
             verified,
-            dialed: verified.zip(local_port).map(|(it, port)| SocketAddr::new(it.ip(), port)),
+            dialed: sidecar.zip(local_port).map(|(it, port)| SocketAddr::new(it.ip(), port)),
             created: row.service.create_index,
             is_critical: has(Status::Critical),
             is_warning: has(Status::Warning),

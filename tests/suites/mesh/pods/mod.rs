@@ -179,7 +179,7 @@ fn calls_reach_machines_and_fail_over_without_any_pod() {
         let late =
             json!({"Kind": "connect-proxy", "Name": "a-proxy", "Port": 7000, "Proxy": proxy});
         node.agent.put("/v1/agent/service/register", &late.to_string());
-        let _api = start_machine(&node, "api", 7001);
+        let api = start_machine(&node, "api", 7001);
         reach(SERVICE, "machine v1 v2");
         node.agent.put("/v1/agent/service/deregister/api", "");
         node.set("resolver", "api", json!({"Failover": {"*": {"Service": "billing"}}}));
@@ -211,6 +211,17 @@ fn calls_reach_machines_and_fail_over_without_any_pod() {
             "/v1/catalog/register",
             &json!({"Node": "other", "Address": "10.88.0.1", "Service": thief}).to_string(),
         );
+        // Neither can a team, or a sidecar behind a node port.
+        for (name, port) in [("team-a--thief", 21500), ("thief", 30080)] {
+            let proxy = json!({"DestinationServiceName": name, "LocalServicePort": 7002});
+            let thief = json!({"Kind": "connect-proxy", "Name": format!("{name}-proxy"), "Port": port, "Proxy": proxy});
+            node.agent.put("/v1/agent/service/register", &thief.to_string());
+        }
+        // The node proxy knows them when it knows a later instance. It gets the port of this sidecar.
+        drop(api);
+        let _later = start_machine(&node, "later", 7003);
+        node.intention("later", "allow");
+        reach("10.88.0.1:7003", "machine");
         reach(outside, "outside");
         node.agent.kill();
         reach(&alias, "machine");
