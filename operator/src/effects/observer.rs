@@ -1,12 +1,16 @@
 //! Task that follows the mesh of one cluster and assesses its registered objects.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Client, InstanceName, QueryOptions};
 use futures::future::{BoxFuture, select_all};
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt as _;
+use kubernetes_catalog::teams::qualify;
 use mesh_effects::{Assessment, Member, Observation, Settings, SubsetQuery, assess};
 use model::{CheckServiceNode, ConfigEntry, EntryKind, Json, Status};
 use operator_api::ConsulCluster;
@@ -168,6 +172,11 @@ impl Observer<'_> {
             {
                 (refreshed_at, generation) = (Instant::now(), cluster.metadata.generation);
                 view.mesh.settings = settings(consul, &cluster).await?;
+                if cluster.spec.mesh.enabled {
+                    let services = self.resources.caches.services();
+                    services.ready().await?;
+                    view.mesh.namesakes = namesakes(&services.all());
+                }
                 view.forget_uncertain();
                 // This also repeats the queries that have failed.
                 view.has_changed = true;
@@ -214,6 +223,21 @@ impl Observer<'_> {
             view.keep_subsets(&used);
         }
     }
+}
+
+/// Returns [`Observation::namesakes`].
+fn namesakes(services: &[Arc<Service>]) -> BTreeMap<String, BTreeSet<(String, String)>> {
+    let mut all = BTreeMap::<_, BTreeSet<_>>::new();
+    for service in services {
+        let address = service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_ref());
+        if address.is_some_and(|it| it.parse::<IpAddr>().is_ok()) {
+            let (namespace, name) = (service.namespace().unwrap_or_default(), service.name_any());
+            for key in [qualify(&namespace, &name), name.clone()] {
+                all.entry(key).or_default().insert((namespace.clone(), name.clone()));
+            }
+        }
+    }
+    all
 }
 
 async fn assess_with_subsets(

@@ -19,6 +19,9 @@ pub struct Observation {
     /// Name of an Ingress that calls the pods of a Service directly, by the namespace and the name
     /// of the Service.
     pub direct_ingresses: BTreeMap<(String, String), String>,
+    /// Namespaces and names of the Kubernetes Services with a cluster IP, by the names in the catalog
+    /// that they suggest.
+    pub namesakes: BTreeMap<String, BTreeSet<(String, String)>>,
     /// Entries by their kind, and their name in lower case.
     entries: BTreeMap<EntryKind, BTreeMap<String, ConfigEntry>>,
 }

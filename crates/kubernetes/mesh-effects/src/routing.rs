@@ -13,6 +13,7 @@ use crate::observation::{Reader, SubsetQuery};
 use crate::targets::{Target, failover_targets, reachable, route_target, split_targets};
 
 const SINGLE_PODS: &str = "note: calls to single pods, as through a headless Service or .service.consul, are never routed";
+const NO_SERVICE: &str = "note: only calls to .virtual.consul and to upstreams are routed, because no Service selects pods with this name";
 const OUTSIDE: &str = "note: calls from outside of the mesh are never routed";
 
 impl<'a> Check<'a> {
@@ -205,6 +206,24 @@ impl<'a> Check<'a> {
         known.unwrap_or(true)
     }
 
+    /// Returns a Kubernetes Service that has the name of the entry, but does not follow it. Only the
+    /// namespaces of the destinations count, because others can use that name for something else.
+    fn unrouted_namesake(&self) -> Option<&'a (String, String)> {
+        let (name, mesh) = (self.name, self.mesh);
+        let ends = mesh.destinations(name);
+        mesh.namesakes.get(&name.to_lowercase())?.iter().find(|(namespace, service)| {
+            let is_there = |it: &Member| it.namespace == *namespace;
+            let is_related = match self.reader {
+                Reader::Team(own) => own == namespace,
+                Reader::Administrator => {
+                    ends.iter().any(|it| mesh.catalog.of(it.service).any(is_there))
+                }
+            };
+            let address = Role::Address(service.clone());
+            is_related && !mesh.catalog.of(name).any(|it| is_there(it) && it.role == address)
+        })
+    }
+
     /// Checks that the addresses which callers use lead through the routing of the service.
     pub(crate) fn addresses(&mut self) {
         let (name, mesh) = (self.name, self.mesh);
@@ -231,7 +250,14 @@ impl<'a> Check<'a> {
                 "only calls to {name}.virtual.consul and to upstreams are routed; create a Service with a cluster IP that selects all pods of {name}"
             );
             self.report(Reason::NotRouted, text);
+        } else if let Some((namespace, service)) = self.unrouted_namesake() {
+            let text = format!(
+                "calls to the Service {namespace}/{service} are not routed; let it select all pods of {name}, \
+                 or make it an ExternalName for {name}.virtual.consul"
+            );
+            self.report(Reason::NotRouted, text);
         }
+        self.result.notes.extend((!has_address && !has_pods).then_some(NO_SERVICE));
         self.result.notes.insert(SINGLE_PODS);
         self.result.notes.extend((has_pods && mesh.settings.allows_plaintext).then_some(OUTSIDE));
     }

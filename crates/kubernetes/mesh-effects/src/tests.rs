@@ -50,6 +50,9 @@ fn mesh(entries: &[&str]) -> Observation {
         mesh.catalog.add(member(&json!({"Service": ServiceRoute::SERVICE, "Meta": route.meta()})));
     }
     mesh.catalog.add(pod("bank", "bank", ""));
+    for (namespace, name) in [("shop", "api"), ("shop", "both"), ("bank", "virtual")] {
+        mesh.namesakes.insert(name.to_owned(), [(namespace.to_owned(), name.to_owned())].into());
+    }
     mesh.settings.peers = Some(["west".to_owned()].into());
     let base = [
         r#"proxy-defaults global {"Config": {"protocol": "http"}}"#,
@@ -89,6 +92,7 @@ const CASES: &[(&[&str], &[Reason])] = &[
     (&[r#"service-splitter api {"Splits": [{"Weight": 90}, {"Weight": 10, "ServiceSubset": "v2"}]}"#], &[EmptyTarget]),
     (&[r#"service-splitter api {"Splits": [{"Weight": 100, "Service": "rich"}]}"#], &[TargetDenied]),
     (&[r#"service-splitter virtual {"Splits": [{"Weight": 100, "Service": "api"}]}"#], &[]),
+    (&[r#"service-splitter both {"Splits": [{"Weight": 90, "Service": "api"}, {"Weight": 10, "Service": "rich"}]}"#], &[NotRouted]),
     (&[r#"service-splitter bank {"Splits": [{"Weight": 100}]}"#], &[NotRouted]),
     (&[r#"service-resolver alias {"Redirect": {"Service": "typo"}}"#], &[EmptyTarget]),
     (&[r#"service-resolver a {"Redirect": {"Service": "b"}}"#, r#"service-resolver b {"Redirect": {"Service": "a"}}"#], &[NotInMesh]),
