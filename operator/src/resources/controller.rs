@@ -176,7 +176,9 @@ async fn synchronize<K: DesiredObject>(
     let team = team(object);
     let inherits = live.as_ref().is_some_and(|it| objects::inherits(&desired, it, team.as_deref()));
     if let Some(team) = &team {
-        if !inherits && live.as_ref().is_some_and(|live| !teams::belongs_to(live, team)) {
+        if let Some(live) = live.as_ref().filter(|it| !inherits && !teams::belongs_to(it, team))
+            && !overlap::has_only_intentions(resources, object, &desired.location, live).await?
+        {
             status.modify_index = 0;
             let text = "Consul has an object with this name that another namespace has written; have an administrator delete it";
             return Ok(ConditionUpdate::no("Exists", text));

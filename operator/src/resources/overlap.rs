@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::context::deleted_since;
 use super::desired::DesiredObject;
-use super::ownership::{self, cluster_key, is_authorized, is_owner, team, transfer};
+use super::ownership::{self, cluster_key, is_authorized, is_owner, rank, team, transfer};
 use super::secrets::Input;
 use super::teams::ClusterContext;
 use crate::objects::intentions::local_source;
@@ -105,12 +105,39 @@ async fn declared_sources(
             && (is_owner(it) || team(it).is_none() && deleted_since(it).is_none())
     };
     let mut intentions = list(resources, object, declares).await?;
-    intentions.sort_by_key(|it| !is_owner(it));
+    intentions.sort_by_cached_key(precedence);
     let with_resource = |source: Json| {
         let intention = intentions.iter().find(|it| declares_source(resources, it, &source))?;
         Some((source, intention.clone()))
     };
     Ok(sources(stored).into_iter().filter_map(with_resource).collect())
+}
+
+/// Returns the order in which resources stand for the same source. One that was displaced still
+/// looks like an owner until its next reconciliation, which its author can delay.
+fn precedence(intention: &ConsulIntention) -> impl Ord + use<> {
+    (!is_owner(intention), rank(intention))
+}
+
+/// Returns whether a stored entry consists of this number of sources, and has no other content.
+fn has_only_sources(stored: &Json, count: usize) -> bool {
+    count > 0
+        && count == sources(stored).len()
+        && stored["JWT"].is_null()
+        && stored["Meta"].is_null()
+}
+
+/// Returns whether `ConsulIntention`s own everything in a stored entry. A team can then declare the
+/// entry, because [`keep_intentions`] preserves those of other namespaces.
+pub(super) async fn has_only_intentions(
+    resources: &ClusterContext,
+    object: &impl DesiredObject,
+    location: &ObjectLocation,
+    live: &LiveObject,
+) -> kube::Result<bool> {
+    let declared = declared_sources(resources, object, location, live).await?;
+    let owned = declared.iter().filter(|(_, intention)| is_owner(intention)).count();
+    Ok(document(&live.body).is_some_and(|stored| has_only_sources(&stored, owned)))
 }
 
 /// Result of [`keep_intentions`].
@@ -138,8 +165,7 @@ pub(super) async fn keep_intentions(
     let (Some(mut entry), Some(stored)) = (document(&desired.body), document(&live.body)) else {
         return Ok(KeptIntentions::default());
     };
-    let has_nothing_else =
-        kept.len() == sources(&stored).len() && stored["JWT"].is_null() && stored["Meta"].is_null();
+    let has_nothing_else = has_only_sources(&stored, kept.len());
     let mut all = sources(&entry);
     let mut overridden = Vec::new();
     for (source, intention) in &kept {
@@ -178,4 +204,24 @@ pub(super) async fn remainder(
     }
     let entry = json!({"Kind": kind, "Name": name, "Sources": kept});
     Ok((!kept.is_empty()).then(|| DesiredState::document(location.clone(), entry)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_displaced_intention_of_a_team_does_not_hide_that_of_an_administrator() {
+        let of = |namespace: &str, index: u64| {
+            let cluster = json!({"name": "consul", "namespace": "platform"});
+            let intention = json!({
+                "metadata": {"namespace": namespace},
+                "spec": {"cluster": cluster, "source": "web", "destination": "db"},
+                "status": {"modifyIndex": index},
+            });
+            precedence(&serde_json::from_value(intention).expect("an intention"))
+        };
+        assert!(of("platform", 2) < of("bank", 1));
+        assert!(of("bank", 1) < of("platform", 0));
+    }
 }

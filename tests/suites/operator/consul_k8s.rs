@@ -339,6 +339,11 @@ pub fn single_intentions(world: &World) {
     assert_eq!(actions(), json!(["deny", "deny", "allow"]));
     world.delete(&renamed);
     assert_eq!(actions(), json!(["deny", "deny", null]));
+    // The administrator's denial does not keep the team from installing its chart again.
+    let again = denial(world, "again", "stock");
+    wait_synced(world, &again);
+    assert_eq!(actions(), json!(["deny", "deny", null]));
+    world.delete(&again);
     world.delete(&own);
     world.delete(&of_admin);
 }
