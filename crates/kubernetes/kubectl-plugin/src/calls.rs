@@ -40,9 +40,11 @@ pub(crate) async fn show(cluster: &Cluster) -> Result<String> {
         if !intentions.contains_key(destination) {
             let name: String = destination.bytes().map(|byte| format!("%{byte:02X}")).collect();
             let path = format!("/v1/connect/intentions/match?by=destination&name={name}");
-            let mut found: Intentions =
+            // A destination without intentions has null.
+            let mut found: BTreeMap<String, Option<_>> =
                 serde_json::from_str(&cluster.read(&path).await?).context("invalid response")?;
-            intentions.insert(destination.clone(), found.remove(destination).unwrap_or_default());
+            let found = found.remove(destination).flatten().unwrap_or_default();
+            intentions.insert(destination.clone(), found);
         }
     }
     let names =
