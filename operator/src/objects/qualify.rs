@@ -77,8 +77,8 @@ impl<'a> TeamScope<'a> {
                 self.remove_own_namespace(fields);
                 fields.insert("Name".to_owned(), name.as_str().into());
                 for (key, value) in fields {
-                    if is_field(key, "Sources") {
-                        self.sources(value)?;
+                    if is_field(key, "Sources") || is_field(key, "UpstreamConfig") {
+                        self.partners(value)?;
                     } else {
                         self.targets(key, value, short)?;
                     }
@@ -98,14 +98,19 @@ impl<'a> TeamScope<'a> {
         self.roster.resolve(self.namespace, reference)
     }
 
-    fn sources(self, value: &mut Json) -> Result<(), InvalidReference> {
+    /// Translates the sources of intentions, or the upstreams that have their own settings.
+    fn partners(self, value: &mut Json) -> Result<(), InvalidReference> {
         let is_remote = |(key, value): (&String, &Json)| {
             (is_field(key, "Peer") || is_field(key, "SamenessGroup"))
                 && value.as_str().is_some_and(|name| !name.is_empty())
         };
         match value {
-            Json::Array(items) => items.iter_mut().try_for_each(|item| self.sources(item)),
-            Json::Object(fields) if !fields.iter().any(is_remote) => self.name(fields, "Name", ""),
+            Json::Array(items) => items.iter_mut().try_for_each(|item| self.partners(item)),
+            Json::Object(fields) if !fields.iter().any(is_remote) => {
+                self.name(fields, "Name", "")?;
+                let mut lists = fields.iter_mut().filter(|(key, _)| is_field(key, "Overrides"));
+                lists.try_for_each(|(_, list)| self.partners(list))
+            }
             _ => Ok(()),
         }
     }
@@ -201,6 +206,13 @@ mod tests {
         }
         let remote = json!({"Name": "web", "Peer": "west"});
         assert_eq!(source(remote.clone()), Some(remote));
+    }
+
+    #[test]
+    fn upstreams_are_relative_to_the_team() {
+        let upstreams = |name: &str| json!({"Defaults": {}, "Overrides": [{"Name": name}, {"Name": "db", "Peer": "west"}]});
+        let entry = qualified("shop", json!({"UpstreamConfig": upstreams("db")})).unwrap();
+        assert_eq!(entry["UpstreamConfig"], upstreams("team-shop--db"));
     }
 
     #[test]

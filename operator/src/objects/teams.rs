@@ -9,8 +9,8 @@ use crate::objects::{Body, DesiredState, LiveObject, ObjectLocation};
 
 /// Fields of all kinds of config entries.
 const COMMON: [&str; 3] = ["Kind", "Name", "Meta"];
-/// Kinds of config entries, with their fields that only affect calls to the service itself. Others
-/// can add extensions to the proxies of callers, claim addresses, or turn off mutual TLS.
+/// Kinds of config entries, with their fields that only affect the calls of and to the service.
+/// Others can add extensions to the proxies of callers, claim addresses, or turn off mutual TLS.
 const KINDS: [(&str, &[&str]); 5] = [
     (
         "service-defaults",
@@ -21,6 +21,8 @@ const KINDS: [(&str, &[&str]); 5] = [
             "LocalRequestTimeoutMs",
             "BalanceInboundConnections",
             "RateLimits",
+            "MeshGateway",
+            "UpstreamConfig",
         ],
     ),
     (
@@ -45,6 +47,11 @@ const ELSEWHERE: [&str; 4] = ["Namespace", "Partition", "Peer", "SamenessGroup"]
 /// Field of a source with which it could pass for the intention of another destination. The source
 /// itself can be anywhere.
 const INTENTION_ID: [&str; 1] = ["LegacyID"];
+/// Fields of an upstream that can do as much as an extension. The upstream itself can be anywhere.
+const RAW_ENVOY: [&str; 2] = ["EnvoyListenerJSON", "EnvoyClusterJSON"];
+/// Restricted fields, each with its default value, which needs no permission.
+const DEFAULTS: [(&str, &str); 2] =
+    [("Namespace", model::DEFAULT_NAMESPACE), ("MutualTLSMode", "strict")];
 
 /// Error for a part of a resource that can affect more than the services of its namespace.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -74,13 +81,19 @@ pub fn services(desired: &DesiredState) -> Result<Vec<&str>, NotForTeams> {
         .1;
     let mut services = vec![name.as_str()];
     for (key, value) in fields.iter().filter(|(key, _)| !COMMON.contains(&key.as_str())) {
-        if is_default_namespace(key, value) {
+        if is_default(key, value) {
             continue;
         }
         if !allowed.iter().any(|field| is_field(key, field)) {
             return Err(only_there(&format!("spec.entry.{key}")));
         }
-        let refused = if is_field(key, "Sources") { &INTENTION_ID[..] } else { &ELSEWHERE };
+        let refused = if is_field(key, "Sources") {
+            &INTENTION_ID[..]
+        } else if is_field(key, "UpstreamConfig") {
+            &RAW_ENVOY[..]
+        } else {
+            &ELSEWHERE[..]
+        };
         collect(value, refused, &mut services)
             .map_err(|key| only_there(&format!("this value of {key} in spec.entry")))?;
     }
@@ -92,8 +105,8 @@ pub(super) fn is_field(key: &str, field: &str) -> bool {
     key.replace('_', "").eq_ignore_ascii_case(field)
 }
 
-fn is_default_namespace(key: &str, value: &Json) -> bool {
-    is_field(key, "Namespace") && value == model::DEFAULT_NAMESPACE
+fn is_default(key: &str, value: &Json) -> bool {
+    DEFAULTS.iter().any(|(field, default)| is_field(key, field) && value == default)
 }
 
 /// Adds the services that a value names. Returns the key of a reference that cannot be checked.
@@ -109,7 +122,7 @@ fn collect<'a>(
         Json::Object(fields) => fields,
         _ => return Ok(()),
     };
-    for (key, value) in fields.iter().filter(|(key, value)| !is_default_namespace(key, value)) {
+    for (key, value) in fields.iter().filter(|(key, value)| !is_default(key, value)) {
         // Some letters outside of ASCII are another case of letters in it.
         if !key.is_ascii() || refused.iter().any(|field| is_field(key, field)) {
             return Err(key);
@@ -202,6 +215,18 @@ mod tests {
     }
 
     #[test]
+    fn settings_for_own_calls_and_default_values_are_allowed() {
+        let upstream = json!({"Name": "db", "Peer": "west", "Limits": {"MaxConnections": 5}});
+        for (kind, fields) in [
+            ("service-defaults", json!({"UpstreamConfig": {"Overrides": [upstream]}})),
+            ("service-defaults", json!({"MeshGateway": {"Mode": "local"}})),
+            ("service-defaults", json!({"MutualTLSMode": "strict"})),
+        ] {
+            assert_eq!(services(&entry(kind, fields)), Ok(vec!["api"]));
+        }
+    }
+
+    #[test]
     fn what_can_affect_others_is_refused() {
         for (kind, fields) in [
             ("proxy-defaults", json!({})),
@@ -211,6 +236,14 @@ mod tests {
             ("service-defaults", json!({"Destination": {"Addresses": ["example.com"]}})),
             ("service-defaults", json!({"MutualTLSMode": "permissive"})),
             ("service-defaults", json!({"meta": {NAMESPACE: "other"}})),
+            (
+                "service-defaults",
+                json!({"UpstreamConfig": {"Defaults": {"envoy_cluster_json": "{}"}}}),
+            ),
+            (
+                "service-defaults",
+                json!({"upstream_config": {"Overrides": [{"EnvoyListenerJSON": "{}"}]}}),
+            ),
             ("service-defaults", json!({"Name_": "db"})),
             ("service-resolver", json!({"Redirect": {"Peer": "other"}})),
             ("service-resolver", json!({"Redirect": {"Service": ["db"]}})),
