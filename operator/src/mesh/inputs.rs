@@ -48,6 +48,7 @@ impl Inputs {
             index.set_namespace(name, Some(Arc::default()));
         }
         for Change { name, new, .. } in drain(&mut self.namespaces) {
+            index.set_outside(&name.1, new.as_ref().is_some_and(|it| !is_labeled(it)));
             index.set_namespace(&name.1, new.filter(|it| is_labeled(it)));
         }
         for Change { name, new, .. } in drain(&mut self.services) {

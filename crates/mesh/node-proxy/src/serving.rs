@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::limits::{REGISTRATION_TIMEOUT, UNREGISTERED_MAX};
+use crate::limits::{PLUGIN_RETRY_DELAY, REGISTRATION_TIMEOUT, UNREGISTERED_MAX};
 use crate::pod;
 use crate::pods::Pod;
 use crate::shared::NodeProxy;
@@ -147,6 +147,20 @@ impl Serving {
         *first_update = None;
         let services = served.values().map(|served| served.pod.read().service.clone());
         self.node.retain_identities(&services.collect());
+    }
+
+    /// Returns whether a namespace is in the mesh. For a new one, it waits for the operator, but
+    /// only briefly: pods outside of the mesh must not depend on it.
+    pub(crate) async fn includes_namespace(&self, namespace: &str) -> bool {
+        let start = Instant::now();
+        while start.elapsed() < REGISTRATION_TIMEOUT {
+            if let Some(is_member) = self.node.pods().includes_namespace(namespace) {
+                return is_member;
+            }
+            sleep(PLUGIN_RETRY_DELAY).await;
+        }
+        tracing::warn!(target: "agent::proxy", namespace, "a pod starts in a namespace that the catalog does not list; check the operator");
+        false
     }
 
     /// Waits until a pod that starts is served. One that is not registered must wait, so that a

@@ -539,8 +539,33 @@ fn a_pod_does_not_start_before_the_operator_has_registered_it() {
     eventually("a call through the mesh", TIMEOUT, || call_in_mesh(&web, "10.88.0.3:8080"));
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_pod_that_is_created_with_its_namespace_starts_closed() {
+    let [node, outside, api] = node_with_pods();
+    serve(&api, 8080);
+    serve(&outside, 8080);
+    let mesh = RefusingNode::start(&node);
+    mesh.list("kubernetes-mesh", &["shop"]);
+    mesh.list("kubernetes-mesh-members", &["shop", "excluded/other/*"]);
+    let _proxy = mesh.start_proxy();
+    mesh.wait_for_plugin();
+    let socket = format!("{}/plugin.sock", mesh.dir.path().display());
+    let new = start_plugin_in("new", &api, &socket);
+    let other = start_plugin_in("other", &outside, &socket);
+    assert!(other.wait_with_output().expect("it ends").status.success());
+    assert!(is_accepted(&node, "10.88.0.2:8080"));
+    mesh.list("kubernetes-mesh-members", &["shop", "new", "excluded/other/*"]);
+    assert!(new.wait_with_output().expect("it ends").status.success());
+    assert!(!is_accepted(&outside, "10.88.0.3:8080"));
+}
+
 /// Runs the network plugin for a pod, as the container runtime does.
 fn start_plugin(pod: &Pod, socket: &str) -> Child {
+    start_plugin_in("shop", pod, socket)
+}
+
+fn start_plugin_in(namespace: &str, pod: &Pod, socket: &str) -> Child {
     let configuration = json!({
         "cniVersion": "1.0.0", "type": "concord-mesh", "socket": socket, "namespaces": ["shop"],
         "prevResult": {"cniVersion": "1.0.0", "ips": []},
@@ -549,7 +574,7 @@ fn start_plugin(pod: &Pod, socket: &str) -> Child {
     command.arg0("concord-mesh").env("CNI_COMMAND", "ADD").env("CNI_NETNS", pod.network());
     command.env(
         "CNI_ARGS",
-        format!("K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-1;K8S_POD_UID={}", pod.uid),
+        format!("K8S_POD_NAMESPACE={namespace};K8S_POD_NAME=web-1;K8S_POD_UID={}", pod.uid),
     );
     let mut plugin =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program starts");

@@ -75,10 +75,21 @@ pub struct MeshIndex {
     /// Teams, for the names of upstreams.
     roster: Roster,
     is_assigned: bool,
+    /// Namespaces outside of the mesh, as `NAME/*`.
+    outside: BTreeSet<String>,
     has_current_lists: bool,
 }
 
 impl MeshIndex {
+    /// Notes whether a namespace exists outside of the mesh. Node proxies let the pods of a
+    /// namespace wait that is in neither list.
+    pub fn set_outside(&mut self, name: &str, is_outside: bool) {
+        let pods = format!("{name}/*");
+        let has_changed =
+            if is_outside { self.outside.insert(pods) } else { self.outside.remove(&pods) };
+        self.has_current_lists &= !has_changed;
+    }
+
     /// Stores a namespace of the mesh, or removes one that is not in it.
     pub fn set_namespace(&mut self, name: &str, new: Option<Arc<Namespace>>) {
         if self.namespaces.get(name) == new.as_ref() {
@@ -232,7 +243,12 @@ impl MeshIndex {
     /// Returns the instances that list the namespaces, if they may have changed since the last call.
     pub fn take_lists(&mut self, operator: &str) -> Option<Instances> {
         (!std::mem::replace(&mut self.has_current_lists, true)).then(|| {
-            pods::lists(&self.namespaces(), self.excluded.iter().map(|it| &**it), operator)
+            let outside = self.outside.iter().map(String::as_str);
+            pods::lists(
+                &self.namespaces(),
+                self.excluded.iter().map(|it| &**it).chain(outside),
+                operator,
+            )
         })
     }
 

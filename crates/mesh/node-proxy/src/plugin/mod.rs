@@ -20,6 +20,9 @@ pub const SOCKET: &str = "/run/concord-mesh/plugin.sock";
 /// Namespace whose pods never wait. The cluster DNS is there, which the proxies need.
 const SYSTEM: &str = "kube-system";
 
+/// Response of the proxy about a namespace that is in the mesh.
+const MEMBER: &str = "member";
+
 /// Configuration of the plugin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -40,14 +43,15 @@ pub struct PluginConfig {
 }
 
 impl PluginConfig {
-    /// Returns whether a pod is part of the mesh, based only on its name.
-    fn includes(&self, namespace: &str, pod: &str) -> bool {
+    /// Returns whether a pod is part of the mesh, based only on its name. `is_new_member`
+    /// decides about a namespace that this configuration does not list.
+    fn includes(&self, namespace: &str, pod: &str, is_new_member: impl FnOnce() -> bool) -> bool {
         let is_own = self.cluster.split_once('/').is_some_and(|(own, cluster)| {
             own == namespace && pod.strip_prefix(cluster).is_some_and(|rest| rest.starts_with('-'))
         });
         !is_own
             && namespace != SYSTEM
-            && self.namespaces.iter().any(|included| included == namespace)
+            && (self.namespaces.iter().any(|included| included == namespace) || is_new_member())
     }
 }
 
@@ -69,9 +73,14 @@ mod tests {
             ("default", "consul-server-0", false),
             ("default", "consulate-0", true),
             ("other", "web-1", false),
+            ("new", "web-1", true),
             ("kube-system", "coredns-1", false),
         ] {
-            assert_eq!(settings.includes(namespace, pod), expected, "{namespace}/{pod}");
+            assert_eq!(
+                settings.includes(namespace, pod, || namespace == "new"),
+                expected,
+                "{namespace}/{pod}"
+            );
         }
     }
 }

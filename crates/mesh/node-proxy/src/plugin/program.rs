@@ -1,5 +1,5 @@
-//! The program that the container runtime runs for each pod. It asks the proxy of the node for pods
-//! of the mesh, and does nothing for others.
+//! The program that the container runtime runs for each pod. Pods of the mesh wait for the proxy of
+//! the node. Others start whether or not there is one.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -13,8 +13,8 @@ use rustix::system::sysinfo;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::PluginConfig;
-use crate::limits::{PLUGIN_RETRY_DELAY, PLUGIN_TIMEOUT, PROXY_ABSENCE_MAX};
+use super::{MEMBER, PluginConfig};
+use crate::limits::{PLUGIN_RETRY_DELAY, PLUGIN_TIMEOUT, PROXY_ABSENCE_MAX, REGISTRATION_TIMEOUT};
 use crate::sockets::{DONE, dial, is_uid, receive, send};
 
 /// Versions of the interface whose results this plugin passes on.
@@ -94,12 +94,18 @@ fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> 
         name.split_once("-operator-").is_some_and(|(release, _)| release.contains("concord"))
             && dial(Path::new(&settings.socket), PLUGIN_TIMEOUT).is_err()
     };
-    if is_uid(uid) && settings.includes(argument("K8S_POD_NAMESPACE"), name) && !is_needed_first() {
+    let pod = format!("{uid} {}", argument("K8S_POD_NAMESPACE"));
+    // One `kubectl apply` can start a pod before the configuration has its namespace.
+    let is_new_member = || ask_about_namespace(settings, &pod).is_ok_and(|it| it == MEMBER);
+    if is_uid(uid)
+        && settings.includes(argument("K8S_POD_NAMESPACE"), name, is_new_member)
+        && !is_needed_first()
+    {
         let wrong = |error| {
             (INVALID_ENVIRONMENT, format!("cannot open the network namespace {namespace}: {error}"))
         };
         let namespace = File::open(namespace).map_err(wrong)?.into();
-        wait_for_proxy(settings, &format!("{uid} {}", argument("K8S_POD_NAMESPACE")), namespace).map_err(|error| {
+        wait_for_proxy(settings, &pod, namespace).map_err(|error| {
             let cluster = &settings.cluster;
             let message = format!(
                 "the pod belongs to the service mesh, but the proxy of this node does not serve it: {error}. \
@@ -109,6 +115,13 @@ fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> 
         })?;
     }
     Ok(input.prev_result)
+}
+
+/// Asks the proxy once whether the namespace of a pod is in the mesh, and returns its response.
+fn ask_about_namespace(settings: &PluginConfig, pod: &str) -> io::Result<String> {
+    let connection = dial(Path::new(&settings.socket), REGISTRATION_TIMEOUT)?;
+    send(&connection, pod.as_bytes(), &[])?;
+    Ok(receive(&connection)?.0)
 }
 
 /// Asks the proxy to serve a pod, which is named by its UID and Kubernetes namespace. Tries again

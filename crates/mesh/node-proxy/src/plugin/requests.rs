@@ -20,8 +20,9 @@ struct Request {
     uid: String,
     /// Kubernetes namespace of the pod.
     namespace: String,
-    /// Network namespace of the pod.
-    network: OwnedFd,
+    /// Network namespace of the pod. Without it, the plugin only asks whether the Kubernetes
+    /// namespace is in the mesh.
+    network: Option<OwnedFd>,
     connection: OwnedFd,
 }
 
@@ -89,8 +90,12 @@ async fn handle(mut requests: mpsc::Receiver<Request>, serving: &Arc<Serving>) {
     while let Some(Request { uid, namespace, network, connection }) = requests.recv().await {
         let serving = Arc::clone(serving);
         tokio::spawn(async move {
-            let result = serving.admit(&uid, &namespace, network).await;
-            let response = result.map_or_else(|error| error.to_string(), |()| DONE.to_owned());
+            let result = match network {
+                Some(network) => serving.admit(&uid, &namespace, network).await.map(|()| DONE),
+                None if serving.includes_namespace(&namespace).await => Ok(super::MEMBER),
+                None => Ok(DONE),
+            };
+            let response = result.map_or_else(|error| error.to_string(), str::to_owned);
             // A runtime that has given up starts the pod again.
             let _ = send(&connection, response.as_bytes(), &[]);
         });
@@ -110,7 +115,11 @@ fn accept(listener: OwnedFd) -> mpsc::Receiver<Request> {
             .map_err(Into::into)
             .and_then(|()| receive(&connection));
             let Ok((text, mut networks)) = received else { continue };
-            let Some(network) = networks.pop() else { continue };
+            // The plugin also connects only to see whether a proxy runs.
+            if text.is_empty() {
+                continue;
+            }
+            let network = networks.pop();
             // The plugin of an older version only sends the UID.
             let (uid, namespace) = text.split_once(' ').unwrap_or((&text, ""));
             let uid = uid.to_owned();

@@ -375,6 +375,17 @@ impl Pods {
         self.members.as_ref().is_some_and(|members| is_excluded(members, uid, namespace))
     }
 
+    /// Returns whether a namespace is in the mesh; `None` if it is newer than the operator's list.
+    /// The tag `excluded/NAME/*` names a namespace outside of it, unless the operator lists none.
+    pub(crate) fn includes_namespace(&self, namespace: &str) -> Option<bool> {
+        let Some(tags) = &self.members else { return Some(false) };
+        let is_member = tags.contains(namespace);
+        let is_known = is_member
+            || tags.contains(&format!("{}{namespace}/*", mesh_pod::EXCLUDED))
+            || !tags.iter().any(|tag| tag.ends_with("/*"));
+        is_known.then_some(is_member)
+    }
+
     /// Returns whether the pods of a namespace only start when they are registered. The pods of the
     /// operator must not wait for it.
     pub(crate) fn holds_back(&self, namespace: &str) -> bool {
@@ -719,6 +730,19 @@ mod tests {
         other["Service"]["Meta"][mesh_pod::NAMESPACE] = "staging".into();
         let shared = read(&json!([route, own, other])).named("a", address(82), 0);
         assert!(shared.is_some_and(|it| !it.is_equivalent), "Envoy would leave the namespace");
+    }
+
+    #[test]
+    fn a_namespace_that_the_operator_has_not_listed_is_unknown() {
+        let decide = |tags: &[&str]| {
+            let service = json!({"Service": mesh_pod::MEMBERS, "Tags": tags});
+            let row =
+                json!({"Node": {"Node": "kubernetes-pods"}, "Service": service, "Checks": []});
+            let pods = read(&json!([row]));
+            ["shop", "other", "new"].map(|namespace| pods.includes_namespace(namespace))
+        };
+        assert_eq!(decide(&["shop", "excluded/other/*"]), [Some(true), Some(false), None]);
+        assert_eq!(decide(&["shop"]), [Some(true), Some(false), Some(false)]);
     }
 
     #[test]
