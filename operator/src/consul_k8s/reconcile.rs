@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use consul_k8s::generated::{ObjectKey, SOURCE_KIND, Target};
 use consul_k8s::status::{Outcome, Status};
-use consul_k8s::{Kind, translate};
+use consul_k8s::{Kind, order, translate};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -56,6 +56,27 @@ impl Reconciler {
         let generated =
             generated.filter(|it| target.source_of(self.kind, it).as_ref() == Some(key));
         Ok((self.sources(&key.namespace).find(&key.name).await?, generated))
+    }
+
+    /// Returns whether a new source must [wait](order) for another one, and reports that.
+    pub(super) async fn postpone(&self, key: &ObjectKey) -> kube::Result<bool> {
+        let Some(earlier) = order::predecessor(self.kind) else { return Ok(false) };
+        let found = self.sources(&key.namespace).find(&key.name).await?;
+        let Some(source) = found.filter(|it| !has_finalizer(it)) else { return Ok(false) };
+        let api: Api<DynamicObject> = Api::namespaced_with(
+            self.resources.client.clone(),
+            &key.namespace,
+            &earlier.resource(),
+        );
+        let defaults = api.find(&key.name).await?;
+        let status = defaults.map(|it| Status::deserialize(&it.data["status"]).unwrap_or_default());
+        let created = source.creation_timestamp().map_or(Timestamp::UNIX_EPOCH, |it| it.0);
+        let age = Timestamp::now().duration_since(created).unsigned_abs();
+        let waits = order::waits(&source.data["spec"], age, status.as_ref());
+        if waits {
+            self.report(source, &Outcome::AwaitsDefaults).await?;
+        }
+        Ok(waits)
     }
 
     /// Updates the generated resource and the status of a source.

@@ -188,7 +188,7 @@ impl KindWorker {
         }
     }
 
-    /// Empties the queue, and returns the items that have failed.
+    /// Empties the queue, and returns the items that have failed or must wait.
     async fn process(&self, target: &Target, queue: &mut BTreeSet<Work>) -> BTreeSet<Work> {
         let mut failed = BTreeSet::new();
         while let Some(work) = queue.pop_first() {
@@ -197,7 +197,14 @@ impl KindWorker {
                 Work::Outdated(key) => {
                     (key, Box::pin(reconciler.retire_outdated(target, key)).await)
                 }
-                Work::Changed(key) => (key, Box::pin(reconciler.apply(target, key)).await),
+                Work::Changed(key) => match Box::pin(reconciler.postpone(key)).await {
+                    Ok(true) => {
+                        failed.insert(Work::Changed(key.clone()));
+                        continue;
+                    }
+                    Ok(false) => (key, Box::pin(reconciler.apply(target, key)).await),
+                    Err(error) => (key, Err(error)),
+                },
                 Work::Deleted(key) => (key, Box::pin(reconciler.finalize(target, key)).await),
             };
             if let Err(error) = result {

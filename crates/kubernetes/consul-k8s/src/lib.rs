@@ -7,6 +7,7 @@
 
 pub mod generated;
 mod kinds;
+pub mod order;
 pub mod status;
 mod translation;
 

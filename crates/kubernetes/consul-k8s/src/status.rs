@@ -47,6 +47,8 @@ pub struct Condition {
 pub enum Outcome {
     /// No cluster gets the resource.
     NotManaged,
+    /// A new resolver [waits](crate::order) for the protocol of its service.
+    AwaitsDefaults,
     /// The resource has no config entry.
     Refused(Refusal),
     /// The API server refuses the generated resource, with this message.
@@ -56,6 +58,11 @@ pub enum Outcome {
 }
 
 impl Status {
+    /// Returns whether the resource was accepted or refused.
+    pub(crate) fn is_decided(&self) -> bool {
+        self.conditions.iter().any(|it| it.type_ == SYNCED && it.status != "Unknown")
+    }
+
     /// Returns the status that follows this one.
     #[must_use]
     pub fn after(&self, outcome: &Outcome, generation: i64, now: &str) -> Self {
@@ -82,6 +89,12 @@ impl Outcome {
         };
         match self {
             Self::NotManaged => vec![condition(SYNCED, "Unknown", NOT_MANAGED.0, NOT_MANAGED.1)],
+            Self::AwaitsDefaults => vec![condition(
+                SYNCED,
+                "Unknown",
+                "Pending",
+                "waiting for ServiceDefaults, which must be written first",
+            )],
             Self::Refused(Refusal::Unenforceable(cause)) => refused("NotEnforced", cause),
             Self::Refused(refusal) => refused("InvalidSpec", &refusal.to_string()),
             Self::NotGenerated(cause) => refused("KubernetesAPI", cause),
