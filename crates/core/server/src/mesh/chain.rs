@@ -113,6 +113,7 @@ pub(super) fn compile(
         cost: Cell::new(0),
         spellings: BTreeMap::new(),
         nodes: BTreeMap::new(),
+        failover_only: BTreeSet::new(),
         targets: BTreeMap::new(),
         customized: Overrides::default(),
     };
@@ -174,6 +175,8 @@ struct Compiler<'a> {
     /// Spelling of service names in this chain, by their lower-case form.
     spellings: BTreeMap<String, String>,
     nodes: BTreeMap<String, Node>,
+    /// Keys of the resolvers that only a failover has reached, so they lack their own failover.
+    failover_only: BTreeSet<String>,
     targets: BTreeMap<String, Target>,
     customized: Overrides,
 }
@@ -388,7 +391,8 @@ impl Compiler<'_> {
                 };
             }
             self.record_protocol(&target.service)?;
-            if self.nodes.contains_key(&key) {
+            let lacks_failover = !is_failover && self.failover_only.remove(&key);
+            if self.nodes.contains_key(&key) && !lacks_failover {
                 return Ok(key);
             }
             let entry = self.entries.fields(&target.service).unwrap_or(&plain);
@@ -425,6 +429,9 @@ impl Compiler<'_> {
                 ));
             }
             target.subset_definition = definition.cloned().unwrap_or_default();
+            if is_failover {
+                self.failover_only.insert(key);
+            }
             return self.insert_resolver(entry, target, is_failover);
         }
     }

@@ -275,3 +275,26 @@ fn long_chains_are_rejected_before_the_stack_overflows() {
     assert_eq!(chain(&fixture, "s19950", Overrides::default()), Ok(()));
     assert_eq!(chain(&fixture, "r19950", Overrides::default()), Ok(()));
 }
+
+#[test]
+fn targets_of_a_split_can_fail_over_to_each_other() {
+    let mut fixture = store();
+    let pairs = [("blue", "green"), ("green", "blue")];
+    for (name, other) in pairs {
+        let fields = json!({"Failover": {"*": {"Service": other}}});
+        put_unchecked(&mut fixture, created(EntryKind::ServiceResolver, name, fields));
+    }
+    let both = split(&["blue".to_owned(), "green".to_owned()]);
+    put_unchecked(&mut fixture, created(EntryKind::ServiceSplitter, "api", both));
+    let (_, _, text) = fixture.json(Query::Mesh(MeshQuery::Chain {
+        service: "api".into(),
+        datacenter: "dc1".to_owned(),
+        overrides: Overrides::default(),
+    }));
+    let response: Json = serde_json::from_str(&text).unwrap();
+    for (name, other) in pairs {
+        let node = &response["Chain"]["Nodes"][format!("resolver:{name}.default.default.dc1")];
+        let expected = json!([format!("{other}.default.default.dc1")]);
+        assert_eq!(node["Resolver"]["Failover"]["Targets"], expected, "{text}");
+    }
+}
