@@ -259,7 +259,14 @@ async fn synchronize<K: DesiredObject>(
 
 fn synced(resources: &ClusterContext, desired: &DesiredState) -> ConditionUpdate {
     let source = source_without_team(resources.roster(), desired);
-    let note = source.map(|name| format!(", but {name} belongs to no team with qualified names"));
+    if let Some((name, true)) = source {
+        let text = format!(
+            "the restriction for {name} matches no caller, because that name belongs to no team; correct its namespace, or write /NAME"
+        );
+        return ConditionUpdate::no("NotEnforced", text);
+    }
+    let note =
+        source.map(|(name, _)| format!(", but {name} belongs to no team with qualified names"));
     ConditionUpdate::yes("Synced", format!("Consul has it as declared{}", note.unwrap_or_default()))
 }
 

@@ -188,20 +188,29 @@ async fn remove_allowance(
     objects::remove(consul, &old, &live).await.map(|()| true)
 }
 
-/// Returns a source of the declared intentions that has the name of a team that does not exist.
-pub(super) fn source_without_team(roster: &Roster, desired: &DesiredState) -> Option<String> {
+/// Returns a source of the declared intentions that has the name of a team that does not exist, and
+/// whether that leaves a restriction without effect. The copy of a denial for a rename does not.
+pub(super) fn source_without_team(
+    roster: &Roster,
+    desired: &DesiredState,
+) -> Option<(String, bool)> {
     let mut sources = match (&desired.location, &desired.body) {
         _ if !roster.is_declared => return None,
-        (ObjectLocation::Intention { source, .. }, _) => vec![source.clone()],
+        (ObjectLocation::Intention { source, .. }, Body::Document(body)) => {
+            vec![(source.clone(), body["Action"] != "allow")]
+        }
         (ObjectLocation::Entry { .. }, Body::Document(body)) => {
             let entry = config::read_entry(body).ok()?.entry;
             let local = entry.sources().iter().filter(|it| it.peer.is_empty());
-            local.map(|it| it.name.clone()).collect()
+            local.map(|it| (it.name.clone(), it.action != model::IntentionAction::Allow)).collect()
         }
         _ => return None,
     };
     let has_team =
         |name: &str| roster.teams.keys().any(|it| roster.qualifies(it) && owns(it, name));
-    sources.retain(|name| roster.reserves(name) && !has_team(name));
-    sources.pop()
+    sources.retain(|(name, _)| roster.reserves(name) && !has_team(name));
+    for (name, restricts) in &mut sources {
+        *restricts &= !roster.teams.keys().any(|it| owns(it, name));
+    }
+    sources.into_iter().max_by_key(|(_, restricts)| *restricts)
 }

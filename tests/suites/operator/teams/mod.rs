@@ -202,7 +202,9 @@ pub fn equal_names(world: &World) {
     blue.synced("ConsulIntention", "listed", intention("green/web", "billing", "allow"));
     gets(world, MANAGEMENT, "GET", &exact("team-green--web", "billing"), 200);
     let typo = blue.declare("ConsulIntention", "typo", intention("gren/web", "web", "deny"));
-    assert!(world.wait_for(&typo, "Ready", "Synced").to_string().contains("belongs to no team"));
+    assert!(
+        world.wait_for(&typo, "Ready", "NotEnforced").to_string().contains("belongs to no team")
+    );
 }
 
 fn deploy(team: Team<'_>) {
