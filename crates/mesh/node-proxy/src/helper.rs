@@ -286,7 +286,7 @@ impl Helper {
                 }
                 Vec::new()
             }
-            Task::Repair(pod, ports) => self.repair(pod, &ports).map(|()| Vec::new())?,
+            Task::Repair(pod, ports) => return reply(json!(self.repair(pod, &ports)?)),
             Task::Outside(pod) => {
                 self.namespaces.enter(pod)?;
                 let callers = netfilter::outside()?
@@ -430,17 +430,19 @@ impl Helper {
     }
 
     /// Restores the rule of the node, and whether a pod refuses plain connections. The helper of an
-    /// update that was rolled back leaves its own setting behind.
-    fn repair(&self, pod: &str, ports: &Ports) -> io::Result<()> {
+    /// update that was rolled back leaves its own setting behind. Returns false if a program in the pod
+    /// has removed its redirection.
+    fn repair(&self, pod: &str, ports: &Ports) -> io::Result<bool> {
         self.refusing.iter().try_for_each(NodeNetwork::repair)?;
         self.namespaces.enter(pod)?;
         // A proxy that joins listens before it changes the filter, so the listeners are counted last.
+        let port = netfilter::outgoing_port()?;
         if netfilter::refuses()? != self.refusing_for(ports).is_some()
-            && listeners::count(netfilter::outgoing_port()?)? == 1
+            && (port.is_none() || listeners::count(port)? == 1)
         {
             self.filter(ports)?;
         }
-        Ok(())
+        Ok(port.is_some())
     }
 
     /// Removes the redirection of a pod that has left the mesh.

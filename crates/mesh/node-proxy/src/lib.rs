@@ -183,8 +183,19 @@ async fn inspect_pods(node: &NodeProxy) {
         for (uid, pod) in
             joined.iter().filter_map(|uid| Some((uid, Arc::clone(node.pods().all.get(uid)?))))
         {
-            if let Err(error) = node.sockets.repair(uid, pod.ports.clone()).await {
-                tracing::info!(target: "agent::proxy", pod = uid, %error, "cannot check the rules of a pod, will retry");
+            match node.sockets.repair(uid, pod.ports.clone()).await {
+                Ok(has_rules) => node.status.update(|report| {
+                    let cause = "a program in the pod has removed its rules; restart the pod";
+                    if !has_rules && report.protected.remove(uid) {
+                        report.missed.insert(uid.clone(), cause.to_owned());
+                    } else if has_rules && report.missed.get(uid).is_some_and(|it| it == cause) {
+                        report.missed.remove(uid);
+                        report.protected.insert(uid.clone());
+                    }
+                }),
+                Err(error) => {
+                    tracing::info!(target: "agent::proxy", pod = uid, %error, "cannot check the rules of a pod, will retry");
+                }
             }
             // A pod that has just ended has no callers.
             for (address, count) in node.sockets.outside(uid).await.unwrap_or_default() {

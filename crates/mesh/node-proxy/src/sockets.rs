@@ -291,9 +291,10 @@ impl Sockets {
         self.query(Task::FindListener).await
     }
 
-    /// Restores the rules that refuse or accept plain connections to a pod that has joined.
-    pub(crate) async fn repair(&self, pod: &str, ports: Ports) -> io::Result<()> {
-        self.send_request(Task::Repair(pod, ports), Vec::new()).await.map(drop)
+    /// Restores the rules that refuse or accept plain connections to a pod that has joined. Returns
+    /// whether the pod still has its redirection.
+    pub(crate) async fn repair(&self, pod: &str, ports: Ports) -> io::Result<bool> {
+        self.query(Task::Repair(pod, ports)).await
     }
 
     /// Returns the callers of a pod from outside of the mesh, with their new connections in the

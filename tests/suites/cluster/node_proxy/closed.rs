@@ -169,6 +169,16 @@ fn a_stopped_proxy_leaves_pods_closed_and_the_next_one_frees_those_that_left() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_pod_that_removes_its_rules_is_reported() {
+    let node = Node::start();
+    let _parts = node.serve_both();
+    node.api.run("nft flush ruleset");
+    let report = node.reports("missed", "removed its rules");
+    assert_eq!(report["protected"], json!([node.web.uid]));
+}
+
+#[test]
+#[ignore = "needs root"]
 fn other_destinations_stay_forbidden_without_a_proxy_until_a_command_frees_the_node() {
     let node = Node::start();
     let (proxy, _helper) = node.serve_both();
