@@ -129,6 +129,7 @@ spec:
                   enabled: true
                   binaryDirectory: /opt/cni/bin
                   configurationDirectory: /etc/cni/net.d
+                  copyConfiguration: false
                 envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
                 delegation: Listed
                 priorityClassName: system-node-critical
@@ -1000,6 +1001,7 @@ spec:
                     enabled: true
                     binaryDirectory: /opt/cni/bin
                     configurationDirectory: /etc/cni/net.d
+                    copyConfiguration: false
                   envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
                   delegation: Listed
                   priorityClassName: system-node-critical
@@ -1013,6 +1015,7 @@ spec:
                       enabled: true
                       binaryDirectory: /opt/cni/bin
                       configurationDirectory: /etc/cni/net.d
+                      copyConfiguration: false
                     description: Network plugin for the nodes, chained after the existing ones.
                     properties:
                       binaryDirectory:
@@ -1023,6 +1026,12 @@ spec:
                         default: /etc/cni/net.d
                         description: Directory of the nodes with the configuration of network plugins.
                         type: string
+                      copyConfiguration:
+                        default: false
+                        description: |-
+                          Keeps a copy of the node's network configuration, which the container runtime uses instead.
+                          Pods then also start protected after a reboot that replaces the original.
+                        type: boolean
                       enabled:
                         default: true
                         description: Installs the plugin. Without it, pods join the mesh a second or two after their start.

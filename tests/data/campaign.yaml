@@ -77,7 +77,7 @@ wrong:
   - mesh:
       enabled: true
       priorityClassName: missing
-      cni: {enabled: false, binaryDirectory: /missing, configurationDirectory: /missing}
+      cni: {enabled: false, binaryDirectory: /missing, configurationDirectory: /missing, copyConfiguration: true}
       delegation: Owned
       podTemplate: {metadata: {labels: {tier: c}}, spec: {priorityClassName: missing}}
       envoyImage: localhost/missing

@@ -35,6 +35,11 @@ const CNI_BIN_DIR: Flag = Flag::new(
     "With -helper: directory for the programs of network plugins. If it is set, pods of the mesh start only when the \
              proxy serves them.",
 );
+const CNI_COPY: Flag = Flag::new(
+    "cni-copy",
+    ValueKind::Bool,
+    "With -cni-bin-dir: keep a copy of the network configuration that comes first, so that pods also wait after a reboot that replaces the original.",
+);
 const CNI_NET_DIR: Flag = Flag::new(
     "cni-net-dir",
     ValueKind::Text("path"),
@@ -105,6 +110,7 @@ pub const COMMAND: Command = Command {
         BEARER_TOKEN_FILE,
         CLUSTER,
         CNI_BIN_DIR,
+        CNI_COPY,
         CNI_NET_DIR,
         CNI_SOCKET,
         HELPER,
@@ -187,7 +193,11 @@ fn plugin(parsed: &Parsed) -> Result<Option<Plugin>> {
     let Some(programs) = parsed.text(CNI_BIN_DIR) else { return Ok(None) };
     let configuration = parsed.text(CNI_NET_DIR).context("-cni-bin-dir also needs -cni-net-dir")?;
     Ok(Some(Plugin {
-        directories: Directories { programs: programs.into(), configuration: configuration.into() },
+        directories: Directories {
+            programs: programs.into(),
+            configuration: configuration.into(),
+            has_copy: parsed.is_set(CNI_COPY),
+        },
         socket: parsed.text(CNI_SOCKET).unwrap_or(node_proxy::plugin::SOCKET).into(),
         cluster: parsed.text(CLUSTER).unwrap_or_default().to_owned(),
     }))

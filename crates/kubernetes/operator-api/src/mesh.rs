@@ -118,6 +118,9 @@ pub struct Cni {
     pub binary_directory: String,
     /// Directory of the nodes with the configuration of network plugins.
     pub configuration_directory: String,
+    /// Keeps a copy of the node's network configuration, which the container runtime uses instead.
+    /// Pods then also start protected after a reboot that replaces the original.
+    pub copy_configuration: bool,
 }
 
 impl Default for Cni {
@@ -126,6 +129,7 @@ impl Default for Cni {
             enabled: true,
             binary_directory: "/opt/cni/bin".to_owned(),
             configuration_directory: "/etc/cni/net.d".to_owned(),
+            copy_configuration: false,
         }
     }
 }

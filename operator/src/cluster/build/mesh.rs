@@ -93,6 +93,7 @@ fn helper(input: &Input<'_>) -> Container {
     }
     if mesh.cni.enabled {
         arguments.push(&cluster);
+        arguments.extend(mesh.cni.copy_configuration.then_some("-cni-copy"));
         arguments.extend(plugins.iter().map(String::as_str));
         mounts.extend(PLUGINS.map(|(name, path)| mount(name, path)));
     }

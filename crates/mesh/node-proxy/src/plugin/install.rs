@@ -11,6 +11,9 @@ use serde_json::json;
 
 use super::{NAME, PluginConfig};
 
+/// Name of the copy of the network configuration, which comes before the usual names.
+const COPY: &str = "00-concord-mesh.conflist";
+
 /// Directories of a node for network plugins.
 #[derive(Clone, Debug)]
 pub struct Directories {
@@ -18,6 +21,9 @@ pub struct Directories {
     pub programs: PathBuf,
     /// Configuration.
     pub configuration: PathBuf,
+    /// Keep a copy of the configuration, which the runtime uses instead. It still has the plugin
+    /// when another program writes the original again while no helper runs, as after a reboot.
+    pub has_copy: bool,
 }
 
 /// The plugin on this node.
@@ -36,8 +42,17 @@ impl Installation {
     /// configured again. Without namespaces, it is removed.
     pub(crate) fn set(&self, settings: &PluginConfig) -> io::Result<()> {
         let mut is_current = self.is_current.lock();
-        let Directories { programs, configuration } = &self.directories;
+        let Directories { programs, configuration, has_copy } = &self.directories;
         let program = programs.join(NAME);
+        let own = configuration.join(COPY);
+        // Without an original, the node must not look as if it had a network.
+        if own.exists()
+            && (!has_copy
+                || settings.namespaces.is_empty()
+                || configurations(configuration)?.is_empty())
+        {
+            remove(&own)?;
+        }
         if settings.namespaces.is_empty() {
             *is_current = false;
             for file in configurations(configuration)? {
@@ -62,8 +77,28 @@ impl Installation {
         }
         change(&file, Some(settings)).map_err(unusable_configuration)?;
         *is_current = true;
-        Ok(())
+        if *has_copy { keep_copy(&file, &own, settings) } else { Ok(()) }
     }
+}
+
+/// Makes `own` equal to a configuration with the plugin.
+fn keep_copy(original: &Path, own: &Path, settings: &PluginConfig) -> io::Result<()> {
+    if original < own {
+        return Err(io::Error::other(format!(
+            "spec.mesh.cni.copyConfiguration has no effect, because {} comes before {COPY}; rename it",
+            original.display()
+        )));
+    }
+    let text = fs::read_to_string(original)?;
+    let text = chain(&text, Some(settings)).map_err(io::Error::other)?.unwrap_or(text);
+    if fs::read_to_string(own).is_ok_and(|old| old == text) {
+        return Ok(());
+    }
+    let new = own.with_extension(NAME);
+    // A configuration can contain credentials, so the permissions come first.
+    fs::File::create(&new)?.set_permissions(fs::metadata(original)?.permissions())?;
+    fs::write(&new, text)?;
+    replace(own, &new)
 }
 
 /// Adds the setting and the remedy to an error in one of the directories.
@@ -114,14 +149,16 @@ fn replace(file: &Path, copy: &Path) -> io::Result<()> {
     fs::rename(copy, file)
 }
 
-/// Returns the network configurations. The first one is in use, as in containerd and CRI-O.
+/// Returns the network configurations without the copy. The first one is in use, as in containerd
+/// and CRI-O.
 fn configurations(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files: Vec<PathBuf> =
         fs::read_dir(directory)?.flatten().map(|entry| entry.path()).collect();
     files.retain(|file| {
-        file.extension().is_some_and(|extension| {
-            ["conf", "conflist", "json"].iter().any(|known| extension == *known)
-        })
+        !file.ends_with(COPY)
+            && file.extension().is_some_and(|extension| {
+                ["conf", "conflist", "json"].iter().any(|known| extension == *known)
+            })
     });
     files.sort();
     Ok(files)
@@ -191,13 +228,44 @@ mod tests {
     }
 
     #[test]
+    fn the_copy_keeps_the_plugin_and_follows_the_original() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let path = |name: &str| dir.path().join(name);
+        let [on, off] = [true, false].map(|has_copy| {
+            Installation::new(Directories { programs: path(""), configuration: path(""), has_copy })
+        });
+        let copy = || fs::read_to_string(path(COPY)).unwrap_or_default();
+        let shop = settings(&["shop"]);
+        fs::write(path("bridge"), "").expect("a file");
+        fs::write(path("10-net.conflist"), BRIDGE).expect("a file");
+        on.set(&shop).expect("installed");
+        fs::write(path("10-net.conflist"), BRIDGE.replace("net", "renamed")).expect("a file");
+        assert!(copy().contains(NAME));
+        on.set(&shop).expect("repaired");
+        assert!(copy().contains(NAME) && copy().contains("renamed"));
+        for (installation, settings) in [(&off, &shop), (&on, &settings(&[]))] {
+            installation.set(settings).expect("removed");
+            assert_eq!(copy(), "");
+            on.set(&shop).expect("installed again");
+        }
+        fs::remove_file(path("10-net.conflist")).expect("removed");
+        on.set(&shop).expect_err("the node has no network");
+        assert_eq!(copy(), "");
+        fs::write(path("00-a.conflist"), BRIDGE).expect("a file");
+        on.set(&shop).expect_err("the copy would have no effect");
+    }
+
+    #[test]
     fn the_first_configuration_is_used_and_the_program_installed() {
         let dir = tempfile::tempdir().expect("a temporary folder");
         for name in ["20-other.conflist", "10-net.conflist", "00-note.txt"] {
             fs::write(dir.path().join(name), BRIDGE).expect("a file");
         }
-        let directories =
-            Directories { programs: dir.path().into(), configuration: dir.path().into() };
+        let directories = Directories {
+            programs: dir.path().into(),
+            configuration: dir.path().into(),
+            has_copy: false,
+        };
         let installation = Installation::new(directories);
         let text = |name: &str| fs::read_to_string(dir.path().join(name)).expect("a file");
         let error =
