@@ -166,7 +166,7 @@ impl<'a> Check<'a> {
                 };
                 self.report(
                     Reason::EmptyTarget,
-                    format!("calls to {written} find no healthy instance; {remedy}"),
+                    format!("{written} has no healthy instance, so its calls fail or fail over; {remedy}"),
                 );
             }
             let is_denied = |it: &Member| {
