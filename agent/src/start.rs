@@ -608,6 +608,7 @@ fn start_interfaces(
         node_name: NodeName::new(&config.node_name),
         cache: Arc::new(ResponseCache::default()),
         query_cache: QueryCache::default(),
+        compressor: http_api::Compressor::default(),
         use_cache: config.http.use_cache,
         discovery_stale_ms_max: match config.discovery_max_stale {
             std::time::Duration::ZERO => None,

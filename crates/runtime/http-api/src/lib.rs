@@ -84,6 +84,7 @@ use xds_server::Proxies;
 
 pub use agent::AgentContext;
 pub use dispatch::Api;
+pub use gzip::Compressor;
 pub use limits::Limits;
 pub use listener::serve;
 pub use metrics_proxy::MetricsProxy;
@@ -111,6 +112,8 @@ pub struct HttpState {
     pub cache: Arc<ResponseCache>,
     /// Cache of executed prepared queries for `?cached`.
     pub query_cache: QueryCache,
+    /// Compression of responses, with its cache.
+    pub compressor: Compressor,
     /// Enable `?cached`.
     pub use_cache: bool,
     /// Maximum age of the state, in milliseconds, for catalog and health requests without a

@@ -194,6 +194,8 @@ pub const INDENTATION_BYTES_MAX: usize = 32 << 20;
 /// Divisor of the maximum size of a response above which `?pretty` has no effect.
 pub const PRETTY_PART: usize = 4;
 
+/// Divisor of the memory for cached responses, which gives the memory for compressed bodies.
+pub const GZIP_CACHE_PART: usize = 16;
 /// Number of large responses that are compressed at the same time.
 pub const GZIP_AT_ONCE_MAX: usize = 8;
 

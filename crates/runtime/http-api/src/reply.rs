@@ -20,7 +20,7 @@ use server::request::{Consistency, ReadMeta, RequestError};
 use super::limits::PRETTY_PART;
 use super::pretty::render_pretty;
 use super::unsent::Recipient;
-use super::{gzip, unsent};
+use super::{Compressor, unsent};
 
 /// Result of a handler.
 pub type HttpResult = Result<Reply, Failure>;
@@ -363,12 +363,12 @@ impl From<RequestError> for Failure {
 }
 
 /// Rendering options of the client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RenderOptions {
+#[derive(Clone, Copy)]
+pub struct RenderOptions<'a> {
     /// Indent JSON and add a trailing line feed.
     pub pretty: bool,
-    /// The client accepts gzip.
-    pub gzip: bool,
+    /// Compressor, if the client accepts gzip.
+    pub gzip: Option<&'a Compressor>,
     /// The request has changed nothing, so the client can repeat it.
     pub is_read: bool,
 }
@@ -376,7 +376,7 @@ pub struct RenderOptions {
 /// Converts a result to an HTTP response.
 pub async fn render(
     response: HttpResult,
-    render_options: RenderOptions,
+    render_options: RenderOptions<'_>,
     recipient: Recipient<'_>,
 ) -> Response {
     match response {
@@ -388,14 +388,12 @@ pub async fn render(
 /// Renders a response for which no endpoint was called. The future is boxed, so that it adds
 /// nothing to the futures of waiting requests.
 pub fn render_plain(response: HttpResult) -> BoxFuture<'static, Response> {
-    Box::pin(render(response, RenderOptions { pretty: false, gzip: false, is_read: true }, &|| {
-        None
-    }))
+    Box::pin(render(response, RenderOptions { pretty: false, gzip: None, is_read: true }, &|| None))
 }
 
 async fn render_reply(
     reply: Reply,
-    render_options: RenderOptions,
+    render_options: RenderOptions<'_>,
     recipient: Recipient<'_>,
 ) -> Response {
     let (body, is_compressed) = match reply.body {
@@ -441,7 +439,7 @@ async fn render_reply(
 async fn render_body(
     mut body: Bytes,
     content: Content,
-    render_options: RenderOptions,
+    render_options: RenderOptions<'_>,
     recipient: Recipient<'_>,
 ) -> Result<(Body, bool), Overloaded> {
     if render_options.pretty
@@ -450,8 +448,10 @@ async fn render_body(
     {
         body = render_pretty(&body).into_boxed_slice().into();
     }
-    let compressed =
-        if render_options.gzip { gzip::compress(&body, recipient).await } else { None };
+    let compressed = match render_options.gzip {
+        Some(compressor) => compressor.compress(&body, recipient).await,
+        None => None,
+    };
     let is_compressed = compressed.is_some();
     Ok((unsent::body(compressed.unwrap_or(body), recipient)?, is_compressed))
 }
@@ -509,7 +509,7 @@ mod tests {
         };
         let reply = Reply::boolean(true).with_read(&meta).with_consistency(&meta);
         let response =
-            render(Ok(reply), RenderOptions { pretty: true, gzip: false, is_read: true }, &|| None)
+            render(Ok(reply), RenderOptions { pretty: true, gzip: None, is_read: true }, &|| None)
                 .await;
         assert_eq!(response.headers()["x-consul-index"], "1");
         assert_eq!(response.headers()["x-consul-lastcontact"], "7");
@@ -524,9 +524,12 @@ mod tests {
             HeaderValue::from_static("text/event-stream"),
             Body::from("data: {}\n\n"),
         );
-        let response =
-            render(Ok(reply), RenderOptions { pretty: true, gzip: true, is_read: true }, &|| None)
-                .await;
+        let response = render(
+            Ok(reply),
+            RenderOptions { pretty: true, gzip: Some(&Compressor::default()), is_read: true },
+            &|| None,
+        )
+        .await;
         assert_eq!(response.headers()["content-type"], "text/event-stream");
         assert!(!response.headers().contains_key("content-encoding"));
         let body = axum::body::to_bytes(response.into_body(), 100).await.expect("short");
@@ -548,7 +551,7 @@ mod tests {
             let failure = Failure::from(RequestError::new(kind, "why"));
             let response = render(
                 Err(failure),
-                RenderOptions { pretty: false, gzip: true, is_read: true },
+                RenderOptions { pretty: false, gzip: Some(&Compressor::default()), is_read: true },
                 &|| None,
             )
             .await;

@@ -83,6 +83,7 @@ impl StandaloneAgent {
             node_name: "n1".into(),
             cache: Arc::default(),
             query_cache: backend::query_cache::QueryCache::default(),
+            compressor: http_api::Compressor::default(),
             use_cache: true,
             discovery_stale_ms_max: None,
             has_mesh: false,

@@ -56,11 +56,11 @@ pub struct UiSettings {
 }
 
 /// Web UI.
-#[derive(Debug)]
 pub struct Ui {
     base: String,
     settings: String,
     dir: Option<PathBuf>,
+    compressor: gzip::Compressor,
 }
 
 impl Ui {
@@ -75,7 +75,12 @@ impl Ui {
             "metrics": settings.has_metrics,
             "version": model::version::CONCORD_VERSION,
         });
-        Self { base: settings.base, settings: page_settings.to_string(), dir: settings.dir }
+        Self {
+            base: settings.base,
+            settings: page_settings.to_string(),
+            dir: settings.dir,
+            compressor: gzip::Compressor::default(),
+        }
     }
 
     /// Returns the base path of the web UI.
@@ -109,7 +114,7 @@ impl Ui {
             Ok(content) => content,
             Err(error) => return Some(failed(&error)),
         };
-        Some(file(&name, content, headers, account).await)
+        Some(file(&name, content, headers, &self.compressor, account).await)
     }
 
     /// Returns the file with a name, or the main page. File names cannot contain directories.
@@ -159,13 +164,14 @@ async fn file(
     name: &str,
     content: Bytes,
     asked: &HeaderMap,
+    compressor: &gzip::Compressor,
     account: &budget::Account,
 ) -> Response {
     let tag = format!("\"{}\"", hex(&sha256(&content).as_ref()[..12]));
     let mut response = Response::new(Body::empty());
     let same = asked.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
     let compressed = if !same && gzip::is_accepted(asked) {
-        gzip::compress(&content, &|| Some(account.clone())).await
+        compressor.compress(&content, &|| Some(account.clone())).await
     } else {
         None
     };

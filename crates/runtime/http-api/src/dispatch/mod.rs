@@ -281,10 +281,10 @@ async fn serve_route(
     response
 }
 
-fn render_options(state: &HttpState, head: &Parts, query: &Query<'_>) -> RenderOptions {
+fn render_options<'a>(state: &'a HttpState, head: &Parts, query: &Query<'_>) -> RenderOptions<'a> {
     RenderOptions {
         pretty: state.pretty_always || query.has("pretty"),
-        gzip: gzip::is_accepted(&head.headers),
+        gzip: gzip::is_accepted(&head.headers).then_some(&state.compressor),
         is_read: head.method == Method::GET,
     }
 }
