@@ -82,6 +82,7 @@ impl Trust {
             consul_k8s,
             dns,
             federation,
+            gateway_api,
             mesh,
             teams,
             tls,
@@ -119,6 +120,7 @@ impl Trust {
         let fields = [
             ("spec.dns.coreDNS.mode: Patch", dns.core_dns.mode == CoreDnsMode::Patch),
             ("spec.mesh.enabled", mesh.enabled),
+            ("spec.gatewayAPI.enabled", gateway_api.as_ref().is_some_and(|it| it.enabled)),
             ("spec.consulK8s.enabled", consul_k8s.as_ref().is_some_and(|it| it.enabled)),
             ("spec.tls.caNamespaces", tls.ca_namespaces.iter().any(|other| *other != namespace)),
             (

@@ -167,6 +167,7 @@ pub fn status(
         mesh: old.mesh,
         teams: old.teams,
         consul_k8s: old.consul_k8s,
+        gateway_api: old.gateway_api,
         migration: outcome.migration.clone().or(old.migration).filter(|_| spec.migration.is_some()),
         core_dns_snippet: manual.then(|| names.snippet()),
         operation: plan_state.operation.clone(),

@@ -21,6 +21,7 @@ pub mod duration;
 pub mod external_service;
 pub mod extra_config;
 pub mod federation;
+pub mod gateway_api;
 pub mod intention;
 pub mod kv;
 pub mod lifecycle;
@@ -136,6 +137,7 @@ pub const SERVERS_MAX: i32 = 7;
     ("!has(self.externalServers) || !has(self.consulK8s) || !self.consulK8s.enabled", "spec.consulK8s needs servers that the operator manages; use kubectl consul convert"),
     ("!has(self.teams) || !has(self.externalServers)", "spec.teams needs servers that the operator manages: remove it, or spec.externalServers"),
     ("!has(self.teams) || !self.teams.login || self.acl.enabled", "spec.teams.login needs spec.acl.enabled"),
+    ("!has(self.gatewayAPI) || !self.gatewayAPI.enabled || self.mesh.enabled", "spec.gatewayAPI needs spec.mesh.enabled; no namespace has to join the mesh"),
     ("!self.mesh.enabled || self.client.enabled", "spec.mesh needs the client agents: set spec.client.enabled"),
     ("!has(self.federation.primaryDatacenter) || self.federation.primaryDatacenter != self.datacenter", "spec.federation.primaryDatacenter must be another one than spec.datacenter"),
     ("!has(self.federation.primaryDatacenter) || !(has(self.gossip.secretRef) || has(self.gossip.rotationInterval))", "the gossip key comes from spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there"),
@@ -204,6 +206,9 @@ pub struct ConsulClusterSpec {
     pub network_policy: NetworkPolicy,
     /// Service mesh for pods.
     pub mesh: Mesh,
+    /// Gateways and routes of the Kubernetes Gateway API.
+    #[serde(rename = "gatewayAPI", skip_serializing_if = "Option::is_none")]
+    pub gateway_api: Option<gateway_api::GatewayApi>,
     /// Resources of consul-k8s, such as `ServiceDefaults` and `ServiceIntentions`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consul_k8s: Option<consul_k8s::ConsulK8s>,
@@ -224,6 +229,11 @@ impl ConsulClusterSpec {
     /// Reports whether other clusters can dial this one.
     pub fn accepts_peers(&self) -> bool {
         self.peering.as_ref().is_some_and(Peering::accepts)
+    }
+
+    /// Returns the settings for the Gateway API, if it is enabled.
+    pub fn enabled_gateway_api(&self) -> Option<&gateway_api::GatewayApi> {
+        self.gateway_api.as_ref().filter(|it| it.enabled)
     }
 
     /// Returns the snapshot that a new cluster starts from.
@@ -354,6 +364,7 @@ impl Default for ConsulClusterSpec {
             inherited_metadata: InheritedMetadata::default(),
             join: Vec::new(),
             migration: None,
+            gateway_api: None,
             consul_k8s: None,
             bootstrap: None,
             federation: Federation::default(),

@@ -71,6 +71,9 @@ pub struct ConsulClusterStatus {
     /// Service mesh, if it is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshStatus>,
+    /// Support for the Gateway API, until it is turned off and its gateways are removed.
+    #[serde(rename = "gatewayAPI", skip_serializing_if = "Option::is_none")]
+    pub gateway_api: Option<crate::gateway_api::GatewayApiStatus>,
     /// Support for the resources of consul-k8s, if it is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consul_k8s: Option<crate::consul_k8s::ConsulK8sStatus>,
