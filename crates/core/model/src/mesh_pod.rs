@@ -42,6 +42,9 @@ pub const EXCLUDED_PORTS: &str = "concord-excluded-ports";
 /// commas.
 pub const OTHER_ADDRESSES: &str = "concord-other-addresses";
 
+/// Metadata of a pod's proxy: the pod only makes calls, and is no instance of its service.
+pub const WORKER: &str = "concord-worker";
+
 /// Port of a pod for connections of other proxies.
 pub const PORT: u16 = 15_008;
 
@@ -58,9 +61,18 @@ pub const MEMBERS: &str = "kubernetes-mesh-members";
 /// Prefix of the tags of [`MEMBERS`] that name a pod.
 pub const EXCLUDED: &str = "excluded/";
 
+/// End of an [`EXCLUDED`] tag that names a namespace outside of the mesh: `excluded/NAME/*`.
+pub const ALL_PODS: &str = "/*";
+
 /// Prefix of the tag of [`MEMBERS`] that names the namespace of the operator.
 pub const OPERATOR: &str = "operator/";
 
 /// Environment variable of the node proxies: the host name of a Service that exists as long as the
 /// mesh.
 pub const SERVICE_VARIABLE: &str = "CONCORD_MESH_SERVICE";
+
+/// Returns the server name with which a caller asks the proxy of a pod for one of its ports.
+#[must_use]
+pub fn server_name(port: u16, service: &str, datacenter: &str) -> String {
+    format!("port-{port}.{service}.default.{datacenter}.internal")
+}

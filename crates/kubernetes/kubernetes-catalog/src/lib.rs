@@ -173,7 +173,7 @@ fn proxy_for(service: &NodeService) -> Option<ProxyFor> {
 /// Returns the request for registering an instance on a node.
 pub fn registration(node: &str, id: &str, instance: &Instance) -> Registration {
     let status = if instance.ready { Status::Passing } else { Status::Critical };
-    let output = if instance.ready && instance.meta.contains_key(workers::WORKER) {
+    let output = if instance.ready && instance.meta.contains_key(model::mesh_pod::WORKER) {
         "Kubernetes: the pod is a worker and gets no calls; if it is a server, select it with a Service"
     } else if instance.ready {
         "Kubernetes: ready"

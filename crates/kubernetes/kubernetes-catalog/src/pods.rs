@@ -18,7 +18,7 @@ use crate::envoy_metrics::{self, CALL_METRICS};
 use crate::identity::{Services, requested};
 use crate::metadata::{Metadata, POD_NAME};
 use crate::services::FullList;
-use crate::workers::{Role, Selection, WORKER};
+use crate::workers::{Role, Selection};
 use crate::{Instance, Instances, OWNER, ProxyFor};
 
 /// Owner mark of these instances.
@@ -97,7 +97,7 @@ impl Candidate {
         let is_worker =
             has_address && (role == Role::Worker || role == Role::Unknown && has_server);
         if is_worker {
-            instance.meta.insert(WORKER.to_owned(), "true".to_owned());
+            instance.meta.insert(mesh_pod::WORKER.to_owned(), "true".to_owned());
         }
         let uid = pod.uid().unwrap_or_default();
         let mut instances = Instances::from([(proxy_id(&uid), proxy(pod, &instance))]);
@@ -530,7 +530,7 @@ mod tests {
         let proxy = &found[&proxy_id(uid)];
         assert_eq!(proxy.proxy_for.as_ref().map(|it| &*it.service), Some("api"));
         assert!(proxy.ready, "a worker is no outage");
-        assert_ne!(proxy.meta.contains_key(WORKER), found.contains_key(uid));
+        assert_ne!(proxy.meta.contains_key(mesh_pod::WORKER), found.contains_key(uid));
         found.get(uid).map(|instance| instance.port)
     }
 

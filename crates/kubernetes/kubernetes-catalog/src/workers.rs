@@ -12,9 +12,6 @@ use crate::services::FullList;
 use crate::teams::qualify;
 use crate::{Instance, envoy};
 
-/// Metadata key of the proxy of a worker. Servers omit such proxies from the mesh endpoints.
-pub(crate) const WORKER: &str = "concord-worker";
-
 /// Evidence about a pod, apart from the other pods of its service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {

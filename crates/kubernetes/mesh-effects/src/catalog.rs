@@ -5,9 +5,6 @@ use std::collections::BTreeMap;
 use mesh_node::routing::ServiceRoute;
 use model::{CheckServiceNode, ServiceKind, Status, TextMap, mesh_pod};
 
-/// Metadata of the proxy of a pod that only makes calls.
-const WORKER: &str = "concord-worker";
-
 /// Part that an instance plays for its service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
@@ -78,7 +75,7 @@ impl Member {
                 (route.service, Role::Address(route.name))
             }
         };
-        let serving = if meta.contains_key(WORKER) || matches!(role, Role::Address(_)) {
+        let serving = if meta.contains_key(mesh_pod::WORKER) || matches!(role, Role::Address(_)) {
             Serving::Never
         } else if row.checks.iter().any(|check| check.status == Status::Critical) {
             Serving::Unhealthy

@@ -3,17 +3,14 @@
 use std::sync::Arc;
 
 use filter::Filter;
-use model::{reserved, same_name};
+use model::{mesh_pod, reserved, same_name};
 use state::Instance;
 
 use crate::filter_rows::HealthRow;
 
-/// Metadata key with which the operator marks these proxies.
-const WORKER: &str = "concord-worker";
-
 /// Returns whether an instance is the proxy of a worker.
 pub(crate) fn is_worker(instance: &Instance) -> bool {
-    instance.service.meta.as_ref().is_some_and(|meta| meta.contains_key(WORKER))
+    instance.service.meta.as_ref().is_some_and(|meta| meta.contains_key(mesh_pod::WORKER))
         && same_name(&instance.node.node, reserved::MESH_NODE)
 }
 

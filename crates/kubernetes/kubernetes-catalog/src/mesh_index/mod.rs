@@ -84,7 +84,7 @@ impl MeshIndex {
     /// Notes whether a namespace exists outside of the mesh. Node proxies let the pods of a
     /// namespace wait that is in neither list.
     pub fn set_outside(&mut self, name: &str, is_outside: bool) {
-        let pods = format!("{name}/*");
+        let pods = format!("{name}{}", model::mesh_pod::ALL_PODS);
         let has_changed =
             if is_outside { self.outside.insert(pods) } else { self.outside.remove(&pods) };
         self.has_current_lists &= !has_changed;

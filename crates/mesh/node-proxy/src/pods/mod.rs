@@ -105,7 +105,7 @@ impl Pod {
         Some(Instance {
             address: SocketAddr::new(address?, proxy?).to_string(),
             service: service.clone(),
-            server_name: format!("port-{port}.{service}.default.{datacenter}.internal"),
+            server_name: mesh_pod::server_name(port, service, datacenter),
             ..Instance::default()
         })
     }
@@ -381,8 +381,8 @@ impl Pods {
         let Some(tags) = &self.members else { return Some(false) };
         let is_member = tags.contains(namespace);
         let is_known = is_member
-            || tags.contains(&format!("{}{namespace}/*", mesh_pod::EXCLUDED))
-            || !tags.iter().any(|tag| tag.ends_with("/*"));
+            || tags.contains(&[mesh_pod::EXCLUDED, namespace, mesh_pod::ALL_PODS].concat())
+            || !tags.iter().any(|tag| tag.ends_with(mesh_pod::ALL_PODS));
         is_known.then_some(is_member)
     }
 
@@ -492,7 +492,7 @@ fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
         service: service.mesh_destination()?.to_string(),
         version: meta("version").unwrap_or_default(),
         port: service.proxy.local_service_port.try_into().ok().filter(|port| *port != 0),
-        is_ready: row.checks.iter().all(passing) && !all.contains_key("concord-worker"),
+        is_ready: row.checks.iter().all(passing) && !all.contains_key(mesh_pod::WORKER),
         datacenter: row.node.datacenter.clone(),
     };
     let lists = all.iter().filter(|(key, _)| key.starts_with(mesh_pod::SERVICE_ADDRESSES));
