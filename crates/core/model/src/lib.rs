@@ -22,6 +22,7 @@ pub mod entry;
 mod error_reason;
 mod field;
 mod gateway;
+pub mod gateway_endpoints;
 mod hex;
 pub mod history;
 mod ids;

@@ -16,6 +16,10 @@ pub const CLUSTER_SET_SUFFIX: &str = ".clusterset";
 pub const CLUSTER_SET_NODE: &str = "kubernetes-cluster-set";
 /// Node with the pods and namespaces of the mesh. Node proxies ignore all other nodes.
 pub const MESH_NODE: &str = "kubernetes-pods";
+/// End of the service names under which the operator registers the backends of gateways.
+pub const ENDPOINTS_SUFFIX: &str = ".k8s-endpoints";
+/// Node with the backends of gateways.
+pub const ENDPOINTS_NODE: &str = "kubernetes-endpoints";
 
 /// Returns whether a service name is reserved. Neither the ACL rule `registration` nor a Kubernetes
 /// object can register such a service.
@@ -24,19 +28,30 @@ pub fn is_service_name(name: &str) -> bool {
     same_name(name, SERVERS) || same_name(name, EXTERNAL_MONITOR) || is_operator_service(name)
 }
 
-/// Returns whether a service carries the operator's data for node proxies or other clusters.
+/// Returns whether a service carries the operator's data for proxies or other clusters.
 /// Writing it needs `mesh:write`.
 #[must_use]
 pub fn is_operator_service(name: &str) -> bool {
     same_name(name, mesh_pod::NAMESPACES)
         || same_name(name, mesh_pod::MEMBERS)
-        || name.rfind('.').is_some_and(|dot| same_name(&name[dot..], CLUSTER_SET_SUFFIX))
+        || has_last_label(name, CLUSTER_SET_SUFFIX)
+        || is_endpoints_service(name)
+}
+
+/// Returns whether a service lists the endpoints of a Kubernetes Service for gateways.
+#[must_use]
+pub fn is_endpoints_service(name: &str) -> bool {
+    has_last_label(name, ENDPOINTS_SUFFIX)
+}
+
+fn has_last_label(name: &str, suffix: &str) -> bool {
+    name.rfind('.').is_some_and(|dot| same_name(&name[dot..], suffix))
 }
 
 /// Returns whether a node holds the operator's data. Each change on it needs `mesh:write`.
 #[must_use]
 pub fn is_operator_node(name: &str) -> bool {
-    same_name(name, MESH_NODE) || same_name(name, CLUSTER_SET_NODE)
+    [MESH_NODE, CLUSTER_SET_NODE, ENDPOINTS_NODE].iter().any(|node| same_name(name, node))
 }
 
 /// Returns whether a metadata key is reserved: it belongs to Concord or Consul, or marks the origin
@@ -72,6 +87,7 @@ mod tests {
         for name in ["consul-ui", "kubernetes", "kubernetes-mesh-demo", "clusterset", ""] {
             assert!(!is_service_name(name), "{name}");
         }
+        assert!(is_operator_service(&crate::gateway_endpoints::service_name("shop", "web", 80)));
         assert!(is_meta_key("Concord-Owner") && is_meta_key(mesh_pod::NAMESPACE));
         assert!(!is_meta_key("concordance") && !is_meta_key("external-url"));
     }

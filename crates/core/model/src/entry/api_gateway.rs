@@ -6,7 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    CertificateService, GatewayTls, JwtRequirement, ServiceTls, TlsVersion, UpstreamLimits,
+    BackendKind, CertificateService, CorsFilter, GatewayTls, JwtRequirement, MirrorFilter,
+    Protocol, RedirectFilter, ServiceTls, TlsVersion, UpstreamLimits,
 };
 use crate::field::is_default;
 use crate::{EntryKind, List, Nanos, ServiceKind, TextMap, canonical_host};
@@ -78,6 +79,10 @@ pub enum ListenerProtocol {
     /// TCP.
     #[serde(rename = "tcp")]
     Tcp,
+    /// TLS connections, whose server name selects a `tcp-route`. A listener without certificates
+    /// passes them through.
+    #[serde(rename = "tls")]
+    Tls,
 }
 
 /// TLS settings of a listener of an API gateway.
@@ -167,6 +172,9 @@ pub struct HttpRoute {
     pub rules: List<HttpRule>,
     /// Host names that it serves; all if empty.
     pub hostnames: List<String>,
+    /// Order among equally specific rules of several routes. The lowest number wins, then the name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub priority: i64,
     /// Metadata pairs.
     #[serde(skip_serializing_if = "is_default")]
     pub meta: TextMap,
@@ -194,7 +202,7 @@ pub struct HttpRule {
 pub struct RequestFilters {
     /// Changes of headers.
     pub headers: List<HeaderFilter>,
-    /// Change of the path.
+    /// Change of the path or the host.
     #[serde(rename = "URLRewrite")]
     pub url_rewrite: Option<UrlRewrite>,
     /// Retries.
@@ -208,6 +216,15 @@ pub struct RequestFilters {
     pub ext_proc: List<ExternalProcessor>,
     /// External authorization.
     pub ext_authz: Option<ExternalCheck>,
+    /// Redirect that the gateway sends instead of calling a service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub redirect: Option<RedirectFilter>,
+    /// Services that get copies of the requests.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mirrors: Vec<MirrorFilter>,
+    /// Requests that browsers may send for other sites.
+    #[serde(rename = "CORS", skip_serializing_if = "is_default")]
+    pub cors: Option<CorsFilter>,
 }
 
 /// Treatment of the responses of a rule or service.
@@ -230,12 +247,18 @@ pub struct HeaderFilter {
     pub set: Option<TextMap>,
 }
 
-/// Change of the path of a request.
+/// Change of the path or the host of a request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UrlRewrite {
     /// Replacement of the matched part.
     pub path: String,
+    /// Replacement of the whole path.
+    #[serde(skip_serializing_if = "is_default")]
+    pub full_path: String,
+    /// Replacement of the header `Host`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hostname: String,
 }
 
 /// Retries of a request.
@@ -260,6 +283,12 @@ pub struct TimeoutFilter {
     pub request_timeout: Nanos,
     /// Timeout without activity.
     pub idle_timeout: Nanos,
+    /// Timeout of each attempt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub backend_timeout: Nanos,
+    /// Disable the default `RequestTimeout` of 15 seconds.
+    #[serde(skip_serializing_if = "is_default")]
+    pub no_request_timeout: bool,
 }
 
 /// Program that processes requests.
@@ -394,6 +423,9 @@ pub struct PathCondition {
     pub comparison: PathComparison,
     /// Value to compare with; empty for all paths.
     pub value: String,
+    /// Compare and replace a prefix by whole segments: `/v2` matches `/v2/a`, but not `/v2a`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub whole_segments: bool,
 }
 
 /// Comparison of a path.
@@ -451,6 +483,12 @@ pub enum QueryComparison {
 pub struct HttpService {
     /// Name of the service.
     pub name: String,
+    /// Way in which the service is called.
+    #[serde(skip_serializing_if = "is_default")]
+    pub kind: BackendKind,
+    /// `http2` or `grpc` to call the service with HTTP/2.
+    #[serde(skip_serializing_if = "is_default")]
+    pub protocol: Option<Protocol>,
     /// Share of the requests. With 0, it gets none, unless all services of the rule have 0.
     pub weight: i64,
     /// Treatment of its requests.
@@ -465,14 +503,20 @@ pub struct HttpService {
     pub limits: Option<UpstreamLimits>,
 }
 
-/// Route of connections from API gateways to a service.
+/// Route of connections from API gateways to services.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TcpRoute {
     /// Listeners that use it.
     pub parents: List<Reference>,
-    /// The service; at most one.
+    /// Services that share the connections. Several services need weights.
     pub services: List<TcpService>,
+    /// Server names that it serves on listeners with the protocol `tls`; all if empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hostnames: Vec<String>,
+    /// Order among routes for the same connections. The lowest number wins, then the name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub priority: i64,
     /// Metadata pairs.
     #[serde(skip_serializing_if = "is_default")]
     pub meta: TextMap,
@@ -486,6 +530,12 @@ pub struct TcpRoute {
 pub struct TcpService {
     /// Name of the service.
     pub name: String,
+    /// Way in which the service is called.
+    #[serde(skip_serializing_if = "is_default")]
+    pub kind: BackendKind,
+    /// Share of the connections.
+    #[serde(skip_serializing_if = "is_default")]
+    pub weight: i64,
     /// Certificate that the gateway presents for this service.
     #[serde(rename = "TLS", skip_serializing_if = "is_default")]
     pub tls: Option<ServiceTls>,
@@ -526,13 +576,15 @@ impl ApiGateway {
     #[must_use]
     pub fn server_name(&self, listener: &ApiListener) -> Option<String> {
         let has_tls = !listener.tls.is_empty() || self.tls.enabled || self.tls.sds.is_some();
-        Some(canonical_host(&listener.hostname))
-            .filter(|name| has_tls && listener.is_http() && name != "*")
+        let has_name = listener.protocol == ListenerProtocol::Tls || has_tls && listener.is_http();
+        Some(canonical_host(&listener.hostname)).filter(|name| has_name && name != "*")
     }
 }
 
 impl ListenerTls {
-    fn is_empty(&self) -> bool {
+    /// Returns whether nothing is set.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
         self.is_same(&Self::default())
     }
 
@@ -545,6 +597,13 @@ impl ListenerTls {
         certificates.iter().map(entry).eq(other.certificates.iter().map(entry))
             && (sds, max_version, min_version, cipher_suites)
                 == (&other.sds, &other.max_version, &other.min_version, &other.cipher_suites)
+    }
+}
+
+impl HttpRule {
+    /// Returns the filters of the services, and then the filters of the rule.
+    pub fn request_filters(&self) -> impl Iterator<Item = &RequestFilters> {
+        self.services.iter().map(|service| &service.filters).chain([&self.filters])
     }
 }
 

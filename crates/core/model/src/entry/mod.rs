@@ -10,6 +10,7 @@ mod intentions;
 mod jwt;
 mod mesh;
 mod resolver;
+mod route_extensions;
 mod router;
 mod stored;
 
@@ -28,6 +29,7 @@ pub use intentions::*;
 pub use jwt::*;
 pub use mesh::*;
 pub use resolver::*;
+pub use route_extensions::*;
 pub use router::*;
 pub use stored::*;
 
@@ -193,6 +195,16 @@ impl EntryBody {
         }
     }
 
+    /// Returns the parents of a route; none for other entries.
+    #[must_use]
+    pub fn parents(&self) -> &[Reference] {
+        match self {
+            Self::HttpRoute(route) => &route.parents,
+            Self::TcpRoute(route) => &route.parents,
+            _ => &[],
+        }
+    }
+
     /// Returns all requirements of tokens.
     #[must_use]
     pub fn jwt_requirements(&self) -> Vec<&JwtRequirement> {
@@ -210,12 +222,7 @@ impl EntryBody {
                 policies.filter_map(|policy| policy.jwt.as_ref()).collect()
             }
             Self::HttpRoute(route) => {
-                let of_services = route
-                    .rules
-                    .iter()
-                    .flat_map(|rule| &rule.services)
-                    .map(|service| &service.filters);
-                let filters = route.rules.iter().map(|rule| &rule.filters).chain(of_services);
+                let filters = route.rules.iter().flat_map(HttpRule::request_filters);
                 filters.filter_map(|filters| filters.jwt.as_ref()).collect()
             }
             _ => Vec::new(),
