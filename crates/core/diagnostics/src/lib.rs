@@ -5,6 +5,7 @@
 //! | [`cluster`] | What is wrong with the cluster, and how do I fix it? |
 //! | [`health`] | Which instances of a service fail, why, and since when? |
 //! | [`dns`] | Why is an instance in a DNS response, or not? |
+//! | [`routing`] | Which calls to a service reach no healthy instance? |
 //! | [`history`] | What has changed? |
 //! | [`top`] | Which callers cause the load? |
 //!
@@ -17,6 +18,7 @@ pub mod dns;
 pub mod evidence;
 pub mod health;
 pub mod history;
+pub mod routing;
 mod severity;
 pub mod text;
 pub mod top;

@@ -2,6 +2,8 @@
 
 use model::printable;
 
+/// Width of the output, in characters.
+pub const COLUMNS: usize = 100;
 /// Characters of a check's output that a line shows.
 const EXCERPT_CHARS_MAX: usize = 200;
 /// Items of a list that a sentence names.
@@ -33,8 +35,33 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     all.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
+/// Returns `prefix` and a text in lines of at most [`COLUMNS`], without a final line break. Further
+/// lines start with `indent` spaces. Only a word that is longer than a line is split.
+#[must_use]
+pub fn wrap(prefix: &str, indent: usize, text: &str) -> String {
+    let mut lines = prefix.to_owned();
+    let mut column = prefix.chars().count();
+    let mut separator = "";
+    for word in text.split_whitespace() {
+        let characters = Vec::from_iter(printable::line(word).chars());
+        for part in characters.chunks(COLUMNS.saturating_sub(indent).max(1)) {
+            if column + separator.len() + part.len() > COLUMNS {
+                lines.push('\n');
+                lines.push_str(&" ".repeat(indent));
+                (column, separator) = (indent, "");
+            }
+            lines.push_str(separator);
+            lines.extend(part);
+            column += separator.len() + part.len();
+            separator = " ";
+        }
+    }
+    lines
+}
+
 /// Returns the start of a text on one line.
-pub(crate) fn excerpt(text: &str) -> String {
+#[must_use]
+pub fn excerpt(text: &str) -> String {
     let line = Vec::from_iter(text.split_whitespace()).join(" ");
     match line.char_indices().nth(EXCERPT_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &line[..end]),
@@ -43,7 +70,7 @@ pub(crate) fn excerpt(text: &str) -> String {
 }
 
 /// Returns the first items with commas, and the number of the others.
-pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+pub fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
     let mut items = items.into_iter();
     let named = Vec::from_iter(items.by_ref().take(LISTED_MAX).map(|it| it.to_string())).join(", ");
     match items.count() {
