@@ -220,6 +220,12 @@ impl Intention {
         matching.into_iter().filter_map(effective).collect()
     }
 
+    /// Returns the intention that decides about a caller, from the result of [`Self::effective`].
+    #[must_use]
+    pub fn decisive<'a>(effective: &'a [Self], caller: &str) -> Option<&'a Self> {
+        effective.iter().find(|it| it.covers(IntentionSide::Source, DEFAULT_NAMESPACE, caller))
+    }
+
     /// Returns the intentions as they apply to the callers of a peer, and whether those without one
     /// may connect.
     ///

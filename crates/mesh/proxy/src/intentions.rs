@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use client::{Method, QueryOptions};
-use model::{ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD};
+use model::{ConnectVerdict, Intention, WILDCARD};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 use tokio::sync::Notify;
@@ -52,10 +52,7 @@ impl Policy {
     }
 
     fn allows(&self, caller: &str) -> bool {
-        let decisive = self
-            .intentions
-            .iter()
-            .find(|it| it.covers(IntentionSide::Source, DEFAULT_NAMESPACE, caller));
+        let decisive = Intention::decisive(&self.intentions, caller);
         decisive.map_or(self.allows_by_default, Intention::allows)
     }
 }

@@ -486,78 +486,8 @@ impl InputQuery {
         Ok((Found::Json(body.json), meta.index))
     }
 
-    /// Returns the datacenter, query and filter of an input that the servers have.
     fn query(&self) -> Option<(String, Query, String)> {
-        let entry = |kind, name: &str| MeshQuery::ConfigEntry { kind, name: name.to_owned() };
-        let own = |query| Some((String::new(), Query::Mesh(query), String::new()));
-        match &self.source.key {
-            InputKey::Leaf { .. }
-            | InputKey::LeafOf { .. }
-            | InputKey::PreparedQuery { .. }
-            | InputKey::Datacenters => None,
-            InputKey::Registration { filter } => {
-                Some((String::new(), mesh_health(&self.source.service), filter.clone()))
-            }
-            InputKey::VirtualIps => own(MeshQuery::VirtualIps),
-            InputKey::Roots => own(MeshQuery::CaRoots),
-            InputKey::ServiceDefaults => {
-                own(entry(EntryKind::ServiceDefaults, &self.source.service))
-            }
-            InputKey::ProxyDefaults => own(entry(EntryKind::ProxyDefaults, "global")),
-            InputKey::Intentions => own(intentions_of(&self.source.service)),
-            InputKey::IntentionsOf { service } => own(intentions_of(service)),
-            InputKey::IntentionsFrom => {
-                let names = vec![model::qualified_name(&self.source.service)];
-                own(MeshQuery::IntentionMatch { side: IntentionSide::Source, names })
-            }
-            InputKey::ServiceNames => Some((
-                String::new(),
-                Query::Services { meta: Default::default() },
-                r#"ServiceKind == """#.to_owned(),
-            )),
-            InputKey::Addresses { service } => {
-                Some((String::new(), mesh_health(service), String::new()))
-            }
-            InputKey::InstancesOutside { service, datacenter, filter } => {
-                let service = service.as_str().into();
-                let tags = Vec::new();
-                let near = Default::default();
-                let meta = Default::default();
-                Some((
-                    datacenter.clone(),
-                    Query::ServiceHealth { service, tags, passing: false, near, meta },
-                    filter.clone(),
-                ))
-            }
-            InputKey::ConfigEntry { kind, name } => own(entry(*kind, name)),
-            InputKey::ConfigEntries { kind } | InputKey::Routing { kind } => {
-                own(MeshQuery::ConfigEntries { kind: Some(*kind) })
-            }
-            InputKey::GatewayServices => {
-                own(MeshQuery::GatewayServices { gateway: (&*self.source.service).into() })
-            }
-            InputKey::Peers { is_complete } => own(MeshQuery::Peers {
-                service: if *is_complete { "" } else { &self.source.service }.to_owned(),
-            }),
-            InputKey::Imported { peer, service } => {
-                let query =
-                    Query::Imported { peer: peer.clone(), query: Box::new(mesh_health(service)) };
-                Some((String::new(), query, String::new()))
-            }
-            InputKey::Chain(chain) => own(chain_query(chain)),
-            InputKey::Instances { service, datacenter, filter } => {
-                Some((datacenter.clone(), mesh_health(service), filter.clone()))
-            }
-            InputKey::Gateways { datacenter } => {
-                let query =
-                    Query::AllHealth { tags: Vec::new(), passing: false, meta: Default::default() };
-                Some((
-                    datacenter.clone(),
-                    query,
-                    format!("Service.Kind == {:?}", model::ServiceKind::MeshGateway.as_str()),
-                ))
-            }
-        }
+        query_of(&self.source.service, &self.source.key)
     }
 
     /// Returns the execution of a prepared query.
@@ -587,6 +517,77 @@ impl InputQuery {
             sleep(QUERY_INTERVAL).await;
         }
         self.shared.backend.send(datacenter, self.source.token.clone(), operation).await
+    }
+}
+
+/// Returns the datacenter, query and filter of an input that the servers have.
+/// `identity` is the service of the proxy.
+pub(crate) fn query_of(identity: &str, key: &InputKey) -> Option<(String, Query, String)> {
+    let entry = |kind, name: &str| MeshQuery::ConfigEntry { kind, name: name.to_owned() };
+    let own = |query| Some((String::new(), Query::Mesh(query), String::new()));
+    match key {
+        InputKey::Leaf { .. }
+        | InputKey::LeafOf { .. }
+        | InputKey::PreparedQuery { .. }
+        | InputKey::Datacenters => None,
+        InputKey::Registration { filter } => {
+            Some((String::new(), mesh_health(identity), filter.clone()))
+        }
+        InputKey::VirtualIps => own(MeshQuery::VirtualIps),
+        InputKey::Roots => own(MeshQuery::CaRoots),
+        InputKey::ServiceDefaults => own(entry(EntryKind::ServiceDefaults, identity)),
+        InputKey::ProxyDefaults => own(entry(EntryKind::ProxyDefaults, "global")),
+        InputKey::Intentions => own(intentions_of(identity)),
+        InputKey::IntentionsOf { service } => own(intentions_of(service)),
+        InputKey::IntentionsFrom => {
+            let names = vec![model::qualified_name(identity)];
+            own(MeshQuery::IntentionMatch { side: IntentionSide::Source, names })
+        }
+        InputKey::ServiceNames => Some((
+            String::new(),
+            Query::Services { meta: Default::default() },
+            r#"ServiceKind == """#.to_owned(),
+        )),
+        InputKey::Addresses { service } => {
+            Some((String::new(), mesh_health(service), String::new()))
+        }
+        InputKey::InstancesOutside { service, datacenter, filter } => {
+            let service = service.as_str().into();
+            let tags = Vec::new();
+            let near = Default::default();
+            let meta = Default::default();
+            Some((
+                datacenter.clone(),
+                Query::ServiceHealth { service, tags, passing: false, near, meta },
+                filter.clone(),
+            ))
+        }
+        InputKey::ConfigEntry { kind, name } => own(entry(*kind, name)),
+        InputKey::ConfigEntries { kind } | InputKey::Routing { kind } => {
+            own(MeshQuery::ConfigEntries { kind: Some(*kind) })
+        }
+        InputKey::GatewayServices => own(MeshQuery::GatewayServices { gateway: identity.into() }),
+        InputKey::Peers { is_complete } => {
+            own(MeshQuery::Peers { service: if *is_complete { "" } else { identity }.to_owned() })
+        }
+        InputKey::Imported { peer, service } => {
+            let query =
+                Query::Imported { peer: peer.clone(), query: Box::new(mesh_health(service)) };
+            Some((String::new(), query, String::new()))
+        }
+        InputKey::Chain(chain) => own(chain_query(chain)),
+        InputKey::Instances { service, datacenter, filter } => {
+            Some((datacenter.clone(), mesh_health(service), filter.clone()))
+        }
+        InputKey::Gateways { datacenter } => {
+            let query =
+                Query::AllHealth { tags: Vec::new(), passing: false, meta: Default::default() };
+            Some((
+                datacenter.clone(),
+                query,
+                format!("Service.Kind == {:?}", model::ServiceKind::MeshGateway.as_str()),
+            ))
+        }
     }
 }
 
