@@ -12,6 +12,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::{HeaderMap, Method, Request, Response};
 use hyper_util::rt::TokioIo;
+use load::GO_CLIENT_HEADERS;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -47,7 +48,7 @@ pub async fn start(server: &Program, sample: Sample<'_>, dir: &Path) -> Result<P
         }
     };
     let mut stream = TcpStream::connect(server.http()).await?;
-    let fields = "Host: b\r\nConnection: close\r\nContent-Length: 0";
+    let fields = format!("Host: b\r\n{GO_CLIENT_HEADERS}Connection: close\r\nContent-Length: 0");
     stream.write_all(format!("{method} {path} HTTP/1.1\r\n{fields}\r\n\r\n").as_bytes()).await?;
     let mut response = Vec::new();
     stream.read_to_end(&mut response).await?;
@@ -75,8 +76,10 @@ pub async fn serve(ip: IpAddr, dir: &Path) -> Result<()> {
             }
         });
     }
-    let recorded = std::fs::read_to_string(dir.join("floor.http"))?;
-    let (head, body) = recorded.split_once("\r\n\r\n").context("an incomplete response")?;
+    let recorded = std::fs::read(dir.join("floor.http"))?;
+    let end = recorded.windows(4).position(|it| it == b"\r\n\r\n");
+    let (head, body) = recorded.split_at(end.context("an incomplete response")? + 4);
+    let head = std::str::from_utf8(head)?;
     let mut headers = HeaderMap::new();
     for (name, value) in head.lines().filter_map(|line| line.split_once(": ")) {
         headers.append(name.parse::<hyper::header::HeaderName>()?, value.parse()?);

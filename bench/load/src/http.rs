@@ -11,6 +11,9 @@ use crate::Client;
 /// Maximum size of a response in bytes.
 const RESPONSE_MAX: usize = 1 << 30;
 
+/// Header lines that Go's HTTP client sends by default, and so most programs that use Consul.
+pub const GO_CLIENT_HEADERS: &str = "User-Agent: Go-http-client/1.1\r\nAccept-Encoding: gzip\r\n";
+
 /// Persistent connection with one request in flight at a time.
 pub struct Connection<S = TcpStream> {
     stream: S,
@@ -48,6 +51,15 @@ impl Connection {
             TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
         stream.set_nodelay(true)?;
         Ok(Self::over(stream, ""))
+    }
+
+    /// Opens a connection that sends [`GO_CLIENT_HEADERS`]. It does not decompress responses,
+    /// because that would take CPU time from a server on the same machine.
+    ///
+    /// # Errors
+    /// If the connection fails.
+    pub async fn open_as_go_client(address: SocketAddr) -> Result<Self> {
+        Ok(Self { headers: GO_CLIENT_HEADERS.to_owned(), ..Self::open(address).await? })
     }
 }
 
@@ -167,12 +179,12 @@ pub struct Http<F> {
 }
 
 impl<F: FnMut() -> HttpCall + Send + 'static> Http<F> {
-    /// Creates a client with its own connection.
+    /// Creates a client with its own connection, which sends [`GO_CLIENT_HEADERS`].
     ///
     /// # Errors
     /// If the connection fails.
     pub async fn open(address: SocketAddr, make: F) -> Result<Self> {
-        Ok(Self { connection: Connection::open(address).await?, make })
+        Ok(Self { connection: Connection::open_as_go_client(address).await?, make })
     }
 }
 

@@ -20,7 +20,7 @@ pub use channel::Channel;
 pub use client::Client;
 pub use dns::{Dns, question};
 pub use etcd::{Etcd, EtcdCall};
-pub use http::{Connection, Http, HttpCall, HttpResponse};
+pub use http::{Connection, GO_CLIENT_HEADERS, Http, HttpCall, HttpResponse};
 pub use loops::{closed_loop, open_loop};
 pub use outcome::Outcome;
 pub use xds::ProxyStream;

@@ -15,6 +15,7 @@ mod proxy;
 mod requests;
 mod rollout;
 mod snapshot;
+mod steady_writes;
 mod subscribers;
 mod watches;
 
@@ -134,12 +135,15 @@ pub const GROUPS: &[Group] = &[
         schedule: Schedule::EachRound,
         workloads: &[
             work!(Footprint, "start-1", footprint::start),
+            work!(Keys, "kv-steady", steady_writes::keys),
+            work!(Catalog, "register-steady", steady_writes::registrations),
             work!(Keys, "kv-write-1", |c, s| requests::run(c, s, Request::Write(1))),
             work!(Keys, "kv-write-64", |c, s| requests::with_floor(c, s, Request::Write(64))),
             work!(Keys, "kv-read", |c, s| requests::with_floor(c, s, Request::Read)),
             work!(Keys, "kv-consistent", |c, s| requests::run(c, s, Request::ConsistentRead)),
             work!(Catalog, "health-1", |c, s| requests::with_floor(c, s, Request::Health(1))),
             work!(Catalog, "health-50", |c, s| requests::run(c, s, Request::Health(50))),
+            work!(Catalog, "health-2000", |c, s| requests::run(c, s, Request::Health(2000))),
             work!(Dns, "dns-1", |c, s| requests::with_floor(c, s, Request::Dns(1))),
             work!(Dns, "dns-50", |c, s| requests::run(c, s, Request::Dns(50))),
             work!(Catalog, "register", |c, s| requests::run(c, s, Request::Register)),

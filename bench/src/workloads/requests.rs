@@ -73,16 +73,19 @@ impl Request {
         }
     }
 
-    pub fn name(self) -> String {
-        let action = match self {
+    pub fn action(self) -> String {
+        match self {
             Self::Write(_) => format!("write {VALUE_BYTES} bytes"),
             Self::Read => "read a key".to_owned(),
             Self::ConsistentRead => "consistent read".to_owned(),
             Self::Register => "register an instance".to_owned(),
             Self::Health(instances) => format!("health of {}", counted(instances, "instance")),
             Self::Dns(instances) => format!("resolve {}", counted(instances, "instance")),
-        };
-        format!("{action}, {}", counted(self.clients(), "client"))
+        }
+    }
+
+    pub fn name(self) -> String {
+        format!("{}, {}", self.action(), counted(self.clients(), "client"))
     }
 
     /// Returns the next request. For DNS, it is the HTTP request for the same instances.

@@ -25,7 +25,7 @@ const CONNECTING_MAX: usize = 64;
 pub(super) async fn accepted(address: std::net::SocketAddr) -> Result<Connection> {
     static CONNECTING: Semaphore = Semaphore::const_new(CONNECTING_MAX);
     let _permit = CONNECTING.acquire().await?;
-    let mut connection = Connection::open(address).await?;
+    let mut connection = Connection::open_as_go_client(address).await?;
     let status = connection.request("GET", "/v1/status/leader", b"").await?.status;
     ensure!(status == 200, "a new connection got status {status}");
     Ok(connection)
