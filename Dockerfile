@@ -3,6 +3,7 @@
 #
 # `docker build -t concord:0.1.0 .` compiles both from source, for the architecture of the builder. `cargo xtask image` builds
 # them outside of the container instead, with its cache, and uses the stage `minimal`.
+# `--build-arg OPTIMIZE=false` is much quicker, and makes slow programs for a first trial.
 #
 # The default image also has a shell, curl, wget, jq, ping, nc, ip and pgrep. `--target minimal` builds one with only the two programs, for production.
 ARG BASE_IMAGE=docker.io/library/debian:trixie-slim
@@ -12,15 +13,31 @@ ARG RUST_IMAGE=docker.io/library/rust:1.95-slim-trixie
 FROM ${RUST_IMAGE} AS build
 WORKDIR /concord
 COPY . .
+ARG OPTIMIZE=true
+# The caches keep the downloaded and compiled dependencies. Cargo compares the times of files, and the cache may come from
+# another checkout, so `touch` makes it compile Concord's own crates again.
 # With --target, the static linking applies to the programs and not to build scripts and macros, which cannot be static.
-RUN set -eu; \
+RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
+    --mount=type=cache,target=/concord-target,sharing=locked \
+    set -eu; \
+    find . -name '*.rs' -exec touch {} +; \
     target=$(rustc -vV | sed -n 's/^host: //p'); \
+    built=/concord-target/$target; \
+    export CARGO_TARGET_DIR=/concord-target CARGO_INCREMENTAL=0; \
     export RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=$CARGO_HOME=/cargo"; \
-    cargo build --locked --target "$target" --release --package agent --bins; \
-    cargo build --locked --target "$target" --profile small --package operator --bins; \
     mkdir -p /dist/folders/data /dist/folders/config; \
     cat /usr/share/ca-certificates/mozilla/*.crt > /dist/ca-certificates.crt; \
-    cp "target/$target/release/consul" "target/$target/small/consul-operator" /dist/
+    case $OPTIMIZE in \
+    true) \
+        cargo build --locked --target "$target" --release --package agent --bins; \
+        cargo build --locked --target "$target" --profile small --package operator --bins; \
+        cp "$built/release/consul" "$built/small/consul-operator" /dist/ ;; \
+    false) \
+        export CONCORD_BUILD_WARNING="This image is not optimized, and many times slower than a release. For production and measurements, build it without OPTIMIZE=false"; \
+        cargo build --locked --target "$target" --package agent --package operator --bins; \
+        install --strip "$built/debug/consul" "$built/debug/consul-operator" /dist/ ;; \
+    *) echo "OPTIMIZE must be true or false, not $OPTIMIZE" >&2; exit 1 ;; \
+    esac
 
 FROM scratch AS minimal
 COPY --from=build /dist/consul /dist/consul-operator /bin/

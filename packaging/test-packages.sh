@@ -6,9 +6,7 @@ set -eu
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 root=$work/root
-apt-config dump | grep '^Acquire::http' > "$work/apt.conf" || true
-mmdebstrap --quiet --variant=apt --include=systemd,dbus,passwd,mount,rpm,curl "--aptopt=$work/apt.conf" \
-    "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$root"
+"$(dirname "$0")/debian-root.sh" "$root" --include=systemd,dbus,rpm,curl
 install -D "$1" "$root/test/concord.deb"
 install "$2" "$root/test/concord.rpm"
 install "$3" "$root/test/consul"

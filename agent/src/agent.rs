@@ -57,6 +57,9 @@ impl StopMode {
 /// # Errors
 /// Fails when a part cannot start or stops unexpectedly; the message names the cause and the fix.
 pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMode> {
+    if let Some(warning) = model::version::BUILD_WARNING {
+        tracing::warn!(target: "agent::agent", "{warning}");
+    }
     let limits = &loaded.config.limits;
     let request_bytes = limits.kv_max_value_size.max(limits.txn_max_req_len);
     budget::SizeLimits::configure(crate::memory::of_process(), request_bytes);

@@ -215,6 +215,9 @@ async fn run(options: RunOptions) -> Result<()> {
     let filter =
         tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| LOGGED.into());
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).fmt_fields(OneLine).init();
+    if let Some(warning) = model::version::BUILD_WARNING {
+        tracing::warn!("{warning}");
+    }
     let installation = options.installation;
     // An empty variable or option means none.
     let lease = options.lease_namespace.filter(|name| !name.is_empty());

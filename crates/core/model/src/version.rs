@@ -8,6 +8,10 @@ pub const CONSUL_API_VERSION: &str = "2.0.0";
 /// Version of Concord.
 pub const CONCORD_VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// Warning about this build, which the programs log when they start. The Dockerfile sets it for an
+/// unoptimized image.
+pub const BUILD_WARNING: Option<&str> = option_env!("CONCORD_BUILD_WARNING");
+
 /// Build date, RFC 3339. The default is the date that Consul reports if it was built without one.
 pub const BUILD_DATE: &str = match option_env!("CONCORD_BUILD_DATE") {
     Some(date) => date,
