@@ -25,7 +25,8 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     built=/concord-target/$target; \
     export CARGO_TARGET_DIR=/concord-target CARGO_INCREMENTAL=0; \
     export RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=$CARGO_HOME=/cargo"; \
-    mkdir -p /dist/folders/data /dist/folders/config; \
+    mkdir -p /dist/folders/data /dist/folders/config /dist/licenses; \
+    cp LICENSE-* /dist/licenses/; \
     cat /usr/share/ca-certificates/mozilla/*.crt > /dist/ca-certificates.crt; \
     case $OPTIMIZE in \
     true) \
@@ -47,6 +48,7 @@ COPY --from=build /dist/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build --chown=65532:65532 /dist/folders/ /consul/
 # An empty /tmp, for command lines with -data-dir=/tmp/consul.
 COPY --from=build --chown=65532:65532 /dist/folders/data/ /tmp/
+COPY --from=build /dist/licenses/ /licenses/
 ENV PATH=/bin
 VOLUME /consul/data
 # RPC, gossip (LAN, WAN), HTTP, gRPC for proxies, DNS.
@@ -72,6 +74,7 @@ RUN set -eu; \
     chmod 755 /usr/local/bin/docker-entrypoint.sh
 # /bin is a link to /usr/bin, so the programs have the same paths in both images.
 COPY --from=programs /bin/consul /bin/consul-operator /usr/bin/
+COPY --from=programs /licenses/ /licenses/
 VOLUME /consul/data
 EXPOSE 8300 8301 8301/udp 8302 8302/udp 8500 8502 8600 8600/udp
 # Starts the entry point of the minimal image under tini, an init process that reaps the orphans of scripts.

@@ -27,6 +27,7 @@ import base
 if [ $# -gt 0 ]; then
     install -D --strip "$1" "$work/programs/bin/consul"
     touch "$work/programs/bin/consul-operator"
+    mkdir "$work/programs/licenses"
     import programs
     set -- --build-arg MINIMAL_IMAGE=localhost/programs
 else

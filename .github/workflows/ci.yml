@@ -3,6 +3,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
   schedule:
     # All tests run nightly. New advisories also appear without a change of the code.
     - cron: "17 5 * * *"
@@ -14,7 +15,11 @@ concurrency:
 jobs:
   fast:
     name: Checks and tests without root
-    runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4

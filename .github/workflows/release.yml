@@ -4,9 +4,16 @@ on:
   push:
     tags: ["v*"]
 permissions:
-  contents: write
+  contents: read
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yml
   release:
+    needs: tests
+    permissions:
+      contents: write
+      id-token: write
+      attestations: write
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     env:
@@ -21,21 +28,40 @@ jobs:
       - name: Install tools
         run: |
           sudo apt-get update
-          sudo apt-get install -y buildah skopeo qemu-user-static rpm gcc-aarch64-linux-gnu libc6-dev-arm64-cross
-      - run: cargo xtask release "--repository=$IMAGE_REPOSITORY"
-      - name: Push the images
+          sudo apt-get install -y buildah qemu-user-static binfmt-support rpm gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+      - uses: mamba-org/setup-micromamba@v2
+      # `cargo xtask release --rehearse` runs the same code with a registry on loopback. Buildah and Helm share Docker's login.
+      - name: Build the release, start each image, and push the images and the chart
         env:
           REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
         run: |
-          version=${GITHUB_REF_NAME#v}
-          printf %s "$REGISTRY_PASSWORD" | skopeo login --username "$REGISTRY_USER" --password-stdin "${IMAGE_REPOSITORY%%/*}"
-          skopeo copy --all "oci-archive:target/release-files/concord_${version}_image.oci.tar" "docker://$IMAGE_REPOSITORY:$version-minimal"
-          for architecture in amd64 arm64; do
-            buildah bud "--platform=linux/$architecture" --manifest localhost/default --build-arg "MINIMAL_IMAGE=$IMAGE_REPOSITORY:$version-minimal" .
-          done
-          buildah manifest push --all localhost/default "docker://$IMAGE_REPOSITORY:$version"
+          printf %s "$REGISTRY_PASSWORD" | sudo docker login --username "$REGISTRY_USER" --password-stdin "${IMAGE_REPOSITORY%%/*}"
+          sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" cargo xtask release --publish "--repository=$IMAGE_REPOSITORY"
+      - uses: actions/attest-build-provenance@v2
+        with:
+          subject-path: target/release-files/*
       - name: Create a draft of the release
         env:
           GH_TOKEN: ${{ github.token }}
         run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." target/release-files/*
+  site:
+    needs: release
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: read
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deployment.outputs.page_url }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: cargo xtask site
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: target/site
+      - id: deployment
+        uses: actions/deploy-pages@v4

@@ -54,9 +54,14 @@ impl Architecture {
         }
     }
 
+    /// Returns the name of Rust's compilation target.
+    pub fn rust_target(self) -> String {
+        format!("{}-unknown-linux-gnu", self.machine())
+    }
+
     /// Runs `cargo build` with static linking. Returns the directory of the programs.
     pub fn build_static(self, profile: &str, arguments: &[&str]) -> Result<PathBuf> {
-        let target = format!("{}-unknown-linux-gnu", self.machine());
+        let target = self.rust_target();
         let mut cargo = tools::cargo();
         // With `--target`, the flags apply to the programs but not to build scripts and macros,
         // which cannot be static.

@@ -233,7 +233,16 @@ mod tests {
         let roots = "COPY dist/ca-certificates.crt /etc/ssl/certs/";
         let dirs = "COPY --chown=65532:65532 dist/folders/ /consul/";
         let tmp = "COPY --chown=65532:65532 dist/folders/data/ /tmp/";
-        assert_eq!(copied, [&"COPY dist/consul dist/consul-operator /bin/", &roots, &dirs, &tmp]);
+        assert_eq!(
+            copied,
+            [
+                &"COPY dist/consul dist/consul-operator /bin/",
+                &roots,
+                &dirs,
+                &tmp,
+                &"COPY dist/licenses/ /licenses/"
+            ]
+        );
         assert!(!directives.iter().any(|order| order.starts_with("RUN")));
         // The entrypoint switches to user 65532 before it starts the agent.
         assert!(directives.contains(&r#"ENTRYPOINT ["/bin/consul", "docker-entrypoint"]"#));

@@ -72,7 +72,8 @@ enum Command {
     /// Build all artifacts of a release into target/release-files.
     ///
     /// These are static programs, the kubectl plug-in, deb and rpm packages, an image for all
-    /// architectures, the chart, operator.yaml, bills of materials and checksums. Publishes nothing.
+    /// architectures, the chart, manifests, licenses, bills of materials and checksums. Without
+    /// --publish, nothing leaves this machine.
     Release(release::Options),
     /// Build the documentation as a site with search into target/site.
     Site,

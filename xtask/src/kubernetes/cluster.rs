@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     /// Starts a program on a node and records its process ID for `down`.
-    pub(super) fn start_program(
+    pub fn start_program(
         &self,
         node: &Node,
         name: &str,

@@ -75,8 +75,8 @@ fn from_busybox(context: &Path, last_line: &str) -> Result<String> {
 /// Creates what the Dockerfile copies besides the programs: empty directories and the public CA
 /// certificates. The certificates of this machine may include private ones.
 pub fn write_data(dist: &Path) -> Result<()> {
-    for name in ["data", "config"] {
-        std::fs::create_dir_all(dist.join("folders").join(name))?;
+    for name in ["folders/data", "folders/config", "licenses"] {
+        std::fs::create_dir_all(dist.join(name))?;
     }
     let mut bundle = String::new();
     for certificate in webpki_root_certs::TLS_SERVER_ROOT_CERTS {

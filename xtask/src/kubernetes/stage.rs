@@ -163,7 +163,7 @@ pub fn campaign(
 
 /// Runs a function on a new cluster, which is removed afterwards. The cluster of `cargo xtask up`
 /// is not affected.
-fn on_new_cluster(work: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
+pub fn on_new_cluster(work: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
     on_cluster(&Layout::new(Purpose::Test)?, work)
 }
 

@@ -1,12 +1,18 @@
 //! `cargo xtask release`: builds everything that users install.
 
+mod images;
 mod kubernetes;
+mod licenses;
 mod packages;
+mod publish;
+mod rehearsal;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
+use self::images::{Images, Variant};
+use self::rehearsal::Registry;
 use crate::architecture::Architecture;
 use crate::progress::{long_step, step};
 use crate::shell::{command, run};
@@ -35,6 +41,13 @@ pub struct Options {
     /// Also build from a tree with uncommitted changes.
     #[arg(long)]
     allow_dirty: bool,
+    /// Start each image, then push the images and the chart to the registry of --repository. Needs root.
+    #[arg(long, requires = "repository")]
+    publish: bool,
+    /// Publish to a temporary registry on loopback, and install from there into new Kubernetes
+    /// clusters, with Helm and with kubectl. Needs root.
+    #[arg(long, conflicts_with_all = ["publish", "repository"])]
+    rehearse: bool,
 }
 
 /// Settings of a release.
@@ -55,6 +68,24 @@ impl Release {
         self.programs.join(architecture.to_string())
     }
 
+    /// Returns the published name of an image.
+    fn image(&self, variant: Variant) -> String {
+        format!("{}:{}", self.repository, variant.tag())
+    }
+
+    /// Reports whether the registry is on this machine, where it needs no TLS.
+    fn is_on_loopback(&self) -> bool {
+        self.repository.starts_with("127.0.0.1:")
+    }
+
+    /// Copies the licenses of Concord and its dependencies into a directory.
+    fn install_licenses(&self, dir: &Path) -> Result<()> {
+        for license in LICENSES {
+            install(&tools::root().join(license), &dir.join(license), "644")?;
+        }
+        install(&self.output.join(licenses::FILE), &dir.join(licenses::FILE), "644")
+    }
+
     /// Writes the artifact `file`: a reproducible, compressed tar archive of some entries of `dir`.
     fn pack(&self, file: &str, dir: &Path, entries: &[&str]) -> Result<()> {
         let mut tar = command("tar", ["--owner=0", "--group=0", "--numeric-owner", "--sort=name"]);
@@ -66,11 +97,16 @@ impl Release {
 /// Runs the command.
 pub fn run_command(options: Options) -> Result<()> {
     let git = |arguments: &[&str]| run(command("git", arguments).current_dir(tools::root()));
+    let publishes = options.publish || options.rehearse;
+    if publishes {
+        check_publication(&options)?;
+    }
+    let registry = options.rehearse.then(Registry::start).transpose()?;
     let compiles = options.programs.is_none();
     let programs = options.programs.unwrap_or_else(|| tools::target_dir().join("release-programs"));
     let release = Release {
         architectures: options.arch,
-        repository: options.repository,
+        repository: registry.as_ref().map_or(options.repository, Registry::repository),
         programs: std::path::absolute(programs)?,
         output: tools::target_dir().join("release-files"),
         time: git(&["log", "-1", "--format=%ct"])?.trim().to_owned(),
@@ -96,14 +132,46 @@ pub fn run_command(options: Options) -> Result<()> {
             ensure!(dir.join(program).is_file(), "{} is missing", dir.join(program).display());
         }
     }
-    package(&release)
+    let images = package(&release)?;
+    if publishes {
+        for &architecture in &release.architectures {
+            step(&format!("default image ({architecture})"), || {
+                let base = options.rehearse.then(|| rehearsal::base_image(&images, architecture));
+                images.build_default(architecture, base.transpose()?.as_deref())
+            })?;
+        }
+        publish::push(&release, &images)?;
+    }
+    registry.map_or(Ok(()), |registry| rehearsal::install(&release, &registry))
 }
 
-fn package(release: &Release) -> Result<()> {
+/// Fails if the release cannot be published, before an hour of compilation.
+fn check_publication(options: &Options) -> Result<()> {
+    ensure!(tools::is_root(), "starting the images before they are pushed needs root");
+    let host = Architecture::host()?;
+    for architecture in options.arch.iter().filter(|it| **it != host) {
+        ensure!(
+            Path::new(&format!("/proc/sys/fs/binfmt_misc/qemu-{}", architecture.machine()))
+                .exists(),
+            "this machine cannot start the images for {architecture}; install qemu-user-static \
+             and binfmt-support, or pass --arch={host}"
+        );
+    }
+    if options.rehearse {
+        ensure!(options.arch.contains(&host), "the rehearsal runs on {host}; add it to --arch");
+        crate::kubernetes::check_machine()
+    } else {
+        publish::charts(&options.repository).map(drop)
+    }
+}
+
+/// Writes all files of the release. Returns the store with the minimal images.
+fn package(release: &Release) -> Result<Images<'_>> {
     if release.output.exists() {
         std::fs::remove_dir_all(&release.output)?;
     }
     supply_chain::write_bills_into(&release.output, &release.time)?;
+    std::fs::write(release.output.join(licenses::FILE), licenses::collect()?)?;
     for &architecture in &release.architectures {
         step(&format!("archives ({architecture})"), || {
             archive(release, architecture, "concord", "consul")?;
@@ -112,9 +180,9 @@ fn package(release: &Release) -> Result<()> {
         step(&format!("deb ({architecture})"), || packages::deb(release, architecture))?;
         step(&format!("rpm ({architecture})"), || packages::rpm(release, architecture))?;
     }
-    step("image", || kubernetes::image(release))?;
+    let images = step("minimal image", || Images::build_minimal(release))?;
     kubernetes::chart(release)?;
-    kubernetes::manifest(release)?;
+    kubernetes::manifests(release)?;
     let mut names = std::fs::read_dir(&release.output)?
         .map(|file| Ok(file?.file_name()))
         .collect::<Result<Vec<_>>>()?;
@@ -131,18 +199,16 @@ fn package(release: &Release) -> Result<()> {
             image::megabytes(std::fs::metadata(release.output.join(name))?.len())
         );
     }
-    Ok(())
+    Ok(images)
 }
 
 /// Writes an archive with the licenses and a program.
 fn archive(release: &Release, architecture: Architecture, name: &str, program: &str) -> Result<()> {
     let dir = tempfile::tempdir()?;
     install(&release.programs(architecture).join(program), &dir.path().join(program), "755")?;
-    for license in LICENSES {
-        install(&tools::root().join(license), &dir.path().join(license), "644")?;
-    }
+    release.install_licenses(dir.path())?;
     let file = format!("{name}_{VERSION}_linux_{architecture}.tar.gz");
-    release.pack(&file, dir.path(), &[&[program][..], &LICENSES].concat())
+    release.pack(&file, dir.path(), &[&[program, licenses::FILE][..], &LICENSES].concat())
 }
 
 /// Copies a file with an octal mode, and creates its directories.

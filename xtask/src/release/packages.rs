@@ -21,13 +21,12 @@ const FILES: &[(&str, &str)] = &[
     ("charts/concord/dashboards/concord.json", "usr/share/concord/dashboard.json"),
     ("README.md", "usr/share/doc/concord/README.md"),
     ("CHANGELOG.md", "usr/share/doc/concord/CHANGELOG.md"),
-    ("LICENSE-APACHE", "usr/share/doc/concord/LICENSE-APACHE"),
-    ("LICENSE-MIT", "usr/share/doc/concord/LICENSE-MIT"),
 ];
 
 /// Copies the contents of a package into a new directory.
 fn stage(release: &Release, architecture: Architecture, root: &Path) -> Result<()> {
     install(&release.programs(architecture).join("consul"), &root.join("usr/bin/consul"), "755")?;
+    release.install_licenses(&root.join("usr/share/doc/concord"))?;
     FILES
         .iter()
         .try_for_each(|(from, to)| install(&tools::root().join(from), &root.join(to), "644"))?;
