@@ -20,26 +20,9 @@ impl Client {
         query: &HistoryQuery,
         options: &QueryOptions,
     ) -> Result<QueryResponse<HistoryPage>, Error> {
-        let kinds: Vec<_> = query.kinds.iter().map(|kind| kind.as_str()).collect();
-        let mut target = Target::new("/v1/history")
-            .optional("kind", &kinds.join(","))
-            .optional("name", &query.name)
-            .optional("service", &query.service)
-            .optional("node", &query.node)
-            .optional("before", &query.before.map(String::from).unwrap_or_default())
-            .optional("after", &query.after.map(String::from).unwrap_or_default());
-        if query.since.0 > 0 {
-            target = target.pair("since", &query.since.to_rfc3339());
-        }
-        if query.limit > 0 {
-            target = target.pair("limit", &query.limit.to_string());
-        }
-        if query.recurse {
-            target = target.key("recurse");
-        }
-        if query.current {
-            target = target.key("current");
-        }
+        let target = query
+            .parameters()
+            .fold(Target::new("/v1/history"), |target, (name, value)| target.pair(name, &value));
         self.get_json(target, options).await
     }
 }

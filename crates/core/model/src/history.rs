@@ -8,11 +8,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
+use crate::history_folding::FoldedEntries;
 
 /// Request header with the cause of a write, such as `pod ended`.
 pub const CAUSE_HEADER: &str = "x-concord-cause";
 /// Cause of the writes that store the results of checks.
 pub const CHECK_RESULT: &str = "check result";
+/// Cause of the removal of an instance by `DeregisterCriticalServiceAfter`.
+pub const CRITICAL_TOO_LONG: &str = "critical for too long";
+/// Cause of the writes with which an agent repairs the catalog.
+pub const SYNCHRONIZED: &str = "synchronized by its agent";
+/// Cause of the removal of an object that others have registered on the node of an agent.
+pub const UNKNOWN_TO_AGENT: &str = "unknown to the agent of its node";
+/// Maximum size of the text of a search, in bytes.
+pub const SEARCH_BYTES_MAX: usize = 256;
 /// Number of entries in a page if the query has no limit.
 pub const PAGE_ENTRIES_DEFAULT: usize = 100;
 /// Maximum number of entries in a page.
@@ -178,7 +187,7 @@ impl From<EntryId> for String {
 }
 
 /// Caller that made a change. Fields are missing if they are unknown.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HistoryCaller {
     /// Accessor ID of the token that the servers have verified; empty without a token.
@@ -246,6 +255,10 @@ pub struct HistoryEntry {
     /// ID of an instance, or of the instance that a check belongs to.
     #[serde(rename = "ServiceID", skip_serializing_if = "String::is_empty")]
     pub service_id: String,
+    /// Further services whose history has this entry: the destination of a proxy instance, or the
+    /// sources of changed intentions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub related_services: Vec<String>,
     /// Status of a check after the change.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub status: String,
@@ -258,11 +271,23 @@ pub struct HistoryEntry {
     /// Reason for the change, such as `TTL expired`. A caller can give any reason.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
-    /// Caller; missing for the servers' own changes, and without `operator:read`.
+    /// Caller that asked for the change; missing for automatic changes, and without `operator:read`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub caller: Option<HistoryCaller>,
+    /// Sender of the write that contained an automatic change, such as an agent with the token of a
+    /// service. The sender did not ask for the change. It is missing without `operator:read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writer: Option<HistoryCaller>,
     /// Number of earlier changes of this object that are not listed, because it changes so often.
     pub omitted: u64,
+    /// Number of earlier, equal changes of this object that `fold` has counted in this entry.
+    pub repeats: u64,
+    /// Number of earlier, equal changes of other objects that `fold` has counted in this entry. The
+    /// names of these objects differ only in numbers or generated IDs.
+    pub similar: u64,
+    /// Time of the earliest change in `Repeats` and `Similar`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_time: Option<Timestamp>,
 }
 
 impl HistoryEntry {
@@ -350,6 +375,32 @@ pub struct HistoryPage {
     pub callers_hidden: bool,
 }
 
+impl HistoryPage {
+    /// Applies `until`, `search` and `fold` of a query to entries that are listed newest first.
+    /// Agents of earlier versions ignore these parameters, and joined pages need to be folded again.
+    pub fn refine(&mut self, query: &HistoryQuery) {
+        self.entries.retain(|entry| query.matches_time_and_text(entry));
+        if query.fold {
+            let mut folded = FoldedEntries::default();
+            for entry in self.entries.drain(..) {
+                if !folded.absorb(&entry) {
+                    folded.push(entry);
+                }
+            }
+            self.entries = folded.into_rows();
+        }
+    }
+}
+
+/// Returns the texts of an entry in which a search finds words, in lowercase.
+fn searched_text(entry: &HistoryEntry) -> String {
+    let HistoryEntry { kind, change, name, node, service, status, detail, cause, .. } = entry;
+    let caller = entry.caller.as_ref().map(HistoryCaller::to_string).unwrap_or_default();
+    [kind.as_str(), change.as_str(), name, node, service, status, detail, cause, &caller]
+        .join(" ")
+        .to_lowercase()
+}
+
 /// Selection of entries. All conditions must hold, and empty ones select everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
@@ -360,12 +411,19 @@ pub struct HistoryQuery {
     pub name: String,
     /// True if `name` is a prefix.
     pub recurse: bool,
-    /// Service: its instances, their checks, and the checks of their nodes.
+    /// Service: its instances and sidecars, their checks, the checks of their nodes, its intentions
+    /// and its config entries.
     pub service: String,
     /// Node with its instances and checks.
     pub node: String,
     /// Earliest time.
     pub since: Timestamp,
+    /// Latest time.
+    pub until: Option<Timestamp>,
+    /// Words that must all occur in an entry, in any case.
+    pub search: String,
+    /// True if repeated changes are counted in the newest one. It excludes `after` and `current`.
+    pub fold: bool,
     /// Only entries before this position.
     pub before: Option<EntryId>,
     /// Only entries after this position, oldest first.
@@ -378,6 +436,39 @@ pub struct HistoryQuery {
 }
 
 impl HistoryQuery {
+    /// Returns whether an entry meets `since`, `until` and `search`.
+    #[must_use]
+    pub fn matches_time_and_text(&self, entry: &HistoryEntry) -> bool {
+        let has_words = || {
+            let text = searched_text(entry);
+            self.search.to_lowercase().split_whitespace().all(|word| text.contains(word))
+        };
+        entry.time >= self.since
+            && self.until.is_none_or(|until| entry.time <= until)
+            && (self.search.is_empty() || has_words())
+    }
+
+    /// Returns the parameters of `/v1/history`, without percent-encoding.
+    pub fn parameters(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let flag = |is_set: bool| is_set.then(|| "true".to_owned());
+        let all = [
+            ("kind", Some(Vec::from_iter(self.kinds.iter().map(|it| it.as_str())).join(","))),
+            ("name", Some(self.name.clone())),
+            ("service", Some(self.service.clone())),
+            ("node", Some(self.node.clone())),
+            ("search", Some(self.search.clone())),
+            ("before", self.before.map(String::from)),
+            ("after", self.after.map(String::from)),
+            ("since", (self.since.0 > 0).then(|| self.since.to_rfc3339())),
+            ("until", self.until.map(Timestamp::to_rfc3339)),
+            ("limit", (self.limit > 0).then(|| self.limit.to_string())),
+            ("recurse", flag(self.recurse)),
+            ("current", flag(self.current)),
+            ("fold", flag(self.fold)),
+        ];
+        all.into_iter().filter_map(|(name, value)| Some((name, value.filter(|it| !it.is_empty())?)))
+    }
+
     /// Returns the query for the arguments of `consul history`, which can be empty. A name that ends
     /// with a slash is a prefix.
     ///
@@ -413,9 +504,21 @@ impl HistoryQuery {
 /// # Errors
 /// Returns a message with examples.
 pub fn parse_since(text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    parse_time("since", text, now)
+}
+
+/// Parses the end of a period: an age such as `90m` or `2d`, or an RFC 3339 time.
+///
+/// # Errors
+/// Returns a message with examples.
+pub fn parse_until(text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    parse_time("until", text, now)
+}
+
+fn parse_time(parameter: &str, text: &str, now: Timestamp) -> Result<Timestamp, String> {
     let age = crate::parse_duration(text).ok().or_else(|| humantime::parse_duration(text).ok());
     let start = age.map(|age| Timestamp(now.0.saturating_sub(Timestamp(0).plus(age).0)));
     start.or_else(|| Timestamp::parse(text)).ok_or_else(|| {
-        format!("invalid value {text:?} for since: use an age such as 1h or 2d, or a time such as 2027-01-31T12:00:00Z")
+        format!("invalid value {text:?} for {parameter}: use an age such as 1h or 2d, or a time such as 2027-01-31T12:00:00Z")
     })
 }

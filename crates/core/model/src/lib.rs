@@ -25,6 +25,7 @@ mod gateway;
 pub mod gateway_endpoints;
 mod hex;
 pub mod history;
+pub mod history_folding;
 mod ids;
 mod instance_checks;
 mod intention;

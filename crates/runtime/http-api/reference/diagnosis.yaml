@@ -39,7 +39,7 @@ endpoints:
   parameters:
     name: Returns only the changes of this object, such as a key, the ID of an instance, or `KIND/NAME` of a config entry.
     recurse: Treats `name` as a prefix.
-    service: Returns only the changes of the instances of this service, and of their checks.
+    service: Returns only the changes of this service, with its instances, sidecars, checks, intentions and config entries.
     node: Returns only the changes of this node, its instances and its checks.
     before: Returns older entries; pass `Next` of the previous page.
     after: Returns newer entries, the oldest first; pass an `ID`, or `End` of the previous page.

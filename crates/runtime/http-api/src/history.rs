@@ -1,24 +1,40 @@
 //! `/v1/history`.
 
 use model::Timestamp;
-use model::history::{EntryId, HistoryQuery, ObjectKind, parse_since};
-use server::request::Query;
+use model::history::{
+    EntryId, HistoryQuery, ObjectKind, SEARCH_BYTES_MAX, parse_since, parse_until,
+};
+use server::operation;
 
 use super::extract::Call;
 use super::reply::{Failure, HttpResult, Reply};
 
 /// Returns a page of the history of changes.
 pub async fn list(call: &mut Call<'_>) -> HttpResult {
-    let query = Query::History(Box::new(parse(call).map_err(Failure::bad_request)?));
-    let (meta, body) = call.read_json(call.read_options_of_all()?, query).await?;
-    Ok(Reply::json(body.json).with_read(&meta))
+    let query = parse(call).map_err(Failure::bad_request)?;
+    let read = operation::history(query.clone());
+    let (meta, mut page) = call.read(call.read_options_of_all()?, read).await?;
+    page.refine(&query);
+    Ok(Reply::json_of(&page)?.with_read(&meta))
 }
 
 fn parse(call: &Call<'_>) -> Result<HistoryQuery, String> {
     let query = &call.query;
     let given = |name: &str| query.get(name).filter(|text| !text.is_empty());
     if given("filter").is_some() {
-        return Err("the history has no filter: use kind, name, service or node".to_owned());
+        return Err("the history has no filter: use kind, name, service, node or search".to_owned());
+    }
+    if query.text("search").len() > SEARCH_BYTES_MAX {
+        return Err(format!("search is longer than {SEARCH_BYTES_MAX} bytes: use fewer words"));
+    }
+    if query.has("fold") && (given("after").is_some() || query.has("current")) {
+        return Err("fold cannot be combined with after or current".to_owned());
+    }
+    let now = backend::tokens::now();
+    let since = given("since").map_or(Ok(Timestamp(0)), |it| parse_since(it, now))?;
+    let until = given("until").map(|it| parse_until(it, now)).transpose()?;
+    if until.is_some_and(|until| until < since) {
+        return Err("until is earlier than since: swap their values".to_owned());
     }
     let mut kinds = std::collections::BTreeSet::new();
     for name in query.all("kind").flat_map(|list| list.split_terminator(',')) {
@@ -31,8 +47,10 @@ fn parse(call: &Call<'_>) -> Result<HistoryQuery, String> {
         recurse: query.has("recurse"),
         service: query.text("service").to_owned(),
         node: query.text("node").to_owned(),
-        since: given("since")
-            .map_or(Ok(Timestamp(0)), |it| parse_since(it, backend::tokens::now()))?,
+        since,
+        until,
+        search: query.text("search").to_owned(),
+        fold: query.has("fold"),
         before: given("before").map(str::parse::<EntryId>).transpose()?,
         after: given("after").map(str::parse::<EntryId>).transpose()?,
         limit: limit.map_err(|_| "Invalid limit")?,

@@ -88,7 +88,8 @@ impl Server {
         let wait_ms = self.with_limited_wait(token, options).wait_ms;
         let deadline = Instant::now() + wait_time(wait_ms, rand::random());
         let after = query.after.max(Some(EntryId::end_of(options.min_index)));
-        let mut probe = HistoryQuery { after, limit: 1, current: false, ..query.clone() };
+        let mut probe =
+            HistoryQuery { after, limit: 1, current: false, fold: false, ..query.clone() };
         if query.current {
             // A check that recovers changes the result too.
             probe.kinds = vec![model::history::ObjectKind::Check];

@@ -1,8 +1,8 @@
 //! Permissions for the history of changes. An entry needs read access to its object.
 
 use acl::Level::{List, Read, Write};
-use acl::Resource::{Acl, Key, Operator};
-use model::history::{ChangeKind, HistoryEntry, HistoryPage, HistoryQuery, ObjectKind};
+use acl::Resource::{Acl, Key, Node, Operator, Service};
+use model::history::{ChangeKind, HistoryEntry, HistoryQuery, ObjectKind};
 use state::View;
 
 use super::guard::Caller;
@@ -52,14 +52,29 @@ fn can_read_key(caller: &Caller, query: &HistoryQuery, entry: &HistoryEntry) -> 
     }
 }
 
-/// Removes the callers from a page unless its reader has `operator:read`. Adds the descriptions of
-/// their tokens if the reader also has `acl:read`.
-pub fn disclose_callers(view: &View, reader: &Caller, page: &mut HistoryPage) {
-    page.callers_hidden = !reader.allows(Operator, "", Read);
-    if page.callers_hidden {
-        page.entries.iter_mut().for_each(|entry| entry.caller = None);
+/// Returns whether the caller can read the service, the node and the key that a query names.
+/// Otherwise, the length and the gaps of a page must not reveal the activity of these objects.
+#[must_use]
+pub fn can_read_subject(caller: &Caller, query: &HistoryQuery) -> bool {
+    let has_keys = query.kinds.is_empty() || query.kinds.iter().any(|it| it.is_named_by_key());
+    (query.service.is_empty() || caller.allows(Service, &query.service, Read))
+        && (query.node.is_empty() || caller.allows(Node, &query.node, Read))
+        && (query.name.is_empty() || !has_keys || caller.allows(Key, &query.name, Read))
+}
+
+/// Returns whether a reader can see who made changes.
+#[must_use]
+pub fn can_read_callers(reader: &Caller) -> bool {
+    reader.allows(Operator, "", Read)
+}
+
+/// Removes the caller and the writer from an entry unless its reader has `operator:read`. Adds the
+/// description of the token if the reader also has `acl:read`.
+pub fn disclose_callers(view: &View, reader: &Caller, entry: &mut HistoryEntry) {
+    if !can_read_callers(reader) {
+        (entry.caller, entry.writer) = (None, None);
     } else if reader.allows(Acl, "", Read) {
-        for caller in page.entries.iter_mut().filter_map(|entry| entry.caller.as_mut()) {
+        for caller in entry.caller.iter_mut().chain(&mut entry.writer) {
             let Some(token) = view.acl_token(&caller.accessor_id) else { continue };
             let end = token.description.floor_char_boundary(DESCRIPTION_BYTES_MAX);
             token.description[..end].clone_into(&mut caller.description);

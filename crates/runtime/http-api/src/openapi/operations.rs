@@ -179,6 +179,7 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("expanded", FLAG, "Adds the contents of the policies and roles."),
     ("filter", "string", "Expression that rows must match."),
     ("flags", "integer", "Number that is stored with the key."),
+    ("fold", FLAG, "Counts repeated changes in the newest one."),
     ("format", "string", "Another format than JSON: `text`, or `prometheus` for metrics."),
     ("global", FLAG, "Includes all datacenters."),
     ("hash", "string", "Waits until the `ContentHash` differs from this one."),
@@ -218,6 +219,7 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ),
     ("resource", "string", "Type of the object, such as `key` or `service`."),
     ("role", "string", "ID of a role."),
+    ("search", "string", "Words that an entry must contain, in any order and case."),
     ("seconds", "integer", "Duration of the profile."),
     ("separator", "string", "Lists keys only up to this text."),
     ("service", "string", "Name of a service; for events, a regular expression."),
@@ -231,6 +233,7 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("times", FLAG, "Adds the times of the creation, the last write and the expiration."),
     ("ttl", "string", "Lifetime of the key, such as `10s`."),
     ("type", "string", "DNS record type: `A`, `AAAA`, `SRV` or `ANY`."),
+    ("until", "string", "Minimum age, such as `1h`, or the latest time in RFC 3339 format."),
     ("wait", "string", "Longest wait, such as `30s`; at most 10 minutes."),
     ("wan", "boolean", "Uses the pool of the servers of all datacenters."),
     ("window", "string", "Period of the rates: `2m`, `5m` (the default), `15m` or `1h`."),
@@ -390,7 +393,7 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Returns which server has last run each shared or external check, and when.";
     GET "/v1/health/state/{state}" [LIST, "near node-meta"] Nothing => json::<Vec<HealthCheck>>(),
         "Lists the checks with a status, or all for `any`.";
-    GET "/v1/history" [READ, "kind name recurse service node since before after limit current"] Nothing => json::<model::history::HistoryPage>(),
+    GET "/v1/history" [READ, "kind name recurse service node search since until before after limit fold current"] Nothing => json::<model::history::HistoryPage>(),
         "Lists what changed, when, by whom and why.";
     PUT "/v1/catalog/register" ["dc"] json::<Registration>() => json::<bool>(),
         "Registers a node with a service and checks.";
