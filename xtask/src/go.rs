@@ -1,6 +1,6 @@
 //! Builds the Go programs that the tests use.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -29,14 +29,30 @@ pub fn build_tests(module: &Path, package: &str, target: &Path) -> Result<()> {
     compile("test", module, package, &["-c"], target)
 }
 
+/// Downloads a dependency of the module in the directory `module`, and returns its directory.
+///
+/// # Errors
+/// Fails when Go is missing, or the dependency cannot be downloaded or has another checksum.
+pub fn download(module: &Path, dependency: &str) -> Result<PathBuf> {
+    check_installed(dependency)?;
+    run(command("go", ["mod", "download", dependency]).current_dir(module))?;
+    let dir = run(command("go", ["list", "-m", "-f={{.Dir}}", dependency]).current_dir(module))?;
+    Ok(dir.trim().into())
+}
+
+fn check_installed(package: &str) -> Result<()> {
+    ensure!(
+        tools::has_program("go"),
+        "{package} needs Go: install Go 1.26.7 or newer and add it to PATH"
+    );
+    Ok(())
+}
+
 fn compile(verb: &str, module: &Path, package: &str, flags: &[&str], target: &Path) -> Result<()> {
     if target.exists() {
         return Ok(());
     }
-    ensure!(
-        tools::has_program("go"),
-        "cannot build {package}: install Go 1.26.7 or newer and add it to PATH"
-    );
+    check_installed(package)?;
     let dir = target.parent().context("the program's path has no directory")?;
     std::fs::create_dir_all(dir)?;
     // An interrupted or concurrent build must not leave an incomplete program at the target.

@@ -138,6 +138,10 @@ enum Command {
     ///
     /// Inputs that add coverage are stored in the target directory for the next run.
     Fuzz(fuzz::Plan),
+    /// Measure the time until a new route of a Gateway works, and the memory for 1,000 routes.
+    GatewayBench,
+    /// Run the official conformance suite of the Gateway API, and write its report.
+    GatewayConformance(kubernetes::gateway_api::Options),
     /// Test two peered Kubernetes clusters: the Multi-Cluster Services API, failures and scale.
     MultiCluster(kubernetes::multi_cluster::Options),
     /// Check that tests notice changes of the ACL, intention and certificate checks.
@@ -203,6 +207,8 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Disasters => kubernetes::stage::disasters(),
         Command::Faults(plan) => faults::run_command(&plan),
         Command::Fuzz(plan) => fuzz::run_command(plan),
+        Command::GatewayBench => kubernetes::gateway_api::benchmark(),
+        Command::GatewayConformance(options) => kubernetes::gateway_api::conformance(&options),
         Command::MultiCluster(options) => kubernetes::multi_cluster::run_command(&options),
         Command::Mutants(options) => mutants::run_command(&options),
         Command::Pods(options) => pods::run_command(&options),
@@ -238,6 +244,7 @@ mod tests {
             "costs shared_instances",
             "faults --runs=1 --from=7",
             "fuzz --seconds=5 hcl",
+            "gateway-conformance --mesh HTTPRouteWeight",
             "multi-cluster --keep conformance drill",
             "mutants rules -- --shard 1/2",
             "pods --pods=200,400 --nodes=20 --local-pods=5 --changes=6 --programs=target/debug",

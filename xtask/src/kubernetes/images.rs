@@ -41,22 +41,23 @@ pub fn build_all(cache: &Path) -> Result<()> {
 }
 
 fn build(cache: &Path, image: &str, target: &Path) -> Result<()> {
-    let context = tempfile::tempdir()?;
-    let dockerfile = match image {
-        COREDNS => from_program(context.path(), &program(cache, "coredns"))?,
-        PAUSE => {
-            from_busybox(context.path(), r#"ENTRYPOINT ["/bin/busybox", "sleep", "2147483647"]"#)?
-        }
-        _ => from_busybox(context.path(), r#"CMD ["sh"]"#)?,
+    let last_line = match image {
+        COREDNS => return image_from_static_program(&program(cache, "coredns"), image, target),
+        PAUSE => r#"ENTRYPOINT ["/bin/busybox", "sleep", "2147483647"]"#,
+        _ => r#"CMD ["sh"]"#,
     };
-    std::fs::write(context.path().join("Dockerfile"), dockerfile)?;
+    let context = tempfile::tempdir()?;
+    std::fs::write(context.path().join("Dockerfile"), from_busybox(context.path(), last_line)?)?;
     build_image(context.path(), image, target)
 }
 
-fn from_program(context: &Path, program: &Path) -> Result<String> {
-    std::fs::copy(program, context.join("program"))
-        .with_context(|| format!("cannot copy {}", program.display()))?;
-    Ok("FROM scratch\nCOPY program /program\nENTRYPOINT [\"/program\"]\n".to_owned())
+/// Builds an image that only contains and runs a statically linked program.
+pub fn image_from_static_program(program: &Path, image: &str, target: &Path) -> Result<()> {
+    let context = tempfile::tempdir()?;
+    copy_into(context.path(), program, Path::new("program"))?;
+    let dockerfile = "FROM scratch\nCOPY program /program\nENTRYPOINT [\"/program\"]\n";
+    std::fs::write(context.path().join("Dockerfile"), dockerfile)?;
+    build_image(context.path(), image, target)
 }
 
 fn from_busybox(context: &Path, last_line: &str) -> Result<String> {

@@ -9,6 +9,7 @@ mod addons;
 mod cluster;
 pub mod components;
 mod control_plane;
+pub mod gateway_api;
 pub mod images;
 pub mod layout;
 pub mod mounts;

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use super::cluster::Cluster;
 use super::layout::{Layout, Purpose};
-use super::{component, components, images, packages, stop};
+use super::{component, components, gateway_api, images, packages, stop};
 use crate::fetch::Needs;
 use crate::stage::{self, Log};
 use crate::{clients, conda, debian, image, mesh, runner, tools};
@@ -29,6 +29,9 @@ const SECRETS_GROUPS: [&str; 2] = ["secrets", "discovery"];
 const TRAEFIK_GROUPS: [&str; 2] = ["switching", "matrix"];
 /// Version of Traefik in `examples/mesh-ingress.yaml`.
 const TRAEFIK: &str = "3.7.1";
+
+/// Groups of tests that need the Gateway API. The other groups show that its absence does no harm.
+const GATEWAY_GROUPS: [&str; 2] = ["gateways", "matrix"];
 
 /// Tests that have a counterpart for the real Consul, and the tests that they depend on.
 const COMPARED: &[&str] = &[
@@ -77,7 +80,12 @@ pub fn run(log: &Log, group: Option<&str>) -> Result<()> {
     let needs_traefik = group.is_some_and(|name| TRAEFIK_GROUPS.contains(&name))
         || cases.iter().any(|it| it.contains("traefik") || it.contains("matrix"));
     let traefik = needs_traefik.then(traefik_image).transpose()?;
+    let needs_gateway_api = group.is_some_and(|name| GATEWAY_GROUPS.contains(&name))
+        || cases.iter().any(|it| it.contains("gateway") || it.contains("matrix"));
     on_cluster(&layout, |cluster| {
+        if needs_gateway_api {
+            gateway_api::install(cluster)?;
+        }
         if let Some(archive) = &traefik {
             cluster.load_image(archive)?;
         }
@@ -185,7 +193,7 @@ pub(super) fn lock(layout: &Layout) -> Result<File> {
 }
 
 /// Runs the named tests with an image of the programs, or all tests.
-fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()> {
+pub(super) fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()> {
     component("helm")?;
     cluster.load_image(image)?;
     cluster.load_image(&envoy_image(log)?)?;
