@@ -1,4 +1,4 @@
-# Cluster of the matrix: closed by default, and reachable for machines.
+# Cluster of the matrix and the gateways: closed by default, and reachable for machines.
 apiVersion: concord.dev/v1alpha1
 kind: ConsulCluster
 metadata: {name: consul}
@@ -9,3 +9,5 @@ spec:
   tls: {http: Both}
   dns: {coreDNS: {mode: Patch}}
   mesh: {enabled: true, plaintext: Refused, envoyImage: $ENVOY_IMAGE}
+  # The conformance suite sets the label key2.
+  gatewayAPI: {enabled: true, replicas: 1, serviceType: ClusterIP, allowedInfrastructureKeys: [key2]}

@@ -19,6 +19,7 @@ mod environment;
 mod failures;
 mod fault_injection;
 mod federation;
+mod gateways;
 mod http;
 mod install;
 mod interrupted;
@@ -74,6 +75,8 @@ const ADVERSE: &str = "adverse";
 const NODES: &str = "nodes";
 /// Group with the matrix of the mesh, and the example shop. It needs IPv4.
 const MATRIX: &str = "matrix";
+/// Group with traffic through gateways.
+const GATEWAYS: &str = "gateways";
 /// Groups that run on `examples/production.yaml`.
 const PRODUCTION: &[&str] = &[MAIN, SERVERS, SECRETS];
 
@@ -81,7 +84,7 @@ const PRODUCTION: &[&str] = &[MAIN, SERVERS, SECRETS];
 const CASES: &[Grouped<Test>] = &[
     ("kubectl_apply_works_the_first_time_and_delete_cleans_up", install::by_kubectl, &[INSTALLATION]),
     ("helm_install_with_its_cluster_works_the_first_time", install::by_helm, &[INSTALLATION]),
-    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, MATRIX, DISCOVERY, SERVERS, SECRETS, SWITCHING, SIDECARS, ADVERSE, NODES]),
+    ("helm_installs_only_the_operator", install::only_operator, &[MAIN, MATRIX, DISCOVERY, SERVERS, SECRETS, SWITCHING, SIDECARS, ADVERSE, NODES, GATEWAYS]),
     ("the_example_cluster_gets_ready", cluster::becomes_ready, PRODUCTION),
     ("status_columns_and_pods_are_as_promised", cluster::is_as_promised, &[MAIN]),
     ("a_write_on_one_node_is_read_through_the_agent_of_another", discovery::write_and_read_across_nodes, PRODUCTION),
@@ -145,6 +148,12 @@ const CASES: &[Grouped<Test>] = &[
     ("a_split_of_the_matrix_moves_without_a_failed_call", matrix::release::under_load, &[MATRIX]),
     ("the_shop_releases_a_canary_and_rolls_it_back", matrix::shop::tutorial, &[MATRIX]),
     ("two_teams_run_the_same_files", matrix::teams::same_files, &[MATRIX]),
+    ("the_cluster_of_the_gateways_gets_ready", gateways::cluster, &[GATEWAYS]),
+    ("a_gateway_needs_intentions_for_pods_of_the_mesh", gateways::backends::pods, &[GATEWAYS]),
+    ("a_gateway_reaches_a_healthy_machine", gateways::backends::machine, &[GATEWAYS]),
+    ("a_gateway_waits_a_minute_if_the_route_allows_it", gateways::backends::long_request, &[GATEWAYS]),
+    ("a_gateway_keeps_web_sockets_through_changes", gateways::changes::web_sockets, &[GATEWAYS]),
+    ("a_gateway_fails_no_request_during_changes", gateways::changes::under_load, &[GATEWAYS]),
     ("a_deleted_namespace_returns_from_s3", drill::from_the_docs, &[INSTALLATION]),
     ("an_operator_with_injected_faults_loses_nothing", interrupted::whole_life, &[INSTALLATION]),
     ("two_datacenters_answer_for_each_other", federation::two_datacenters, &[INSTALLATION]),
@@ -152,7 +161,8 @@ const CASES: &[Grouped<Test>] = &[
 ];
 
 /// Tests that measure, take long or need the real Consul, and run only on request:
-/// `cargo xtask compare`, `cargo xtask disasters` and `cargo xtask campaign`.
+/// `cargo xtask compare`, `cargo xtask disasters`, `cargo xtask campaign` and
+/// `cargo xtask gateway-bench`.
 const MEASUREMENTS: &[(&str, Test)] = &[
     ("campaign_of_changes", campaign::run),
     ("disaster_of_a_template_that_breaks_the_quorum", disasters::broken_template),
@@ -163,6 +173,7 @@ const MEASUREMENTS: &[(&str, Test)] = &[
     ("disaster_of_one_node", disasters::odd_node),
     ("the_real_consul_on_the_same_kubernetes", compare::measure),
     ("the_mesh_beside_envoy", mesh_cost::measure),
+    ("a_new_route_among_many", gateways::benchmark::measure),
     ("a_running_consul_is_moved", migration::from_a_stateful_set),
 ];
 
