@@ -17,6 +17,7 @@
         - {Name: envoy-caller, Action: allow}
         - {Name: machine-caller, Action: allow}
         - {Name: traefik, Action: allow}
+        - {Name: gateway-caller, Action: allow}
   outcomes:
     "yes": {answers: {/: [v1, v2]}, status: {service-defaults: "True: "}}
     closed: &closed {answers: {/: [failed]}}
@@ -29,6 +30,7 @@
         - {Name: envoy-caller, Action: deny}
         - {Name: machine-caller, Action: deny}
         - {Name: traefik, Action: deny}
+        - {Name: gateway-caller, Action: deny}
   outcomes:
     reset: {answers: {/: [failed]}, status: {service-intentions: "True: "}}
     "403": {answers: {/: ["403"]}, status: {service-intentions: "True: "}}
@@ -45,6 +47,7 @@
         - {Name: envoy-caller, Permissions: *permissions}
         - {Name: machine-caller, Permissions: *permissions}
         - {Name: traefik, Permissions: *permissions}
+        - {Name: gateway-caller, Permissions: *permissions}
   outcomes:
     "yes": {answers: {/: [v1, v2], /special: ["403"]}, status: {service-intentions: "True: "}}
     denies all: {answers: {/: [failed], /special: [failed]}, status: {service-intentions: "False: pods of $SERVICE without Envoy deny"}}

@@ -19,6 +19,8 @@ pub enum Place {
     Machine,
     #[serde(rename = "ingress")]
     Ingress,
+    #[serde(rename = "gateway")]
+    Gateway,
 }
 
 impl Place {
@@ -29,6 +31,7 @@ impl Place {
             Self::Envoy => "envoy-caller",
             Self::Machine => "machine-caller",
             Self::Ingress => "traefik",
+            Self::Gateway => "gateway-caller",
         }
     }
 
@@ -55,6 +58,7 @@ pub enum Address {
     Virtual,
     #[serde(rename = "upstream")]
     Upstream,
+    MeshService,
 }
 
 /// Way from a caller to a destination: a row of the matrix.

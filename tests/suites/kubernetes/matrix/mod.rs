@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use serde_json::json;
 
-use self::cells::Place::{Envoy, Ingress, Machine, NodeProxy};
+use self::cells::Place::{Envoy, Gateway, Ingress, Machine, NodeProxy};
 use self::cells::{Address, Outcome, Results, Rule, Way};
 use self::workloads::Workloads;
 use crate::environment::Environment;
@@ -41,7 +41,7 @@ pub fn cluster(environment: &Environment) -> Result<()> {
 fn start_all(environment: &Environment) -> Result<Workloads<'_>> {
     Workloads::start(
         environment,
-        &[NodeProxy, Envoy, Machine, Ingress],
+        &[NodeProxy, Envoy, Machine, Ingress, Gateway],
         &[NodeProxy, Envoy, Machine],
     )
 }

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::cells::Place::{Envoy, Ingress, Machine, NodeProxy};
+use super::cells::Place::{Envoy, Gateway, Ingress, Machine, NodeProxy};
 use super::cells::{Address, Entries, Place, Way};
 use super::program::{Answers, Connection};
 use super::workloads::Workloads;
@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(750);
 /// Weights of v2, each with the accepted range of its share, in percent.
 const STEPS: [(usize, [usize; 2]); 3] = [(0, [0, 0]), (10, [5, 15]), (100, [100, 100])];
 /// Callers, with their destinations.
-const LOADS: [(Place, Address, Place, Connection); 8] = [
+const LOADS: [(Place, Address, Place, Connection); 9] = [
     (NodeProxy, Address::Service, NodeProxy, Connection::New),
     (NodeProxy, Address::Service, NodeProxy, Connection::Kept),
     (NodeProxy, Address::Service, Envoy, Connection::New),
@@ -33,6 +33,7 @@ const LOADS: [(Place, Address, Place, Connection); 8] = [
     (Envoy, Address::Virtual, Machine, Connection::Kept),
     (Machine, Address::Upstream, NodeProxy, Connection::Kept),
     (Ingress, Address::Service, NodeProxy, Connection::New),
+    (Gateway, Address::Service, NodeProxy, Connection::Kept),
 ];
 
 /// Caller that never stops, with the answers to each of its orders.

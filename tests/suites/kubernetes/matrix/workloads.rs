@@ -1,6 +1,8 @@
-//! The pods, the ingress controller and the machine of the matrix. Pods of an earlier run are reused.
+//! The pods, the ingress controller, the Gateway and the machine of the matrix. Pods of an earlier
+//! run are reused.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -36,6 +38,7 @@ pub struct Workloads<'a> {
     dir: PathBuf,
     pods: Vec<Value>,
     machine: Option<Running>,
+    gateway: Option<SocketAddr>,
 }
 
 impl<'a> Workloads<'a> {
@@ -50,8 +53,15 @@ impl<'a> Workloads<'a> {
         // A running program cannot be overwritten.
         std::fs::copy("/proc/self/exe", dir.join("new"))?;
         std::fs::rename(dir.join("new"), dir.join("program"))?;
-        let mut all =
-            Self { environment, callers, destinations, dir, pods: Vec::new(), machine: None };
+        let mut all = Self {
+            environment,
+            callers,
+            destinations,
+            dir,
+            pods: Vec::new(),
+            machine: None,
+            gateway: None,
+        };
         all.set_unhealthy(false)?;
         all.set_entries(&Entries::new())?;
         let (kubectl, manifests) = (&environment.kubectl, all.manifests()?);
@@ -80,6 +90,10 @@ impl<'a> Workloads<'a> {
                 "--timeout=300s",
             ])?;
         }
+        if callers.contains(&Place::Gateway) {
+            let address = crate::gateways::address(kubectl, "default", Place::Gateway.caller())?;
+            all.gateway = Some(SocketAddr::new(address, 80));
+        }
         Ok(all)
     }
 
@@ -91,9 +105,14 @@ impl<'a> Workloads<'a> {
             let example = self.environment.file("examples/mesh-ingress.yaml");
             all.push(std::fs::read_to_string(example)?.replace("args:", TRAEFIK));
         }
+        let has_gateway = self.callers.contains(&Place::Gateway);
+        if has_gateway {
+            all.push(file("gateway.yaml")?);
+        }
+        let routes = [has_ingress.then_some("ingress.yaml"), has_gateway.then_some("routes.yaml")];
         for place in self.destinations {
             let services = if *place == Place::Machine { "alias.yaml" } else { "services.yaml" };
-            for name in [services].into_iter().chain(has_ingress.then_some("ingress.yaml")) {
+            for name in [services].into_iter().chain(routes.into_iter().flatten()) {
                 all.push(file(name)?.replace("$SERVICE", &place.server()));
             }
             all.extend(self.pod(*place, &place.server(), "v1")?);
@@ -110,7 +129,7 @@ impl<'a> Workloads<'a> {
         let mut annotations = match place {
             Place::NodeProxy => json!({}),
             Place::Envoy => json!({"concord.dev/proxy": "envoy"}),
-            Place::Machine | Place::Ingress => return Ok(None),
+            Place::Machine | Place::Ingress | Place::Gateway => return Ok(None),
         };
         let loaders = if Path::new("/lib64").exists() { "/lib64" } else { "/lib" };
         let template = file("pod.yaml")?
@@ -238,10 +257,12 @@ impl<'a> Workloads<'a> {
             Address::Pod => format!("{server}-pods"),
             Address::Catalog => format!("{server}.service.consul"),
             Address::Virtual => format!("{server}.virtual.consul"),
+            Address::MeshService => format!("{server}-mesh"),
             Address::Upstream => "127.0.0.1".to_owned(),
         };
         let targets = match (way.caller, way.address) {
             (Place::Ingress, _) => vec![format!("{}:30080", text(&self.pods[0], "/status/hostIP"))],
+            (Place::Gateway, _) => vec![self.gateway.context("no Gateway runs")?.to_string()],
             (_, Address::Upstream) => vec![format!("{host}:{}", way.destination.upstream_port())],
             (_, Address::Pod) => {
                 let pods = self.pods.iter().filter(|it| text(it, "/metadata/labels/app") == server);
@@ -252,6 +273,8 @@ impl<'a> Workloads<'a> {
         let (place, version) = match (way.caller, way.address) {
             // The machine also plays the browser.
             (Place::Ingress, _) => (Place::Machine, "v1"),
+            // Only pods reach the cluster address of the Gateway.
+            (Place::Gateway, _) => (Place::NodeProxy, "v1"),
             (Place::Envoy, Address::Upstream) => (Place::Envoy, "v2"),
             (place, _) => (place, "v1"),
         };
