@@ -37,6 +37,7 @@ mod mesh_nodes;
 mod mesh_paths;
 mod mesh_services;
 mod migration;
+mod pages;
 mod production;
 mod resources;
 mod sidecar;
@@ -146,9 +147,10 @@ const CASES: &[Grouped<Test>] = &[
     ("the_sample_of_the_matrix_holds_with_acls", matrix::sample, &[MATRIX]),
     ("all_cells_of_the_matrix_hold", matrix::all_cells, &[MATRIX]),
     ("a_split_of_the_matrix_moves_without_a_failed_call", matrix::release::under_load, &[MATRIX]),
-    ("the_shop_releases_a_canary_and_rolls_it_back", matrix::shop::tutorial, &[MATRIX]),
+    ("the_shop_releases_a_canary_and_rolls_it_back", pages::shop, &[MATRIX]),
     ("two_teams_run_the_same_files", matrix::teams::same_files, &[MATRIX]),
     ("the_cluster_of_the_gateways_gets_ready", gateways::cluster, &[GATEWAYS]),
+    ("the_guide_publishes_a_service_through_a_gateway", pages::gateway_api, &[GATEWAYS]),
     ("a_gateway_needs_intentions_for_pods_of_the_mesh", gateways::backends::pods, &[GATEWAYS]),
     ("a_gateway_reaches_a_healthy_machine", gateways::backends::machine, &[GATEWAYS]),
     ("a_gateway_waits_a_minute_if_the_route_allows_it", gateways::backends::long_request, &[GATEWAYS]),

@@ -7,7 +7,6 @@
 mod cells;
 pub mod program;
 pub mod release;
-pub mod shop;
 pub mod teams;
 mod workloads;
 

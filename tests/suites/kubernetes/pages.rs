@@ -1,4 +1,4 @@
-//! Test of `docs/tutorials/shop.md`: runs its commands, and compares their output with the page.
+//! Tests that run the commands of a page in `docs/`, and compare their output with the page.
 
 use std::process::Command;
 
@@ -8,21 +8,36 @@ use crate::environment::Environment;
 use crate::kubectl::wait_for;
 use crate::mesh::CHANGED_MAX;
 
-const KUBECTL: &str = r#"kubectl() {
+/// Start of each script. It runs programs in the cluster, and keeps exported variables in a file.
+const PRELUDE: &str = r#"on_node() { nsenter --net="/run/netns/$CONCORD_NODE_NAMESPACE" "$@"; }
+curl() { on_node curl --noproxy '*' --max-time 20 "$@"; }
+kubectl() {
     if [ "$1" = consul ]; then
         shift
-        KUBECONFIG="$CONCORD_KUBECONFIG" nsenter --net="/run/netns/$CONCORD_NODE_NAMESPACE" "$CONCORD_PLUGIN" "$@"
+        on_node env KUBECONFIG="$CONCORD_KUBECONFIG" "$CONCORD_PLUGIN" "$@"
     else "$CONCORD_KUBECTL" "$@"; fi
-}"#;
+}
+if [ -e variables ]; then . ./variables; fi
+trap 'export -p > variables' EXIT"#;
 /// Accepted difference from a count of calls in the page.
 const COUNT_TOLERANCE: u32 = 7;
 
+/// Runs the tutorial with the example shop.
+pub fn shop(environment: &Environment) -> Result<()> {
+    run_page(environment, "docs/tutorials/shop.md", "examples/shop")
+}
+
+/// Runs the guide to the Gateway API.
+pub fn gateway_api(environment: &Environment) -> Result<()> {
+    run_page(environment, "docs/guides/gateway-api.md", "examples/kubernetes")
+}
+
 /// Runs each `sh` block once, and each command of a `console` block until its output matches.
-pub fn tutorial(environment: &Environment) -> Result<()> {
+fn run_page(environment: &Environment, page: &str, examples_dir: &str) -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let examples = dir.path().join("examples/shop");
+    let examples = dir.path().join(examples_dir);
     std::fs::create_dir_all(&examples)?;
-    for file in std::fs::read_dir(environment.file("examples/shop"))? {
+    for file in std::fs::read_dir(environment.file(examples_dir))? {
         let file = file?;
         let manifest = std::fs::read_to_string(file.path())?;
         std::fs::write(
@@ -33,11 +48,11 @@ pub fn tutorial(environment: &Environment) -> Result<()> {
     let run = |script: &str| {
         let mut shell = Command::new("sh");
         let output =
-            shell.args(["-ec", &format!("{KUBECTL}\n{script}")]).current_dir(&dir).output()?;
+            shell.args(["-ec", &format!("{PRELUDE}\n{script}")]).current_dir(&dir).output()?;
         ensure!(output.status.success(), "{script}: {output:?}");
         Ok(String::from_utf8(output.stdout)?)
     };
-    let page = std::fs::read_to_string(environment.file("docs/tutorials/shop.md"))?;
+    let page = std::fs::read_to_string(environment.file(page))?;
     for block in page.split("```").skip(1).step_by(2) {
         if let Some(script) = block.strip_prefix("sh\n") {
             run(script)?;
