@@ -16,6 +16,8 @@ pub const CLUSTER_SET_SUFFIX: &str = ".clusterset";
 pub const CLUSTER_SET_NODE: &str = "kubernetes-cluster-set";
 /// Node with the pods and namespaces of the mesh. Node proxies ignore all other nodes.
 pub const MESH_NODE: &str = "kubernetes-pods";
+/// Node with the pods of the gateways that the operator runs.
+pub const GATEWAY_NODE: &str = "kubernetes-gateways";
 /// End of the service names under which the operator registers the backends of gateways.
 pub const ENDPOINTS_SUFFIX: &str = ".k8s-endpoints";
 /// Node with the backends of gateways.
@@ -51,7 +53,9 @@ fn has_last_label(name: &str, suffix: &str) -> bool {
 /// Returns whether a node holds the operator's data. Each change on it needs `mesh:write`.
 #[must_use]
 pub fn is_operator_node(name: &str) -> bool {
-    [MESH_NODE, CLUSTER_SET_NODE, ENDPOINTS_NODE].iter().any(|node| same_name(name, node))
+    [MESH_NODE, GATEWAY_NODE, CLUSTER_SET_NODE, ENDPOINTS_NODE]
+        .iter()
+        .any(|node| same_name(name, node))
 }
 
 /// Returns whether a metadata key is reserved: it belongs to Concord or Consul, or marks the origin

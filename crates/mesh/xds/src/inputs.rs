@@ -15,10 +15,12 @@ use crate::limits::{FOLLOWER_BYTES, INPUT_BYTES, KEY_FACTOR};
 /// An input. Its value is the JSON of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum InputKey {
-    /// The proxy itself in the catalog (`/v1/health/connect`).
+    /// The proxy itself in the catalog.
     Registration {
         /// Filter expression that selects it.
         filter: String,
+        /// The proxy is an instance of its service, instead of the sidecar of one.
+        is_gateway: bool,
     },
     /// Root certificates of the mesh (`/v1/connect/ca/roots`).
     Roots,

@@ -530,8 +530,9 @@ pub(crate) fn query_of(identity: &str, key: &InputKey) -> Option<(String, Query,
         | InputKey::LeafOf { .. }
         | InputKey::PreparedQuery { .. }
         | InputKey::Datacenters => None,
-        InputKey::Registration { filter } => {
-            Some((String::new(), mesh_health(identity), filter.clone()))
+        InputKey::Registration { filter, is_gateway } => {
+            let query = if *is_gateway { service_health } else { mesh_health };
+            Some((String::new(), query(identity), filter.clone()))
         }
         InputKey::VirtualIps => own(MeshQuery::VirtualIps),
         InputKey::Roots => own(MeshQuery::CaRoots),
@@ -552,15 +553,7 @@ pub(crate) fn query_of(identity: &str, key: &InputKey) -> Option<(String, Query,
             Some((String::new(), mesh_health(service), String::new()))
         }
         InputKey::InstancesOutside { service, datacenter, filter } => {
-            let service = service.as_str().into();
-            let tags = Vec::new();
-            let near = Default::default();
-            let meta = Default::default();
-            Some((
-                datacenter.clone(),
-                Query::ServiceHealth { service, tags, passing: false, near, meta },
-                filter.clone(),
-            ))
+            Some((datacenter.clone(), service_health(service), filter.clone()))
         }
         InputKey::ConfigEntry { kind, name } => own(entry(*kind, name)),
         InputKey::ConfigEntries { kind } | InputKey::Routing { kind } => {
@@ -589,6 +582,11 @@ pub(crate) fn query_of(identity: &str, key: &InputKey) -> Option<(String, Query,
             ))
         }
     }
+}
+
+fn service_health(service: &str) -> Query {
+    let (tags, near, meta) = Default::default();
+    Query::ServiceHealth { service: service.into(), tags, passing: false, near, meta }
 }
 
 fn mesh_health(service: &str) -> Query {

@@ -56,7 +56,8 @@ impl Registration {
                     account.clone(),
                 );
                 let filter = format!("Node.Node == {node:?} and Service.ID == {:?}", proxy.id);
-                let basic = [InputKey::Registration { filter }].into();
+                let is_gateway = node == model::reserved::GATEWAY_NODE;
+                let basic = [InputKey::Registration { filter, is_gateway }].into();
                 followers.follow(Wanted { basic, further: Vec::new() }, 0).map_err(exhausted)?;
                 Source::Catalog(followers)
             }
@@ -125,7 +126,7 @@ impl Registration {
     }
 }
 
-/// Reads the only instance in a response of `/v1/health/connect`.
+/// Reads the only instance in a response of `/v1/health`.
 fn read(document: &Document) -> Option<Arc<NodeService>> {
     let rows: Vec<CheckServiceNode> = document.decode()?;
     rows.into_iter().next().map(|row| crate::located(row.service, &row.node))

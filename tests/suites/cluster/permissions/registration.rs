@@ -116,7 +116,7 @@ fn the_lists_of_the_operator_need_the_permission_for_the_mesh() {
 fn the_nodes_of_the_operator_need_the_permission_for_the_mesh() {
     let agent = Guarded::start();
     for token in [RULES, WRITE_CATALOG].map(|rules| agent.token(rules)) {
-        for node in ["Kubernetes-Pods", "kubernetes-cluster-set"] {
+        for node in ["Kubernetes-Pods", "kubernetes-gateways", "kubernetes-cluster-set"] {
             agent.manage("PUT", "catalog/register", &on(node, &json!({"Service": "web"})));
             let check = json!({"Node": node, "CheckID": "a", "Name": "a", "Status": "critical"});
             for (path, body) in [
