@@ -16,6 +16,7 @@ pub async fn run(resources: Arc<ResourceContext>) {
         peering::run(Arc::clone(&resources)),
         mesh::controller::run(Arc::clone(&resources)),
         multi_cluster::run(Arc::clone(&resources)),
+        Box::pin(crate::gateways::terminating::run(Arc::clone(&resources))),
         teams::run(Arc::clone(&resources)),
         sync::run(resources),
     );

@@ -68,6 +68,8 @@ enum Command {
         #[arg(long, value_name = "NAME")]
         namespace: Option<String>,
     },
+    /// Wait for SIGTERM, and then until Envoy has no connections; runs in the pods of gateways.
+    DrainGateway,
     /// Make the agents' user the owner of a directory; client agents need it for data on their
     /// nodes.
     PrepareDataDir {
@@ -151,6 +153,7 @@ fn dispatch(command: Command) -> Result<()> {
             "consulK8s": authors::consul_k8s_roles(""),
             "webhooks": manifest::webhooks_for_chart(),
         })]),
+        Command::DrainGateway => drain_gateway(),
         Command::PrepareDataDir { dir, created, valid_since } => {
             prepare_data_dir(&dir, created.zip(valid_since))
                 .with_context(|| format!("cannot prepare {}", dir.display()))
@@ -187,6 +190,13 @@ async fn release(namespace: Option<&str>) -> Result<()> {
         release_all(&connect().await?, namespace).await.context("cannot release every resource")?;
     println!("released {released} resources");
     Ok(())
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn drain_gateway() -> Result<()> {
+    shutdown::listen().context("cannot listen for signals")?;
+    shutdown::requested().await;
+    operator::gateways::drain::run().await.context("cannot drain Envoy")
 }
 
 async fn connect() -> Result<Client> {

@@ -79,6 +79,12 @@ wrong:
       priorityClassName: missing
       cni: {enabled: false, binaryDirectory: /missing, configurationDirectory: /missing, copyConfiguration: true}
       delegation: Owned
+      terminatingGateway:
+        name: exit
+        services: [db]
+        replicas: 1
+        resources: {requests: {cpu: 10m}, limits: {cpu: 1}}
+        podTemplate: {metadata: {labels: {tier: c}}, spec: {priorityClassName: missing}}
       podTemplate: {metadata: {labels: {tier: c}}, spec: {priorityClassName: missing}}
       envoyImage: localhost/missing
       plaintext: Refused

@@ -22,11 +22,15 @@ pub fn rules() -> Vec<PolicyRule> {
         rule("concord.dev", &["consulclusters/status"], &["patch"]),
         rule("concord.dev", &["consulclusters/finalizers"], &["update"]),
         rule("apps", &["statefulsets", "daemonsets"], &write),
+        // Gateways.
+        rule("apps", &["deployments"], &by_name),
         rule("", &["services", "configmaps", "serviceaccounts"], &write),
         // Keys, certificates and tokens. They are never listed.
         rule("", &["secrets"], &by_name),
         rule("policy", &["poddisruptionbudgets"], &write),
         rule("networking.k8s.io", &["networkpolicies"], &by_name),
+        // To find out whether pods can bypass the terminating gateway.
+        rule("networking.k8s.io", &["networkpolicies"], &["list"]),
         rule("", &["pods"], &["get", "list", "watch", "delete"]),
         // Volumes are resized, and the volumes of removed or lost servers are deleted.
         rule("", &["persistentvolumeclaims"], &["get", "list", "patch", "delete"]),

@@ -585,7 +585,7 @@ async fn report(
         "apiVersion": ConsulCluster::api_version(&()),
         "kind": ConsulCluster::kind(&()),
         "metadata": {"name": cluster.name_any(), "resourceVersion": cluster.resource_version()},
-        "status": ConsulClusterStatus { mesh: None, teams: None, consul_k8s: None, gateway_api: None, ..new.clone() },
+        "status": ConsulClusterStatus { mesh: None, teams: None, consul_k8s: None, gateway_api: None, terminating_gateway: None, ..new.clone() },
     });
     let params = PatchParams::apply(MANAGER).force();
     match api.patch_status(&cluster.name_any(), &params, &Patch::Apply(object)).await {

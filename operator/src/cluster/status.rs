@@ -165,6 +165,7 @@ pub fn status(
         },
         // Another controller writes it.
         mesh: old.mesh,
+        terminating_gateway: old.terminating_gateway,
         teams: old.teams,
         consul_k8s: old.consul_k8s,
         gateway_api: old.gateway_api,

@@ -9,7 +9,7 @@ pub(crate) mod inputs;
 pub mod node_access;
 mod outside_callers;
 mod protection;
-mod registrar;
+pub(crate) mod registrar;
 mod removal;
 mod repair;
 mod reports;

@@ -458,9 +458,7 @@ impl Registrar {
         consul: &Client,
         cluster: &ConsulCluster,
     ) -> Result<(), MeshError> {
-        let spec = &cluster.spec;
-        let primary_datacenter = spec.federation.primary_datacenter.as_deref().unwrap_or_default();
-        let servers = AclServers { consul, datacenter: &spec.datacenter, primary_datacenter };
+        let servers = AclServers::of(consul, &cluster.spec);
         let kube = &self.resources.client;
         for (uid, message) in self.tokens.synchronize(kube, &servers, &self.index).await? {
             self.note_failure(&uid, message);
@@ -469,7 +467,8 @@ impl Registrar {
     }
 }
 
-fn has_acls(cluster: &ConsulCluster) -> bool {
+/// Returns whether the servers of a cluster accept new ACL objects.
+pub(crate) fn has_acls(cluster: &ConsulCluster) -> bool {
     // New pods must not wait for the leader to enable ACLs.
     cluster.spec.acl.enabled && cluster.acl_stage() != Some(AclStage::Servers)
 }

@@ -53,12 +53,28 @@ pub(super) async fn assign(
     }
     let roster = Roster { listed: cluster.spec.mesh.services.clone(), ..teams.roster };
     let Some(claims) = index.open_claims() else { return Ok(()) };
+    let namespaces = index.namespaces();
+    let change = |owners: &mut identity::Owners| {
+        identity::assign_claims(&claims, &namespaces, &roster, owners)
+    };
+    let identities = update_owners(resources, cluster, change).await?;
+    index.set_roster(roster);
+    index.assign(&claims, identities);
+    Ok(())
+}
+
+/// Changes the stored owners of names, and returns the result of `change`.
+pub(crate) async fn update_owners<T>(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+    change: impl FnOnce(&mut identity::Owners) -> T,
+) -> kube::Result<T> {
     let names = Names::of(cluster);
     let api: Api<ConfigMap> = Api::namespaced(resources.client.clone(), &names.namespace);
     let mut map = api.find(&names.mesh_owners()).await?.unwrap_or_default();
     let before = map.data.take().unwrap_or_default();
     let mut owners = before.clone();
-    let identities = identity::assign_claims(&claims, &index.namespaces(), &roster, &mut owners);
+    let result = change(&mut owners);
     if owners != before {
         if let Some(version) = map.resource_version() {
             // Null removes a name. The version prevents overwriting a concurrent change.
@@ -73,9 +89,7 @@ pub(super) async fn assign(
             api.create(&PostParams::default(), &map).await?;
         }
     }
-    index.set_roster(roster);
-    index.assign(&claims, identities);
-    Ok(())
+    Ok(result)
 }
 
 /// Warnings about pods, each of which becomes one event.

@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::cluster::build::{pods, trust};
+use crate::cluster::build::{Defaults, pods, trust};
 use crate::connect::secret_text;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::process::scope::Scope;
@@ -118,6 +118,15 @@ async fn settings(client: &Client, scope: &Scope) -> Result<InjectorSettings, St
     let clusters = clusters.map_err(|error| format!("cannot list the ConsulClusters: {error}"))?;
     let cluster = crate::access::mesh::holder(&scope.trust, &clusters.items)
         .ok_or("no ConsulCluster has a mesh: set spec.mesh.enabled, or remove the annotation or namespace label that asks for Envoy")?;
+    envoy_settings(client, cluster, &scope.defaults).await
+}
+
+/// Returns the settings of Envoy in the mesh of a cluster, or why they are unknown.
+pub(crate) async fn envoy_settings(
+    client: &Client,
+    cluster: &ConsulCluster,
+    defaults: &Defaults,
+) -> Result<InjectorSettings, String> {
     let spec = &cluster.spec;
     let names = Names::of(cluster);
     let (agent, (scheme, port)) = (names.agent_host(), spec.tls.http.simplest());
@@ -133,14 +142,14 @@ async fn settings(client: &Client, scope: &Scope) -> Result<InjectorSettings, St
         (agent_grpc, agent_ca) = (format!("https://{agent_grpc}"), Some(ca));
     }
     Ok(InjectorSettings {
-        agent_image: pods::image(spec, &scope.defaults),
+        agent_image: pods::image(spec, defaults),
         envoy_image: spec.mesh.envoy_image.clone(),
         pull_policy: spec.image.pull_policy.as_str().to_owned(),
         agent: format!("{scheme}://{agent}:{port}"),
         agent_grpc,
         agent_ca,
-        pull_secrets: scope.defaults.pull_secrets(Some(spec)),
-        has_assigned_users: scope.defaults.has_assigned_users,
+        pull_secrets: defaults.pull_secrets(Some(spec)),
+        has_assigned_users: defaults.has_assigned_users,
         has_acl: spec.acl.enabled,
         has_metrics: spec.metrics.covers_mesh(),
     })

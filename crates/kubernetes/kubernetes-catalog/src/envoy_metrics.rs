@@ -12,7 +12,7 @@ pub const PORT: u16 = 20_200;
 /// Name of that port.
 pub const PORT_NAME: &str = "envoy-metrics";
 /// Metadata of a proxy that makes Envoy count calls by caller and destination.
-pub(crate) const CALL_METRICS: (&str, &str) = ("concord-call-metrics", "true");
+pub const CALL_METRICS: (&str, &str) = ("concord-call-metrics", "true");
 
 /// Returns whether Envoy serves metrics in the pod.
 pub(crate) fn is_served(pod: &Pod) -> bool {

@@ -26,6 +26,7 @@ use model::{
 };
 
 use envoy::Upstream;
+pub use metadata::POD_NAME;
 
 /// Metadata key of an instance with its owner. Instances with another owner or none are never
 /// changed.

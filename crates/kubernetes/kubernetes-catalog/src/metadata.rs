@@ -9,7 +9,7 @@ use model::TextMap;
 use crate::services::annotations::{Invalid, META, PREFIXES, check_pair, split_tags};
 
 /// Metadata key with the name of the pod.
-pub(crate) const POD_NAME: &str = "pod-name";
+pub const POD_NAME: &str = "pod-name";
 /// Metadata key with the version of the application.
 const VERSION: &str = "version";
 /// Labels with that version, the preferred one first. Charts set the second one for all their pods.

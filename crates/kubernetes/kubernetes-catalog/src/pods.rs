@@ -162,7 +162,9 @@ pub(crate) fn is_excluded(pod: &Pod) -> bool {
     opts_out(pod) || is_own("app.kubernetes.io/managed-by") || is_own("app.kubernetes.io/name")
 }
 
-pub(crate) fn has_ended(pod: &Pod) -> bool {
+/// Returns whether all containers of a pod have ended for good.
+#[must_use]
+pub fn has_ended(pod: &Pod) -> bool {
     matches!(
         pod.status.as_ref().and_then(|status| status.phase.as_deref()),
         Some("Succeeded" | "Failed")

@@ -30,8 +30,8 @@ pub struct GatewayApi {
     /// Annotations of the Service of each gateway, for example for a cloud load balancer.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub service_annotations: BTreeMap<String, String>,
-    /// Additional keys of labels and annotations that a Gateway can set in `spec.infrastructure`.
-    /// A `*` at the end matches any text.
+    /// Keys of the labels and annotations that a Gateway can set in `spec.infrastructure`. A `*` at
+    /// the end matches any text. Annotations without a prefix are always allowed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub allowed_infrastructure_keys: Vec<String>,
     /// Number of proxies in front of the gateways whose `X-Forwarded-For` is trusted.

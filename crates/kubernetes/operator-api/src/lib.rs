@@ -43,6 +43,7 @@ pub mod server;
 pub mod services;
 pub mod status;
 pub mod teams;
+pub mod terminating_gateway;
 mod validation;
 
 use std::collections::BTreeMap;

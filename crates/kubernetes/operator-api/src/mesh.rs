@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::terminating_gateway::TerminatingGateway;
 use crate::{PodTemplate, Resources};
 
 /// Key of the taint that keeps pods off a new node until the mesh protects it. Because of the prefix,
@@ -44,7 +45,7 @@ pub struct Mesh {
     pub plaintext: Plaintext,
     /// Network plugin for the nodes, chained after the existing ones.
     pub cni: Cni,
-    /// Container image of Envoy, for pods with the annotation `concord.dev/proxy: envoy`.
+    /// Container image of Envoy, for gateways and pods with the annotation `concord.dev/proxy: envoy`.
     pub envoy_image: String,
     /// Owners of service names. Any other name belongs to the namespace and ServiceAccount that
     /// uses it first.
@@ -52,6 +53,9 @@ pub struct Mesh {
     pub services: Vec<MeshService>,
     /// Services whose namespace can declare their intentions and config entries in this cluster.
     pub delegation: Delegation,
+    /// Gateway through which the mesh calls services outside of it, such as managed databases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub terminating_gateway: Option<TerminatingGateway>,
     /// Priority class of the node proxies; empty for none.
     pub priority_class_name: String,
     /// Resource requests and limits of each node proxy.
@@ -100,6 +104,7 @@ impl Default for Mesh {
             envoy_image,
             services: Vec::new(),
             delegation: Delegation::default(),
+            terminating_gateway: None,
             priority_class_name: "system-node-critical".to_owned(),
             resources: Resources::default(),
             helper_resources: Resources::default(),

@@ -74,6 +74,11 @@ impl Names {
         format!("{}-mesh", self.cluster)
     }
 
+    /// Returns the name of the objects of the terminating gateway.
+    pub fn terminating_gateway(&self) -> String {
+        format!("{}-terminating-gateway", self.cluster)
+    }
+
     /// Returns the name of the Service through which node proxies without an agent reach the servers.
     pub fn fallback_service(&self) -> String {
         format!("{}-fallback", self.cluster)

@@ -74,6 +74,9 @@ pub struct ConsulClusterStatus {
     /// Support for the Gateway API, until it is turned off and its gateways are removed.
     #[serde(rename = "gatewayAPI", skip_serializing_if = "Option::is_none")]
     pub gateway_api: Option<crate::gateway_api::GatewayApiStatus>,
+    /// Terminating gateway, until it is removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub terminating_gateway: Option<crate::terminating_gateway::TerminatingGatewayStatus>,
     /// Support for the resources of consul-k8s, if it is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consul_k8s: Option<crate::consul_k8s::ConsulK8sStatus>,

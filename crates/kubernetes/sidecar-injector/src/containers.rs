@@ -2,71 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{
-    Container, DownwardAPIVolumeFile, DownwardAPIVolumeSource, ObjectFieldSelector, Pod, Probe,
-    SecretVolumeSource, SecurityContext, Volume,
-};
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kubernetes_catalog::annotation_error::AnnotationError;
 use kubernetes_catalog::envoy::{RESOURCES, RUNS_ENVOY, service_port, upstreams};
 use kubernetes_catalog::envoy_metrics;
 use kubernetes_catalog::identity::requested;
 use kubernetes_catalog::pods::{NODE, proxy_id};
-use operator_api::objects::{
-    USER, container_port, default_seccomp, empty_dir, env, env_from_field, http_probe, mount,
-    read_only_mount, some, strings, to_json, unprivileged, volume,
-};
+use operator_api::objects::to_json;
 use operator_api::{Quantity, Resources};
 use serde_json::{Value as Json, json};
 
+use crate::parts::{self, CA_ANNOTATION, ENVOY, InjectorSettings, POD_UID, bootstrap, envoy};
 use crate::tokens;
 
-/// Name of the sidecar container.
-const ENVOY: &str = "envoy";
-/// Name of the volume with Envoy's configuration.
-const VOLUME: &str = "concord-envoy";
-const DIR: &str = "/run/concord-envoy";
-/// Name of the volume with the ACL token.
-const TOKEN_VOLUME: &str = "concord-envoy-token";
-const TOKEN_DIR: &str = "/run/concord-envoy-token";
-/// Annotation with the CA certificates of the agents. Pods cannot mount objects of other namespaces.
-const CA_ANNOTATION: &str = "concord.dev/agent-ca";
-const CA_VOLUME: &str = "concord-envoy-ca";
-const CA_DIR: &str = "/run/concord-envoy-ca";
-/// Port that answers `/ready`.
-const PORT_READY: u16 = 21_000;
-/// Longest time for the operator to register the pod.
-const REGISTERED_MAX: &str = "5m";
-/// Longest time in seconds for Envoy to get its configuration. Kubernetes restarts it afterwards.
-const STARTED_MAX: i32 = 300;
 /// Annotation of consul-k8s that has no effect there either.
 const PROTOCOL: &str = "consul.hashicorp.com/connect-service-protocol";
-
-/// Settings of the cluster whose mesh the pods join.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct InjectorSettings {
-    /// Image with the program `consul`.
-    pub agent_image: String,
-    /// Image with Envoy.
-    pub envoy_image: String,
-    /// Pull policy of both images.
-    pub pull_policy: String,
-    /// URL of the agent on the node of the pod.
-    pub agent: String,
-    /// Address where this agent serves the configuration of Envoy.
-    pub agent_grpc: String,
-    /// Envoy needs an ACL token.
-    pub has_acl: bool,
-    /// CA certificates of the agent in PEM format, if it requires TLS.
-    pub agent_ca: Option<String>,
-    /// Names of Secrets with registry credentials.
-    pub pull_secrets: Vec<String>,
-    /// The platform assigns the user of each container.
-    pub has_assigned_users: bool,
-    /// Envoy serves metrics for Prometheus.
-    pub has_metrics: bool,
-}
 
 /// Reason why a pod cannot run Envoy.
 #[derive(Debug, thiserror::Error)]
@@ -104,22 +55,21 @@ pub(crate) fn patch(
     let pod: Pod = serde_json::from_value(object.clone())?;
     check(&pod)?;
     // The containers and volumes of the pod stay JSON, which keeps the fields of newer versions.
-    let mut init = vec![to_json(&bootstrap(&pod, settings)), to_json(&envoy(&pod, settings))];
+    let mut init = vec![
+        to_json(&bootstrap(settings, NODE, &proxy_id(POD_UID), resources(&pod, "16Mi"))),
+        to_json(&envoy(settings, resources(&pod, "64Mi"))),
+    ];
     init.extend(object["spec"]["initContainers"].as_array().into_iter().flatten().cloned());
     let mut volumes = object["spec"]["volumes"].as_array().cloned().unwrap_or_default();
-    // The configuration may contain a token.
-    volumes.push(to_json(&empty_dir(VOLUME, Some("Memory"))));
+    let secret = format!("concord-envoy-{id}");
+    volumes.extend(parts::volumes(settings, &secret).iter().map(to_json));
     let mut annotations = object["metadata"]["annotations"].clone();
     annotations[RUNS_ENVOY.0] = RUNS_ENVOY.1.into();
     if settings.has_acl {
-        let secret = format!("concord-envoy-{id}");
-        let source = SecretVolumeSource { secret_name: some(&secret), ..Default::default() };
-        volumes.push(to_json(&Volume { secret: Some(source), ..volume(TOKEN_VOLUME) }));
         annotations[tokens::SECRET] = secret.into();
     }
     if let Some(ca) = &settings.agent_ca {
         annotations[CA_ANNOTATION] = ca.clone().into();
-        volumes.push(to_json(&ca_volume()));
     }
     let mut pull_secrets =
         object["spec"]["imagePullSecrets"].as_array().cloned().unwrap_or_default();
@@ -161,17 +111,6 @@ fn check_metrics_port(pod: &Pod) -> Result<(), PodError> {
     Ok(())
 }
 
-fn ca_volume() -> Volume {
-    let field_path = format!("metadata.annotations['{CA_ANNOTATION}']");
-    let file = DownwardAPIVolumeFile {
-        path: "ca.crt".into(),
-        field_ref: Some(ObjectFieldSelector { field_path, api_version: None }),
-        ..Default::default()
-    };
-    let source = DownwardAPIVolumeSource { items: Some(vec![file]), default_mode: None };
-    Volume { downward_api: Some(source), ..volume(CA_VOLUME) }
-}
-
 /// Returns the default requests, changed by the pod's annotations. Quotas require limits for all
 /// containers.
 fn resources(pod: &Pod, memory: &str) -> Resources {
@@ -211,94 +150,10 @@ fn check(pod: &Pod) -> Result<(), PodError> {
     Ok(())
 }
 
-/// Returns the container that writes Envoy's configuration once the pod is registered.
-fn bootstrap(pod: &Pod, settings: &InjectorSettings) -> Container {
-    let mut arguments = strings(&[
-        "connect",
-        "envoy",
-        "-bootstrap",
-        &format!("-output={DIR}/bootstrap.json"),
-        &format!("-node-name={NODE}"),
-        &format!("-proxy-id={}", proxy_id("$(POD_UID)")),
-        &format!("-wait={REGISTERED_MAX}"),
-        "-envoy-ready-bind-address=$(POD_IP)",
-        &format!("-envoy-ready-bind-port={PORT_READY}"),
-    ]);
-    if settings.has_metrics {
-        arguments.push(format!("-prometheus-bind-port={}", envoy_metrics::PORT));
-    }
-    let mut mounts = vec![mount(VOLUME, DIR)];
-    if settings.has_acl {
-        mounts.push(read_only_mount(TOKEN_VOLUME, TOKEN_DIR));
-        arguments.push(format!("-token-file={TOKEN_DIR}/{}", tokens::KEY));
-    }
-    if settings.agent_ca.is_some() {
-        mounts.push(read_only_mount(CA_VOLUME, CA_DIR));
-        arguments
-            .extend(["ca-file", "grpc-ca-file"].map(|flag| format!("-{flag}={CA_DIR}/ca.crt")));
-    }
-    Container {
-        args: Some(arguments),
-        env: Some(vec![
-            env_from_field("POD_UID", "metadata.uid"),
-            env_from_field("POD_IP", "status.podIP"),
-            env("CONSUL_HTTP_ADDR", &settings.agent),
-            env("CONSUL_GRPC_ADDR", &settings.agent_grpc),
-        ]),
-        volume_mounts: Some(mounts),
-        resources: some(resources(pod, "16Mi")),
-        ..container("envoy-bootstrap", &settings.agent_image, settings)
-    }
-}
-
-fn envoy(pod: &Pod, settings: &InjectorSettings) -> Container {
-    Container {
-        args: Some(strings(&[
-            "--config-path",
-            &format!("{DIR}/bootstrap.json"),
-            "--disable-hot-restart",
-            "--concurrency",
-            "2",
-            "--log-level",
-            "warning",
-        ])),
-        ports: settings.has_metrics.then(|| {
-            vec![container_port(envoy_metrics::PORT_NAME, envoy_metrics::PORT, Some("TCP"))]
-        }),
-        // It starts before the application and ends after it.
-        restart_policy: some("Always"),
-        startup_probe: Some(Probe {
-            period_seconds: Some(1),
-            failure_threshold: Some(STARTED_MAX),
-            ..http_probe("/ready", IntOrString::Int(PORT_READY.into()))
-        }),
-        volume_mounts: Some(vec![mount(VOLUME, DIR)]),
-        resources: some(resources(pod, "64Mi")),
-        ..container(ENVOY, &settings.envoy_image, settings)
-    }
-}
-
-fn container(name: &str, image: &str, settings: &InjectorSettings) -> Container {
-    let user = (!settings.has_assigned_users).then_some(USER);
-    Container {
-        name: name.into(),
-        image: some(image),
-        image_pull_policy: some(&settings.pull_policy),
-        termination_message_policy: some("FallbackToLogsOnError"),
-        security_context: Some(SecurityContext {
-            run_as_non_root: Some(true),
-            run_as_user: user,
-            run_as_group: user,
-            seccomp_profile: Some(default_seccomp()),
-            ..unprivileged()
-        }),
-        ..Default::default()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use kubernetes_catalog::envoy::UPSTREAMS;
+    use operator_api::objects::strings;
 
     use super::*;
 

@@ -7,7 +7,8 @@ use model::encode_base64;
 use operator_api::MANAGER;
 use serde_json::{Value as Json, json};
 
-use crate::containers::{InjectorSettings, patch};
+use crate::containers::patch;
+use crate::parts::InjectorSettings;
 
 /// Returns the CEL expression for the pods that ask for Envoy. The API server evaluates it, so that
 /// no other pod depends on the webhook.

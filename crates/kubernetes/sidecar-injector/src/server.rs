@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::containers::InjectorSettings;
+use crate::parts::InjectorSettings;
 use crate::review::review;
 
 /// Timeout for the TLS handshake.

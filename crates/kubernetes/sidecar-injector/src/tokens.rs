@@ -12,11 +12,12 @@ use kube::api::{Api, PostParams};
 use kube::{Resource as _, ResourceExt as _};
 use kubernetes_catalog::mesh_index::MeshIndex;
 use model::{AclToken, List, ServiceIdentity, Token};
+use operator_api::ConsulClusterSpec;
 
 /// Annotation with the name of the Secret.
 pub(crate) const SECRET: &str = "concord.dev/envoy-token";
 /// Key of the token in the Secret.
-pub(crate) const KEY: &str = "token";
+pub const KEY: &str = "token";
 
 /// Servers with the ACL tokens.
 pub struct AclServers<'a> {
@@ -26,6 +27,25 @@ pub struct AclServers<'a> {
     pub datacenter: &'a str,
     /// Datacenter that keeps the tokens; empty for the datacenter of the pods.
     pub primary_datacenter: &'a str,
+}
+
+impl<'a> AclServers<'a> {
+    /// Returns the servers of a cluster.
+    #[must_use]
+    pub fn of(consul: &'a client::Client, spec: &'a ConsulClusterSpec) -> Self {
+        let primary_datacenter = spec.federation.primary_datacenter.as_deref().unwrap_or_default();
+        Self { consul, datacenter: &spec.datacenter, primary_datacenter }
+    }
+
+    /// Returns all tokens.
+    ///
+    /// # Errors
+    /// Returns the servers' error.
+    pub async fn tokens(&self) -> Result<List<AclToken>, client::Error> {
+        let datacenter = self.primary_datacenter.to_owned();
+        let options = QueryOptions { consistent: true, datacenter, ..QueryOptions::default() };
+        self.consul.acl_read(&["tokens"], &[], &options).await
+    }
 }
 
 /// Error of the synchronization of the tokens.
@@ -110,13 +130,7 @@ impl EnvoyTokens {
         let dc = servers.primary_datacenter;
         // An error leaves the tokens unknown.
         if !std::mem::take(&mut self.is_listed) {
-            let options = QueryOptions {
-                consistent: true,
-                datacenter: dc.to_owned(),
-                ..QueryOptions::default()
-            };
-            let list = servers.consul.acl_read(&["tokens"], &[], &options).await;
-            let list: List<AclToken> = list.map_err(TokenError::List)?;
+            let list = servers.tokens().await.map_err(TokenError::List)?;
             self.store_list(&list, &description(servers.datacenter));
         }
         let [new, gone] = self.take_changes();

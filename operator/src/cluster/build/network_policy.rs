@@ -81,6 +81,9 @@ fn clients(input: &Input<'_>) -> Option<Vec<NetworkPolicyPeer>> {
     if spec.mesh.enabled {
         all.push(pods(Some(labels(&[kubernetes_catalog::pods::LABEL])), None));
     }
+    if spec.mesh.terminating_gateway.is_some() || spec.gateway_api.is_some() {
+        all.push(program(&names.namespace, gateway_workload::PROGRAM));
+    }
     Some(all)
 }
 

@@ -5,6 +5,8 @@
 //! ServiceAccount and namespace. So each pod has an identity, and no pod affects the identity of
 //! another. In the namespace of a team, both kinds of names are qualified.
 
+pub mod gateways;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -132,7 +134,9 @@ pub fn assign_claims(
     // remain.
     let stored = std::mem::take(owners)
         .into_iter()
-        .filter(|(_, owner)| namespaces.contains(namespace_of(owner)))
+        .filter(|(_, owner)| {
+            namespaces.contains(namespace_of(owner)) || gateways::is_gateway(owner)
+        })
         // Another namespace may have taken a qualified name before the cluster had teams.
         .filter(|(name, owner)| roster.claim(namespace_of(owner), name).is_some());
     owners.extend(stored.map(|(name, owner)| (name.to_ascii_lowercase(), owner)));
@@ -197,8 +201,10 @@ impl Names<'_> {
                 Err(taken())
             };
         }
-        let is_used =
-            |name: &str, owner: &str| self.in_use.contains(&(name.to_owned(), owner.to_owned()));
+        let is_used = |name: &str, owner: &str| {
+            gateways::is_gateway(owner)
+                || self.in_use.contains(&(name.to_owned(), owner.to_owned()))
+        };
         match self.owners.get(name) {
             Some(present) if present == owner => return Ok(()),
             // A workload can move to another ServiceAccount of its namespace.

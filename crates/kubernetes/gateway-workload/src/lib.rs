@@ -1,0 +1,22 @@
+//! Kubernetes objects and catalog instances of the gateways that the operator runs. Pure functions;
+//! `operator/src/gateways` applies their results.
+//!
+//! Start at [`Workload`]. The author of a Gateway only chooses its ports and some metadata.
+//! Everything else comes from the `ConsulCluster`, so that creating a Gateway never amounts to
+//! creating a pod.
+
+pub mod bypass;
+mod infrastructure;
+mod instances;
+mod names;
+mod objects;
+mod pod;
+#[cfg(test)]
+mod tests;
+mod workload;
+
+pub use instances::registration;
+pub use names::{FLEET_LABEL, PROGRAM, certificate_secret, object_name, token_secret};
+pub use objects::addresses;
+pub use pod::{ADMIN_PORT, CERTIFICATE_DIRECTORY, PodSettings, RESERVED_PORTS};
+pub use workload::{GatewayKind, Workload};

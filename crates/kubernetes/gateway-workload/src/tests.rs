@@ -1,0 +1,83 @@
+//! Tests of the objects and instances of a gateway.
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use operator_api::gateway_api::GatewayApi;
+use operator_api::objects::{labels, strings};
+use serde_json::{Value, from_value, json};
+
+use super::*;
+
+fn workload(settings: &GatewayApi, port: u16, metadata: &[(&str, &str)]) -> Workload {
+    let owner = OwnerReference { name: "edge".into(), ..Default::default() };
+    let metadata = labels(metadata);
+    Workload::api("shop", owner, "edge", settings, [port].into(), &metadata, &metadata)
+}
+
+fn template(workload: &Workload, accessor: &str) -> Value {
+    workload.deployment("f", &PodSettings::default(), Some(accessor), None)["spec"]["template"]
+        .take()
+}
+
+#[test]
+fn a_new_token_replaces_the_pods_and_a_new_listener_does_not() {
+    let [http, https] = [80, 443].map(|port| workload(&GatewayApi::default(), port, &[]));
+    assert_eq!(template(&http, "a"), template(&https, "a"));
+    assert_ne!(template(&http, "a"), template(&http, "b"));
+}
+
+#[test]
+fn the_author_of_a_gateway_sets_only_allowed_metadata() {
+    let keys = ["app", "app.kubernetes.io/managed-by", "concord.dev/proxy", "vault.example/inject"];
+    let with = |allowed: &[&str]| {
+        let settings =
+            GatewayApi { allowed_infrastructure_keys: strings(allowed), ..Default::default() };
+        workload(&settings, 80, &keys.map(|key| (key, "chosen")))
+    };
+    assert_eq!(with(&[]).ignored_keys(), keys);
+    let pod = template(&with(&[]), "a");
+    assert_eq!(pod["metadata"]["annotations"]["app"], "chosen");
+    assert_eq!(pod.to_string().matches("chosen").count(), 1);
+    assert_eq!(with(&["vault.example/*"]).ignored_keys(), &keys[..3]);
+    assert_eq!(with(&["*"]).ignored_keys(), &keys[1..3]);
+    assert!(!json!(with(&["*"]).token_secret(String::new())).to_string().contains("chosen"));
+}
+
+#[test]
+fn a_scaled_deployment_keeps_its_replicas_until_the_setting_changes() {
+    let deployment = |replicas, live| {
+        let settings = GatewayApi { replicas, ..Default::default() };
+        workload(&settings, 80, &[]).deployment("f", &PodSettings::default(), None, live)
+    };
+    let mut live = deployment(2, None);
+    live["spec"]["replicas"] = 7.into();
+    let live = from_value(live).unwrap();
+    assert_eq!(deployment(2, Some(&live))["spec"]["replicas"], 7);
+    assert_eq!(deployment(3, Some(&live))["spec"]["replicas"], 3);
+}
+
+#[test]
+fn each_name_of_a_gateway_gives_a_distinct_name_of_a_service() {
+    let gateways = ["a-b", "a.b", "1a", &"a".repeat(252), &"a".repeat(253)].map(object_name);
+    assert_eq!(gateways[0], "a-b-concord");
+    for (position, name) in gateways.iter().enumerate() {
+        assert!(name.len() <= 63 && name.starts_with(char::is_alphabetic) && !name.contains('.'));
+        assert!(!gateways[..position].contains(name));
+    }
+}
+
+#[test]
+fn a_pod_bypasses_the_node_proxy_and_is_a_gateway_in_the_catalog() {
+    let workload = workload(&GatewayApi::default(), 80, &[]);
+    let mut pod = template(&workload, "a");
+    pod["status"] = json!({"podIP": "10.0.0.1"});
+    let pod: Pod = from_value(pod).unwrap();
+    assert!(workload.runs_in(&pod) && !kubernetes_catalog::pods::takes_part(&pod));
+    let instance = workload.instance(&pod, true).unwrap();
+    let request = registration(GatewayKind::Api, "uid", &instance);
+    assert!(kubernetes_catalog::is_valid(&request));
+    let service = request.service.unwrap();
+    assert_eq!(json!(service.proxy.config)["envoy_gateway_trusted_hops"], 0);
+    assert_eq!(kubernetes_catalog::owned(&service, &request.check, "api-gateway"), Some(instance));
+    assert!(!Workload { identity: "other".into(), ..workload }.runs_in(&pod));
+}

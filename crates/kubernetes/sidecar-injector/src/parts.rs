@@ -1,0 +1,187 @@
+//! Containers and volumes that run Envoy, in injected pods and in gateways. Pure.
+
+use k8s_openapi::api::core::v1::{
+    Container, DownwardAPIVolumeFile, DownwardAPIVolumeSource, ObjectFieldSelector, Probe,
+    SecretVolumeSource, SecurityContext, Volume,
+};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kubernetes_catalog::envoy_metrics;
+use operator_api::Resources;
+use operator_api::objects::{
+    USER, container_port, default_seccomp, empty_dir, env, env_from_field, http_probe, mount,
+    read_only_mount, some, strings, unprivileged, volume,
+};
+
+use crate::tokens;
+
+/// Text in the ID of a proxy that Kubernetes replaces with the UID of the pod.
+pub const POD_UID: &str = "$(POD_UID)";
+/// Name of the sidecar container.
+pub const ENVOY: &str = "envoy";
+/// Name of the volume with Envoy's configuration.
+const VOLUME: &str = "concord-envoy";
+const DIR: &str = "/run/concord-envoy";
+/// Name of the volume with the ACL token.
+const TOKEN_VOLUME: &str = "concord-envoy-token";
+const TOKEN_DIR: &str = "/run/concord-envoy-token";
+/// Annotation with the CA certificates of the agents. Pods cannot mount objects of other namespaces.
+pub const CA_ANNOTATION: &str = "concord.dev/agent-ca";
+const CA_VOLUME: &str = "concord-envoy-ca";
+const CA_DIR: &str = "/run/concord-envoy-ca";
+/// Port that answers `/ready`.
+pub const PORT_READY: u16 = 21_000;
+/// Longest time for the operator to register the pod.
+const REGISTERED_MAX: &str = "5m";
+/// Longest time in seconds for Envoy to get its configuration. Kubernetes restarts it afterwards.
+const STARTED_MAX: i32 = 300;
+
+/// Settings of the cluster whose mesh the pods join.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InjectorSettings {
+    /// Image with the program `consul`.
+    pub agent_image: String,
+    /// Image with Envoy.
+    pub envoy_image: String,
+    /// Pull policy of both images.
+    pub pull_policy: String,
+    /// URL of the agent on the node of the pod.
+    pub agent: String,
+    /// Address where this agent serves the configuration of Envoy.
+    pub agent_grpc: String,
+    /// Envoy needs an ACL token.
+    pub has_acl: bool,
+    /// CA certificates of the agent in PEM format, if it requires TLS.
+    pub agent_ca: Option<String>,
+    /// Names of Secrets with registry credentials.
+    pub pull_secrets: Vec<String>,
+    /// The platform assigns the user of each container.
+    pub has_assigned_users: bool,
+    /// Envoy serves metrics for Prometheus.
+    pub has_metrics: bool,
+}
+
+/// Returns the volumes of both containers. With ACLs, `token_secret` has the token.
+#[must_use]
+pub fn volumes(settings: &InjectorSettings, token_secret: &str) -> Vec<Volume> {
+    // The configuration may contain a token.
+    let mut all = vec![empty_dir(VOLUME, Some("Memory"))];
+    if settings.has_acl {
+        let source = SecretVolumeSource { secret_name: some(token_secret), ..Default::default() };
+        all.push(Volume { secret: Some(source), ..volume(TOKEN_VOLUME) });
+    }
+    all.extend(settings.agent_ca.is_some().then(ca_volume));
+    all
+}
+
+fn ca_volume() -> Volume {
+    let field_path = format!("metadata.annotations['{CA_ANNOTATION}']");
+    let file = DownwardAPIVolumeFile {
+        path: "ca.crt".into(),
+        field_ref: Some(ObjectFieldSelector { field_path, api_version: None }),
+        ..Default::default()
+    };
+    let source = DownwardAPIVolumeSource { items: Some(vec![file]), default_mode: None };
+    Volume { downward_api: Some(source), ..volume(CA_VOLUME) }
+}
+
+/// Returns the container that writes Envoy's configuration once the proxy `id` is registered on
+/// the catalog node `node`.
+#[must_use]
+pub fn bootstrap(
+    settings: &InjectorSettings,
+    node: &str,
+    id: &str,
+    resources: Resources,
+) -> Container {
+    let mut arguments = strings(&[
+        "connect",
+        "envoy",
+        "-bootstrap",
+        &format!("-output={DIR}/bootstrap.json"),
+        &format!("-node-name={node}"),
+        &format!("-proxy-id={id}"),
+        &format!("-wait={REGISTERED_MAX}"),
+        "-envoy-ready-bind-address=$(POD_IP)",
+        &format!("-envoy-ready-bind-port={PORT_READY}"),
+    ]);
+    if settings.has_metrics {
+        arguments.push(format!("-prometheus-bind-port={}", envoy_metrics::PORT));
+    }
+    let mut mounts = vec![mount(VOLUME, DIR)];
+    if settings.has_acl {
+        mounts.push(read_only_mount(TOKEN_VOLUME, TOKEN_DIR));
+        arguments.push(format!("-token-file={TOKEN_DIR}/{}", tokens::KEY));
+    }
+    if settings.agent_ca.is_some() {
+        mounts.push(read_only_mount(CA_VOLUME, CA_DIR));
+        arguments
+            .extend(["ca-file", "grpc-ca-file"].map(|flag| format!("-{flag}={CA_DIR}/ca.crt")));
+    }
+    Container {
+        args: Some(arguments),
+        env: Some(vec![
+            env_from_field("POD_UID", "metadata.uid"),
+            env_from_field("POD_IP", "status.podIP"),
+            env("CONSUL_HTTP_ADDR", &settings.agent),
+            env("CONSUL_GRPC_ADDR", &settings.agent_grpc),
+        ]),
+        volume_mounts: Some(mounts),
+        resources: some(resources),
+        ..container("envoy-bootstrap", &settings.agent_image, settings)
+    }
+}
+
+/// Returns a probe that succeeds once Envoy has its configuration.
+#[must_use]
+pub fn ready_probe() -> Probe {
+    http_probe("/ready", IntOrString::Int(PORT_READY.into()))
+}
+
+/// Returns the sidecar container with Envoy.
+#[must_use]
+pub fn envoy(settings: &InjectorSettings, resources: Resources) -> Container {
+    Container {
+        args: Some(strings(&[
+            "--config-path",
+            &format!("{DIR}/bootstrap.json"),
+            "--disable-hot-restart",
+            "--concurrency",
+            "2",
+            "--log-level",
+            "warning",
+        ])),
+        ports: settings.has_metrics.then(|| {
+            vec![container_port(envoy_metrics::PORT_NAME, envoy_metrics::PORT, Some("TCP"))]
+        }),
+        // It starts before the application and ends after it.
+        restart_policy: some("Always"),
+        startup_probe: Some(Probe {
+            period_seconds: Some(1),
+            failure_threshold: Some(STARTED_MAX),
+            ..ready_probe()
+        }),
+        volume_mounts: Some(vec![mount(VOLUME, DIR)]),
+        resources: some(resources),
+        ..container(ENVOY, &settings.envoy_image, settings)
+    }
+}
+
+/// Returns a container that meets the Pod Security Standard `restricted`.
+#[must_use]
+pub fn container(name: &str, image: &str, settings: &InjectorSettings) -> Container {
+    let user = (!settings.has_assigned_users).then_some(USER);
+    Container {
+        name: name.into(),
+        image: some(image),
+        image_pull_policy: some(&settings.pull_policy),
+        termination_message_policy: some("FallbackToLogsOnError"),
+        security_context: Some(SecurityContext {
+            run_as_non_root: Some(true),
+            run_as_user: user,
+            run_as_group: user,
+            seccomp_profile: Some(default_seccomp()),
+            ..unprivileged()
+        }),
+        ..Default::default()
+    }
+}

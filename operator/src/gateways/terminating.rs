@@ -1,0 +1,283 @@
+//! Controller for `spec.mesh.terminatingGateway`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use client::{Client, QueryOptions};
+use gateway_workload::{GatewayKind, Workload};
+use kube::{Resource as _, ResourceExt as _};
+use kubernetes_catalog::identity::Claim;
+use model::{EntryKind, GatewayLink, List};
+use operator_api::names::Names;
+use operator_api::terminating_gateway::{
+    LinkedServiceStatus, TerminatingGateway, TerminatingGatewayStatus,
+};
+use operator_api::{ConsulCluster, ConsulConfigEntry};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::bypass;
+use super::error::FleetError;
+use super::fleet::{AUDIT_INTERVAL, GatewayFleet};
+use super::objects::ObjectWriter;
+use crate::access::mesh::holder;
+use crate::cluster::status_part::{self, StatusPart};
+use crate::connect::connect;
+use crate::process::shutdown;
+use crate::resources::ResourceContext;
+use crate::sync::watches::Task;
+
+const KIND: GatewayKind = GatewayKind::Terminating;
+/// Interval for reading the caches and the links of the gateway.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs the controller until the program is stopped.
+pub async fn run(resources: Arc<ResourceContext>) {
+    let mut gateways = BTreeMap::new();
+    loop {
+        tokio::select! {
+            () = Box::pin(reconcile_all(&resources, &mut gateways)) => {}
+            () = shutdown::requested() => return,
+        }
+    }
+}
+
+/// Waits for the interval, and reconciles each cluster that has or had a gateway.
+async fn reconcile_all(
+    resources: &Arc<ResourceContext>,
+    gateways: &mut BTreeMap<Option<String>, Gateway>,
+) {
+    sleep(INTERVAL).await;
+    let clusters = resources.caches.clusters().all();
+    let with_mesh =
+        holder(&resources.trust, clusters.iter().map(|it| &**it)).and_then(|it| it.uid());
+    let mut earlier = std::mem::take(gateways);
+    for cluster in &clusters {
+        let mesh = &cluster.spec.mesh;
+        let settings = mesh.terminating_gateway.as_ref();
+        let old = cluster.status.as_ref().and_then(|it| it.terminating_gateway.as_ref());
+        let is_trusted = resources.trust.includes(&Names::of(cluster).namespace);
+        if settings.is_none() && old.is_none() || !is_trusted || cluster.is_suspended() {
+            continue;
+        }
+        let mut gateway = earlier.remove(&cluster.uid()).unwrap_or_else(Gateway::new);
+        let wanted = settings.filter(|_| with_mesh == cluster.uid());
+        let status = match Box::pin(gateway.reconcile(resources, cluster, wanted)).await {
+            Ok(None) if settings.is_some() => Some(failed(
+                "the gateway needs the mesh: set spec.mesh.enabled in this cluster only",
+            )),
+            Ok(status) => status,
+            Err(error) => Some(failed(&error.to_string())),
+        };
+        if status.as_ref() != old
+            && let Err(error) = status_part::write(
+                &resources.client,
+                cluster,
+                StatusPart::TerminatingGateway,
+                status,
+            )
+            .await
+        {
+            tracing::warn!("cannot write the status of the terminating gateway: {error}");
+        }
+        gateways.insert(cluster.uid(), gateway);
+    }
+}
+
+fn failed(message: &str) -> TerminatingGatewayStatus {
+    TerminatingGatewayStatus { message: message.to_owned(), ..Default::default() }
+}
+
+/// State of the gateway of one cluster.
+struct Gateway {
+    fleet: GatewayFleet,
+    /// Client of the last reconciliation, if that succeeded.
+    consul: Option<Client>,
+    /// Time of the last audit, with the generation of the cluster and the services then.
+    audited: Option<(Instant, Option<i64>, BTreeSet<String>)>,
+    /// Assessment in progress. Its DNS lookups must not delay the registration of pods.
+    assessment: Option<Task>,
+    services: Arc<Mutex<Vec<LinkedServiceStatus>>>,
+}
+
+impl Gateway {
+    fn new() -> Self {
+        let (consul, audited, assessment, services) = Default::default();
+        Self { fleet: GatewayFleet::new(KIND), consul, audited, assessment, services }
+    }
+
+    /// Runs or removes the gateway, and returns its status.
+    async fn reconcile(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        cluster: &ConsulCluster,
+        settings: Option<&TerminatingGateway>,
+    ) -> Result<Option<TerminatingGatewayStatus>, FleetError> {
+        let consul = match self.consul.take() {
+            Some(consul) => consul,
+            None => Box::pin(connect(&resources.client, cluster)).await?,
+        };
+        let names = Names::of(cluster);
+        let claims = Vec::from_iter(settings.map(|it| Claim {
+            namespace: names.namespace.clone(),
+            account: names.terminating_gateway(),
+            requested: Some(it.name.clone()),
+        }));
+        let identities = self.fleet.identify(resources, cluster, &consul, claims).await?;
+        let status = match settings {
+            Some(settings) if identities.iter().all(|it| it.refusal.is_none()) => {
+                Some(Box::pin(self.apply(resources, cluster, &consul, settings)).await?)
+            }
+            _ => {
+                self.audited = None;
+                remove_entry(&ObjectWriter { resources, cluster, kind: KIND }).await?;
+                self.fleet.apply(resources, cluster, &consul, &[]).await?;
+                settings.map(|_| failed("the name of the gateway is reserved or belongs to another service; choose another one"))
+            }
+        };
+        self.consul = Some(consul);
+        Ok(status)
+    }
+
+    async fn apply(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        cluster: &ConsulCluster,
+        consul: &Client,
+        settings: &TerminatingGateway,
+    ) -> Result<TerminatingGatewayStatus, FleetError> {
+        let path = ["catalog", "gateway-services", &settings.name];
+        let links: List<GatewayLink> =
+            consul.document(&path, &[], &QueryOptions::default()).await?;
+        let (services, link_problem) = linked_services(&Names::of(cluster), settings, &links);
+        let workload = Workload::terminating(cluster, settings, services.clone());
+        let mut states =
+            self.fleet.apply(resources, cluster, consul, std::slice::from_ref(&workload)).await?;
+        let generation = cluster.metadata.generation;
+        if self.audited.as_ref().is_none_or(|(time, old_generation, old_services)| {
+            time.elapsed() >= AUDIT_INTERVAL
+                || *old_generation != generation
+                || *old_services != services
+        }) {
+            let writer = ObjectWriter { resources, cluster, kind: KIND };
+            if settings.services.is_empty() {
+                remove_entry(&writer).await?;
+            } else {
+                writer
+                    .apply(&workload, entry(cluster, &workload, &settings.name, &services))
+                    .await?;
+            }
+            self.audited = Some((Instant::now(), generation, services.clone()));
+            self.assess(resources, Names::of(cluster), consul.clone(), services);
+        }
+        let state = states.remove(&workload.key()).unwrap_or_default();
+        let no_pod = (state.ready_pods == 0)
+            .then(|| format!("the Deployment {} has no ready pod", workload.name));
+        Ok(TerminatingGatewayStatus {
+            ready: link_problem.is_none() && no_pod.is_none(),
+            message: state.problem.or(link_problem).or(no_pod).unwrap_or_default(),
+            services: self.services.lock().clone(),
+        })
+    }
+
+    /// Starts an assessment of the services, unless one is in progress.
+    fn assess(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        names: Names,
+        consul: Client,
+        services: BTreeSet<String>,
+    ) {
+        if self.assessment.as_ref().is_some_and(|task| !task.0.is_finished()) {
+            return;
+        }
+        let (resources, result) = (Arc::clone(resources), Arc::clone(&self.services));
+        self.assessment = Some(Task(tokio::spawn(async move {
+            let all = Box::pin(bypass::assess(&resources, &names, &consul, &services)).await;
+            *result.lock() = all;
+        })));
+    }
+}
+
+/// Returns the services whose identities the gateway gets, and why its config entry differs.
+fn linked_services(
+    names: &Names,
+    settings: &TerminatingGateway,
+    links: &[GatewayLink],
+) -> (BTreeSet<String>, Option<String>) {
+    let named =
+        links.iter().filter(|it| it.gateway_kind == KIND.service_kind() && !it.from_wildcard);
+    let linked = BTreeSet::from_iter(named.map(|it| it.service.name.clone()));
+    if !settings.services.is_empty() {
+        let listed = BTreeSet::from_iter(settings.services.iter().cloned());
+        let problem = (listed != linked).then(|| {
+            format!(
+                "the config entry is not current; see the ConsulConfigEntry {}",
+                names.terminating_gateway()
+            )
+        });
+        return (listed, problem);
+    }
+    let problem = if links.iter().any(|it| it.from_wildcard) {
+        Some("the service * would give the gateway the keys of all services; name each service in its config entry".to_owned())
+    } else {
+        linked.is_empty().then(|| format!("no service is linked; set spec.mesh.terminatingGateway.services, or write the terminating-gateway entry {:?}", settings.name))
+    };
+    (linked, problem)
+}
+
+/// Returns the `ConsulConfigEntry` that links the services to the gateway.
+fn entry(
+    cluster: &ConsulCluster,
+    workload: &Workload,
+    gateway: &str,
+    services: &BTreeSet<String>,
+) -> Value {
+    let services = Value::from_iter(services.iter().map(|name| json!({"Name": name})));
+    json!({
+        "apiVersion": ConsulConfigEntry::api_version(&()),
+        "kind": ConsulConfigEntry::kind(&()),
+        "metadata": {
+            "name": workload.name,
+            "labels": Names::of(cluster).labels(KIND.as_str()),
+            "ownerReferences": [workload.owner],
+        },
+        "spec": {
+            "cluster": {"name": cluster.name_any()},
+            "kind": EntryKind::TerminatingGateway.as_str(),
+            "name": gateway,
+            "entry": {"Services": services},
+        },
+    })
+}
+
+async fn remove_entry(writer: &ObjectWriter<'_>) -> Result<(), FleetError> {
+    let (names, owner) =
+        (Names::of(writer.cluster), writer.cluster.owner_ref(&()).unwrap_or_default());
+    let (version, kind) = (ConsulConfigEntry::api_version(&()), ConsulConfigEntry::kind(&()));
+    writer.remove(&names.namespace, &owner, [&version, &kind, &names.terminating_gateway()]).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_adds_no_identity_to_the_listed_services_and_none_for_a_wildcard() {
+        let names = Names { cluster: "consul".into(), namespace: "consul".into() };
+        let links = [("db", false), ("web", true)].map(|(name, from_wildcard)| GatewayLink {
+            service: model::Named { name: name.into() },
+            gateway_kind: KIND.service_kind().into(),
+            from_wildcard,
+            ..GatewayLink::default()
+        });
+        for (services, expected) in [(vec!["cache".to_owned()], "cache"), (Vec::new(), "db")] {
+            let settings = TerminatingGateway { services, ..Default::default() };
+            let (identities, problem) = linked_services(&names, &settings, &links);
+            assert_eq!(Vec::from_iter(identities), [expected]);
+            assert!(problem.is_some());
+        }
+    }
+}
