@@ -1,83 +1,193 @@
 //! Removal of the usual forms of secrets from the outputs of checks, and from descriptions.
+//!
+//! This is best effort: a secret with neither a known name nor a known shape stays. It runs for each
+//! recorded output, so it reads the text once, word by word.
 
 use crate::limits::DETAIL_BYTES_MAX;
 
+const HIDDEN: &str = "<hidden>";
 /// Shape of a UUID, which may be a token.
 const UUID: &[u8] = b"00000000-0000-0000-0000-000000000000";
-/// Endings of the names of fields, headers and variables that hold secrets, in any case.
-const SECRET_NAMES: [&str; 8] =
-    ["password", "passwd", "pwd", "secret", "token", "apikey", "_key", "-key"];
+/// Endings of the names of fields, headers, flags and variables that hold secrets, in any case.
+const SECRET_NAMES: &[&str] = &[
+    "password",
+    "passwd",
+    "pwd",
+    "passphrase",
+    "_pass",
+    "-pass",
+    ".pass",
+    "secret",
+    "secretid",
+    "secret_id",
+    "token",
+    "credential",
+    "credentials",
+    "authorization",
+    "cookie",
+    "sessionid",
+    "signature",
+    "_key",
+    "-key",
+    ".key",
+    "apikey",
+    "accesskey",
+    "accountkey",
+    "privatekey",
+    "secretkey",
+];
+/// Schemes of the header `Authorization`.
+const SCHEMES: [&str; 5] = ["Bearer ", "Basic ", "Token ", "ApiKey ", "Negotiate "];
+/// Starts of JWTs, and of the tokens of Vault, AWS, Google, GitHub, GitLab, Slack and Stripe.
+const TOKEN_STARTS: &[&str] = &[
+    "eyJ",
+    "hvs.",
+    "hvb.",
+    "AKIA",
+    "ASIA",
+    "AIza",
+    "ghp_",
+    "gho_",
+    "ghs_",
+    "github_pat_",
+    "glpat-",
+    "xoxb-",
+    "xoxp-",
+    "sk_live_",
+];
+/// Size from which a word with one of the [`TOKEN_STARTS`] counts as a token.
+const TOKEN_BYTES_MIN: usize = 20;
+const QUOTES: [char; 3] = ['"', '\'', '\\'];
 
-/// Returns the start of a text on one line, without query strings, credentials in URLs, bearer
-/// tokens, the values of fields such as `password`, UUIDs and PEM blocks.
+/// Returns the start of a text on one line, without query strings, credentials in URLs, the values of
+/// fields such as `password`, tokens of known shapes, UUIDs and PEM blocks.
 pub fn redact(text: &str) -> String {
-    let start = &text[..text.floor_char_boundary(4 * DETAIL_BYTES_MAX)];
-    let words = start.split("-----BEGIN").take(1).flat_map(str::split_whitespace);
-    // JSON often has no spaces, so a quote also ends a URL.
-    hide_values(&words.collect::<Vec<_>>().join(" "))
-        .split_inclusive([' ', '"'])
-        .map(redact_word)
-        .collect()
-}
-
-/// Hides the values that are recognizable by the text before them.
-fn hide_values(mut rest: &str) -> String {
-    let mut shown = String::new();
-    while let Some(at) = rest.find(['?', ':', '=', ' ']) {
-        let (before, after) = rest.split_at(at + 1);
-        let name = before[..at].trim_end_matches(['"', '\'', '\\']).to_ascii_lowercase();
-        shown.push_str(before);
-        rest = after;
-        let length = match &before[at..] {
-            "?" => unquoted_length(rest),
-            " " if name.ends_with("bearer") || before.ends_with("Basic ") => unquoted_length(rest),
-            ":" | "=" if SECRET_NAMES.iter().any(|it| name.ends_with(it)) => {
-                rest = after.trim_start();
-                shown.push_str(&after[..after.len() - rest.len()]);
-                value_length(rest)
-            }
-            _ => 0,
-        };
-        if length > 0 {
-            shown.push_str("<hidden>");
-            rest = &rest[length..];
+    let mut rest = text[..text.floor_char_boundary(4 * DETAIL_BYTES_MAX)].trim_start();
+    let mut shown = String::with_capacity(rest.len().min(DETAIL_BYTES_MAX));
+    let has_user = rest.contains('@');
+    while let Some(next) = rest.chars().next().filter(|_| shown.len() <= DETAIL_BYTES_MAX + 1) {
+        let is_in_word = |it: &u8| it.is_ascii_alphanumeric() || matches!(it, b'_' | b'-' | b'.');
+        let (word, after) = rest.split_at(rest.bytes().take_while(is_in_word).count());
+        if word.ends_with("-----BEGIN") {
+            break;
         }
+        rest = if !word.is_empty() {
+            let secret = secret_after(word, after, shown.ends_with('<'));
+            push_word(&mut shown, word);
+            match secret {
+                Some((value, length)) => {
+                    shown.push_str(
+                        &after[..after.len() - value.len()].replace(char::is_whitespace, " "),
+                    );
+                    hide(&mut shown, value, length)
+                }
+                None if has_user => skip_user(&mut shown, after),
+                None => after,
+            }
+        } else if next.is_whitespace() {
+            shown.push(' ');
+            rest.trim_start()
+        } else {
+            shown.push(next);
+            let after = &rest[next.len_utf8()..];
+            if next == '?' { hide(&mut shown, after, unquoted_length(after)) } else { after }
+        };
     }
-    shown + rest
+    shown.truncate(shown.trim_end().len());
+    shown
 }
 
-/// Returns the size of the value of a field at the start of a text, with its quotes, in bytes.
-fn value_length(text: &str) -> usize {
-    if let Some(token) = text.strip_prefix("Bearer ") {
-        return text.len() - token.len() + unquoted_length(token);
+/// Replaces the first bytes of a text, and returns the rest.
+fn hide<'t>(shown: &mut String, text: &'t str, length: usize) -> &'t str {
+    if length > 0 {
+        shown.push_str(HIDDEN);
     }
-    let Some(quote @ ('"' | '\'')) = text.chars().next() else { return unquoted_length(text) };
-    let end = text.match_indices(quote).skip(1).find(|(at, _)| !text[..*at].ends_with('\\'));
-    end.map_or(text.len(), |(at, _)| at + 1)
+    &text[length..]
 }
 
-/// Returns the number of bytes before a space, or before the end of the enclosing string.
-fn unquoted_length(text: &str) -> usize {
-    let word = text.split(' ').next().unwrap_or_default();
-    // A query string can itself contain JSON.
-    let is_end = |at: &usize| word[at + 1..].starts_with([',', ':', '}', ']']);
-    word.find('"').filter(is_end).unwrap_or(word.len())
-}
-
-fn redact_word(word: &str) -> String {
-    let mut word = word.to_owned();
-    if let Some((scheme, rest)) = word.split_once("://")
-        && let Some((_, host)) = rest.rsplit_once('@')
-    {
-        word = format!("{scheme}://{host}");
+/// Appends a word, unless its shape reveals a token.
+fn push_word(shown: &mut String, mut word: &str) {
+    if word.len() >= TOKEN_BYTES_MIN && TOKEN_STARTS.iter().any(|it| word.starts_with(it)) {
+        word = HIDDEN;
     }
     let is_uuid = |window: &[u8]| {
         window.iter().map(|it| if it.is_ascii_hexdigit() { &b'0' } else { it }).eq(UUID)
     };
     while let Some(start) = word.as_bytes().windows(UUID.len()).position(is_uuid) {
-        word.replace_range(start..start + UUID.len(), "<uuid>");
+        shown.extend([&word[..start], "<uuid>"]);
+        word = &word[start + UUID.len()..];
     }
-    word
+    shown.push_str(word);
+}
+
+/// Skips the credentials at the start of `://USER:PASSWORD@HOST` or `:PASSWORD@HOST`.
+fn skip_user<'t>(shown: &mut String, text: &'t str) -> &'t str {
+    let Some(rest) = text.strip_prefix(':') else { return text };
+    // JSON often has no spaces, so a quote also ends a URL.
+    let url = rest.split(|it: char| it.is_whitespace() || matches!(it, '"' | '?')).next();
+    let Some(at) = url.and_then(|it| it.rfind('@')) else { return text };
+    shown.extend(if rest.starts_with("//") { [":", "//", ""] } else { [":", HIDDEN, "@"] });
+    &rest[at + 1..]
+}
+
+/// Returns the text from the start of the secret that a word announces, and the size of the secret.
+/// `is_tag` is true if the word follows `<`.
+fn secret_after<'t>(word: &str, after: &'t str, is_tag: bool) -> Option<(&'t str, usize)> {
+    let ends_with = |end: &str| {
+        word.len().checked_sub(end.len()).is_some_and(|at| word[at..].eq_ignore_ascii_case(end))
+    };
+    let is_secret = || SECRET_NAMES.iter().any(|name| ends_with(name));
+    if let Some(value) = after.strip_prefix('>').filter(|_| is_tag && is_secret()) {
+        return Some((value, value.find("</").unwrap_or(value.len())));
+    }
+    let operator = after.trim_start_matches(QUOTES).trim_start();
+    if let Some(value) = operator.strip_prefix([':', '=']) {
+        // A count such as `pass: 3` is no secret.
+        if !(is_secret() || word == "pass" && !after.starts_with(':')) {
+            return None;
+        }
+        let value = value.trim_start_matches(['=', '>']).trim_start();
+        let has_prefix =
+            |it: &&str| value.get(..it.len()).is_some_and(|start| start.eq_ignore_ascii_case(it));
+        let scheme = SCHEMES.into_iter().find(has_prefix).map_or(0, str::len);
+        let is_header =
+            !value.starts_with(QUOTES) && (ends_with("authorization") || ends_with("cookie"));
+        let length = scheme + value_length(&value[scheme..]);
+        return Some(match scheme {
+            0 if is_header => (value, value.find(['\r', '\n']).unwrap_or(value.len())),
+            _ if is_header => (&value[scheme..], length - scheme),
+            _ => (value, length),
+        });
+    }
+    let value = after.strip_prefix([' ', '\t'])?.trim_start();
+    let is_announced = match word {
+        "Basic" | "requirepass" => true,
+        "-u" | "--user" => value[..value_length(value)].contains(':'),
+        _ => {
+            ends_with("bearer")
+                || (word.starts_with('-') || value.starts_with(QUOTES)) && is_secret()
+        }
+    };
+    is_announced.then(|| (value, value_length(value)))
+}
+
+/// Returns the size of the value at the start of a text, with its quotes or brackets, in bytes.
+fn value_length(text: &str) -> usize {
+    let pairs = [("\"", "\""), ("'", "'"), ("\\\"", "\\\""), ("[", "]"), ("{", "}")];
+    let Some((open, close)) = pairs.into_iter().find(|(open, _)| text.starts_with(open)) else {
+        return unquoted_length(text);
+    };
+    let inner = &text[open.len()..];
+    let end = inner.match_indices(close).find(|(at, _)| !inner[..*at].ends_with('\\'));
+    end.map_or(text.len(), |(at, _)| open.len() + at + close.len())
+}
+
+/// Returns the number of bytes before a space, or before the end of the enclosing string.
+fn unquoted_length(text: &str) -> usize {
+    let word = text.split(char::is_whitespace).next().unwrap_or_default();
+    // A query string can itself contain JSON.
+    let is_end = |at: &usize| word[at + 1..].starts_with([',', ':', '}', ']']);
+    word.find('"').filter(is_end).unwrap_or(word.len())
 }
 
 #[cfg(test)]
@@ -100,6 +210,31 @@ mod tests {
             ("bad key -----BEGIN EC PRIVATE KEY----- abc", "bad key"),
         ] {
             assert_eq!(redact(output), expected);
+        }
+    }
+
+    #[test]
+    fn the_common_forms_of_secrets_are_removed_and_the_next_line_stays() {
+        let forms = r#""password" : "x S3"|password = S3|'secret' => 'x S3'|pwd := S3|PASSWORD 'S3'
+            |{\"token\": \"x S3\"}|<Password>x S3</Password>|--password S3|curl -u me:S3|"pass":"S3"
+            |me:S3@tcp(db:3306)/app|redis://:S3@db|Server=db;Pwd=S3;|DB_PASS=S3|"secretAccessKey":"S3"
+            |Authorization: Token S3|authorization: basic S3|Authorization: Digest a=b, c=S3
+            |Set-Cookie: a=b; id=S3|map[X-Api-Key:[x S3]]|"credentials": {"a": "S3"}|SecretID: S3
+            |eyJhbGciOiJub25lIn0.S3.S3|hvs.S3S3S3S3S3S3S3S3S3S3"#;
+        let kept = forms.split('|').map(|form| redact(&format!("{form}\ndb is down")));
+        let kept =
+            Vec::from_iter(kept.filter(|it| it.contains("S3") || !it.ends_with(" db is down")));
+        assert!(kept.is_empty(), "{kept:#?}");
+    }
+
+    #[test]
+    fn ordinary_errors_stay_readable() {
+        for output in [
+            r#"password authentication failed for user "app""#,
+            "dial tcp 10.0.0.1:5432: connection refused; ask ops@example.com",
+            r#"token expired, pass: 3, fail: 1 {"auth":"DOWN"}"#,
+        ] {
+            assert_eq!(redact(output), output);
         }
     }
 
