@@ -5,9 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 use client::{Client, QueryOptions};
-use diagnostics::history::{append_older, lines, new_gaps, notes};
+use diagnostics::command::Format;
+use diagnostics::history::{Arguments, Layout, lines, new_gaps, notes, with_older_pages};
 use model::Timestamp;
-use model::history::{HistoryPage, HistoryQuery, PAGE_ENTRIES_DEFAULT, parse_since};
+use model::history::{HistoryPage, HistoryQuery};
 use model::printable;
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
@@ -38,10 +39,25 @@ const RECURSE: Flag = Flag::new(
     ValueKind::Bool,
     "Treat NAME as a prefix. A name that ends with a slash always is one.",
 );
+const SEARCH: Flag = Flag::new(
+    "search",
+    ValueKind::Text("words"),
+    "Only changes with all of these words in their names, cause, caller or detail.",
+);
 const SINCE: Flag = Flag::new(
     "since",
     ValueKind::Text("time"),
     "Only changes up to this age, such as 1h or 2d, or since this RFC 3339 time.",
+);
+const UNTIL: Flag = Flag::new(
+    "until",
+    ValueKind::Text("time"),
+    "Only changes of at least this age, or until this RFC 3339 time.",
+);
+const WIDE: Flag = Flag::new(
+    "wide",
+    ValueKind::Bool,
+    "Print each change on one line, with complete IDs and without folding.",
 );
 
 /// Name, help text and entry point of this command.
@@ -58,50 +74,46 @@ KIND is service, instance, check, node, key, lock, config, intention, acl, token
     $ consul history config service-defaults/web
 
 A change needs read access to its object, and its caller also needs operator:read. The exit code is 0 if changes were found, 2 if none were found, and 1 after an error.",
-    flags: &[FOLLOW, FORMAT, LIMIT, RECURSE, SINCE],
+    flags: &[FOLLOW, FORMAT, LIMIT, RECURSE, SEARCH, SINCE, UNTIL, WIDE],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
     let parsed = &with_trailing_flags(&COMMAND.all_flags(), parsed)?;
-    let query = query_of(parsed)?;
-    let is_json = match parsed.text(FORMAT) {
-        None | Some("pretty") => false,
-        Some("json") => true,
-        Some(other) => bail!("unknown format {other:?}: use pretty or json"),
-    };
+    let format =
+        parsed.text(FORMAT).unwrap_or("pretty").parse::<Format>().map_err(anyhow::Error::msg)?;
+    let layout = Layout::new(format, parsed.is_set(WIDE));
+    let query = query_of(parsed, layout)?;
     let options = query_options(parsed);
     with_agent(parsed, async |client| {
         let page = latest(&client, &query, &options).await.context("Error reading the history")?;
         if parsed.is_set(FOLLOW) {
-            return follow(&client, query.clone(), &options, page, is_json).await;
+            return follow(&client, query.clone(), &options, page, layout).await;
         }
         let code = if page.entries.is_empty() { EXIT_NO_CHANGES } else { 0 };
-        if is_json {
+        if layout == Layout::Json {
             return Ok(Report { code, ..Report::line(serde_json::to_string_pretty(&page)?) });
         }
-        Ok(Report { code, err: notes(&page), ..Report::lines(lines(&page, true)) })
+        Ok(Report { code, err: notes(&page), ..Report::lines(lines(&page, layout, true)) })
     })
 }
 
-fn query_of(parsed: &Parsed) -> Result<HistoryQuery> {
+fn query_of(parsed: &Parsed, layout: Layout) -> Result<HistoryQuery> {
     if parsed.args.len() > 2 {
         bail!(too_many("at most 2", parsed.args.len()));
     }
-    let [kind, name] = [0, 1].map(|at: usize| parsed.args.get(at).map_or("", String::as_str));
-    let mut query = HistoryQuery::for_object(kind, name).map_err(usage_error)?;
-    query.recurse |= parsed.is_set(RECURSE);
-    if let Some(text) = parsed.text(SINCE) {
-        let now = Timestamp(0).plus(UNIX_EPOCH.elapsed()?);
-        query.since = parse_since(text, now).map_err(anyhow::Error::msg)?;
-    }
-    query.limit = match parsed.uint(LIMIT) {
-        None if parsed.text(SINCE).is_none() => PAGE_ENTRIES_DEFAULT,
-        None | Some(0) => usize::MAX,
-        Some(limit) => usize::try_from(limit)?,
+    let arguments = Arguments {
+        kind: parsed.args.first().map(String::as_str),
+        name: parsed.args.get(1).map(String::as_str),
+        recurse: parsed.is_set(RECURSE),
+        since: parsed.text(SINCE),
+        until: parsed.text(UNTIL),
+        search: parsed.text(SEARCH),
+        limit: parsed.uint(LIMIT).map(usize::try_from).transpose()?,
+        follow: parsed.is_set(FOLLOW),
     };
-    Ok(query)
+    arguments.query(layout, Timestamp(0).plus(UNIX_EPOCH.elapsed()?)).map_err(usage_error)
 }
 
 /// Reads pages up to the limit of the query, and returns their entries oldest first.
@@ -111,18 +123,11 @@ async fn latest(
     options: &QueryOptions,
 ) -> Result<HistoryPage> {
     let first = client.history(query, options).await?;
-    let mut all = first.rows;
+    let all = first.rows;
     if !first.known_leader {
         eprintln!("The server {} has no leader, so it may lack the latest changes.", all.server);
     }
-    while all.next.is_some() && all.entries.len() < query.limit {
-        let limit = query.limit - all.entries.len();
-        let rest = HistoryQuery { before: all.next, limit, ..query.clone() };
-        let page = client.history(&rest, options).await?.rows;
-        append_older(&mut all, page);
-    }
-    all.entries.reverse();
-    Ok(all)
+    with_older_pages(all, query, async |rest| Ok(client.history(&rest, options).await?.rows)).await
 }
 
 /// Prints a page and all later changes, until the output is closed or the request is refused.
@@ -131,19 +136,20 @@ async fn follow(
     mut query: HistoryQuery,
     options: &QueryOptions,
     mut page: HistoryPage,
-    is_json: bool,
+    layout: Layout,
 ) -> Outcome {
     query.after = Some(page.end);
     query.limit = usize::MAX;
+    query.fold = false;
     let mut options = QueryOptions { wait: Some(FOLLOW_WAIT), ..options.clone() };
     let mut known_gaps = Vec::new();
     let mut needs_header = true;
     loop {
         let gaps = new_gaps(page.gaps.clone(), &known_gaps);
         known_gaps = std::mem::replace(&mut page.gaps, gaps);
-        let mut text = lines(&page, needs_header);
+        let mut text = lines(&page, layout, needs_header);
         needs_header &= page.entries.is_empty();
-        if is_json && !text.is_empty() {
+        if layout == Layout::Json && !text.is_empty() {
             text = vec![serde_json::to_string(&page)?];
         }
         if text.iter().any(|line| writeln!(std::io::stdout(), "{}", printable::line(line)).is_err())

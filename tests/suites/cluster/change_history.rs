@@ -79,7 +79,7 @@ fn a_change_through_an_agent_names_the_application_or_its_cause() {
     let deleted = entry(&client, "service=web&kind=instance", "deleted").caller.unwrap();
     assert_eq!(deleted.reported_accessor_id, remover);
     let text = printed("deleted");
-    assert!(text.matches("-> critical").count() == 1 && !text.contains(&owner), "{text}");
+    assert!(text.matches("-> critical").count() == 1 && !text.contains(&owner[..8]), "{text}");
 
     let headers = [("X-Consul-Token", ROOT), ("X-Concord-Cause", "pod ended")];
     let path = format!("/v1/acl/token/{owner}");

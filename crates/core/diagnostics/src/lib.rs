@@ -18,6 +18,7 @@ pub mod dns;
 pub mod evidence;
 pub mod health;
 pub mod history;
+mod history_text;
 pub mod routing;
 mod severity;
 pub mod text;

@@ -294,6 +294,20 @@ impl HistoryEntry {
     /// Headings of [`Self::cells`].
     pub const COLUMNS: [&str; 5] = ["Time", "Object", "Change", "Cause or caller", "Detail"];
 
+    /// Returns the change in words, such as `passing -> critical`.
+    #[must_use]
+    pub fn transition(&self) -> String {
+        let mut change = match self.change {
+            ChangeKind::Status => format!("{} -> {}", self.previous_status, self.status),
+            change if self.status.is_empty() => change.as_str().to_owned(),
+            change => format!("{}, {}", change.as_str(), self.status),
+        };
+        if self.omitted > 0 {
+            change = format!("{change} ({} earlier changes omitted)", self.omitted);
+        }
+        change
+    }
+
     /// Returns the entry as a row of a table. It has no control characters.
     #[must_use]
     pub fn cells(&self) -> Vec<String> {
@@ -304,27 +318,20 @@ impl HistoryEntry {
         if !self.node.is_empty() && self.kind != ObjectKind::Node {
             object = format!("{object} on {}", self.node);
         }
-        let mut change = match self.change {
-            ChangeKind::Status => format!("{} -> {}", self.previous_status, self.status),
-            change if self.status.is_empty() => change.as_str().to_owned(),
-            change => format!("{}, {}", change.as_str(), self.status),
-        };
-        if self.omitted > 0 {
-            change = format!("{change} ({} earlier changes omitted)", self.omitted);
-        }
         let origin = match (self.cause.as_str(), &self.caller) {
             ("", None) => "-".to_owned(),
             ("", Some(caller)) => caller.to_string(),
             (cause, None) => cause.to_owned(),
             (cause, Some(caller)) => format!("{cause}; {caller}"),
         };
-        let cells = [to_seconds(self.time), object, change, origin, self.detail.clone()];
+        let cells = [to_seconds(self.time), object, self.transition(), origin, self.detail.clone()];
         cells.iter().map(|cell| cell.replace(char::is_control, " ")).collect()
     }
 }
 
 /// Formats a time without the fraction of its second.
-fn to_seconds(time: Timestamp) -> String {
+#[must_use]
+pub fn to_seconds(time: Timestamp) -> String {
     Timestamp(time.0 - time.0 % 1_000_000_000).to_rfc3339()
 }
 

@@ -7,8 +7,10 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 /// Options that are shared with `consul`, in its spelling.
-const SHARED_OPTIONS: &[&str] =
-    &["-follow", "-format", "-limit", "-recurse", "-since", "-sort", "-type"];
+const SHARED_OPTIONS: &[&str] = &[
+    "-follow", "-format", "-header", "-limit", "-method", "-path", "-recurse", "-search", "-since",
+    "-sort", "-type", "-until", "-wide",
+];
 
 const TOKEN_HELP: &str = "CONSUL_HTTP_TOKEN is the access token; default: the cluster's management \
                           token, if you may read its Secret.";

@@ -6,9 +6,11 @@ use std::time::Duration;
 use anyhow::Result;
 use diagnostics::Severity;
 use diagnostics::command::{Api, Format, Output};
-use diagnostics::history::{append_older, lines, new_gaps, notes, read_page};
+use diagnostics::history::{
+    Arguments, Layout, lines, new_gaps, notes, read_page, with_older_pages,
+};
 use model::Timestamp;
-use model::history::{HistoryPage, HistoryQuery, PAGE_ENTRIES_DEFAULT, parse_since};
+use model::history::{HistoryPage, HistoryQuery};
 use model::printable;
 
 /// Interval at which `--follow` asks for new changes. The API server's proxy ends long requests.
@@ -29,6 +31,15 @@ pub(crate) struct Selection {
     /// Only changes up to this age, such as 1h, or since this RFC 3339 time.
     #[arg(long)]
     since: Option<String>,
+    /// Only changes of at least this age, or until this RFC 3339 time.
+    #[arg(long)]
+    until: Option<String>,
+    /// Only changes with all of these words in their names, cause, caller or detail.
+    #[arg(long)]
+    search: Option<String>,
+    /// Print each change on one line, with complete IDs and without folding.
+    #[arg(long)]
+    wide: bool,
     /// Number of the latest changes; 0 for all. Default: 100, or all with --since.
     #[arg(long)]
     limit: Option<usize>,
@@ -38,19 +49,17 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    fn query(&self, now: Timestamp) -> Result<HistoryQuery, String> {
-        let [kind, name] = [&self.kind, &self.name].map(|it| it.as_deref().unwrap_or_default());
-        let mut query = HistoryQuery::for_object(kind, name)?;
-        query.recurse |= self.recurse;
-        if let Some(text) = &self.since {
-            query.since = parse_since(text, now)?;
+    fn arguments(&self) -> Arguments<'_> {
+        Arguments {
+            kind: self.kind.as_deref(),
+            name: self.name.as_deref(),
+            recurse: self.recurse,
+            since: self.since.as_deref(),
+            until: self.until.as_deref(),
+            search: self.search.as_deref(),
+            limit: self.limit,
+            follow: self.follow,
         }
-        query.limit = match self.limit {
-            None if self.since.is_none() => PAGE_ENTRIES_DEFAULT,
-            None | Some(0) => usize::MAX,
-            Some(limit) => limit,
-        };
-        Ok(query)
     }
 }
 
@@ -61,29 +70,25 @@ pub(crate) async fn run(
     format: Format,
     now: Timestamp,
 ) -> Result<Output> {
-    let query = selection.query(now).map_err(anyhow::Error::msg)?;
-    let mut page = read_page(api, &query).await?;
-    while page.next.is_some() && page.entries.len() < query.limit {
-        let limit = query.limit - page.entries.len();
-        let rest = HistoryQuery { before: page.next, limit, ..query.clone() };
-        append_older(&mut page, read_page(api, &rest).await?);
-    }
-    page.entries.reverse();
+    let layout = Layout::new(format, selection.wide);
+    let query = selection.arguments().query(layout, now).map_err(anyhow::Error::msg)?;
+    let first = read_page(api, &query).await?;
+    let page = with_older_pages(first, &query, async |rest| read_page(api, &rest).await).await?;
     if selection.follow {
-        return follow(api, query, page, format).await;
+        return follow(api, query, page, layout).await;
     }
     eprint!("{}", notes(&page));
     let status = if page.entries.is_empty() { Severity::Unknown } else { Severity::Passing };
-    Ok(Output { text: text(&page, format, true)?, status })
+    Ok(Output { text: text(&page, layout, true)?, status })
 }
 
-fn text(page: &HistoryPage, format: Format, has_header: bool) -> Result<String> {
-    Ok(match format {
-        Format::Pretty => lines(page, has_header)
+fn text(page: &HistoryPage, layout: Layout, has_header: bool) -> Result<String> {
+    Ok(match layout {
+        Layout::Terminal | Layout::Wide => lines(page, layout, has_header)
             .into_iter()
             .map(|line| printable::line(&line).into_owned() + "\n")
             .collect(),
-        Format::Json => printable::line(&serde_json::to_string(page)?).into_owned() + "\n",
+        Layout::Json => printable::line(&serde_json::to_string(page)?).into_owned() + "\n",
     })
 }
 
@@ -92,10 +97,11 @@ async fn follow(
     api: &impl Api<Error = anyhow::Error>,
     query: HistoryQuery,
     first: HistoryPage,
-    format: Format,
+    layout: Layout,
 ) -> Result<Output> {
-    write!(std::io::stdout(), "{}", text(&first, format, true)?)?;
-    let mut query = HistoryQuery { after: Some(first.end), limit: usize::MAX, ..query };
+    write!(std::io::stdout(), "{}", text(&first, layout, true)?)?;
+    let mut query =
+        HistoryQuery { after: Some(first.end), limit: usize::MAX, fold: false, ..query };
     let mut known_gaps = first.gaps;
     let mut failures = 0;
     loop {
@@ -105,7 +111,7 @@ async fn follow(
                 let gaps = new_gaps(page.gaps.clone(), &known_gaps);
                 known_gaps = std::mem::replace(&mut page.gaps, gaps);
                 if !page.entries.is_empty() || !page.gaps.is_empty() {
-                    write!(std::io::stdout(), "{}", text(&page, format, false)?)?;
+                    write!(std::io::stdout(), "{}", text(&page, layout, false)?)?;
                 }
                 query.after = query.after.max(page.next.or(Some(page.end)));
                 if page.next.is_some() {
