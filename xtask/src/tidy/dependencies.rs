@@ -34,6 +34,7 @@ const PURE: &[&str] = &[
     "archive",
     "config",
     "diagnostics",
+    "verdict",
     "dns",
     "filter",
     "gossip",

@@ -19,9 +19,7 @@ pub mod evidence;
 pub mod health;
 pub mod history;
 mod history_text;
-pub mod routing;
-mod severity;
 pub mod text;
 pub mod top;
 
-pub use severity::Severity;
+pub use verdict::{Severity, routing};

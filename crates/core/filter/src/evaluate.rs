@@ -96,10 +96,16 @@ impl Filter {
         Self { steps: Some(AtomicU64::new(steps)), ..self }
     }
 
+    /// Returns the remaining steps; `u64::MAX` without a limit.
+    #[must_use]
+    pub fn steps_left(&self) -> u64 {
+        self.steps.as_ref().map_or(u64::MAX, |steps| steps.load(Ordering::Relaxed))
+    }
+
     /// Returns whether the steps were used up.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
-        self.steps.as_ref().is_some_and(|steps| steps.load(Ordering::Relaxed) == 0)
+        self.steps_left() == 0
     }
 
     /// Returns whether the row matches the expression.

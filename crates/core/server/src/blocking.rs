@@ -254,7 +254,9 @@ impl<'a> Read<'a> {
         let query = self.query.clone();
         let filter = self.filter_text.clone();
         let page = self.page.clone();
-        ReadKey { query, filter, page, scope: caller.scope(), form: self.form }
+        let observations =
+            matches!(query, Query::Ui(_)).then(|| self.shared.observations.load().version);
+        ReadKey { query, filter, page, observations, scope: caller.scope(), form: self.form }
     }
 
     /// Returns the feed of the read, if it is permitted and can be answered with a delta.

@@ -11,16 +11,19 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bounded_cache::{KEY_BYTES_MAX, key_bytes};
 use bytes::Bytes;
 use model::CheckServiceNode;
 use parking_lot::{Mutex, RwLock};
-use state::{Watches, weight};
+use state::{View, Watches, weight};
+use verdict::sync::SyncReports;
 
 use crate::limits::{CACHED_RESULTS_MAX, SHARED_BYTES_MAX, SHARED_ROW_BYTES};
 use crate::request::{Body, Form, Page, Query, RequestError, Rows};
+use crate::verdicts::observations::Observations;
 use crate::views::Feeds;
 
 const SHARDS: usize = 16;
@@ -33,6 +36,8 @@ pub(crate) struct ReadKey {
     pub(crate) query: Query,
     pub(crate) filter: String,
     pub(crate) page: Page,
+    /// Version of the observations, if the result can depend on them.
+    pub(crate) observations: Option<u64>,
     /// Number of the caller's permissions. Callers with other permissions see other rows.
     pub(crate) scope: u64,
     pub(crate) form: Form,
@@ -76,6 +81,7 @@ pub struct ResultCache {
     /// Index of the state at the last search for outdated rows.
     swept_at: AtomicU64,
     pub(crate) feeds: Feeds,
+    pub(crate) observations: ArcSwap<Observations>,
 }
 
 struct SizeGuard {
@@ -101,6 +107,7 @@ impl ResultCache {
             bytes: Arc::default(),
             swept_at: AtomicU64::new(0),
             feeds: Feeds::new(usize::MAX),
+            observations: ArcSwap::default(),
         }
     }
 
@@ -131,6 +138,20 @@ impl ResultCache {
     pub fn sweep(&self, reader: &state::Reader) {
         self.drop_outdated_rows(reader.load().index());
         self.feeds.sweep(reader);
+    }
+
+    /// Updates the facts for verdicts that the state lacks. Call it each second, with a monotonic
+    /// time. `view` is `None` while the state of this server is not current.
+    pub fn observe(&self, view: Option<&View>, reports: SyncReports, now: Duration) {
+        let next = self.observations.load().next(view, reports, now);
+        let version = next.version;
+        if self.observations.swap(Arc::new(next)).version == version {
+            return;
+        }
+        let is_outdated = |key: &ReadKey| key.observations.is_some_and(|it| it != version);
+        for shard in &self.shards {
+            shard.write().retain(|key, _| !is_outdated(key));
+        }
     }
 
     /// Drops all results. Waiting queries keep their entries, and so still share the next evaluation.

@@ -32,6 +32,7 @@ use crate::request::{
     ErrorKind, MeshQuery, Page, Query, RequestError, Response, Rows, UiQuery, Write,
 };
 use crate::result_cache::{QueryResult, ResultCache};
+use crate::verdicts::observations::Observations;
 use crate::{mesh, peering, replication};
 
 pub use coordinate::{check_coordinate, datacenters as datacenter_coordinates};
@@ -84,11 +85,17 @@ pub fn source(query: &Query, is_filtered: bool) -> Dependency<'_> {
             Source::Tables(&[Checks])
         }
         Query::Ui(UiQuery::Access { .. }) => Source::Tables(&[Table::ConfigEntries]),
-        Query::Ui(UiQuery::GatewayServices { .. } | UiQuery::Topology { .. }) => {
+        Query::Ui(UiQuery::GatewayServices { .. }) => {
             Source::Tables(&[Nodes, Services, Checks, Table::ConfigEntries])
         }
-        Query::Ui(UiQuery::ServiceHealth(None) | UiQuery::Overview) => {
-            Source::Tables(&[Nodes, Services, Checks, Table::ImportedServices])
+        Query::Ui(UiQuery::ServiceHealth(_) | UiQuery::Overview | UiQuery::Topology { .. }) => {
+            Source::Tables(&[
+                Nodes,
+                Services,
+                Checks,
+                Table::ImportedServices,
+                Table::ConfigEntries,
+            ])
         }
         Query::AllHealth { .. }
         | Query::NodeDump { .. }
@@ -96,7 +103,6 @@ pub fn source(query: &Query, is_filtered: bool) -> Dependency<'_> {
             UiQuery::Services
             | UiQuery::Nodes
             | UiQuery::Node { .. }
-            | UiQuery::ServiceHealth(Some(_))
             | UiQuery::NodeHealth(_)
             | UiQuery::Search(_),
         ) => Source::Tables(&[Nodes, Services, Checks]),
@@ -380,7 +386,14 @@ fn document(
     bytes_max: usize,
 ) -> Result<Option<Document>, RequestError> {
     Ok(Some(match query {
-        Query::Ui(query) => ui::evaluate(view, caller, query, filter, datacenter, bytes_max)?,
+        Query::Ui(query) => ui::evaluate(
+            view,
+            caller,
+            query,
+            filter,
+            (datacenter, &Observations::default()),
+            bytes_max,
+        )?,
         Query::Mesh(query) => mesh::evaluate(view, caller, query, filter, datacenter, bytes_max)?,
         Query::Peering(query) => Document::Value(peering::evaluate(view, query)),
         _ => return Ok(None),
@@ -401,6 +414,14 @@ pub(crate) fn render(
     acl::table::check_query(caller, query)?;
     let document = match query {
         Query::Acl(query) => acl::query::list(view, caller, query, max)?,
+        Query::Ui(query) => Some(ui::evaluate(
+            view,
+            caller,
+            query,
+            filter,
+            (datacenter, &shared.observations.load_full()),
+            max,
+        )?),
         _ => document(view, caller, query, filter, datacenter, max)?,
     };
     match document {

@@ -15,10 +15,9 @@ use crate::filter_rows::{HealthRow, NodeRow};
 use crate::output::Document;
 use crate::request::{RequestError, UiQuery};
 use crate::verdicts::access::Evaluator;
-use crate::verdicts::{health, overview, search, topology};
-
-/// Metadata key with the name of the tool that synchronized a service from an external source.
-const EXTERNAL_SOURCE: &str = "external-source";
+use crate::verdicts::health::{EXTERNAL_SOURCE, HealthEvaluator};
+use crate::verdicts::observations::Observations;
+use crate::verdicts::{overview, search, topology};
 
 /// Returns the result of a query in at most `bytes_max` of JSON. `datacenter` is the datacenter of
 /// the servers.
@@ -27,9 +26,10 @@ pub(super) fn evaluate(
     caller: &Caller,
     query: &UiQuery,
     filter: Option<&Filter>,
-    datacenter: &str,
+    (datacenter, observed): (&str, &Observations),
     bytes_max: usize,
 ) -> Result<Document, RequestError> {
+    let health = HealthEvaluator::new(view, caller, datacenter, observed);
     match query {
         UiQuery::Services => Document::encode(bytes_max, &services(view, caller, filter)),
         UiQuery::Nodes => Document::encode(bytes_max, &nodes(view, caller, filter)),
@@ -42,26 +42,25 @@ pub(super) fn evaluate(
             let zone = format!("ingress.{datacenter}.{domain}.");
             Document::encode(bytes_max, &gateway_services(view, caller, &links, &zone))
         }
-        UiQuery::ServiceHealth(None) => {
-            Document::encode(bytes_max, &health::services(view, caller))
-        }
+        UiQuery::ServiceHealth(None) => Document::encode(bytes_max, &health.services()),
         UiQuery::ServiceHealth(Some(name)) => {
-            Document::encode(bytes_max, &health::service(view, caller, name).as_slice())
+            Document::encode(bytes_max, &health.service(name).as_slice())
         }
         UiQuery::NodeHealth(None) => {
-            let all: Vec<_> =
-                view.nodes().filter_map(|it| health::node(view, caller, it)).collect();
+            let all: Vec<_> = view.nodes().filter_map(|it| health.node(it)).collect();
             Document::encode(bytes_max, &all)
         }
         UiQuery::NodeHealth(Some(name)) => {
-            let found = view.node(name).and_then(|it| health::node(view, caller, it));
+            let found = view.node(name).and_then(|it| health.node(it));
             Document::encode(bytes_max, &found.as_slice())
         }
-        UiQuery::Overview => Document::encode(bytes_max, &overview::of(view, caller)),
-        UiQuery::Search(text) => Document::encode(bytes_max, &search::find(view, caller, text)),
+        UiQuery::Overview => Document::encode(bytes_max, &overview::of(&health)),
+        UiQuery::Search(text) => {
+            Document::encode(bytes_max, &search::find(view, caller, &health, text))
+        }
         UiQuery::Topology { service, default_allows } => {
             let evaluator = Evaluator::new(view, caller, datacenter, *default_allows);
-            Document::encode(bytes_max, &topology::of(evaluator, service)?)
+            Document::encode(bytes_max, &topology::of(evaluator, &health, service)?)
         }
         UiQuery::Access { source, destination, default_allows } => {
             let mut evaluator = Evaluator::new(view, caller, datacenter, *default_allows);

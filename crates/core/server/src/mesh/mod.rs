@@ -196,6 +196,18 @@ impl<'a> Chains<'a> {
         Self(graph::Entries::bounded(view))
     }
 
+    /// Returns the discovery chain of a service, without the trust domain in its server names.
+    pub(crate) fn compile(
+        &self,
+        service: &str,
+        datacenter: &str,
+    ) -> Result<model::DiscoveryChain, RequestError> {
+        let service = model::ServiceName::new(service);
+        let chain =
+            chain::compile(&self.0, &service, datacenter, datacenter, &Overrides::default())?;
+        Ok(chain_output::document(chain, ""))
+    }
+
     /// Returns the targets in the discovery chain of a service.
     pub(crate) fn targets(
         &self,

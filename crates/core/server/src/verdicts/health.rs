@@ -1,102 +1,24 @@
 //! Health of services and nodes.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use model::{HealthCheck, Node, ServiceKind, Status};
+use model::{HealthCheck, Node, ServiceKind};
 use schemars::JsonSchema;
 use serde::Serialize;
-use state::{Instance, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, View};
+use state::{Instance, View};
+use verdict::{FailingSidecar, Health, InstanceKey, OutdatedInstance, ServiceHealth};
 
+use super::instances::{Sidecars, of_check, of_instance};
+use super::observations::Observations;
+use super::routes::{Routes, Routing};
 use crate::acl::Caller;
 use crate::acl::rows::{can_read, can_read_imports};
+use crate::acl::visibility::can_read_instance;
 
-/// Health of a service, an instance or a node, from best to worst.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Health {
-    /// It has no checks.
-    #[default]
-    None,
-    /// All checks pass.
-    Passing,
-    /// A check warns, but all instances receive traffic.
-    Warning,
-    /// No check fails, but the token cannot read a sidecar.
-    Unknown,
-    /// Only some instances of the service receive traffic.
-    Degraded,
-    /// It receives no traffic, because checks fail.
-    Critical,
-    /// It receives no traffic, because it is in maintenance mode.
-    Maintenance,
-}
-
-impl Health {
-    pub(super) fn of_check(check: &HealthCheck) -> Self {
-        let id: &str = &check.check_id;
-        if id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX) {
-            Self::Maintenance
-        } else if check.status == Status::Passing {
-            Self::Passing
-        } else if check.status == Status::Warning {
-            Self::Warning
-        } else {
-            Self::Critical
-        }
-    }
-
-    fn of_instance(instance: &Instance) -> Self {
-        instance.checks.iter().map(|check| Self::of_check(check)).max().unwrap_or_default()
-    }
-
-    pub(super) fn receives_traffic(self) -> bool {
-        self < Self::Critical
-    }
-}
-
-/// Identity of a service instance.
-#[derive(Debug, Serialize, JsonSchema)]
-#[serde(rename_all = "PascalCase")]
-pub struct InstanceKey<'a> {
-    /// Name of the node.
-    node: &'a str,
-    /// ID of the instance on that node.
-    #[serde(rename = "ID")]
-    id: &'a str,
-}
-
-/// Service with the health of its instances. An instance is at most as healthy as its sidecar.
-#[derive(Debug, Default, Serialize, JsonSchema)]
-#[serde(rename_all = "PascalCase")]
-pub struct ServiceHealth<'a> {
-    /// Name of the service.
-    pub(super) name: &'a str,
-    /// Peering from which the service is imported; absent for a local service.
-    #[serde(default, skip_serializing_if = "str::is_empty")]
-    pub(super) peer: &'a str,
-    /// Kind of proxy or gateway; empty for an ordinary service.
-    kind: &'a str,
-    /// True if all instances are proxies of other services in the same response.
-    pub(super) is_sidecar: bool,
-    /// Service names of the sidecars that the token can read; absent if the service has none.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    sidecars: BTreeSet<&'a str>,
-    /// Tags of all instances.
-    tags: BTreeSet<&'a str>,
-    /// Health of the service as a whole.
-    pub(super) health: Health,
-    /// Number of instances.
-    pub(super) instances: usize,
-    /// Number of instances that receive traffic, including those with warnings.
-    pub(super) healthy: usize,
-    /// True if the token cannot read a sidecar, so that `Healthy` is only an upper bound.
-    has_hidden_sidecars: bool,
-    /// Number of instances in maintenance mode.
-    in_maintenance: usize,
-    /// Instances that are only unhealthy because of their sidecars.
-    failing_sidecars: Vec<InstanceKey<'a>>,
-}
+/// Metadata key with the name of the tool that synchronized a service from an external source.
+pub(crate) const EXTERNAL_SOURCE: &str = "external-source";
 
 /// Node with the health of its own checks. Checks of its services do not affect that health.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -104,7 +26,7 @@ pub struct ServiceHealth<'a> {
 pub struct NodeHealth<'a> {
     /// Entry of the node in the catalog.
     pub(super) node: &'a Node,
-    /// Worst status of the checks of the node itself.
+    /// Worst status of the checks of the node itself, or `outdated` if its agent can deliver no status.
     pub(super) health: Health,
     /// Number of service instances.
     pub(super) instances: usize,
@@ -112,153 +34,212 @@ pub struct NodeHealth<'a> {
     failing_instances: usize,
 }
 
-fn is_visible(caller: &Caller, instance: &Instance) -> bool {
-    can_read(caller, &instance.node.node, &instance.service.service)
+/// Evaluator of the health in one response.
+pub(crate) struct HealthEvaluator<'a> {
+    pub(super) view: &'a View,
+    caller: &'a Caller,
+    observed: &'a Observations,
+    routes: Routes<'a>,
 }
 
-/// Sidecars of a service.
-#[derive(Default)]
-struct Sidecars<'a> {
-    /// Healthiest proxy by node and instance ID. Empty parts of a key stand for proxies that name no
-    /// instance: these serve the instances on their node, and those without another proxy.
-    best: HashMap<(&'a str, &'a str), (Health, &'a Instance)>,
-    /// Service names of the proxies that the caller can read.
-    names: BTreeSet<&'a str>,
+fn key(instance: &Instance) -> InstanceKey<'_> {
+    InstanceKey::new(&instance.node.node, &instance.service.id)
 }
 
-impl<'a> Sidecars<'a> {
-    fn of(view: &'a View, caller: &Caller, service: &'a str) -> Self {
-        let mut sidecars = Self::default();
-        for proxy in view.mesh_instances_of(service) {
-            let proxy: &'a Instance = proxy;
-            if proxy.service.kind != ServiceKind::ConnectProxy {
-                continue;
-            }
-            let health = if is_visible(caller, proxy) {
-                sidecars.names.insert(&*proxy.service.service);
-                Health::of_instance(proxy)
-            } else {
-                Health::Unknown
-            };
-            let id = proxy.service.proxy.destination_service_id.as_str();
-            let any_node = id.is_empty().then_some(("", ""));
-            for key in any_node.into_iter().chain([(&*proxy.node.node, id)]) {
-                let best = sidecars.best.entry(key).or_insert((health, proxy));
-                if health < best.0 {
-                    *best = (health, proxy);
-                }
-            }
+impl<'a> HealthEvaluator<'a> {
+    pub(crate) fn new(
+        view: &'a View,
+        caller: &'a Caller,
+        datacenter: &'a str,
+        observed: &'a Observations,
+    ) -> Self {
+        Self { view, caller, observed, routes: Routes::new(view, caller, datacenter) }
+    }
+
+    fn instances_of(&self, name: &str) -> impl Iterator<Item = &'a Arc<Instance>> {
+        self.view.instances_of(name).filter(|it| can_read_instance(self.caller, it))
+    }
+
+    /// Returns the health of a service; `None` if the caller can read none of its instances, and
+    /// no route leads elsewhere.
+    pub(crate) fn service(&self, name: &str) -> Option<ServiceHealth<'a>> {
+        self.routed_service(name, |_| true)
+    }
+
+    /// Like [`Self::service`]. A name without instances must also pass `is_wanted`.
+    fn routed_service(
+        &self,
+        name: &str,
+        is_wanted: fn(&Routing) -> bool,
+    ) -> Option<ServiceHealth<'a>> {
+        let sidecars = Sidecars::of(self.view, self.caller, name);
+        let mut total = self.sum(name, self.instances_of(name), &sidecars, self.observed);
+        let routing = self.routes.of(name).unwrap_or_default();
+        if total.instances == 0 && !(routing.leads_elsewhere && is_wanted(&routing)) {
+            return None;
         }
-        sidecars
+        // The subsets of a service that is down are no further cause.
+        if total.health.receives_traffic() || routing.leads_elsewhere {
+            total.health = total.health.max(routing.health);
+            total.routing = routing.problems;
+        }
+        Some(total)
     }
 
-    /// Returns the proxy of an instance with its health, which is `Unknown` if the proxy is hidden.
-    fn serving(&self, instance: &'a Instance) -> Option<(Health, &'a Instance)> {
-        let node: &'a str = &instance.node.node;
-        let keys = [(node, &*instance.service.id), (node, ""), ("", "")];
-        keys.iter().find_map(|key| self.best.get(key).copied())
-    }
-}
-
-impl<'a> ServiceHealth<'a> {
-    /// Sums up the instances of a service; `None` if it has no instances.
-    fn of(
-        name: &'a str,
+    /// Sums up the instances of a service.
+    fn sum(
+        &self,
+        name: &str,
         instances: impl Iterator<Item = &'a Arc<Instance>>,
-        sidecars: Sidecars<'a>,
-    ) -> Option<Self> {
-        let mut total = Self { name, ..Self::default() };
+        sidecars: &Sidecars<'a>,
+        observed: &Observations,
+    ) -> ServiceHealth<'a> {
+        let mut total = ServiceHealth { name: name.to_owned(), ..ServiceHealth::default() };
+        total.sidecars.extend(sidecars.names.iter().copied().map(Cow::from));
         for instance in instances {
-            let own = Health::of_instance(instance);
-            let health = sidecars.serving(instance).map_or(own, |(proxy, _)| own.max(proxy));
-            total.kind = instance.service.kind.as_str();
-            total.tags.extend(instance.service.tags.iter().map(String::as_str));
-            total.health = total.health.max(health);
+            let instance: &'a Instance = instance;
+            let own = of_instance(instance);
+            let serving = sidecars.serving(instance);
+            let health = serving.map_or(own, |(proxy, _)| own.max(proxy));
+            let proxy = serving.filter(|(it, _)| *it != Health::Unknown).map(|(_, proxy)| proxy);
+            let parts = || std::iter::once(instance).chain(proxy);
+            let with_sidecar =
+                || FailingSidecar { instance: key(instance), sidecar: proxy.map(key) };
+            total.kind = instance.service.kind.as_str().into();
+            total.tags.extend(instance.service.tags.iter().map(Cow::from));
             total.instances += 1;
-            total.healthy += usize::from(health.receives_traffic());
             total.has_hidden_sidecars |= health == Health::Unknown;
             total.in_maintenance += usize::from(health == Health::Maintenance);
-            if own.receives_traffic() && !health.receives_traffic() {
-                let key = InstanceKey { node: &instance.node.node, id: &instance.service.id };
-                total.failing_sidecars.push(key);
+            if health.receives_traffic() {
+                total.healthy += 1;
+                total.health = total.health.max(health);
+                total
+                    .warning_sidecars
+                    .extend((health == Health::Warning && own < health).then(with_sidecar));
+            } else if own.receives_traffic() {
+                total.failing_sidecars.push(with_sidecar());
             }
+            if health == Health::Critical
+                && parts().all(|it| self.fails_only_at_startup(it, observed))
+            {
+                total.starting.push(key(instance));
+            }
+            total.outdated.extend(parts().find_map(|part| {
+                let failure = observed.sync.cause(&part.node.node, &part.service.id)?;
+                let (cause, remedy) = (failure.cause().into(), failure.remedy().into());
+                Some(OutdatedInstance {
+                    instance: key(instance),
+                    agent: key(part).node,
+                    cause,
+                    remedy,
+                })
+            }));
         }
-        if total.healthy < total.instances && total.in_maintenance < total.instances {
-            total.health = if total.healthy == 0 { Health::Critical } else { Health::Degraded };
-        }
-        total.sidecars = sidecars.names;
-        (total.instances > 0).then_some(total)
+        total.health = total.health.max(of_counts(&total));
+        total
     }
-}
 
-/// Returns the health of a service; `None` if the caller can read none of its instances.
-pub(crate) fn service<'a>(
-    view: &'a View,
-    caller: &Caller,
-    name: &'a str,
-) -> Option<ServiceHealth<'a>> {
-    let instances = view.instances_of(name).filter(|it| is_visible(caller, it));
-    ServiceHealth::of(name, instances, Sidecars::of(view, caller, name))
-}
+    /// Returns whether all critical checks of an instance still wait for their first success.
+    fn fails_only_at_startup(&self, instance: &Instance, observed: &Observations) -> bool {
+        // Otherwise, a check without a type is critical because its writer has seen a failure.
+        let is_synced = instance.service.meta.iter().any(|it| it.contains_key(EXTERNAL_SOURCE));
+        let mut failing = instance.checks.iter().filter(|it| !of_check(it).receives_traffic());
+        failing.all(|check| {
+            !check.service_id.is_empty()
+                && (is_synced || !check.kind.is_empty())
+                && observed.is_starting(self.view, check)
+        })
+    }
 
-/// Returns the checks that decide the health of a service, as far as the caller can read them. Each
-/// comes with the ID of the instance that it affects.
-pub(super) fn checks_of<'a>(
-    view: &'a View,
-    caller: &'a Caller,
-    name: &'a str,
-) -> impl Iterator<Item = (&'a str, &'a HealthCheck)> {
-    let sidecars = Sidecars::of(view, caller, name);
-    view.instances_of(name).filter(move |it| is_visible(caller, it)).flat_map(move |instance| {
-        let instance: &'a Instance = instance;
-        let proxy = sidecars.serving(instance).filter(|(health, _)| *health != Health::Unknown);
-        let of_proxy = proxy.into_iter().flat_map(|(_, proxy)| proxy.checks.iter());
-        instance.checks.iter().chain(of_proxy).map(move |check| (&*instance.service.id, &**check))
-    })
-}
+    /// Returns the checks that decide the health of a service, as far as the caller can read them.
+    /// Each comes with the ID of the instance that it affects.
+    pub(super) fn checks_of(&self, name: &str) -> impl Iterator<Item = (&'a str, &'a HealthCheck)> {
+        let sidecars = Sidecars::of(self.view, self.caller, name);
+        self.instances_of(name).flat_map(move |instance| {
+            let instance: &'a Instance = instance;
+            let proxy = sidecars.serving(instance).filter(|(health, _)| *health != Health::Unknown);
+            let of_proxy = proxy.into_iter().flat_map(|(_, proxy)| proxy.checks.iter());
+            instance
+                .checks
+                .iter()
+                .chain(of_proxy)
+                .map(move |check| (&*instance.service.id, &**check))
+        })
+    }
 
-/// Returns the health of all services that the caller can read: local ones, then imported ones.
-pub(crate) fn services<'a>(view: &'a View, caller: &Caller) -> Vec<ServiceHealth<'a>> {
-    let visible = || view.instances().filter(|it| is_visible(caller, it));
-    // Names that differ only in case are one service.
-    let names: BTreeMap<String, &str> =
-        visible().map(|it| (it.service.service.to_lowercase(), &*it.service.service)).collect();
-    let is_proxy = |instance: &Instance| instance.service.kind == ServiceKind::ConnectProxy;
-    let destinations: HashSet<String> =
-        visible().filter(|it| !is_proxy(it)).map(|it| it.service.service.to_lowercase()).collect();
-    let mut all: Vec<_> = names.into_values().filter_map(|it| service(view, caller, it)).collect();
-    for service in &mut all {
-        let mut instances = view.instances_of(service.name).filter(|it| is_visible(caller, it));
-        service.is_sidecar = instances.all(|it| {
+    /// Returns the health of all services that the caller can read: local ones, then imported ones.
+    /// A name without instances appears if its routes to a registered service have a problem.
+    pub(crate) fn services(&self) -> Vec<ServiceHealth<'a>> {
+        let Self { view, caller, .. } = *self;
+        let visible = || view.instances().filter(|it| can_read_instance(caller, it));
+        let names = self.routes.names().chain(visible().map(|it| &*it.service.service));
+        // Names that differ only in case are one service.
+        let names: BTreeMap<String, &str> = names.map(|it| (it.to_lowercase(), it)).collect();
+        let is_proxy = |instance: &Instance| instance.service.kind == ServiceKind::ConnectProxy;
+        let destinations: HashSet<String> = visible()
+            .filter(|it| !is_proxy(it))
+            .map(|it| it.service.service.to_lowercase())
+            .collect();
+        let is_sidecar = |it: &Arc<Instance>| {
             is_proxy(it)
                 && destinations.contains(&it.service.proxy.destination_service_name.to_lowercase())
-        });
-    }
-    if can_read_imports(caller) {
-        let imports = view.peerings().flat_map(|peering| view.imported_services(&peering.name));
-        all.extend(imports.filter_map(|it| {
-            // A service that is only reachable through the mesh has no plain instances.
-            let instances =
-                if it.instances.is_empty() { &it.mesh_instances } else { &it.instances };
+        };
+        let mut all = Vec::from_iter(names.into_values().filter_map(|name| {
             let total =
-                ServiceHealth::of(&it.service.service, instances.iter(), Sidecars::default())?;
-            Some(ServiceHealth { peer: &it.service.peer, kind: "", ..total })
+                self.routed_service(name, |it| it.has_instances && it.health >= Health::Degraded)?;
+            let is_sidecar = total.instances > 0 && self.instances_of(name).all(is_sidecar);
+            Some(ServiceHealth { is_sidecar, ..total })
         }));
+        if can_read_imports(caller) {
+            let imports = view.peerings().flat_map(|peering| view.imported_services(&peering.name));
+            all.extend(imports.filter_map(|it| {
+                // A service that is only reachable through the mesh has no plain instances.
+                let instances =
+                    if it.instances.is_empty() { &it.mesh_instances } else { &it.instances };
+                // The nodes of a peer can have the same names as local nodes.
+                let unobserved = Observations::default();
+                let total = self.sum(
+                    &it.service.service,
+                    instances.iter(),
+                    &Sidecars::default(),
+                    &unobserved,
+                );
+                let peer = Cow::from(&*it.service.peer);
+                (total.instances > 0).then(|| ServiceHealth { peer, kind: "".into(), ..total })
+            }));
+        }
+        all
     }
-    all
+
+    /// Returns the health of a node; `None` if the caller cannot read it.
+    pub(crate) fn node(&self, node: &'a Node) -> Option<NodeHealth<'a>> {
+        let Self { view, caller, observed, .. } = *self;
+        if !can_read(caller, &node.node, "") {
+            return None;
+        }
+        let own = view.checks_on(&node.node).filter(|check| check.service_id.is_empty());
+        let outdated = observed.sync.cause(&node.node, "").map(|_| Health::Outdated);
+        let health = own.map(|check| of_check(check)).chain(outdated).max().unwrap_or_default();
+        let mut total = NodeHealth { node, health, instances: 0, failing_instances: 0 };
+        for instance in view.instances_on(&node.node).filter(|it| can_read_instance(caller, it)) {
+            total.instances += 1;
+            total.failing_instances += usize::from(of_instance(instance) == Health::Critical);
+        }
+        Some(total)
+    }
 }
 
-/// Returns the health of a node; `None` if the caller cannot read it.
-pub(crate) fn node<'a>(view: &View, caller: &Caller, node: &'a Node) -> Option<NodeHealth<'a>> {
-    if !can_read(caller, &node.node, "") {
-        return None;
+/// Returns the best health that the numbers of instances allow. A rollout may start or drain up to
+/// half of the instances.
+fn of_counts(total: &ServiceHealth<'_>) -> Health {
+    let unhealthy = total.instances - total.healthy;
+    if unhealthy > 0 && total.healthy == 0 {
+        if total.in_maintenance == unhealthy { Health::Maintenance } else { Health::Critical }
+    } else if unhealthy > total.healthy.min(total.starting.len() + total.in_maintenance) {
+        Health::Degraded
+    } else if total.outdated.is_empty() {
+        Health::None
+    } else {
+        Health::Outdated
     }
-    let own = view.checks_on(&node.node).filter(|check| check.service_id.is_empty());
-    let health = own.map(|check| Health::of_check(check)).max().unwrap_or_default();
-    let mut total = NodeHealth { node, health, instances: 0, failing_instances: 0 };
-    for instance in view.instances_on(&node.node).filter(|it| is_visible(caller, it)) {
-        total.instances += 1;
-        total.failing_instances += usize::from(Health::of_instance(instance) == Health::Critical);
-    }
-    Some(total)
 }

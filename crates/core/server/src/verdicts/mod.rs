@@ -1,17 +1,21 @@
-//! Verdicts that the web UI displays: the health of services and nodes, and the access between
-//! services. The UI derives none of them, so all its pages agree.
+//! Verdicts that the web UI and the diagnostic commands display: the health of services and nodes,
+//! and the access between services. Clients derive none of them, so they all agree.
 //!
 //! A verdict only depends on objects that the caller can read, and on the existence of hidden
-//! sidecars. `/v1/health/connect` reveals that too, with its header for filtered results.
+//! instances of a readable service. `/v1/health` reveals that too, with its header for filtered results.
 
 pub(crate) mod access;
 pub(crate) mod health;
+mod instances;
+pub(crate) mod observations;
 pub(crate) mod overview;
+mod routes;
 pub(crate) mod search;
 pub(crate) mod topology;
 
 pub use access::{Access, AccessVerdict, IntentionKey};
-pub use health::{Health, InstanceKey, NodeHealth, ServiceHealth};
+pub use health::NodeHealth;
 pub use overview::Overview;
 pub use search::SearchResult;
 pub use topology::{Connection, ConnectionOrigin, Topology};
+pub use verdict::{Health, ServiceHealth};

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use model::HealthCheck;
 use schemars::JsonSchema;
 use serde::Serialize;
-use state::View;
+use verdict::{Health, ServiceHealth};
 
-use super::health::{self, Health, ServiceHealth};
-use crate::acl::Caller;
+use super::health::HealthEvaluator;
+use super::instances::of_check;
 
 /// Maximum number of listed services, and of listed nodes.
 const LISTED_MAX: usize = 8;
@@ -27,13 +27,13 @@ pub struct Overview<'a> {
     services: BTreeMap<Health, usize>,
     /// Number of nodes by health.
     nodes: BTreeMap<Health, usize>,
-    /// Up to eight services that are down or degraded, the worst first.
+    /// Up to eight services that are down, degraded or outdated, the worst first.
     failing_services: Vec<FailingService<'a>>,
     /// Up to eight critical nodes, sorted by their number of instances, the highest first.
     failing_nodes: Vec<FailingNode<'a>>,
 }
 
-/// Service that is down or degraded.
+/// Service that is down, degraded or outdated.
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct FailingService<'a> {
@@ -79,7 +79,7 @@ struct FailingCheck<'a> {
 fn failing<'a>(checks: impl Iterator<Item = (&'a str, &'a HealthCheck)>) -> Vec<FailingCheck<'a>> {
     let truncate = |text: &'a str| &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
     checks
-        .filter(|(_, check)| !Health::of_check(check).receives_traffic())
+        .filter(|(_, check)| !of_check(check).receives_traffic())
         .take(CHECKS_MAX)
         .map(|(instance, check)| FailingCheck {
             instance,
@@ -101,23 +101,29 @@ fn count(all: impl Iterator<Item = Health>) -> BTreeMap<Health, usize> {
 }
 
 /// Returns the overview for a caller.
-pub(crate) fn of<'a>(view: &'a View, caller: &'a Caller) -> Overview<'a> {
-    let mut services = health::services(view, caller);
+pub(crate) fn of<'a>(health: &HealthEvaluator<'a>) -> Overview<'a> {
+    let view = health.view;
+    let mut services = health.services();
     services.retain(|service| !service.is_sidecar);
     let service_counts = count(services.iter().map(|service| service.health));
-    services.retain(|service| matches!(service.health, Health::Critical | Health::Degraded));
+    services.retain(|service| {
+        matches!(service.health, Health::Critical | Health::Degraded | Health::Outdated)
+    });
     // Compares the shares of healthy instances without a division.
-    services.sort_by(|a, b| (a.healthy * b.instances).cmp(&(b.healthy * a.instances)));
+    services.sort_by(|a, b| {
+        let shares = (a.healthy * b.instances.max(1)).cmp(&(b.healthy * a.instances.max(1)));
+        b.health.cmp(&a.health).then(shares)
+    });
     let failing_services = services.into_iter().take(LISTED_MAX).map(|service| {
         let checks = if service.peer.is_empty() {
-            failing(health::checks_of(view, caller, service.name))
+            failing(health.checks_of(&service.name))
         } else {
             Vec::new()
         };
         FailingService { service, checks }
     });
 
-    let mut nodes: Vec<_> = view.nodes().filter_map(|it| health::node(view, caller, it)).collect();
+    let mut nodes: Vec<_> = view.nodes().filter_map(|it| health.node(it)).collect();
     let node_counts = count(nodes.iter().map(|node| node.health));
     nodes.retain(|node| node.health == Health::Critical);
     nodes.sort_by_key(|node| Reverse(node.instances));

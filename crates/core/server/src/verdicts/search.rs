@@ -9,8 +9,9 @@ use model::Key;
 use schemars::JsonSchema;
 use serde::Serialize;
 use state::View;
+use verdict::Health;
 
-use super::health::{self, Health};
+use super::health::HealthEvaluator;
 use crate::acl::Caller;
 
 /// Maximum number of matches of each kind in a result.
@@ -47,13 +48,13 @@ struct SearchMatch<'a> {
     /// Name of the object.
     name: Cow<'a, str>,
     /// Peering from which a service is imported; otherwise empty.
-    peer: &'a str,
+    peer: Cow<'a, str>,
     /// Health of a service or node; `none` for a key.
     health: Health,
 }
 
 impl<'a> SearchMatches<'a> {
-    fn add(&mut self, name: Cow<'a, str>, peer: &'a str, health: Health) {
+    fn add(&mut self, name: Cow<'a, str>, peer: Cow<'a, str>, health: Health) {
         self.total += 1;
         let rank = self.best.partition_point(|other| other.name.len() <= name.len());
         self.best.insert(rank, SearchMatch { name, peer, health });
@@ -62,22 +63,27 @@ impl<'a> SearchMatches<'a> {
 }
 
 /// Returns the objects that the caller can read and that match `text`, ignoring case.
-pub(crate) fn find<'a>(view: &'a View, caller: &Caller, text: &str) -> SearchResult<'a> {
+pub(crate) fn find<'a>(
+    view: &'a View,
+    caller: &Caller,
+    health: &HealthEvaluator<'a>,
+    text: &str,
+) -> SearchResult<'a> {
     let words: Vec<_> = text.split_whitespace().take(WORDS_MAX).map(str::to_lowercase).collect();
     let is_match = |name: &str| {
         let name = name.to_lowercase();
         words.iter().all(|word| name.contains(word.as_str()))
     };
     let mut result = SearchResult::default();
-    for service in health::services(view, caller) {
-        if is_match(service.name) {
-            result.services.add(Cow::Borrowed(service.name), service.peer, service.health);
+    for service in health.services() {
+        if is_match(&service.name) {
+            result.services.add(Cow::Owned(service.name), service.peer, service.health);
         }
     }
-    for found in view.nodes().filter_map(|node| health::node(view, caller, node)) {
+    for found in view.nodes().filter_map(|node| health.node(node)) {
         let name: &'a str = &found.node.node;
         if is_match(name) || is_match(&found.node.address) {
-            result.nodes.add(Cow::Borrowed(name), "", found.health);
+            result.nodes.add(Cow::Borrowed(name), Cow::default(), found.health);
         }
     }
     let level = if caller.needs_key_list() { Level::List } else { Level::Read };
@@ -85,7 +91,7 @@ pub(crate) fn find<'a>(view: &'a View, caller: &Caller, text: &str) -> SearchRes
     for entry in view.kv_under(&root).filter(|it| caller.allows(Resource::Key, &it.key, level)) {
         let name = String::from_utf8_lossy(&entry.key);
         if is_match(&name) {
-            result.keys.add(name, "", Health::None);
+            result.keys.add(name, Cow::default(), Health::None);
         }
     }
     result

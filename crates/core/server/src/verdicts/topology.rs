@@ -6,9 +6,10 @@ use acl::{Level, Resource};
 use model::{EntryKind, IntentionAction, ServiceKind, WILDCARD, same_name};
 use schemars::JsonSchema;
 use serde::Serialize;
+use verdict::Health;
 
 use super::access::{AccessVerdict, Evaluator};
-use super::health::{self, Health};
+use super::health::HealthEvaluator;
 use crate::acl::mesh::can_read_service;
 use crate::acl::rows::can_read;
 use crate::request::RequestError;
@@ -95,14 +96,18 @@ struct Builder<'a> {
 }
 
 /// Returns the topology of a service that the caller can read.
-pub(crate) fn of<'a>(evaluator: Evaluator<'a>, service: &'a str) -> Result<Topology, RequestError> {
+pub(crate) fn of<'a>(
+    evaluator: Evaluator<'a>,
+    health: &HealthEvaluator<'_>,
+    service: &'a str,
+) -> Result<Topology, RequestError> {
     let (callers, upstreams) = Default::default();
     let mut builder = Builder { service, evaluator, callers, upstreams };
     builder.add_proxies();
     builder.add_gateways()?;
     builder.add_routes()?;
     builder.add_intentions();
-    builder.finish()
+    builder.finish(health)
 }
 
 impl Builder<'_> {
@@ -184,11 +189,10 @@ impl Builder<'_> {
         }
     }
 
-    fn finish(self) -> Result<Topology, RequestError> {
+    fn finish(self, health: &HealthEvaluator<'_>) -> Result<Topology, RequestError> {
         use ConnectionOrigin::{Failover, Route, TerminatingGateway};
         let Self { service, mut evaluator, callers, upstreams } = self;
-        let Evaluator { view, caller, .. } = evaluator;
-        let health_of = |name: &str| health::service(view, caller, name).map(|it| it.health);
+        let health_of = |name: &str| health.service(name).map(|it| it.health);
         let omitted = callers.omitted() + upstreams.omitted();
         let mut evaluate = |connections: Connections, is_inbound: bool| {
             let mut all: Vec<_> = connections.0.into_values().take(CONNECTIONS_MAX).collect();

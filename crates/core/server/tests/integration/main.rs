@@ -21,5 +21,6 @@ mod reads;
 mod replication;
 mod sessions;
 mod validity;
+mod verdicts;
 mod views;
 mod writes;

@@ -3,6 +3,8 @@
 use mesh_node::routing::matches_everything;
 use model::entry::HttpMatch;
 use model::{ChainResolver, ChainTarget, DiscoveryChain};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use crate::Severity;
 
@@ -30,7 +32,8 @@ pub struct Branch<'a> {
 }
 
 /// Outcome of the calls of one branch.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
 pub struct RoutingProblem {
     /// Severity. A route that only some requests take causes at most a warning.
     pub status: Severity,

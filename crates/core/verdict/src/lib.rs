@@ -1,0 +1,13 @@
+//! Verdict on the health of a service. The servers compute it in `server::verdicts`. The web UI,
+//! `consul` and `kubectl consul` only display it, so they always agree.
+//!
+//! Start at [`ServiceHealth`]. Besides checks and sidecars, it considers [`routing`] and the status
+//! that agents fail to [`sync`]. A verdict never affects the answers of discovery.
+
+mod health;
+pub mod routing;
+mod severity;
+pub mod sync;
+
+pub use health::{FailingSidecar, Health, InstanceKey, OutdatedInstance, ServiceHealth};
+pub use severity::Severity;
