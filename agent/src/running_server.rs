@@ -236,6 +236,8 @@ impl RunningServer {
         );
         let local = self.local.clone();
         tasks.spawn(async move { local.sweep_results().await });
+        let (local, pool) = (self.local.clone(), lan.clone());
+        tasks.spawn(async move { local.observe_health(&pool).await });
         let context = LeaderContext {
             local: self.local.clone(),
             raft: self.raft.clone(),

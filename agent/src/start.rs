@@ -515,6 +515,7 @@ async fn start_registrations(
     tasks.spawn(local.clone().run());
     let cluster_size = Box::new(move || pool.member_count());
     tasks.spawn(local::sync::follow_restores(local.clone(), lan.events(), cluster_size.clone()));
+    tasks.spawn(serf::sync_report::announce(lan.clone(), local.sync_reports()));
     tasks.spawn(local::sync::run(local.clone(), call, cluster_size));
     Ok(local)
 }

@@ -132,6 +132,7 @@ pub struct LocalAgent {
     /// Last change that was written to the catalog or rejected by it; `None` until the first
     /// synchronization.
     synced: watch::Sender<Option<u64>>,
+    pub(super) sync_report: watch::Sender<verdict::sync::SyncReport>,
     full_sync: Notify,
     /// Locks by the name of the registration, so that disk and memory stay consistent.
     mutations: KeyedLocks,
@@ -162,6 +163,7 @@ impl LocalAgent {
             registry: Mutex::new(registry),
             changes: watch::Sender::new(0),
             synced: watch::Sender::new(None),
+            sync_report: watch::Sender::default(),
             full_sync: Notify::new(),
             mutations: KeyedLocks::new(),
         }

@@ -34,6 +34,7 @@ mod sidecar;
 mod spec;
 mod store;
 pub mod sync;
+mod sync_failures;
 #[cfg(test)]
 mod sync_tests;
 pub mod watch;

@@ -17,6 +17,7 @@ use super::build::check_copies;
 use super::expose::Exposed;
 use super::limits::REGISTERED;
 use super::spec::{CheckSpec, Source};
+use super::sync_failures::SyncFailures;
 
 /// Context of the request that made a change, until the catalog has that change. Anti-entropy writes
 /// in this context, so that the history names the application. `None` for the agent's own changes.
@@ -91,6 +92,7 @@ pub struct Registry {
     pub(super) gone_services: BTreeMap<ServiceId, (Token, Requester)>,
     pub(super) gone_checks: BTreeMap<CheckId, (Token, Requester)>,
     pub(super) node_in_sync: bool,
+    pub(super) sync_failures: SyncFailures,
     /// Checks that go through proxies.
     pub(super) exposed: Exposed,
     revision: u64,

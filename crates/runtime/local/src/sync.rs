@@ -21,6 +21,7 @@ use super::limits::{
     REMOVALS_AT_ONCE, RESTORE_INTERVAL_MIN, RESTORE_SPREAD, SYNC_INTERVAL, SYNC_RETRY_FIRST,
     SYNC_RETRY_MAX, SYNC_SCALE_FROM,
 };
+use super::sync_failures::failure_of;
 use super::{LocalAgent, ServerCall};
 
 /// Function that returns the number of members, by which the interval of full comparisons is
@@ -60,6 +61,7 @@ pub fn run(
             match result {
                 Ok(()) => {
                     failures = 0;
+                    local.update_sync_failures(|it| it.of_node = None);
                     if full {
                         next_full = Instant::now() + full_wait(cluster_size(), rng.random());
                         wake = output_due.map_or(next_full, |due| due.min(next_full));
@@ -139,7 +141,7 @@ async fn sync_full(
             }
             return sync_changes(local, call).await;
         }
-        dump => dump?,
+        dump => dump.inspect_err(|error| local.note_blocked_sync(error))?,
     };
     let own = local.node();
     let stored_id = dump.as_ref().map(|(stored, _)| &stored.node.id);
@@ -148,12 +150,14 @@ async fn sync_full(
         // away if that one has failed. The status of its checks says nothing about this machine.
         local.runner.continue_from(&[]);
         let action = Action::Write(super::compare::node_registration(&own));
-        call(Request { datacenter: String::new(), token: local.agent_token(), action }).await?;
+        let request = Request { datacenter: String::new(), token: local.agent_token(), action };
+        call(request).await.inspect_err(|error| local.note_blocked_sync(error))?;
     }
     local.runner.continue_from(dump.as_ref().map_or(&[], |(_, checks)| checks));
     local.with_registry_mut(|registry| {
         let found = super::compare::compare(registry, &local.node(), &dump);
         tracing::debug!(target: "agent::anti_entropy", node_known = dump.is_some(), ?found, "compared");
+registry.sync_failures.note_comparison(&found);
         registry.absorb(found);
     });
     sync_changes(local, call).await
@@ -248,6 +252,8 @@ async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), 
     if is_denied && is_removal(&push.settles) && token != local.agent_token() {
         response = write(local.agent_token()).await;
     }
+    let failure = response.as_ref().err().filter(|it| !it.is_not_registered);
+    local.update_sync_failures(|it| it.note_write(&push.settles, failure.map(failure_of)));
     match response {
         Ok(_) => {
             log_success(&push.settles);

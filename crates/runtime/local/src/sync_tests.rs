@@ -219,6 +219,34 @@ async fn a_service_is_removed_after_its_token_was_deleted() {
 }
 
 #[tokio::test]
+async fn failures_are_reported_until_the_catalog_has_the_registration() {
+    use verdict::sync::{SyncFailure, SyncReport};
+    let catalog = Arc::new(Mutex::new(Catalog { unreachable: true, ..Catalog::default() }));
+    let local = agent(&catalog, None).await;
+    local
+        .register_service(&service(r#"{"Name":"web"}"#), &anyone(), false)
+        .await
+        .expect("registered");
+    for (state, expected) in [
+        (Catalog { unreachable: true, ..Catalog::default() }, Some(("", SyncFailure::NoLeader))),
+        (
+            Catalog { refused: Some("web".into()), ..Catalog::default() },
+            Some(("web", SyncFailure::Denied)),
+        ),
+        (Catalog { is_full: true, ..Catalog::default() }, Some(("web", SyncFailure::Rejected))),
+        (
+            Catalog { deleted_token: Some(Token::default()), ..Catalog::default() },
+            Some(("", SyncFailure::Denied)),
+        ),
+        (Catalog::default(), None),
+    ] {
+        *catalog.lock() = state;
+        local.sync_now();
+        until(&catalog, |_| *local.sync_reports().borrow() == SyncReport::new(expected)).await;
+    }
+}
+
+#[tokio::test]
 async fn an_expired_ttl_becomes_critical_in_the_catalog() {
     let catalog = Arc::default();
     let local = agent(&catalog, None).await;

@@ -17,6 +17,7 @@ pub mod member_tags;
 mod metrics;
 mod shared;
 mod streams;
+pub mod sync_report;
 pub mod user_event;
 
 pub use ::gossip::{Admission, QueryRequest, QueryResponses};

@@ -9,6 +9,7 @@ use gossip::{Member, Status};
 use model::{AgentMember, MemberStatus, NodeName, ServerId, version};
 use rpc::directory::KnownServer;
 use tokio::time::Instant;
+use verdict::sync::{self, SyncReport, SyncReports};
 
 /// Tag with the port for connections from peered clusters.
 const PEERS_TAG: &str = "grpc_tls_port";
@@ -160,6 +161,23 @@ pub fn cluster_of<'m>(members: &'m [Arc<Member>], server: &KnownServer) -> Optio
     members[index].tags.get(CLUSTER_TAG)
 }
 
+/// Returns the encoded report of a member. The failure of a member supersedes its report.
+pub(crate) fn sync_tag(member: &Member) -> Option<&str> {
+    member.tags.get(sync::TAG).filter(|tag| !tag.is_empty() && member.status == Status::Alive)
+}
+
+/// Returns the report of a live agent that cannot write to the catalog.
+#[must_use]
+pub fn sync_report(member: &Member) -> Option<SyncReport> {
+    sync_tag(member).map(SyncReport::from_tag)
+}
+
+/// Returns the reports of all live agents that cannot write to the catalog.
+#[must_use]
+pub fn sync_reports(members: &[Arc<Member>]) -> SyncReports {
+    members.iter().filter_map(|member| Some((&*member.name, sync_report(member)?))).collect()
+}
+
 /// Returns the address on which a server accepts peered clusters; `None` if it accepts none.
 #[must_use]
 pub fn peering_address(member: &Member) -> Option<SocketAddr> {
@@ -192,6 +210,7 @@ pub fn agent_member(member: &Member) -> AgentMember {
     let mut tags: BTreeMap<_, _> =
         member.tags.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     tags.remove(CLUSTER_TAG);
+    tags.remove(sync::TAG);
     if let Some(role) = tags.remove(ROLE_TAG) {
         tags.insert("role".to_owned(), role);
     }

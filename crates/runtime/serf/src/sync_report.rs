@@ -1,0 +1,111 @@
+//! Announcement of the failures of anti-entropy in a gossip tag; see [`verdict::sync`].
+//!
+//! Gossip carries only a few changes per second, and also has to detect failed nodes. One fault
+//! can affect all agents at once, so each agent waits for its random position in a time span.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gossip::{Member, Status};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use verdict::sync::{SyncFailure, SyncReport, TAG};
+
+use crate::Pool;
+use crate::member_tags::{AgentKind, kind, sync_tag, tag};
+
+/// Time for which a failure must last. Retries usually end it sooner.
+const GRACE: Duration = Duration::from_secs(5);
+/// Interval at which a waiting agent reads the members again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of reporting agents from which a fault is widespread.
+const WIDESPREAD: u32 = 64;
+/// Average time between two reports if all agents have a failure, until the fault is widespread.
+const FIRST_GAP: Duration = Duration::from_millis(10);
+/// Average time between further reports, and between withdrawals.
+const SUSTAINED_GAP: Duration = Duration::from_millis(500);
+
+/// Keeps the tag of this agent equal to its report, until the sender is dropped.
+pub async fn announce(lan: Pool, mut reports: watch::Receiver<SyncReport>) {
+    while reports.changed().await.is_ok() {
+        let position = rand::random();
+        let mut since = Instant::now();
+        let mut reporters = 0;
+        loop {
+            let report = reports.borrow_and_update().clone();
+            let wanted = report.to_tag();
+            if wanted == tag(&lan.local(), TAG) {
+                break;
+            }
+            let members = lan.members();
+            // A falling count would shorten the delays of all remaining agents at once.
+            reporters = members.iter().filter_map(|it| sync_tag(it)).count().max(reporters);
+            let delay = if wanted.is_empty() {
+                (SUSTAINED_GAP * reporters as u32).mul_f64(position)
+            } else {
+                report_delay(members.len() as u32, reporters as u32, position)
+            };
+            if report.failures().any(|failure| is_fault_of_servers(failure, &members)) {
+                since = Instant::now();
+            } else if since.elapsed() >= delay {
+                publish(&lan, &report);
+                break;
+            }
+            sleep(RECHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// Sets the tag. If the other tags leave no space for the instances, it covers the whole node.
+fn publish(lan: &Pool, report: &SyncReport) {
+    let of_node = SyncReport::new(report.failures().map(|failure| ("", failure)));
+    let set = |report: &SyncReport| lan.set_tag(TAG, &report.to_tag());
+    if let Err(error) = set(report).or_else(|_| set(&of_node)) {
+        tracing::warn!(target: "agent::anti_entropy", %error, "cannot announce whether the catalog is outdated");
+    }
+}
+
+/// Returns the time from a failure to its report. `position` is between 0 and 1.
+fn report_delay(members: u32, reporters: u32, position: f64) -> Duration {
+    let gap = if reporters < WIDESPREAD { FIRST_GAP } else { SUSTAINED_GAP };
+    GRACE + (gap * members).mul_f64(position)
+}
+
+/// Returns whether failed servers explain a failure, so that every agent has it.
+fn is_fault_of_servers(failure: SyncFailure, members: &[Arc<Member>]) -> bool {
+    let servers = |status| {
+        members
+            .iter()
+            .filter(|it| it.status == status && kind(it) == Some(AgentKind::Server))
+            .count()
+    };
+    match failure {
+        SyncFailure::Unreachable => servers(Status::Alive) == 0,
+        SyncFailure::NoLeader => servers(Status::Alive) <= servers(Status::Failed),
+        SyncFailure::Throttled
+        | SyncFailure::UnknownToken
+        | SyncFailure::Denied
+        | SyncFailure::Rejected => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_of_5000_agents_causes_one_burst_and_then_two_reports_per_second() {
+        const AGENTS: u32 = 5000;
+        assert!(report_delay(AGENTS, 0, 1.0) < Duration::from_secs(60));
+        let mut reporters = 0;
+        for second in 0..3000 {
+            let known = reporters;
+            let delay = |agent| report_delay(AGENTS, known, f64::from(agent) / f64::from(AGENTS));
+            while reporters < AGENTS && delay(reporters) <= Duration::from_secs(second.into()) {
+                reporters += 1;
+            }
+            assert!(reporters <= 100 + 2 * second, "{reporters} after {second}s");
+        }
+        assert_eq!(reporters, AGENTS);
+    }
+}
