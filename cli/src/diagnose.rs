@@ -56,10 +56,11 @@ pub const HEALTH: Command = Command {
     name: "services health",
     synopsis: "Shows instances and their failing checks",
     usage: "[options] [NAME]",
-    about: "Shows the instances of a service, their failing checks with the output, and since when they fail. Without \
-            NAME, it lists all services and their failing instances.\n\n\
-            The exit code is 0 if all checks pass, 2 if some fail or the cluster has no leader, 3 if a service has no \
-            healthy instance, and 1 if the command fails.",
+    about: "Shows the same verdict as the web UI, from checks, sidecars, routes, and agents that cannot deliver \
+            their status. Problems are grouped by cause. Without NAME, it lists the worst services; -format=json \
+            has all services and instances.\n\n\
+            The exit code is 0 without problems, 2 if some instances fail or their status is outdated or unknown, 3 if \
+            a service or a share of its calls has no healthy instance, and 1 if the command fails.",
     flags: &[FORMAT],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(health),

@@ -15,13 +15,13 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const READER: &str = "5ec2e700-0000-4000-8000-000000000002";
 const READER_ACCESSOR: &str = "acce5500-0000-4000-8000-000000000002";
 
-fn send(agent: &Agent, method: &str, path: &str, token: &str, body: &Value) -> u16 {
+pub fn send(agent: &Agent, method: &str, path: &str, token: &str, body: &Value) -> u16 {
     let separator = if path.contains('?') { '&' } else { '?' };
     let path = format!("/v1/{path}{separator}token={token}");
     agent.request(method, &path, body.to_string().as_bytes()).map_or(0, |it| it.status)
 }
 
-fn put(agent: &Agent, path: &str, body: &Value) {
+pub fn put(agent: &Agent, path: &str, body: &Value) {
     eventually(path, TIMEOUT, || match send(agent, "PUT", path, ROOT, body) {
         200 => Ok(()),
         status => Err(status.to_string()),
@@ -45,14 +45,16 @@ fn with_lines(text: String, patterns: &[&str]) -> Result<String, String> {
     }
 }
 
-/// Repeats a command of two words until it has this exit code and these lines.
-fn expect(agent: &Agent, token: &str, command: &str, code: i32, patterns: &[&str]) -> String {
+/// Repeats a command of two words until it has this exit code and these lines. An indented line
+/// continues the previous one.
+pub fn expect(agent: &Agent, token: &str, command: &str, code: i32, patterns: &[&str]) -> String {
     let token = format!("-token={token}");
     let mut words = Vec::from_iter(command.split(' '));
     words.insert(2, &token);
     eventually(command, TIMEOUT, || {
         let output = agent.command(&words);
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let text = Vec::from_iter(text.split("\n ").map(str::trim_start)).join(" ");
         if output.status.code() == Some(code) { with_lines(text, patterns) } else { Err(text) }
     })
 }
@@ -238,7 +240,7 @@ fn a_client_agent_finds_callers_and_faults_also_without_a_leader() {
     let findings = [
         "warning*n1 refused the gossip of 127.0.0.1",
         "warning*refused the catalog updates of client*node:write",
-        "passing*2 of 2 voters",
+        "warning*2 of 2 voters*failure of one server stops",
         "passing*network",
         "passing*first certificate expires",
     ];

@@ -56,6 +56,7 @@ mod stalls;
 mod tenancy;
 mod tls;
 mod upgrades;
+mod verdicts;
 mod views;
 mod vulnerabilities;
 mod walkthrough;

@@ -1,6 +1,7 @@
 //! The diagnostic commands, for any transport: `consul` calls an agent, and `kubectl consul` calls
 //! a server through the Kubernetes API.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use model::history::{HistoryEntry, HistoryPage, PAGE_ENTRIES_MAX};
@@ -8,6 +9,7 @@ use model::{CheckServiceNode, Timestamp, printable};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use verdict::ServiceHealth;
 
 use crate::Severity;
 use crate::cluster::Diagnosis;
@@ -17,6 +19,10 @@ use crate::top::TopCallers;
 
 /// Pages of the history that are searched for the times of failures.
 const HISTORY_PAGES_MAX: usize = 20;
+
+/// Remark on a result that was read without a leader.
+const NO_LEADER: &str =
+    "The cluster has no leader, so this can be outdated. Run `consul troubleshoot cluster`.";
 
 /// Access to the HTTP API.
 pub trait Api {
@@ -99,12 +105,15 @@ impl Diagnostic<'_> {
             Self::Dns { name, record_type } => {
                 let target =
                     format!("/v1/agent/dns/{}?type={}", encoded(name), encoded(record_type));
-                let explanation: DnsExplanation = read(api, &target).await?;
+                let mut explanation: DnsExplanation = read(api, &target).await?;
+                if check_freshness(api, &mut explanation).await.is_err() {
+                    let note = "The servers have not confirmed that this is current. Run `consul troubleshoot cluster`.";
+                    explanation.doubt(note.to_owned());
+                }
                 format.output(explanation.status(), &explanation)?
             }
             Self::Health { service, datacenter, stale, now } => {
-                let report = health(api, service, datacenter, stale, now).await?;
-                format.output(report.status, &report)?
+                health(api, service, datacenter, stale, now, format).await?
             }
             Self::Top { sort, limit } => {
                 let limit = limit.map(|it| it.to_string()).unwrap_or_default();
@@ -129,37 +138,85 @@ pub(crate) async fn read<A: Api, T: DeserializeOwned>(
     Ok(serde_json::from_slice(&api.get(target).await?)?)
 }
 
+/// Returns the query string for reads in a datacenter, and whether the datacenter has a leader.
+async fn read_options<A: Api>(
+    api: &A,
+    datacenter: &str,
+    stale: bool,
+) -> Result<(String, bool), A::Error> {
+    let mut options = format!("dc={}", encoded(datacenter));
+    let leader: String = read(api, &format!("/v1/status/leader?{options}")).await?;
+    if stale || leader.is_empty() {
+        options.push_str("&stale");
+    }
+    Ok((options, !leader.is_empty()))
+}
+
+/// Returns the verdict that the web UI also shows, for one service or for all.
+async fn verdicts<A: Api>(
+    api: &A,
+    service: &str,
+    options: &str,
+) -> Result<Vec<ServiceHealth<'static>>, A::Error> {
+    let name =
+        if service.is_empty() { String::new() } else { format!("&name={}", encoded(service)) };
+    read(api, &format!("/v1/internal/ui/service-health?{options}{name}")).await
+}
+
+/// Adds the reasons why the status behind a DNS response may be outdated.
+async fn check_freshness<A: Api>(
+    api: &A,
+    explanation: &mut DnsExplanation,
+) -> Result<(), A::Error> {
+    let local = explanation.instances.iter().filter(|it| !it.datacenter.is_empty());
+    let services = BTreeSet::from_iter(local.map(|it| (it.datacenter.clone(), it.service.clone())));
+    for (datacenter, service) in services {
+        let (options, has_leader) = read_options(api, &datacenter, false).await?;
+        if !has_leader {
+            explanation.doubt(NO_LEADER.to_owned());
+            break;
+        }
+        for verdict in verdicts(api, &service, &options).await? {
+            explanation.doubt_outdated(&verdict.outdated);
+        }
+    }
+    Ok(())
+}
+
 async fn health<A: Api>(
     api: &A,
     service: &str,
     datacenter: &str,
     stale: bool,
     now: Timestamp,
-) -> Result<HealthReport, A::Error> {
-    let mut options = format!("dc={}", encoded(datacenter));
-    let leader: String = read(api, &format!("/v1/status/leader?{options}")).await?;
-    if stale || leader.is_empty() {
-        options.push_str("&stale");
+    format: Format,
+) -> Result<Output, A::Error> {
+    let (options, has_leader) = read_options(api, datacenter, stale).await?;
+    let verdicts = verdicts(api, service, &options).await?;
+    let is_detailed = !service.is_empty();
+    let sidecars = verdicts.iter().filter(|_| is_detailed).flat_map(|it| &it.sidecars);
+    let (mut rows, mut changes) = (Vec::new(), Vec::new());
+    for name in Vec::from_iter(sidecars.map(|it| &**it).chain([service])) {
+        let target = match name {
+            "" => format!("/v1/health/services?{options}"),
+            _ => format!("/v1/health/service/{}?{options}", encoded(name)),
+        };
+        let found: Vec<CheckServiceNode> = read(api, &target).await?;
+        if found.iter().any(|row| row.checks.iter().any(|it| !it.is_passing())) {
+            changes.extend(status_changes(api, name, &options).await);
+        }
+        rows.extend(found);
     }
-    let target = match service {
-        "" => format!("/v1/health/services?{options}"),
-        _ => format!("/v1/health/service/{}?{options}", encoded(service)),
-    };
-    let rows: Vec<CheckServiceNode> = read(api, &target).await?;
-    let has_failures = rows.iter().any(|row| row.checks.iter().any(|it| !it.is_passing()));
-    let changes =
-        if has_failures { status_changes(api, service, &options).await } else { Vec::new() };
-    let mut report = HealthReport::new(&rows, &changes, now);
-    report.is_detailed = !service.is_empty();
-    if rows.is_empty() {
-        report.notes.push(crate::health::NO_INSTANCES.to_owned());
+    let mut report = HealthReport::new(&verdicts, &rows, &changes, now);
+    report.is_detailed = is_detailed;
+    if verdicts.is_empty() {
+        report.notes.push(crate::health::NO_INSTANCES);
     }
-    if leader.is_empty() {
+    if !has_leader {
         report.status = report.status.max(Severity::Unknown);
-        let note = "The cluster has no leader, so this can be outdated. Run `consul troubleshoot cluster`.";
-        report.notes.push(note.to_owned());
+        report.notes.push(NO_LEADER);
     }
-    Ok(report)
+    Ok(format.output(report.status, &report)?)
 }
 
 /// Returns the changes with which checks have got their status, as far as the history is available.

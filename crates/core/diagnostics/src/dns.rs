@@ -1,14 +1,19 @@
 //! Explanation of a DNS response. The crate `dns-server` makes the decisions.
 
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 
-use model::{HealthCheck, printable};
+use model::HealthCheck;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use verdict::{InstanceKey, OutdatedInstance};
 
 use crate::Severity;
-use crate::health::{is_maintenance, output_of, shown_output};
-use crate::text::table;
+use crate::health::{is_maintenance, outdated_status, output_of, shown_output};
+use crate::text::{count, fitted_table, list, wrap};
+
+/// Maximum number of instances with the same kinds of exclusions that the text lists.
+const ALIKE_MAX: usize = 5;
 
 /// Explanation of the response of one agent to a DNS query.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -22,10 +27,13 @@ pub struct DnsExplanation {
     pub instances: Vec<DnsInstance>,
     /// Remarks on the whole response.
     pub notes: Vec<String>,
+    /// True if a note doubts that the status of the instances is current. Only commands set it.
+    #[serde(skip)]
+    pub is_doubted: bool,
 }
 
 /// Instance or node that a DNS response could contain.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct DnsInstance {
     /// Node name.
@@ -33,6 +41,12 @@ pub struct DnsInstance {
     /// Service ID; empty in the lookup of a node.
     #[serde(rename = "ID")]
     pub id: String,
+    /// Service name; empty in the lookup of a node.
+    #[serde(default)]
+    pub service: String,
+    /// Datacenter of the instance; empty for an imported instance, and in the lookup of a node.
+    #[serde(default)]
+    pub datacenter: String,
     /// Registered address.
     pub address: String,
     /// Reasons why responses omit it; empty if they contain it.
@@ -50,7 +64,9 @@ pub struct Exclusion {
 }
 
 /// Kind of reason why a DNS response omits an instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum ExclusionKind {
     /// A check of the instance fails.
@@ -97,17 +113,15 @@ impl Exclusion {
             );
         }
         let setting = if check.is_critical() { "" } else { ", and dns_config.only_passing is set" };
+        let name = if check.name.is_empty() { &*check.check_id } else { &check.name };
         let status = check.status.as_str();
-        Self::new(
-            kind,
-            format!("check {} of the {owner} is {status}{setting}: {output}", check.check_id),
-        )
+        Self::new(kind, format!("check {name} of the {owner} is {status}{setting}: {output}"))
     }
 }
 
 impl DnsExplanation {
     /// Returns critical for an empty response, and a warning if it lacks an instance that the name
-    /// asks for.
+    /// asks for, or may be outdated.
     #[must_use]
     pub fn status(&self) -> Severity {
         use ExclusionKind::{Locality, Port, Query, Tag};
@@ -116,10 +130,30 @@ impl DnsExplanation {
             |it: &DnsInstance| it.exclusions.is_empty() || it.exclusions.iter().any(is_intended);
         if self.included() == 0 {
             Severity::Critical
-        } else if self.instances.iter().all(is_fine) {
+        } else if !self.is_doubted && self.instances.iter().all(is_fine) {
             Severity::Passing
         } else {
             Severity::Warning
+        }
+    }
+
+    /// Adds a reason why the response may be wrong.
+    pub(crate) fn doubt(&mut self, note: String) {
+        self.is_doubted = true;
+        self.notes.push(note);
+    }
+
+    /// Doubts the response once for each cause of an outdated status among its instances.
+    pub(crate) fn doubt_outdated(&mut self, outdated: &[OutdatedInstance<'_>]) {
+        let listed: HashSet<_> =
+            self.instances.iter().map(|it| InstanceKey::new(&it.node, &it.id)).collect();
+        let mut agents = BTreeMap::<_, BTreeSet<_>>::new();
+        for it in outdated.iter().filter(|it| listed.contains(&it.instance)) {
+            agents.entry((&it.cause, &it.remedy)).or_default().insert(&it.agent);
+        }
+        drop(listed);
+        for ((cause, remedy), agents) in agents {
+            self.doubt(format!("{} {remedy}", outdated_status(&list(agents), cause)));
         }
     }
 
@@ -132,19 +166,36 @@ impl DnsExplanation {
 
 impl fmt::Display for DnsExplanation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, agent, instances, notes } = self;
-        let count = format!("{} of the {}", self.included(), instances.len());
-        writeln!(out, "{agent} answers {name} with {count} instances that your token can read.")?;
-        let mut rows = Vec::new();
+        let Self { name, agent, instances, notes, .. } = self;
+        let share = format!("{} of the {}", self.included(), instances.len());
+        let title =
+            format!("{agent} answers {name} with {share} instances that your token can read.");
+        writeln!(out, "{}", wrap("", 0, &title))?;
+        let mut groups = BTreeMap::<BTreeSet<ExclusionKind>, Vec<&DnsInstance>>::new();
         for it in instances {
-            let mut verdicts = it.exclusions.iter().map(|it| format!("no: {}", it.detail));
-            let first = verdicts.next().unwrap_or_else(|| "yes".to_owned());
-            rows.push(vec![it.node.clone(), it.id.clone(), it.address.clone(), first]);
-            rows.extend(verdicts.map(|it| vec![String::new(), String::new(), String::new(), it]));
+            groups.entry(it.exclusions.iter().map(|it| it.kind).collect()).or_default().push(it);
+        }
+        let continued = |text| vec![String::new(), String::new(), String::new(), text];
+        let mut rows = Vec::new();
+        for alike in groups.values().rev() {
+            for it in alike.iter().take(ALIKE_MAX) {
+                let mut verdicts = it.exclusions.iter().map(|it| format!("no: {}", it.detail));
+                let first = verdicts.next().unwrap_or_else(|| "yes".to_owned());
+                rows.push(vec![it.node.clone(), it.id.clone(), it.address.clone(), first]);
+                rows.extend(verdicts.map(continued));
+            }
+            if alike.len() > ALIKE_MAX {
+                let others = count(alike.len() - ALIKE_MAX, "similar instance");
+                rows.push(continued(format!("({others} in the JSON format)")));
+            }
         }
         if !rows.is_empty() {
-            writeln!(out, "\n{}", table(&["Node", "Instance", "Address", "In the answer"], &rows))?;
+            writeln!(
+                out,
+                "\n{}",
+                fitted_table(&["Node", "Instance", "Address", "In the answer"], &rows)
+            )?;
         }
-        notes.iter().try_for_each(|note| writeln!(out, "\n{}", printable::line(note)))
+        notes.iter().try_for_each(|note| writeln!(out, "\n{}", wrap("", 2, note)))
     }
 }

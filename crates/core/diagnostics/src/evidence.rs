@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use model::Timestamp;
 use serde::{Deserialize, Serialize};
+use verdict::sync::SyncReport;
 
 /// Everything that one agent has learned about its datacenter.
 #[derive(Clone, Debug, Default)]
@@ -51,8 +52,17 @@ pub struct Member {
     pub has_failed: bool,
     /// True if the caller may not read its node.
     pub is_hidden: bool,
+    /// Its failures to write to the catalog.
+    pub sync_report: SyncReport,
     /// Version, if it runs HashiCorp's Consul.
     pub consul_version: Option<String>,
+}
+
+impl Member {
+    /// Returns the node name, or only the address if the caller may not read the node.
+    pub(crate) fn shown_name(&self) -> &str {
+        if self.is_hidden { &self.address } else { &self.name }
+    }
 }
 
 /// Observations of one agent.
@@ -104,6 +114,14 @@ pub struct ServerReport {
     pub leader: Option<String>,
     /// Node names of the voters; empty if it belongs to no cluster.
     pub voters: Vec<String>,
+    /// IDs of the voters, in the same order; empty in the reports of older versions.
+    pub voter_ids: Vec<String>,
+    /// Its own ID; empty in the reports of older versions.
+    pub id: String,
+    /// ID of its cluster; `None` without a cluster, and in the reports of older versions.
+    pub cluster: Option<String>,
+    /// Its `bootstrap_expect`; 0 if that is not set.
+    pub expected_servers: usize,
     /// Reason why it has not bootstrapped a cluster.
     pub bootstrap_obstacle: String,
     /// Index of the last applied entry.

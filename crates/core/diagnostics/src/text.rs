@@ -2,10 +2,16 @@
 
 use model::printable;
 
+use crate::Severity;
+
 /// Width of the output, in characters.
 pub const COLUMNS: usize = 100;
 /// Characters of a check's output that a line shows.
 const EXCERPT_CHARS_MAX: usize = 200;
+/// Width of a severity and the space after it.
+pub(crate) const STATUS_COLUMNS: usize = 10;
+/// Width that a fitted table keeps for its last column.
+const LAST_COLUMN_MIN: usize = 30;
 /// Items of a list that a sentence names.
 const LISTED_MAX: usize = 5;
 
@@ -57,6 +63,61 @@ pub fn wrap(prefix: &str, indent: usize, text: &str) -> String {
         }
     }
     lines
+}
+
+/// Returns a table of at most [`COLUMNS`]. The last column wraps. If necessary, the longest other
+/// cells lose their middle, because generated names often differ only at their end.
+pub(crate) fn fitted_table(header: &[&str], rows: &[Vec<String>]) -> String {
+    const GAP: usize = 2;
+    let header = Vec::from_iter(header.iter().map(ToString::to_string));
+    let escaped =
+        |row: &Vec<String>| Vec::from_iter(row.iter().map(|it| printable::line(it).into_owned()));
+    let all = Vec::from_iter(std::iter::once(&header).chain(rows).map(escaped));
+    let last = header.len() - 1;
+    let width =
+        |column: usize| all.iter().map(|row| row[column].chars().count()).fold(0, usize::max);
+    let mut widths = Vec::from_iter((0..last).map(width));
+    let available = COLUMNS - width(last).min(LAST_COLUMN_MIN) - GAP * last;
+    while widths.iter().sum::<usize>() > available
+        && let Some(widest) = widths.iter_mut().max()
+    {
+        *widest -= 1;
+    }
+    let indent = widths.iter().sum::<usize>() + GAP * last;
+    let lines = all.iter().map(|row| {
+        let cells = row
+            .iter()
+            .zip(&widths)
+            .map(|(cell, &width)| format!("{:1$}", without_middle(cell, width), width + GAP));
+        let start = Vec::from_iter(cells).concat();
+        if indent + row[last].chars().count() <= COLUMNS {
+            start + &row[last]
+        } else {
+            wrap(&start, indent, &row[last])
+        }
+    });
+    Vec::from_iter(lines).join("\n")
+}
+
+/// Shortens a text to `width` characters.
+fn without_middle(text: &str, width: usize) -> String {
+    const MARK: &str = "...";
+    let length = text.chars().count();
+    if length <= width {
+        return text.to_owned();
+    }
+    let kept = width.saturating_sub(MARK.len()) / 2;
+    text.chars().take(kept).chain(MARK.chars()).chain(text.chars().skip(length - kept)).collect()
+}
+
+/// Returns a severity with a wrapped text beside it.
+pub(crate) fn with_status(status: Severity, text: &str) -> String {
+    wrap(&format!("{:STATUS_COLUMNS$}", status.as_str()), STATUS_COLUMNS, text)
+}
+
+/// Returns a number with a noun in its singular or regular plural.
+pub(crate) fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// Returns the start of a text on one line.

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use model::printable;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::table;
+use crate::text::{fitted_table, list, wrap};
 
 /// Endpoints of one caller that the text shows.
 const SHOWN_ENDPOINTS_MAX: usize = 3;
@@ -161,20 +160,24 @@ fn table_of(callers: &[CallerLoad]) -> String {
             rows.push(cells.iter().map(|cell| format!("  {cell}")).collect());
         }
     }
-    table(&["Requests/s", "Watches", "Rejected/s", "Caller and endpoints"], &rows)
+    fitted_table(&["Requests/s", "Watches", "Rejected/s", "Caller and endpoints"], &rows)
 }
 
 impl fmt::Display for TopCallers {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let servers = self.agents.join(", ");
-        writeln!(out, "Callers of the servers ({servers}) in the last {}s:", self.window_seconds)?;
+        let title = format!(
+            "Callers of the servers ({}) in the last {}s:",
+            list(&self.agents),
+            self.window_seconds
+        );
+        writeln!(out, "{}", wrap("", 0, &title))?;
         writeln!(out, "{}", table_of(&self.callers))?;
         if !self.local_callers.is_empty() {
             writeln!(out, "\nCallers of this client agent:\n{}", table_of(&self.local_callers))?;
         }
         self.unreachable
             .iter()
-            .try_for_each(|server| writeln!(out, "\nNot included: {}", printable::line(server)))
+            .try_for_each(|server| writeln!(out, "\n{}", wrap("Not included: ", 4, server)))
     }
 }
 

@@ -82,7 +82,7 @@ impl DnsServer {
                 name: question.name.to_string(),
                 agent: self.node.to_string(),
                 instances,
-                notes: Vec::new(),
+                ..DnsExplanation::default()
             };
             explanation.notes = self.notes(&explanation);
             Ok(explanation)
@@ -182,6 +182,12 @@ fn instance(row: &CheckServiceNode, exclusions: Vec<Exclusion>) -> DnsInstance {
         id: row.service.id.to_string(),
         address: address_of(row).to_owned(),
         exclusions,
+        service: row.service.service.to_string(),
+        datacenter: if row.service.peer_name.is_empty() {
+            row.node.datacenter.clone()
+        } else {
+            String::new()
+        },
     }
 }
 
@@ -329,6 +335,7 @@ impl Explainer<'_> {
             id: String::new(),
             address: found.node.address.clone(),
             exclusions: Vec::from_iter(exclusion),
+            ..DnsInstance::default()
         }])
     }
 

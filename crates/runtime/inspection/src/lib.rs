@@ -116,6 +116,7 @@ impl Collector<'_> {
                 is_hidden: !is_server
                     && member.name != own.name
                     && !can_read(caller, &member.name, ""),
+                sync_report: member_tags::sync_report(member).unwrap_or_default(),
                 consul_version: version.map(str::to_owned),
             }
         }))

@@ -1,5 +1,6 @@
 //! Reports of this server for `consul troubleshoot cluster` and `consul operator top`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use budget::RequestContext;
@@ -7,13 +8,38 @@ use diagnostics::evidence::{RefusalKind, ServerReport};
 use inspection::Inspector;
 use model::{Node, Registration, Token};
 use server::request::{Cluster, ErrorKind, RequestError, Response, Write};
+use verdict::sync::SyncReports;
 
 use crate::server::{Attempt, Server};
 
 /// Time for which a denied update is reported. Anti-entropy repeats it within two minutes.
 const DENIAL_AGE_MAX: Duration = Duration::from_secs(130);
 
+/// Interval at which the facts for verdicts are updated.
+const OBSERVATION_INTERVAL: Duration = Duration::from_secs(1);
+
 impl Server {
+    /// Supplies verdicts with the reports of agents and the ages of checks, until it is canceled.
+    pub async fn observe_health(&self, lan: &serf::Pool) {
+        let start = tokio::time::Instant::now();
+        let (mut members, mut reports) = (Arc::default(), SyncReports::default());
+        loop {
+            let current = lan.members();
+            if !Arc::ptr_eq(&current, &members) {
+                reports = serf::member_tags::sync_reports(&current);
+                members = current;
+            }
+            let raft = &self.raft;
+            let is_current = raft.has_leader() && !raft.is_lagging() && !raft.lacks_state();
+            self.shared.observe(
+                is_current.then(|| raft.reader().view()).as_deref(),
+                reports.clone(),
+                start.elapsed(),
+            );
+            tokio::time::sleep(OBSERVATION_INTERVAL).await;
+        }
+    }
+
     /// Responds to [`Cluster::Report`] and [`Cluster::Callers`].
     pub(crate) async fn inspect(
         &self,
@@ -59,6 +85,14 @@ impl Server {
         ServerReport {
             leader: leader.and_then(|(id, _)| members.iter().find(|it| it.id == id)).map(name),
             voters: members.iter().filter(|it| it.is_voter).map(name).collect(),
+            id: raft.id().to_string(),
+            cluster: raft.cluster().map(|it| it.to_string()),
+            voter_ids: members
+                .iter()
+                .filter(|it| it.is_voter)
+                .map(|it| it.id.to_string())
+                .collect(),
+            expected_servers: self.directory.server(&raft.id()).map_or(0, |it| it.expect as usize),
             bootstrap_obstacle: self.bootstrap_obstacle.lock().clone(),
             applied_index: raft.applied_index(),
             is_lagging: raft.is_lagging() || raft.lacks_state(),

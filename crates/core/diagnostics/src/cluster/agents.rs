@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use verdict::sync::SyncFailure;
+
 use super::finding::Finding;
-use super::network::shown;
+use super::network::outdated;
 use super::servers;
 use crate::Severity::{Critical, Warning};
 use crate::evidence::{Evidence, RefusalKind};
@@ -83,7 +85,7 @@ pub(super) fn gossip_keys(evidence: &Evidence) -> Vec<Finding> {
         None if evidence.reports.iter().all(|it| it.gossip_keys.is_empty()) => {
             Finding::passing("Gossip is not encrypted.")
         }
-        None => Finding::passing("The keys match, and no agent was refused for its key."),
+        None => Finding::passing("The checked keys match, and no agent was refused for its key."),
     });
     findings
 }
@@ -108,9 +110,10 @@ pub(super) fn certificates(evidence: &Evidence) -> Vec<Finding> {
     }
     let all = evidence.reports.iter().flat_map(|it| &it.certificates);
     findings.push(match all.map(|it| it.seconds_left).min() {
-        Some(left) => {
-            Finding::passing(format!("The first certificate expires in {}.", duration(left)))
-        }
+        Some(left) => Finding::passing(format!(
+            "The first certificate expires in {}. Only files were checked.",
+            duration(left)
+        )),
         None => Finding::passing("No certificate files are configured."),
     });
     findings
@@ -122,7 +125,7 @@ pub(super) fn clocks(evidence: &Evidence) -> Vec<Finding> {
     let mut offsets = Vec::from_iter(of_servers.map(|it| it.clock_offset_ms));
     offsets.sort_unstable();
     let median = offsets.get(offsets.len() / 2).copied().unwrap_or_default();
-    let mut findings = vec![Finding::passing("The clocks agree.")];
+    let mut findings = vec![Finding::passing("The clocks of the checked agents agree.")];
     for report in &evidence.reports {
         let offset = report.clock_offset_ms.abs_diff(median);
         if offset >= CLOCK_OFFSET_MS_MAX {
@@ -143,15 +146,14 @@ pub(super) fn clocks(evidence: &Evidence) -> Vec<Finding> {
 pub(super) fn versions(evidence: &Evidence) -> Vec<Finding> {
     let reported = evidence.reports.iter().map(|it| (it.node.as_str(), it.version.clone()));
     let of_consul = evidence.members.iter().filter(|it| !it.has_failed).filter_map(|it| {
-        let name = if it.is_hidden { &it.address } else { &it.name };
-        Some((name.as_str(), format!("Consul {}", it.consul_version.as_ref()?)))
+        Some((it.shown_name(), format!("Consul {}", it.consul_version.as_ref()?)))
     });
     let levels = servers::reports(evidence)
         .map(|(node, it)| (node, format!("feature level {}", it.supported_level)));
     let remedy = "Complete the upgrade, the servers first. New features wait for the last server.";
     vec![match differences(reported.chain(of_consul)).or_else(|| differences(levels)) {
         Some(all) => Finding::new(Warning, "", format!("The versions differ: {all}."), remedy),
-        None => Finding::passing("The versions match."),
+        None => Finding::passing("The versions of the checked agents match."),
     }]
 }
 
@@ -161,12 +163,13 @@ pub(super) fn members(evidence: &Evidence) -> Vec<Finding> {
     let remedy = "Its services can be missing or outdated, and its log names them. Give it a token that may \
                   write its node (`consul acl set-agent-token agent`), and register services with valid tokens.";
     findings.extend(refusals(evidence, RefusalKind::Token, "the catalog updates", remedy));
+    findings.extend(outdated(evidence, |failure| failure != SyncFailure::Unreachable));
     let failed =
         Vec::from_iter(evidence.members.iter().filter(|it| it.has_failed && !it.is_server));
     findings.push(if failed.is_empty() {
         Finding::passing("No client agent has failed or was refused.")
     } else {
-        let names = list(failed.iter().map(|it| shown(evidence, &it.name)));
+        let names = list(failed.iter().map(|it| it.shown_name()));
         let cause = format!("These client agents have failed, so their services get no traffic: {names}.");
         let remedy = "Start them, or repair their network. Remove those that will not return with `consul force-leave`.";
         Finding::new(Warning, "", cause, remedy)
@@ -175,7 +178,8 @@ pub(super) fn members(evidence: &Evidence) -> Vec<Finding> {
 }
 
 pub(super) fn load(evidence: &Evidence) -> Vec<Finding> {
-    let mut findings = vec![Finding::passing("No requests are refused because of load.")];
+    let mut findings =
+        vec![Finding::passing("The checked agents refuse no requests because of load.")];
     for report in evidence.reports.iter().filter(|it| it.throttled_per_second > 0.0) {
         let cause = format!(
             "{} refuses {:.2} requests per second because of overload or a limit.",

@@ -2,11 +2,14 @@
 
 use std::fmt;
 
-use model::printable;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Severity;
+use crate::text::{STATUS_COLUMNS, with_status, wrap};
+
+/// Width of a topic and the space after it.
+const TOPIC_COLUMNS: usize = 14;
 
 /// Diagnosis of a datacenter.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -57,21 +60,24 @@ impl Finding {
 impl fmt::Display for Diagnosis {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         for same in self.findings.chunk_by(|a, b| a.cause == b.cause) {
-            let Finding { status, cause, remedy, .. } = &same[0];
-            let [cause, remedy] = [cause, remedy].map(|it| printable::line(it));
-            let mut topic = Vec::from_iter(same.iter().map(|it| it.topic.as_str())).join(", ");
+            let Finding { topic, status, cause, remedy, .. } = &same[0];
+            let indent = STATUS_COLUMNS + TOPIC_COLUMNS;
             if same.len() > 1 {
-                topic.push(':');
+                let topics = Vec::from_iter(same.iter().map(|it| it.topic.as_str())).join(", ");
+                writeln!(out, "{}", with_status(*status, &format!("{topics}: {cause}")))?;
+            } else {
+                let start = format!("{:STATUS_COLUMNS$}{topic:TOPIC_COLUMNS$}", status.as_str());
+                writeln!(out, "{}", wrap(&start, indent, cause))?;
             }
-            writeln!(out, "{:9} {topic:13} {cause}", status.as_str())?;
             if !remedy.is_empty() {
-                writeln!(out, "{:23} Remedy: {remedy}", "")?;
+                writeln!(out, "{}", wrap(&format!("{:indent$}Remedy: ", ""), indent, remedy))?;
             }
         }
-        writeln!(
-            out,
-            "\nChecked from {}. Other client agents were checked as the servers see them.",
+        let scope = format!(
+            "Checked from {}. Other client agents were checked as gossip and the servers see them. \
+             `consul services health` checks the services.",
             self.agent
-        )
+        );
+        writeln!(out, "\n{}", wrap("", 0, &scope))
     }
 }

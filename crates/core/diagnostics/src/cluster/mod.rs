@@ -6,6 +6,7 @@
 
 mod agents;
 mod finding;
+mod identity;
 mod network;
 mod servers;
 #[cfg(test)]

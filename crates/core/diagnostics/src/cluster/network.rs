@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use verdict::sync::SyncFailure;
+
 use super::finding::Finding;
 use super::servers::is_down;
 use crate::Severity::Warning;
 use crate::evidence::{BrokenLink, Evidence, Port};
+use crate::health::outdated_status;
 use crate::text::list;
 
 /// Broken link, with the node name of the agent that has reported it.
@@ -32,8 +35,11 @@ const PORTS: [(Port, &str, &str); 3] = [
 ];
 
 pub(super) fn links(evidence: &Evidence) -> Vec<Finding> {
-    let mut findings =
-        vec![Finding::passing("The RPC and gossip ports respond, and UDP probes are answered.")];
+    let mut findings = vec![Finding::passing(if evidence.reports.len() > 1 {
+        "The ports of the servers respond to the checked agents."
+    } else {
+        "No other server exists, and gossip has found no blocked port."
+    })];
     for (port, protocol, remedy) in PORTS {
         let all = evidence
             .reports
@@ -62,7 +68,21 @@ pub(super) fn links(evidence: &Evidence) -> Vec<Finding> {
             ));
         }
     }
+    findings.extend(outdated(evidence, |failure| failure == SyncFailure::Unreachable));
     findings
+}
+
+/// Returns a finding for each selected cause for which agents cannot write to the catalog.
+pub(super) fn outdated(evidence: &Evidence, is_selected: fn(SyncFailure) -> bool) -> Vec<Finding> {
+    let mut agents = BTreeMap::<SyncFailure, Vec<&str>>::new();
+    for member in &evidence.members {
+        for failure in member.sync_report.failures().filter(|it| is_selected(*it)) {
+            agents.entry(failure).or_default().push(member.shown_name());
+        }
+    }
+    Vec::from_iter(agents.into_iter().map(|(failure, agents)| {
+        Finding::new(Warning, "", outdated_status(&list(agents), failure.cause()), failure.remedy())
+    }))
 }
 
 /// Returns the node with the most broken links, which is their likely cause. In a tie, the

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::finding::Finding;
+use super::identity::{are_separate, mismatch, separate_clusters};
 use crate::Severity::{Critical, Unknown, Warning};
 use crate::evidence::{Evidence, NoReport, ServerReport};
 use crate::text::list;
@@ -21,9 +22,13 @@ pub(super) fn reports(evidence: &Evidence) -> impl Iterator<Item = (&str, &Serve
     evidence.reports.iter().filter_map(|it| Some((it.node.as_str(), it.server.as_ref()?)))
 }
 
-/// Returns the report of the leader, or else the best informed one.
+/// Returns the report of the leader, or else the best informed one. A server that collects the
+/// evidence chooses within its own cluster.
 fn authority(evidence: &Evidence) -> Option<&ServerReport> {
-    let best = reports(evidence).max_by_key(|(node, it)| {
+    let own = reports(evidence).find(|(node, _)| *node == evidence.collector);
+    let related =
+        reports(evidence).filter(|(_, it)| own.is_none_or(|(_, own)| !are_separate(own, it)));
+    let best = related.max_by_key(|(node, it)| {
         (it.leader.as_deref() == Some(*node), it.leader.is_some(), it.applied_index)
     });
     best.map(|(_, server)| server)
@@ -51,15 +56,7 @@ pub(super) fn quorum(evidence: &Evidence) -> Vec<Finding> {
         Some(server) => leadership(evidence, server),
         None => without_servers(evidence),
     }];
-    let leaders = reports(evidence).filter(|(node, it)| it.leader.as_deref() == Some(*node));
-    let leaders = Vec::from_iter(leaders);
-    if let [(first, a), (second, b), ..] = leaders[..]
-        && !a.voters.iter().any(|voter| b.voters.contains(voter))
-    {
-        let cause = format!("{first} and {second} lead separate clusters.");
-        let remedy = "Keep one of them: see \"Servers of different clusters\" in docs/operations/recovery.md.";
-        findings.push(Finding::new(Critical, "", cause, remedy));
-    }
+    findings.extend(separate_clusters(evidence));
     for name in unchecked(evidence) {
         let reason = evidence.missing.get(name).map_or("gossip does not know it", NoReport::reason);
         findings.push(if is_down(evidence, name) {
@@ -101,15 +98,19 @@ fn without_servers(evidence: &Evidence) -> Finding {
 fn leadership(evidence: &Evidence, server: &ServerReport) -> Finding {
     let voters = server.voters.len();
     let needed = voters / 2 + 1;
-    let silent = Vec::from_iter(server.voters.iter().filter(|it| !responds(evidence, it)));
+    let silent =
+        Vec::from_iter(server.voters.iter().enumerate().filter_map(
+            |(position, name)| match mismatch(evidence, server, position) {
+                Some(reason) => Some(format!("{name} (which {reason})")),
+                None => (!responds(evidence, name)).then(|| name.clone()),
+            },
+        ));
     let responding = voters - silent.len();
     let count = format!("{responding} of {voters} voters respond, and a majority is {needed}");
     let (status, cause, remedy) = match &server.leader {
-        Some(leader) if silent.is_empty() => {
-            return Finding::passing(format!("{leader} is the leader. {count}."));
-        }
+        Some(leader) if silent.is_empty() => return tolerance(server, &format!("{leader} is the leader. {count}.")),
         Some(leader) => (
-            Warning,
+            if responding < needed { Critical } else { Warning },
             format!("{leader} is the leader, but only {count}."),
             format!("Restart no other server before you have repaired {}.", list(silent)),
         ),
@@ -135,6 +136,23 @@ fn leadership(evidence: &Evidence, server: &ServerReport) -> Finding {
     Finding::new(status, "", cause, &remedy)
 }
 
+/// Checks that a cluster whose voters all respond survives a failure. Autopilot removes dead
+/// servers, so a cluster can shrink without a silent voter.
+fn tolerance(server: &ServerReport, state: &str) -> Finding {
+    match server.voters.len() {
+        3.. => Finding::passing(state),
+        1 if server.expected_servers <= 1 => Finding::passing(format!(
+            "{state} It is configured as a single server, without redundancy."
+        )),
+        _ => {
+            let cause = format!("{state} The failure of one server stops the cluster.");
+            let remedy =
+                "Add servers until three vote. For a single server, set bootstrap_expect to 1.";
+            Finding::new(Warning, "", cause, remedy)
+        }
+    }
+}
+
 pub(super) fn replication(evidence: &Evidence) -> Vec<Finding> {
     let Some(leader) = authority(evidence).filter(|it| it.leader.is_some()) else {
         return vec![Finding::new(Unknown, "", "Not checked without a leader.".to_owned(), "")];
@@ -145,6 +163,16 @@ pub(super) fn replication(evidence: &Evidence) -> Vec<Finding> {
         let cause = format!("{node} does not keep up with the leader, and lacks {behind} entries.");
         let remedy = "Check its disk, its CPU and its link to the leader. A new server catches up by itself.";
         findings.push(Finding::new(Warning, node, cause, remedy));
+    }
+    for (node, server) in reports(evidence).filter(|(_, it)| !it.is_lagging) {
+        if are_separate(leader, server) {
+            let cause = format!("Not checked on {node}, which belongs to another cluster.");
+            findings.push(Finding::new(Unknown, node, cause, ""));
+        } else if server.leader.is_none() {
+            let cause = format!("{node} follows no leader, so it receives no data.");
+            let remedy = "Read its log, and the log of the leader. A new server joins by itself.";
+            findings.push(Finding::new(Warning, node, cause, remedy));
+        }
     }
     for node in &leader.diverged {
         let cause = format!("The data of {node} differs from the data of the other servers.");
@@ -186,7 +214,12 @@ pub(super) fn disks(evidence: &Evidence) -> Vec<Finding> {
 pub(super) fn quota(evidence: &Evidence) -> Vec<Finding> {
     // The quota of the leader applies.
     let Some(server) = authority(evidence) else { return Vec::new() };
-    let percent = server.state_bytes.saturating_mul(100) / server.quota_bytes.max(1);
+    let percent_on =
+        |it: &ServerReport| server.state_bytes.saturating_mul(100) / it.quota_bytes.max(1);
+    let percent = percent_on(server);
+    let smallest = reports(evidence)
+        .filter(|(node, _)| server.voters.iter().any(|it| it == node))
+        .min_by_key(|(_, it)| it.quota_bytes);
     let cause =
         format!("The data ({} KiB) uses {percent}% of its quota.", server.state_bytes >> 10);
     let remedy = "At the quota, writes that add data fail. Delete data (`consul snapshot inspect` shows \
@@ -194,6 +227,12 @@ pub(super) fn quota(evidence: &Evidence) -> Vec<Finding> {
     vec![match percent {
         QUOTA_CRITICAL_PERCENT.. => Finding::new(Critical, "", cause, remedy),
         QUOTA_WARNING_PERCENT.. => Finding::new(Warning, "", cause, remedy),
-        _ => Finding::passing(cause),
+        _ => match smallest.map(|(node, it)| (node, percent_on(it))) {
+            Some((node, percent @ QUOTA_WARNING_PERCENT..)) => {
+                let cause = format!("{cause} If {node} becomes the leader, it uses {percent}%.");
+                Finding::new(Warning, node, cause, remedy)
+            }
+            _ => Finding::passing(cause),
+        },
     }]
 }

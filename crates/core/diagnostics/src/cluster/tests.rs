@@ -1,6 +1,7 @@
 //! Tests of the rules, each with the evidence of one fault.
 
 use model::Timestamp;
+use verdict::sync::SyncReport;
 
 use super::*;
 use crate::evidence::{AgentReport, BrokenLink, Certificate, Member, Port, ServerReport};
@@ -67,9 +68,24 @@ fn one_fault_gives_one_finding_with_a_remedy() {
             block(it, Port::GossipUdp, &[(0, "b"), (1, "a"), (2, "a")]);
         }),
         ("separate clusters", |it| {
-            server(it, 0).voters.pop();
+            server(it, 0).voters.truncate(1);
             server(it, 2).voters = vec!["c".into()];
             server(it, 2).leader = Some("c".into());
+        }),
+        ("c follows no leader", |it| server(it, 2).leader = None),
+        ("only 2 of 3 voters", |it| server(it, 2).voters.clear()),
+        ("only 2 of 3 voters", |it| {
+            server(it, 0).voter_ids = ["1", "2", "3"].map(str::to_owned).into();
+            server(it, 2).id = "new".into();
+        }),
+        ("failure of one server stops", |it| server(it, 0).voters.truncate(2)),
+        ("If b becomes the leader, it uses 100%", |it| {
+            server(it, 0).state_bytes = 50;
+            server(it, 1).quota_bytes = 50;
+        }),
+        ("the agent of client cannot reach the RPC port", |it| {
+            let sync_report = SyncReport::from_tag("unreachable");
+            it.members.push(Member { name: "client".into(), sync_report, ..Member::default() });
         }),
         ("no traffic: 10.0.0.1.", |it| {
             let member =
@@ -113,4 +129,47 @@ fn a_slow_response_is_no_clock_offset() {
         report.clock_offset_ms
     });
     assert_eq!(offsets, [0, 15_000, -10_000]);
+}
+
+#[test]
+fn a_single_server_only_passes_if_it_is_deliberate() {
+    let mut evidence = healthy();
+    evidence.reports.truncate(1);
+    server(&mut evidence, 0).voters.truncate(1);
+    for (expected, status) in [(1, Severity::Passing), (3, Severity::Warning)] {
+        server(&mut evidence, 0).expected_servers = expected;
+        assert_eq!(diagnose(&evidence).status, status);
+    }
+}
+
+#[test]
+fn a_wiped_server_whose_name_is_in_two_clusters_only_votes_in_one() {
+    for reports_cluster in [true, false] {
+        let sides = [("a", "abc"), ("b", "abc"), ("c", "cde"), ("d", "cde"), ("e", "cde")];
+        let reports = sides.map(|(node, voters)| {
+            let server = ServerReport {
+                leader: Some(voters[..1].to_owned()),
+                voters: voters.chars().map(String::from).collect(),
+                cluster: reports_cluster.then(|| voters.to_owned()),
+                ..ServerReport::default()
+            };
+            AgentReport { node: node.into(), server: Some(server), ..AgentReport::default() }
+        });
+        for collector in ["a", "e"] {
+            let evidence = Evidence {
+                collector: collector.into(),
+                reports: reports.to_vec(),
+                ..Evidence::default()
+            };
+            let diagnosis = diagnose(&evidence);
+            let text = diagnosis.to_string();
+            assert_eq!(diagnosis.status, Severity::Critical);
+            assert!(
+                text.contains("separate clusters: a, b; c, d, e.") && !text.contains("3 of 3"),
+                "{text}"
+            );
+            assert_eq!(text.contains("only 2 of 3"), collector == "a", "{text}");
+            assert!(text.lines().all(|line| line.len() <= crate::text::COLUMNS), "{text}");
+        }
+    }
 }
