@@ -81,6 +81,12 @@ it("lists services without a healthy instance first, with their own mark", async
   assert.equal(await view.row("web").count(), 0);
 });
 
+it("names a route that has no healthy target", async () => {
+  await view.goto("dc1/services/redirected");
+  await view.page.getByText("down: a routing problem").waitFor();
+  await view.page.getByText("the calls go to all-paths, which has no healthy instance").waitFor();
+});
+
 it("does not blame a node for its services", async () => {
   await view.goto("dc1/nodes");
   await view.row("node-b").getByText("2 of 8 services failing").waitFor();

@@ -26,7 +26,8 @@ async function fill() {
   const service = (definition) => agent.put("/v1/agent/service/register", definition);
   const ttl = (CheckID, more) => ({ Name: "Answers", CheckID, TTL: "1h", ...more });
   await service({ Name: "web", Port: 80, Tags: ["public", "v1"], Meta: { team: "shop" }, Checks: [ttl("web-ttl", { Status: "passing", Notes: "By the clock" })] });
-  await service({ ID: "web-2", Name: "web", Port: 81, Tags: ["public", "v2"], Checks: [ttl("web2-ttl")] });
+  await service({ ID: "web-2", Name: "web", Port: 81, Tags: ["public", "v2"], Checks: [ttl("web2-ttl", { Status: "passing" })] });
+  await agent.put("/v1/agent/check/fail/web2-ttl");
   for (const [Name, Port, tag] of [["api", 8080, "rust"], ["orders", 8081, "java"], ["postgres", 5432, "primary"], ["search", 9200, "go"]]) {
     await service({ Name, Port, Tags: [tag], Checks: [ttl(`${Name}-ttl`, { Status: Name === "search" ? "warning" : "passing" })] });
   }

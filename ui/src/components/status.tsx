@@ -5,11 +5,12 @@ import type { Health as Status, ServiceHealth } from "../core/schema";
 
 export type { Status };
 
-const SIGNS: Record<Status, string> = { passing: "✓", warning: "!", unknown: "?", degraded: "◐", critical: "✕", maintenance: "‖", none: "–" };
+const SIGNS: Record<Status, string> = { passing: "✓", warning: "!", unknown: "?", outdated: "?", degraded: "◐", critical: "✕", maintenance: "‖", none: "–" };
 const WORDS: Record<Status, string> = {
   passing: "passing",
   warning: "warning",
-  unknown: "unknown: your token cannot read its sidecars",
+  unknown: "unknown",
+  outdated: "outdated",
   degraded: "degraded",
   critical: "critical",
   maintenance: "in maintenance",
@@ -32,18 +33,45 @@ export function worst(checks: CheckLike[]): Status {
 
 /** Explains the health of a service: `down: 0 of 3 healthy, 3 with a failing sidecar`. */
 export function describe(service: ServiceHealth): string {
-  if (service.Healthy === service.Instances || service.Health === "maintenance") return WORDS[service.Health];
-  const parts = [`${service.HasHiddenSidecars ? "at most " : ""}${service.Healthy} of ${service.Instances} healthy`];
+  const word = service.Health === "critical" ? "down" : WORDS[service.Health];
+  if (service.Health === "maintenance") return word;
+  const parts = [];
+  if (service.Healthy < service.Instances) parts.push(`${service.HasHiddenSidecars ? "at most " : ""}${service.Healthy} of ${service.Instances} healthy`);
+  else if (service.HasHiddenSidecars) parts.push("your token cannot read its sidecars");
   if (service.FailingSidecars.length > 0) parts.push(`${service.FailingSidecars.length} with a failing sidecar`);
+  if (service.Outdated) parts.push(`${service.Outdated.length} without a current status`);
+  if (service.Starting) parts.push(`${service.Starting.length} starting`);
   if (service.InMaintenance > 0) parts.push(`${service.InMaintenance} in maintenance`);
-  return `${service.Health === "critical" ? "down" : "degraded"}: ${parts.join(", ")}`;
+  if (service.Routing) parts.push(service.Routing.length > 1 ? "routing problems" : "a routing problem");
+  return parts.length > 0 ? `${word}: ${parts.join(", ")}` : word;
 }
 
-export const RANK: Record<Status, number> = { critical: 0, maintenance: 1, degraded: 2, warning: 3, unknown: 4, none: 5, passing: 6 };
+/** Returns the causes of a verdict that no check shows: routes, and agents that cannot deliver a status. */
+export function causesOf({ Routing = [], Outdated = [] }: ServiceHealth): string[] {
+  const ofAgents = [...Map.groupBy(Outdated, (instance) => instance.Cause)].map(([cause, instances]) => {
+    const [first, ...others] = new Set(instances.map((instance) => instance.Agent));
+    return `The agent of ${first}${others.length > 0 ? ` (and of ${others.length} more)` : ""} ${cause}.`;
+  });
+  return [...Routing.map((problem) => `Routing: ${problem.Cause}.`), ...ofAgents];
+}
+
+/** Returns a lookup for the instances whose own checks do not show their health. */
+export function overrides(services: ServiceHealth[]): (node: string, id: string) => { status: Status; text: string } | undefined {
+  const all = new Map<string, { status: Status; text: string }>();
+  for (const { WarningSidecars = [], FailingSidecars, Outdated = [] } of services.filter((service) => !service.Peer)) {
+    for (const { Node, ID } of WarningSidecars) all.set(`${Node}/${ID}`, { status: "warning", text: "its sidecar has a warning" });
+    for (const { Node, ID } of FailingSidecars) all.set(`${Node}/${ID}`, { status: "critical", text: "its sidecar is failing" });
+    for (const { Node, ID } of Outdated) all.set(`${Node}/${ID}`, { status: "outdated", text: "its status is outdated" });
+  }
+  return (node, id) => all.get(`${node}/${id}`);
+}
+
+export const RANK: Record<Status, number> = { critical: 0, maintenance: 1, degraded: 2, outdated: 3, warning: 4, unknown: 5, none: 6, passing: 7 };
 
 export const HEALTH_CHOICES = [
   { value: "", text: "Any health" },
   { value: "critical", text: "Critical" },
+  { value: "outdated", text: "Outdated" },
   { value: "warning", text: "Warning" },
   { value: "maintenance", text: "In maintenance" },
   { value: "passing", text: "Passing" },

@@ -29,6 +29,9 @@ let waiting = 0;
 /** Endpoints whose results any check in the catalog can change, and the minimum interval of their queries in milliseconds. */
 const SUMMARIES = /^\/v1\/(internal\/ui\/|history)/;
 const SUMMARY_INTERVAL = 1_000;
+/** Endpoints whose results also change without a new index, because agents report an outdated status through gossip. */
+const VERDICTS = /^\/v1\/internal\/ui\/(service-health|node-health|overview|topology)/;
+const VERDICT_WAIT = "10s";
 
 function pause(time: number, signal: AbortSignal): Promise<void> {
   return new Promise((done) => {
@@ -64,7 +67,7 @@ async function change<T>(path: string, params: Params, index: number, signal: Ab
   document.addEventListener("visibilitychange", leave);
   waiting++;
   try {
-    return await request<T>(path, { ...params, index, wait: WAIT }, AbortSignal.any([signal, out.signal]));
+    return await request<T>(path, { ...params, index, wait: VERDICTS.test(path) ? VERDICT_WAIT : WAIT }, AbortSignal.any([signal, out.signal]));
   } catch (error) {
     if (out.signal.aborted) return undefined;
     throw error;
@@ -109,7 +112,7 @@ export async function follow<T>(
       if (!answer) continue;
       const blocks = answer.index > 0;
       const isChanged = answer.index !== index;
-      if (isChanged || !blocks) {
+      if (isChanged || !blocks || VERDICTS.test(path)) {
         data = answer.data;
         const age = answer.headers?.get("X-Consul-LastContact");
         await tell(Number(age) > 0 ? { data, asOf: Date.now() - Number(age) } : { data });

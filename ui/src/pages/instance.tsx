@@ -6,7 +6,7 @@ import { go, link, Link, type Route } from "../core/router";
 import type { ServiceHealth } from "../core/schema";
 import { Checks } from "../components/checks";
 import { Remove } from "../components/remove";
-import { Health, worst } from "../components/status";
+import { Health, overrides, worst } from "../components/status";
 import { Tabs } from "../components/tabs";
 import { Absent, Await, Card, Facts, Meta, Page, Tags } from "../components/common";
 import { type Instance, reach } from "./instances";
@@ -27,8 +27,8 @@ export function InstancePage({ route, name, node, id }: Props) {
   const here = live.data;
   const proxies = useSidecars(dc, name).data ?? [];
   const sidecars = here ? sidecarsOf(here, proxies) : [];
-  const health = useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc, name }).data?.[0];
-  const hasFailingSidecar = health?.FailingSidecars.some((other) => other.Node === node && other.ID === id);
+  const health = useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc, name }).data ?? [];
+  const override = overrides(health)(node, id);
   const timeline = (parts: Instance[]) => <InstanceTimeline dc={dc} name={name} node={node} id={id} parts={parts} />;
   const deregister = async () => {
     await write("PUT", "/v1/catalog/deregister", { dc }, { Datacenter: dc, Node: node, ServiceID: id });
@@ -41,7 +41,7 @@ export function InstancePage({ route, name, node, id }: Props) {
         ["Services", link(dc, ["services"])],
         [name, link(dc, ["services", name])],
       ]}
-      badges={here && (hasFailingSidecar ? <Health status="critical" text="its sidecar is failing" /> : <Health status={worst(here.Checks)} />)}
+      badges={here && (override ? <Health {...override} /> : <Health status={worst(here.Checks)} />)}
       actions={
         here && (
           <Remove

@@ -9,7 +9,7 @@ import type { Check, NodeHealth, NodeRow, NodeService } from "../core/types";
 import { Browse, compare } from "../components/browse";
 import { Checks } from "../components/checks";
 import { Row } from "../components/list";
-import { Health, RANK, worst } from "../components/status";
+import { Health, overrides, RANK, worst } from "../components/status";
 import { Tabs } from "../components/tabs";
 import { Absent, Await, Card, Empty, Facts, Page, Tags } from "../components/common";
 import { COORDINATES_INTERVAL, FailingServices, type NodeCoordinate } from "./nodes";
@@ -86,9 +86,8 @@ function NodeMeta({ meta }: { meta: Record<string, string> | null | undefined })
 function NodeServices({ route, detail, checks }: { route: Route; detail: NodeDetail; checks: Check[] }) {
   const node = detail.Node.Node;
   const services = useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc: route.datacenter });
-  const failing = (services.data ?? []).flatMap((s) => (s.Peer ? [] : s.FailingSidecars)).filter((instance) => instance.Node === node);
-  const hasFailingSidecar = (s: NodeService) => failing.some((instance) => instance.ID === s.ID);
-  const health = (s: NodeService) => (hasFailingSidecar(s) ? "critical" : worst(checks.filter((c) => !c.ServiceID || c.ServiceID === s.ID)));
+  const override = overrides(services.data ?? []);
+  const health = (s: NodeService) => override(node, s.ID)?.status ?? worst(checks.filter((c) => !c.ServiceID || c.ServiceID === s.ID));
   const byId = (a: NodeService, b: NodeService) => compare(a.ID, b.ID);
   return (
     <Browse
@@ -109,7 +108,7 @@ function NodeServices({ route, detail, checks }: { route: Route; detail: NodeDet
           badges={<Tags tags={s.Tags} />}
           detail={s.Service === s.ID ? undefined : s.Service}
           end={<Health status={health(s)} />}
-          under={hasFailingSidecar(s) ? "its sidecar is failing" : s.Port ? `port ${s.Port}` : undefined}
+          under={override(node, s.ID)?.text ?? (s.Port ? `port ${s.Port}` : undefined)}
         />
       )}
     />

@@ -12,7 +12,7 @@ import { failingSince, type History, keyOf, stateOf, timeOf } from "../core/time
 import type { Change, Token } from "../core/types";
 import { AwaitHistory, ChangeList, placeOf, shortId } from "../components/changes";
 import { Absent, Await, Card, isAnonymous, Page, plural, Problem } from "../components/common";
-import { describe, Health, Mark, type Status } from "../components/status";
+import { causesOf, describe, Health, Mark, type Status } from "../components/status";
 import { Age } from "../components/time";
 import { serviceLink } from "./instances";
 
@@ -120,14 +120,14 @@ function Failures({ dc, summary, recent }: { dc: string; summary: Summary; recen
         const { Name, Peer } = Service;
         const removal = recent.find((change) => !Peer && change.Service === Name && change.Change === "deleted");
         return (
-          <Failure key={`${Peer}/${Name}`} dc={dc} status={Service.Health} checks={Checks} current={current} removal={removal}>
+          <Failure key={`${Peer}/${Name}`} dc={dc} status={Service.Health} checks={Checks} cause={causesOf(Service)[0]} current={current} removal={removal}>
             <Link href={Peer ? serviceLink(dc, Name, Peer) : link(dc, ["services", Name], { tab: "timeline" })}>{Name}</Link>
             {Peer && <span class="tag">from peer {Peer}</span>}
             <span class={`verdict ${Service.Health}`}>{describe(Service)}</span>
           </Failure>
         );
       })}
-      {more("service", (Services.critical ?? 0) + (Services.degraded ?? 0) - FailingServices.length)}
+      {more("service", (Services.critical ?? 0) + (Services.degraded ?? 0) + (Services.outdated ?? 0) - FailingServices.length)}
       {FailingNodes.map(({ Name, Instances, Checks }) => (
         <Failure key={Name} dc={dc} status="critical" checks={Checks} current={current}>
           <Link href={link(dc, ["nodes", Name], { tab: "timeline" })}>{Name}</Link>
@@ -135,7 +135,7 @@ function Failures({ dc, summary, recent }: { dc: string; summary: Summary; recen
         </Failure>
       ))}
       {more("node", (Nodes.critical ?? 0) - FailingNodes.length)}
-      {Services.unknown && <li class="dim">The health of {plural(Services.unknown, "service")} is unknown, because your token cannot read the sidecars.</li>}
+      {Services.unknown && <li class="dim">The health of {plural(Services.unknown, "service")} is unknown, because your token cannot read the sidecars or the targets of routes.</li>}
     </ul>
   );
 }
@@ -144,6 +144,8 @@ interface FailureProps {
   dc: string;
   status: Status;
   checks: FailingCheck[];
+  /** Cause that no check shows. */
+  cause?: string | undefined;
   /** Changes with which the failing checks of the datacenter got their status. */
   current: History | undefined;
   /** Last deregistration of an instance. A service also goes down when it loses its last healthy instance. */
@@ -151,7 +153,7 @@ interface FailureProps {
   children: ComponentChildren;
 }
 
-function Failure({ dc, status, checks, current, removal, children }: FailureProps) {
+function Failure({ dc, status, checks, cause, current, removal, children }: FailureProps) {
   // In a large incident, the list for the datacenter is truncated. The missing checks then need their own queries.
   const listed = new Set(current?.changes.map((change) => keyOf(change.Node, change.Name)));
   const missing = current?.next ? checks.filter((check) => !listed.has(keyOf(check.Node, check.CheckID))) : [];
@@ -167,6 +169,7 @@ function Failure({ dc, status, checks, current, removal, children }: FailureProp
           {children}
           <div class="detail age">{since === undefined ? current && "start unknown" : <>for <Age time={since} /></>}</div>
         </div>
+        {cause && <div class="detail">{cause}</div>}
         {example && (
           <div class="detail clamped" title={example.Output}>
             {example.Name || example.CheckID}

@@ -7,7 +7,7 @@ import type { ServiceHealth } from "../core/schema";
 import { dashboardOf, settings } from "../core/settings";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
-import { describe, HEALTH_CHOICES, Health, RANK, worst } from "../components/status";
+import { causesOf, describe, HEALTH_CHOICES, Health, overrides, RANK, worst } from "../components/status";
 import { Tabs } from "../components/tabs";
 import { Await, Page, plural, Tags } from "../components/common";
 import { ServiceMetrics } from "./service-metrics";
@@ -47,6 +47,7 @@ export function Service({ route, name }: { route: Route; name: string }) {
         </>
       }
     >
+      {health && causesOf(health).map((cause) => <p class={`verdict ${health.Health}`}>{cause}</p>)}
       <Tabs
         route={route}
         tabs={[
@@ -66,9 +67,8 @@ export function Service({ route, name }: { route: Route; name: string }) {
 const byId = (a: Instance, b: Instance) => compare(a.Service.ID, b.Service.ID) || compare(a.Node.Node, b.Node.Node);
 
 function Instances({ route, name, live, health }: { route: Route; name: string; live: Live<Instance[]>; health: ServiceHealth | undefined }) {
-  const failing = new Set(health?.FailingSidecars.map(({ Node, ID }) => `${Node}/${ID}`));
-  const hasFailingSidecar = (i: Instance) => failing.has(`${i.Node.Node}/${i.Service.ID}`);
-  const statusOf = (i: Instance) => (hasFailingSidecar(i) ? "critical" : worst(i.Checks));
+  const override = overrides(health ? [health] : []);
+  const statusOf = (i: Instance) => override(i.Node.Node, i.Service.ID)?.status ?? worst(i.Checks);
   return (
     <Browse
       nouns="instances"
@@ -91,7 +91,7 @@ function Instances({ route, name, live, health }: { route: Route; name: string; 
           badges={<Tags tags={i.Service.Tags} />}
           detail={`${reach(i)} on ${i.Node.Node}${i.Service.Proxy?.DestinationServiceID ? `, for ${i.Service.Proxy.DestinationServiceID}` : ""}`}
           end={<Health status={statusOf(i)} />}
-          under={hasFailingSidecar(i) ? "its sidecar is failing" : plural(i.Checks.length, "check")}
+          under={override(i.Node.Node, i.Service.ID)?.text ?? plural(i.Checks.length, "check")}
         />
       )}
     />

@@ -10,7 +10,7 @@ import { type Choice, Page, plural, Tags } from "../components/common";
 import { serviceLink } from "./instances";
 
 const byName = (a: ServiceHealth, b: ServiceHealth) => compare(a.Name, b.Name) || compare(a.Peer ?? "", b.Peer ?? "");
-const healthyShare = (service: ServiceHealth) => service.Healthy / service.Instances;
+const healthyShare = (service: ServiceHealth) => service.Healthy / Math.max(service.Instances, 1);
 const HEALTH = HEALTH_CHOICES.flatMap((choice) => (choice.value === "critical" ? [{ ...choice, text: "Down" }, { value: "degraded", text: "Degraded" }] : [choice]));
 const KINDS: (Choice & { fits: (service: ServiceHealth) => boolean })[] = [
   { value: "", text: "All but sidecars", fits: () => true },

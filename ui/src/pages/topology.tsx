@@ -64,7 +64,7 @@ function Neighbor({ dc, other }: { dc: string; other: Connection }) {
         {!other.Health && <span class="tag">{remote || "no visible instances"}</span>}
         {other.Health === "critical" && <Chip status="critical">down</Chip>}
         {other.Health === "unknown" && <Chip status="none">sidecars hidden</Chip>}
-        {other.Health === "degraded" && <Chip status="warning">degraded</Chip>}
+        {(other.Health === "degraded" || other.Health === "outdated") && <Chip status="warning">{other.Health}</Chip>}
       </div>
       <div class="detail">
         {ORIGINS[other.Origin]} {other.Verdict && <Verdict dc={dc} verdict={other.Verdict} />}
