@@ -9,7 +9,7 @@ use kube::ResourceExt as _;
 use kubernetes_catalog::cached_pod::CachedPod;
 use kubernetes_catalog::catalog_diff::CatalogDiff;
 use kubernetes_catalog::mesh_index::MeshIndex;
-use kubernetes_catalog::pods::LABEL;
+use kubernetes_catalog::pods::is_labeled;
 use operator_api::names::Names;
 use tokio::sync::mpsc;
 
@@ -85,10 +85,6 @@ async fn subscribe<T: Clone + Send + Sync + 'static>(
 
 fn drain<T>(changes: &mut Subscription<T>) -> impl Iterator<Item = Change<T>> {
     std::iter::from_fn(|| changes.try_recv().ok()).flatten()
-}
-
-fn is_labeled(namespace: &Namespace) -> bool {
-    namespace.labels().get(LABEL.0).is_some_and(|value| value == LABEL.1)
 }
 
 /// Returns the names of the namespaces in the mesh.

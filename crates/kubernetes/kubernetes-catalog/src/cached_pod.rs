@@ -223,6 +223,12 @@ impl CachedPod {
         serde_json::from_slice(&self.json).expect("the JSON was encoded from a Pod")
     }
 
+    /// Returns whether its addresses lead to this pod, and not to its node or to a later pod.
+    #[must_use]
+    pub fn holds_addresses(&self) -> bool {
+        self.has_own_network && self.ended.is_none()
+    }
+
     /// Returns the facts that decide about its instances; `None` if the pod uses the address of its
     /// node, or waits for a node.
     #[must_use]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
+use k8s_openapi::api::core::v1::{Namespace, Pod, PodSpec, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt as _;
@@ -143,6 +143,12 @@ pub(crate) fn lists<'a>(
         instances.insert(format!("{name}{suffix}"), list);
     }
     instances
+}
+
+/// Returns whether a namespace has the label of the mesh.
+#[must_use]
+pub fn is_labeled(namespace: &Namespace) -> bool {
+    namespace.labels().get(LABEL.0).is_some_and(|value| value == LABEL.1)
 }
 
 /// Returns whether a pod in a namespace of the mesh takes part in it.
@@ -416,7 +422,7 @@ fn routes(list: &FullList) -> Routes<'_> {
 
 /// Returns the addresses of a Service, one for each version of IP. Headless Services have none:
 /// their names lead to the addresses of the pods.
-pub(crate) fn cluster_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
+pub fn cluster_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
     let all = service
         .spec
         .iter()
@@ -427,7 +433,8 @@ pub(crate) fn cluster_addresses(service: &Service) -> impl Iterator<Item = IpAdd
 /// Returns the address and port of each endpoint of a Service's port, and whether it gets new
 /// connections. As with kube-proxy, the ready ones do, or without any those that still serve while
 /// they end. With `is_local`, this is decided for each node.
-fn endpoints<'a>(
+#[must_use]
+pub fn endpoints<'a>(
     slices: &[&'a EndpointSlice],
     port: &str,
     is_local: bool,
@@ -462,7 +469,9 @@ fn endpoints<'a>(
     chosen.collect()
 }
 
-pub(crate) fn is_tcp(protocol: Option<&str>) -> bool {
+/// Returns whether the protocol of a port is TCP, which is the default.
+#[must_use]
+pub fn is_tcp(protocol: Option<&str>) -> bool {
     protocol.is_none_or(|protocol| protocol == "TCP")
 }
 

@@ -136,7 +136,8 @@ impl Observation {
     }
 
     /// Returns whether intentions allow at least some calls.
-    pub(crate) fn allows(&self, source: &str, destination: &str) -> bool {
+    #[must_use]
+    pub fn allows(&self, source: &str, destination: &str) -> bool {
         let decisive =
             self.sources(destination).find(|it| it.name == WILDCARD || same_name(&it.name, source));
         decisive.map_or(self.settings.allows_by_default, |it| it.action != IntentionAction::Deny)

@@ -19,13 +19,7 @@ impl Check<'_> {
     }
 
     pub(crate) fn backend(&mut self, gateway: &str, service: &str) {
-        let mesh = self.mesh;
-        if service != WILDCARD
-            && self.in_mesh(service)
-            && mesh
-                .destinations(service)
-                .iter()
-                .any(|it| it.peer.is_empty() && !mesh.allows(gateway, it.service))
+        if service != WILDCARD && self.in_mesh(service) && self.mesh.denies_chain(gateway, service)
         {
             let text = format!(
                 "calls from {gateway} to {service} are denied; add an intention for the final destination"

@@ -135,6 +135,20 @@ impl Observation {
         target
     }
 
+    /// Returns whether intentions deny a caller one of the targets of a service.
+    #[must_use]
+    pub fn denies_chain(&self, caller: &str, service: &str) -> bool {
+        let targets = self.destinations(service);
+        targets.iter().any(|it| it.peer.is_empty() && !self.allows(caller, it.service))
+    }
+
+    /// Returns whether calls to a service can end at another service, datacenter or peer.
+    #[must_use]
+    pub fn leads_elsewhere(&self, service: &str) -> bool {
+        let targets = self.destinations(service);
+        targets.iter().any(|it| !self.is_local(it) || !same_name(it.service, service))
+    }
+
     /// Returns all targets at which the calls to a service can end.
     pub(crate) fn destinations<'a>(&'a self, service: &'a str) -> BTreeSet<Target<'a>> {
         let mut ends = self.split(self.routed(service));

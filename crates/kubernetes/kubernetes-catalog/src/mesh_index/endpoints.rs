@@ -116,7 +116,9 @@ fn by_address(slice: Option<&Arc<EndpointSlice>>) -> BTreeMap<&String, Vec<&Endp
     all
 }
 
-pub(super) fn service_of(slice: &EndpointSlice) -> Option<ObjectName> {
+/// Returns the Service to which a slice belongs.
+#[must_use]
+pub fn service_of(slice: &EndpointSlice) -> Option<ObjectName> {
     Some((slice.namespace()?, slice.labels().get("kubernetes.io/service-name")?.clone()))
 }
 

@@ -15,7 +15,8 @@ use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use mesh_node::routing::ServiceRoute;
 
-use self::endpoints::{EndpointIndex, is_ready, service_of};
+pub use self::endpoints::service_of;
+use self::endpoints::{EndpointIndex, is_ready};
 use self::routes::RouteIndex;
 use crate::cached_pod::CachedPod;
 use crate::identity::{Claim, Identity};
