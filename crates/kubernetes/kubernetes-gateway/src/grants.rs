@@ -1,0 +1,69 @@
+//! Permission for references to other namespaces. It is checked before the target is looked up, so a
+//! refusal does not reveal whether the target exists.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kubernetes_catalog::mesh_index::ObjectName;
+
+use crate::api::reference::{GroupKind, ObjectRef, SECRET};
+use crate::api::{GROUP, Gateway, Kind, ReferenceGrant};
+use crate::problem::{Problem, Reason};
+
+/// Grants by their namespace.
+pub(crate) struct Grants<'a>(BTreeMap<&'a str, Vec<&'a ReferenceGrant>>);
+
+impl<'a> Grants<'a> {
+    pub(crate) fn new(grants: &'a [Arc<ReferenceGrant>]) -> Self {
+        let mut by_namespace = BTreeMap::<_, Vec<_>>::new();
+        for grant in grants {
+            by_namespace.entry(grant.0.namespace()).or_default().push(&**grant);
+        }
+        Self(by_namespace)
+    }
+
+    /// Returns the Secret of a certificate, if the Gateway may use it.
+    pub(crate) fn secret(&self, gateway: &Gateway, to: &ObjectRef) -> Result<ObjectName, Problem> {
+        if to.kind_or(SECRET) != SECRET {
+            let message = format!("the certificate {} must be a Secret of the core group", to.name);
+            return Err(Reason::InvalidCertificateRef.because(message));
+        }
+        self.follow(Kind::Gateway, gateway.0.namespace(), SECRET, to)
+    }
+
+    /// Returns the target of a reference, if objects of a kind and namespace may refer to it.
+    pub(crate) fn follow(
+        &self,
+        from_kind: Kind,
+        from_namespace: &str,
+        to_kind: GroupKind<'_>,
+        to: &ObjectRef,
+    ) -> Result<ObjectName, Problem> {
+        let (namespace, name) = to.target(from_namespace);
+        let source = (GROUP, from_kind.as_str(), from_namespace);
+        let permits = |ReferenceGrant(grant): &ReferenceGrant| {
+            grant.defect.is_none()
+                && grant
+                    .spec
+                    .from
+                    .iter()
+                    .any(|it| (&*it.group, &*it.kind, &*it.namespace) == source)
+                && grant.spec.to.iter().any(|it| {
+                    (&*it.group, &*it.kind) == to_kind && it.name.iter().all(|it| *it == name)
+                })
+        };
+        let grants = self.0.get(namespace.as_str()).map(Vec::as_slice).unwrap_or_default();
+        if namespace == from_namespace || grants.iter().copied().any(permits) {
+            return Ok((namespace, name));
+        }
+        let mut message = format!(
+            "the {} {name} needs a ReferenceGrant in {namespace} for the kind {} in {from_namespace}",
+            to_kind.1,
+            from_kind.as_str()
+        );
+        if let Some(defect) = grants.iter().filter_map(|it| it.0.defect.as_deref()).min() {
+            message.extend(["; a ReferenceGrant there is ignored because ", defect]);
+        }
+        Err(Reason::RefNotPermitted.because(message))
+    }
+}

@@ -1,0 +1,39 @@
+//! Resources of the Kubernetes Gateway API as config entries, and their status. This crate does no IO.
+//!
+//! Start at [`translate`], which turns the [`Objects`] of Kubernetes into entries, endpoints and the
+//! needs of each Gateway's pods. After the operator has applied them, [`Translation::statuses`]
+//! combines the decisions with what the operator has observed.
+//!
+//! Each pair of a route and a Gateway has one entry, which depends on no other route. Invalid input
+//! only affects its own backend, rule or listener.
+
+pub mod api;
+mod backends;
+mod certificate;
+mod class;
+mod endpoints;
+mod gateway;
+mod grants;
+mod input;
+mod listener;
+mod mesh;
+mod names;
+mod problem;
+mod route;
+mod status;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod translation;
+
+pub use certificate::{Certificate, InvalidCertificate};
+pub use class::SUPPORTED_FEATURES;
+pub use endpoints::ENDPOINT_OWNER;
+pub use gateway::GatewayPlan;
+pub use input::{Context, Objects};
+pub use kubernetes_catalog::mesh_index::ObjectName;
+pub use mesh::MeshView;
+pub use names::{EntryKey, is_generated};
+pub use route::closed;
+pub use status::{GatewayState, Observed, StatusUpdate};
+pub use translation::{Translation, translate};

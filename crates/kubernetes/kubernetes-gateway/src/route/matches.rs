@@ -1,0 +1,85 @@
+//! Conditions of HTTP and gRPC rules.
+
+use std::collections::BTreeSet;
+
+use model::entry::{
+    HeaderComparison, HeaderCondition, PathComparison, PathCondition, QueryComparison,
+    QueryCondition, RuleMatch,
+};
+
+use crate::api::route::{GrpcMethod, Match, Method, PathMatchKind, ValueMatch, ValueMatchKind};
+
+/// Translates a condition. Of several headers or parameters with one name, the API uses the first.
+pub(super) fn translate(source: &Match) -> Result<RuleMatch, String> {
+    let Match { path, method, headers, query_params } = source;
+    let (mut header_names, mut query_names) = (BTreeSet::new(), BTreeSet::new());
+    let headers = headers.iter().filter(|it| header_names.insert(it.name.to_ascii_lowercase()));
+    let mut headers = headers.map(header).collect::<Result<Vec<_>, _>>()?;
+    let query = query_params.iter().filter(|it| query_names.insert(it.name.clone()));
+    let query = query.map(parameter).collect::<Result<Vec<_>, _>>()?;
+    let path = (path.kind, path.value.as_deref().unwrap_or("/").to_owned());
+    let (method, (kind, value)) = match method {
+        None => (String::new(), path),
+        Some(Method::Http(name)) => (name.clone(), path),
+        Some(Method::Grpc(call)) => (String::new(), grpc_path(call, &mut headers)),
+    };
+    check_value(&value, kind == PathMatchKind::RegularExpression)?;
+    let comparison = match kind {
+        PathMatchKind::Exact => PathComparison::Exact,
+        PathMatchKind::PathPrefix => PathComparison::Prefix,
+        PathMatchKind::RegularExpression => PathComparison::Regex,
+    };
+    let path =
+        PathCondition { comparison, value, whole_segments: kind == PathMatchKind::PathPrefix };
+    Ok(RuleMatch { headers: headers.into(), method, path, query: query.into() })
+}
+
+/// Returns the condition on the path of a gRPC call. A method of any service becomes a condition on
+/// a header instead, so that it ranks below a service and above a rule for all calls.
+fn grpc_path(call: &GrpcMethod, headers: &mut Vec<HeaderCondition>) -> (PathMatchKind, String) {
+    match (call.kind, call.service.as_str(), call.method.as_str()) {
+        (ValueMatchKind::RegularExpression, service, method) => {
+            let [service, method] = [service, method].map(|pattern| match pattern {
+                "" => "[^/]+",
+                _ => pattern.trim_start_matches('^').trim_end_matches('$'),
+            });
+            (PathMatchKind::RegularExpression, format!("/(?:{service})/(?:{method})"))
+        }
+        (_, service, "") => (PathMatchKind::PathPrefix, format!("/{service}")),
+        (_, "", method) => {
+            headers.push(HeaderCondition {
+                comparison: HeaderComparison::Suffix,
+                name: ":path".to_owned(),
+                value: format!("/{method}"),
+                invert: false,
+            });
+            (PathMatchKind::PathPrefix, "/".to_owned())
+        }
+        (_, service, method) => (PathMatchKind::Exact, format!("/{service}/{method}")),
+    }
+}
+
+fn header(ValueMatch { kind, name, value }: &ValueMatch) -> Result<HeaderCondition, String> {
+    let is_regex = *kind == ValueMatchKind::RegularExpression;
+    check_value(value, is_regex)?;
+    let comparison = if is_regex { HeaderComparison::Regex } else { HeaderComparison::Exact };
+    Ok(HeaderCondition { comparison, name: name.clone(), value: value.clone(), invert: false })
+}
+
+fn parameter(ValueMatch { kind, name, value }: &ValueMatch) -> Result<QueryCondition, String> {
+    let is_regex = *kind == ValueMatchKind::RegularExpression;
+    check_value(value, is_regex)?;
+    let comparison = if is_regex { QueryComparison::Regex } else { QueryComparison::Exact };
+    Ok(QueryCondition { comparison, name: name.clone(), value: value.clone() })
+}
+
+/// Fails for a value because of which the servers would refuse the whole route.
+fn check_value(value: &str, is_regex: bool) -> Result<(), String> {
+    if value.contains(['\0', '\r', '\n']) {
+        return Err(format!("{value:?} contains a line break or a null character"));
+    }
+    if is_regex && let Err(cause) = filter::re2::check(value) {
+        return Err(format!("{value:?} is not a valid RE2 expression: {cause}"));
+    }
+    Ok(())
+}
