@@ -852,7 +852,7 @@ impl LocalAgent {
     pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             tokio::join!(
-                budget::RequestContext::caused_by("critical for too long")
+                budget::RequestContext::caused_by(model::history::CRITICAL_TOO_LONG)
                     .scope(Arc::clone(&self).reap_critical_services()),
                 self.move_restart_deadline(),
                 self.runner.expire_ttls(),

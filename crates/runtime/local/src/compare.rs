@@ -215,6 +215,7 @@ impl Registry {
         }
         for (id, entry) in &mut self.checks {
             entry.in_sync = !checks.contains(id);
+            entry.reporter.take_if(|_| entry.in_sync);
             entry.requester.take_if(|_| entry.in_sync);
         }
         // Removals that the catalog has already applied need no further write.
@@ -251,10 +252,11 @@ impl Registry {
             }
         }
         for (id, revision) in &settled.checks {
-            if let Some(entry) = self.checks.get_mut(id).filter(|entry| entry.revision == *revision)
-            {
+            let Some(entry) = self.checks.get_mut(id) else { continue };
+            entry.requester = None;
+            if entry.revision == *revision {
                 entry.in_sync = true;
-                entry.requester = None;
+                entry.reporter = None;
             }
         }
         if let Some(id) = &settled.gone_service {
@@ -287,7 +289,8 @@ impl Registry {
                 .get(&entry.check.service_id)
                 .is_some_and(|service| !service.in_sync && service.token == entry.token);
             if !with_its_service {
-                batch_of(&mut batches, &entry.token, &entry.requester).add_check(node, entry);
+                let requester = entry.requester.clone().or_else(|| entry.reporter.clone()?);
+                batch_of(&mut batches, &entry.token, &requester).add_check(node, entry);
             }
         }
         if !self.node_in_sync {
@@ -300,6 +303,19 @@ impl Registry {
         }
         pushes.extend(batches.into_iter().filter_map(Batch::finish));
         pushes
+    }
+
+    /// Returns a write for each pending status that would accompany a registration by another
+    /// requester. These writes come first, so that the history does not blame that requester.
+    pub(crate) fn results_of_others(&self, node: &Node) -> Vec<Push> {
+        let known = self.checks.values().filter(|entry| entry.requester.is_none());
+        let pushes = known.filter_map(|entry| {
+            let reporter = entry.reporter.as_ref()?;
+            let service = self.services.get(&entry.check.service_id)?;
+            (service.requester.is_some() && service.requester != *reporter)
+                .then(|| Push::check_alone(node, &entry.check, &entry.token, reporter))
+        });
+        pushes.collect()
     }
 
     fn pending_removals(&self, node: &Node) -> Vec<Push> {
@@ -421,13 +437,17 @@ impl Push {
     /// service must never reach the catalog without its checks.
     pub(crate) fn checks_alone(&self, node: &Node) -> Vec<Self> {
         let Write::Register(given) = &self.write else { return Vec::new() };
-        let alone = |check: &HealthCheck| Self {
-            token: self.token.clone(),
-            requester: self.requester.clone(),
+        let alone = |check| Self::check_alone(node, check, &self.token, &self.requester);
+        given.checks.iter().map(alone).collect()
+    }
+
+    fn check_alone(node: &Node, check: &HealthCheck, token: &Token, requester: &Requester) -> Self {
+        Self {
+            token: token.clone(),
+            requester: requester.clone(),
             write: Registration { check: Some(check.clone()), ..registration_of(node) }.into(),
             settles: Settled::default(),
-        };
-        given.checks.iter().map(alone).collect()
+        }
     }
 
     /// Splits a batch into single registrations, for when the servers reject a part of it. A single
@@ -514,6 +534,25 @@ mod tests {
         for check in checks {
             registry.put_check(check, spec.token.clone(), Source::Remote, Instant::now());
         }
+    }
+
+    #[test]
+    fn a_result_is_not_written_in_the_name_of_a_registration() {
+        let register_as_application = |registry: &mut Registry| {
+            budget::RequestContext::caused_by("application")
+                .enter(|| register(registry, r#"{"Name":"web","Check":{"TTL":"1m"}}"#));
+        };
+        let requesters = |all: Vec<Push>| Vec::from_iter(all.into_iter().map(|it| it.requester));
+        let mut registry = Registry::default();
+        register_as_application(&mut registry);
+        let in_flight = registry.pending(&node());
+        let id = "service:web".into();
+        registry.set_result(&id, Status::Warning, "", OutputDelay::None, Instant::now());
+        assert!(registry.results_of_others(&node()).is_empty());
+        in_flight.iter().for_each(|push| registry.settle(&push.settles));
+        assert_eq!(requesters(registry.pending(&node())), [None]);
+        register_as_application(&mut registry);
+        assert_eq!(requesters(registry.results_of_others(&node())), [None]);
     }
 
     #[test]

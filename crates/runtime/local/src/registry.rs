@@ -69,8 +69,10 @@ pub struct CheckEntry {
     pub output_due: Option<Instant>,
     /// Start of the current critical state.
     pub critical_since: Option<Instant>,
-    /// Requester of the pending change.
+    /// Requester of a new check, until the catalog has that check.
     pub requester: Requester,
+    /// Sender of the status; `None` if the catalog has that status.
+    pub reporter: Option<Requester>,
 }
 
 /// Delay for changes in check output.
@@ -217,6 +219,11 @@ impl Registry {
             let before = self.checks.get(&check.check_id).and_then(|entry| entry.critical_since);
             before.unwrap_or(now)
         });
+        // A repeated registration keeps the status, so it takes over no pending change.
+        let (requester, reporter) = match self.checks.get(&check.check_id) {
+            Some(entry) => (entry.requester.clone(), entry.reporter.clone()),
+            None => (current_requester(), None),
+        };
         let entry = CheckEntry {
             size: weight(&(&check, &spec)),
             check: Arc::new(check),
@@ -227,7 +234,8 @@ impl Registry {
             revision,
             output_due: None,
             critical_since,
-            requester: current_requester(),
+            requester,
+            reporter,
         };
         self.checks.insert(entry.check.check_id.clone(), entry);
     }
@@ -285,8 +293,9 @@ impl Registry {
         entry.in_sync = false;
         entry.output_due = None;
         entry.revision = revision;
-        // The registration of the check may still be pending.
-        entry.requester = current_requester().or(entry.requester.take());
+        if !same_status || entry.reporter.is_none() {
+            entry.reporter = Some(current_requester());
+        }
         self.revision = revision;
         Some(if same_status { Change::Output } else { Change::Status })
     }

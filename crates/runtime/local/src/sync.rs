@@ -172,7 +172,10 @@ async fn fetch_dump(local: &LocalAgent, call: &ServerCall) -> Result<Dump, Reque
 /// Writes the pending changes. A rejected registration does not affect the others.
 async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), RequestError> {
     let mut failure = None;
-    let pending = local.with_registry(|registry| registry.pending(&local.node()));
+    let (results, pending) = local.with_registry(|registry| {
+        let node = local.node();
+        (registry.results_of_others(&node), registry.pending(&node))
+    });
     let (removals, registrations): (Vec<Push>, Vec<Push>) =
         pending.into_iter().partition(|push| is_removal(&push.settles));
     for together in removals.chunks(REMOVALS_AT_ONCE) {
@@ -187,6 +190,7 @@ async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), Reque
             }
         }
     }
+    send_optional(local, call, &results).await?;
     for push in registrations {
         let Err(error) = send(local, call, &push).await else { continue };
         if !is_refusal(&error) {
@@ -222,9 +226,16 @@ async fn send_health(
     if cause.kind == ErrorKind::Denied {
         return Ok(());
     }
-    let pushes = rejected.checks_alone(&local.node());
-    for push in &pushes {
-        // The servers may reject a new check like its service.
+    send_optional(local, call, &rejected.checks_alone(&local.node())).await
+}
+
+/// Sends checks without their service. The servers may reject them if they lack that service.
+async fn send_optional(
+    local: &LocalAgent,
+    call: &ServerCall,
+    pushes: &[Push],
+) -> Result<(), RequestError> {
+    for push in pushes {
         if let Err(error) = send(local, call, push).await
             && !is_refusal(&error)
         {
@@ -292,11 +303,9 @@ fn log_success(settled: &Settled) {
 fn context_of(Push { requester, settles, .. }: &Push) -> RequestContext {
     match requester {
         Some(requester) => RequestContext::clone(requester),
-        None if is_removal(settles) => {
-            RequestContext::caused_by("unknown to the agent of its node")
-        }
+        None if is_removal(settles) => RequestContext::caused_by(model::history::UNKNOWN_TO_AGENT),
         None if settles.node || !settles.services.is_empty() => {
-            RequestContext::caused_by("synchronized by its agent")
+            RequestContext::caused_by(model::history::SYNCHRONIZED)
         }
         None => RequestContext::caused_by(model::history::CHECK_RESULT),
     }
