@@ -74,7 +74,9 @@ fn a_change_through_an_agent_names_the_application_or_its_cause() {
     printed("created");
     let check = json!({"Name": "service:web", "ServiceID": "web", "TTL": "100ms"});
     put(&client, &secret, "/v1/agent/check/register", &check);
-    assert_eq!(entry(&client, "service=web&current", "passing -> critical").cause, "TTL expired");
+    let expired = entry(&client, "service=web&current", "passing -> critical");
+    assert_eq!((&*expired.cause, expired.caller), ("TTL expired", None));
+    assert_eq!(expired.writer.unwrap().accessor_id, owner);
     put(&client, &other_secret, "/v1/agent/service/deregister/web", &Value::Null);
     let deleted = entry(&client, "service=web&kind=instance", "deleted").caller.unwrap();
     assert_eq!(deleted.reported_accessor_id, remover);
@@ -151,6 +153,23 @@ fn the_history_outlasts_a_restore_a_new_leader_and_the_majority_and_has_no_secre
 }
 
 #[test]
+fn a_query_folds_searches_and_ends_at_a_time() {
+    let server = Agent::server(&Program::ours(), &[HARDENED]);
+    for (value, key) in ["limit", "leader", "leader", "leader", "leader"].iter().enumerate() {
+        put(&server, ROOT, &format!("/v1/kv/db/{key}"), &json!(value));
+    }
+    let folded = history(&server, ROOT, "kind=key&fold").entries;
+    assert_eq!(Vec::from_iter(folded.iter().map(|it| it.repeats)), [2, 0, 0]);
+    assert_eq!(history(&server, ROOT, "search=DB/LIM%20created").entries, folded[2..]);
+    assert_eq!(history(&server, ROOT, "until=1d").entries, []);
+    for query in ["fold&current", "since=1h&until=2h", "until=never"] {
+        let path = format!("/v1/history?{query}");
+        let response = http::request(server.address().port(8500), "GET", &path, &[], b"");
+        assert_eq!(response.unwrap().status, 400, "{query}");
+    }
+}
+
+#[test]
 fn an_overwritten_instance_is_not_shown_as_deregistered() {
     let server = Agent::server(&Program::ours(), &[]);
     for name in ["web", "db"] {
@@ -184,6 +203,7 @@ fn a_lost_lock_says_why_its_session_ended() {
         for (kind, change) in [("lock", "released"), ("key", "deleted")] {
             let found = entry(&server, &format!("kind={kind}&name={key}"), change);
             assert!(found.detail.ends_with(reason), "{found:?}");
+            assert!(found.caller.is_none() && found.writer.is_some(), "{found:?}");
         }
     }
 }

@@ -1,70 +1,31 @@
-//! The history file, a `redb` database: entries by ID, their IDs by topic, and a summary.
-
-use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::ops::RangeInclusive;
+//! The open history file: appends entries, and keeps them within their age and their size.
 
 use model::Timestamp;
-use model::history::{ChangeKind, EntryId, HistoryCaller, HistoryEntry, ObjectKind};
+use model::history::EntryId;
 use redb::backends::InMemoryBackend;
-use redb::{
-    CompactionMode, Database, Durability, ReadOnlyTable, ReadableDatabase as _, ReadableTable,
-    Table, TableDefinition,
-};
-use serde::de::DeserializeOwned;
+use redb::{CompactionMode, Database, Durability, ReadableTable as _, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
+use crate::block::{Block, Head};
 use crate::buffer::Position;
 use crate::checked_file::CheckedFile;
+use crate::eviction::Census;
 use crate::gaps::{Gap, Gaps, Reason};
-use crate::limits::{CACHE_BYTES, OBJECT_ENTRIES_MAX, REMOVALS_MAX};
-use crate::topic::{Partition, Topic};
-
-/// Result of an access to the file.
-pub type Result<T> = std::result::Result<T, redb::Error>;
-
-/// Index and sequence number of an entry.
-type EntryKey = (u64, u32);
-/// Topic, followed by the key of an entry.
-type IndexKey = (u64, u64, u32);
-
-const ENTRIES: TableDefinition<EntryKey, &[u8]> = TableDefinition::new("entries");
-/// The value numbers the entries of an object, so their count is known without a scan.
-const INDEX: TableDefinition<IndexKey, u32> = TableDefinition::new("index");
-/// Key of the summary among the entries. No command has this index.
-const SUMMARY: EntryKey = (u64::MAX, u32::MAX);
-/// Size of a row in the index, in bytes.
-const INDEX_ROW_BYTES: usize = 24;
-/// Initial capacity for an encoded entry, in bytes. Most need no reallocation.
-const ENCODED_USUAL: usize = 256;
-/// Range of the IDs of all entries.
-pub const ALL_IDS: RangeInclusive<EntryId> =
-    EntryId { index: 0, sequence: 0 }..=EntryId { index: u64::MAX, sequence: 0 };
+use crate::group::ThinnedGroups;
+use crate::legacy;
+use crate::limits::{
+    CACHE_BYTES, EVICTED_PART, REWRITE_BLOCKS_MIN, REWRITE_STEPS_MAX, UNSAVED_BLOCKS_MAX,
+};
+use crate::reader::{ALL_IDS, Reader};
+use crate::record::{Encoded, Record};
+use crate::tables::{BlockWriter, Result, SUMMARY, THINNED, decode, malformed, records};
+use crate::topic::Partition;
 
 /// Data about the whole history. It is written in each transaction.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Summary {
     pub position: Position,
     pub gaps: Gaps,
-    /// Size of the entries with their rows in the index, by kind and partition, in bytes.
-    sizes: BTreeMap<ObjectKind, BTreeMap<u8, u64>>,
-}
-
-impl Summary {
-    fn size_of(&mut self, partition: Partition) -> &mut u64 {
-        self.sizes.entry(partition.kind).or_default().entry(partition.number).or_default()
-    }
-
-    fn bytes(&self) -> u64 {
-        self.sizes.values().flat_map(BTreeMap::values).sum()
-    }
-
-    /// Returns the largest partition of the largest kind.
-    fn largest(&self) -> Option<Partition> {
-        let (kind, sizes) = self.sizes.iter().max_by_key(|(_, it)| it.values().sum::<u64>())?;
-        let (number, _) = sizes.iter().max_by_key(|(_, size)| **size)?;
-        Some(Partition { kind: *kind, number: *number })
-    }
 }
 
 /// Bounds of the stored entries.
@@ -72,7 +33,9 @@ impl Summary {
 pub struct Retention {
     /// Time before which entries are removed.
     pub since: Timestamp,
-    /// Maximum size of the entries with their rows in the index, in bytes.
+    /// Time before which an entry starts a removal. It precedes `since`, so that removals are rare.
+    pub overdue: Timestamp,
+    /// Maximum size of the blocks, in bytes.
     pub bytes: u64,
 }
 
@@ -80,6 +43,18 @@ pub struct Retention {
 pub struct Archive {
     database: Database,
     pub summary: Summary,
+    /// Groups to which the gaps with [`Reason::Thinned`] apply.
+    pub thinned: ThinnedGroups,
+    /// Blocks that may have changed since the last transaction. New entries go into the last one.
+    recent: Vec<Block>,
+    /// Size of all blocks but the last one, in bytes.
+    bytes: u64,
+    /// Earliest time in the first block.
+    oldest: Option<Timestamp>,
+    /// ID of the newest entry.
+    last: EntryId,
+    /// True while the file has the tables of an earlier version.
+    is_legacy: bool,
 }
 
 impl Archive {
@@ -93,48 +68,88 @@ impl Archive {
         };
         let mut transaction = database.begin_write()?;
         transaction.set_durability(Durability::None)?;
-        transaction.open_table(INDEX)?;
-        let stored = transaction.open_table(ENTRIES)?.get(SUMMARY)?.map(|it| decode(it.value()));
+        BlockWriter::open(&transaction)?;
+        let summary = transaction.open_table(SUMMARY)?.get(())?.map(|it| decode(it.value()));
+        let thinned = transaction.open_table(THINNED)?.get(())?.map(|it| decode(it.value()));
         transaction.commit()?;
-        Ok(Self { database, summary: stored.transpose()?.unwrap_or_default() })
+        let legacy = legacy::summary(&database)?;
+        let mut archive = Self {
+            database,
+            is_legacy: legacy.is_some(),
+            summary: legacy.or(summary.transpose()?).unwrap_or_default(),
+            thinned: thinned.transpose()?.unwrap_or_default(),
+            recent: Vec::new(),
+            bytes: 0,
+            oldest: None,
+            last: EntryId::default(),
+        };
+        archive.reload()?;
+        Ok(archive)
     }
 
-    /// Adds entries, removes those beyond the retention, and stores the summary.
-    pub fn write(
-        &mut self,
-        mut entries: Vec<HistoryEntry>,
-        retention: Retention,
-        durability: Durability,
-    ) -> Result<()> {
-        let mut transaction = self.database.begin_write()?;
-        transaction.set_durability(durability)?;
-        // A history that is far too large, because its limit was lowered, shrinks in steps.
-        let bytes_max = retention.bytes.max(self.summary.bytes());
-        let mut writer = Writer {
-            entries: transaction.open_table(ENTRIES)?,
-            index: transaction.open_table(INDEX)?,
-            summary: &mut self.summary,
-        };
-        entries.sort_unstable_by_key(|entry| entry.id);
-        for entry in entries {
-            writer.append(entry)?;
-            while writer.evict(bytes_max)? {}
+    /// Moves the entries of an earlier version into blocks. It continues after an interruption.
+    pub fn upgrade(&mut self, retention: Retention) -> Result<()> {
+        if !std::mem::take(&mut self.is_legacy) {
+            return Ok(());
         }
-        for _ in 0..REMOVALS_MAX {
-            if !writer.expire(retention.since)? && !writer.evict(retention.bytes)? {
+        // The blocks take the space of the index.
+        let transaction = self.database.begin_write()?;
+        transaction.delete_table(legacy::INDEX)?;
+        self.commit(transaction)?;
+        loop {
+            let entries = legacy::entries_after(&self.database, self.last)?;
+            if entries.is_empty() {
                 break;
             }
+            self.append(entries, retention)?;
         }
-        writer.entries.insert(SUMMARY, encode(&*writer.summary)?.as_slice())?;
-        drop(writer);
-        Ok(transaction.commit()?)
+        self.save()?;
+        let transaction = self.database.begin_write()?;
+        transaction.delete_table(legacy::ENTRIES)?;
+        self.commit(transaction)
     }
 
-    /// Returns whether any entries are beyond the retention.
-    pub fn exceeds(&self, retention: Retention) -> Result<bool> {
-        let has_expired =
-            oldest(&self.reader()?.entries)?.is_some_and(|it| it.time < retention.since);
-        Ok(has_expired || self.summary.bytes() > retention.bytes)
+    /// Adds entries. They may stay in memory until [`Self::save`].
+    pub fn append(&mut self, mut entries: Vec<Encoded>, retention: Retention) -> Result<()> {
+        entries.sort_unstable_by_key(|entry| entry.id);
+        // The replay of the log can repeat entries.
+        entries.retain(|entry| entry.id > self.last);
+        for Encoded { bytes, .. } in entries {
+            self.push(&Record::parse(&bytes).ok_or_else(malformed)?);
+            if self.bytes > retention.bytes {
+                self.prune(retention)?;
+            } else if self.recent.len() > UNSAVED_BLOCKS_MAX {
+                self.save()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes all entries and the summary durable.
+    pub fn save(&mut self) -> Result<()> {
+        let transaction = self.database.begin_write()?;
+        let mut writer = BlockWriter::open(&transaction)?;
+        self.recent.iter().try_for_each(|block| writer.put(block))?;
+        drop(writer);
+        self.recent.drain(..self.recent.len().saturating_sub(1));
+        self.commit(transaction)
+    }
+
+    /// Removes the entries beyond the retention.
+    pub fn prune(&mut self, retention: Retention) -> Result<()> {
+        if self.oldest.is_some_and(|oldest| oldest < retention.overdue) {
+            self.summary.gaps.expire(retention.since);
+            let blocks = self.blocks_while(|head| head.from < retention.since)?;
+            self.rewrite(&blocks, |_, record| record.time >= retention.since)?;
+        }
+        if self.bytes > retention.bytes {
+            // An eviction reads all entries, so it makes space for many new ones.
+            let space = retention.bytes / EVICTED_PART;
+            while self.bytes > retention.bytes - space / 2 {
+                self.evict(1.0 - (retention.bytes - space) as f64 / self.bytes as f64)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the free pages to the file system.
@@ -144,243 +159,97 @@ impl Archive {
     }
 
     /// Returns a reader of the current contents.
-    pub fn reader(&self) -> Result<Reader> {
-        let transaction = self.database.begin_read()?;
-        Ok(Reader {
-            entries: transaction.open_table(ENTRIES)?,
-            index: transaction.open_table(INDEX)?,
+    pub fn reader(&self) -> Result<Reader<'_>> {
+        Reader::open(&self.database, &self.recent)
+    }
+
+    fn push(&mut self, record: &Record<'_>) {
+        self.last = record.id;
+        self.oldest.get_or_insert(record.time);
+        match self.recent.last_mut() {
+            Some(block) if block.has_space(record.bytes.len()) => block.push(record),
+            full => {
+                self.bytes += full.map_or(0, |block| block.head.file_bytes());
+                self.recent.push(Block::new(record));
+            }
+        }
+    }
+
+    /// Removes about this fraction of the bytes from the busiest objects, and at least one entry.
+    fn evict(&mut self, fraction: f64) -> Result<()> {
+        let blocks = self.blocks_while(|_| true)?;
+        let reader = self.reader()?;
+        let mut census = Census::default();
+        for first in blocks.iter().rev() {
+            records(&reader.bytes(*first)?)?.iter().rev().for_each(|record| census.add(record));
+        }
+        drop(reader);
+        if self.summary.gaps.0.iter().all(|gap| gap.reason != Reason::Thinned) {
+            self.thinned = ThinnedGroups::default();
+        }
+        let mut eviction = census.into_eviction(fraction);
+        self.rewrite(&blocks, |archive, record| {
+            let Some(group) = eviction.evicts(record) else { return true };
+            archive.thinned.insert(group);
+            let gap = Gap::new(Timestamp(0), record.time, Reason::Thinned);
+            archive.summary.gaps.add(gap.within(Partition::of_record(record)));
+            false
         })
     }
-}
 
-/// Sorted IDs of entries.
-pub type Ids<'a> = Box<dyn DoubleEndedIterator<Item = Result<EntryId>> + 'a>;
-
-/// Tables in a read transaction.
-pub struct Reader {
-    entries: ReadOnlyTable<EntryKey, &'static [u8]>,
-    index: ReadOnlyTable<IndexKey, u32>,
-}
-
-impl Reader {
-    /// Returns an entry, which must exist.
-    pub fn entry(&self, id: EntryId) -> Result<HistoryEntry> {
-        load(&self.entries, id)
+    /// Returns the keys of the oldest blocks, as long as they meet a condition.
+    fn blocks_while(&self, condition: impl Fn(&Head) -> bool) -> Result<Vec<EntryId>> {
+        let reader = self.reader()?;
+        let heads = reader.heads(ALL_IDS)?.take_while(|it| it.as_ref().map_or(true, &condition));
+        heads.map(|head| Ok(head?.first)).collect()
     }
 
-    /// Returns the IDs of all entries within a part of [`ALL_IDS`].
-    pub fn all(&self, range: &RangeInclusive<EntryId>) -> Result<Ids<'_>> {
-        let rows = self.entries.range(key_of(*range.start())..=key_of(*range.end()))?;
-        Ok(Box::new(rows.map(|row| {
-            let (index, sequence) = row?.0.value();
-            Ok(EntryId { index, sequence })
-        })))
-    }
-
-    /// Returns the IDs of a topic within a range.
-    pub fn topic(&self, topic: Topic, range: &RangeInclusive<EntryId>) -> Result<Ids<'_>> {
-        Ok(Box::new(rows(&self.index, topic, range.clone())?.map(|row| Ok(row?.0))))
-    }
-}
-
-/// Tables in a write transaction.
-struct Writer<'a> {
-    entries: Table<'a, EntryKey, &'static [u8]>,
-    index: Table<'a, IndexKey, u32>,
-    summary: &'a mut Summary,
-}
-
-impl Writer<'_> {
-    /// Adds an entry. If its object has too many, the oldest one is counted as omitted.
-    fn append(&mut self, entry: HistoryEntry) -> Result<()> {
-        let topics = Topic::all_of(&entry);
-        let object = topics[0];
-        let number = match rows(&self.index, object, ALL_IDS)?.next_back().transpose()? {
-            // The file was opened late, during a replay of the log.
-            Some((last, _)) if last >= entry.id => return Ok(()),
-            Some((_, number)) => number.wrapping_add(1),
-            None => 0,
-        };
-        for topic in &topics {
-            self.index.insert(index_key(*topic, entry.id), number)?;
-        }
-        *self.summary.size_of(Partition::of(&entry)) += (topics.len() * INDEX_ROW_BYTES) as u64;
-        self.put(entry)?;
-        if number < OBJECT_ENTRIES_MAX {
-            return Ok(());
-        }
-        let oldest = rows(&self.index, object, ALL_IDS)?.take(2).collect::<Result<Vec<_>>>()?;
-        if let [(first, first_number), (second, _)] = oldest[..]
-            && number.wrapping_sub(first_number) >= OBJECT_ENTRIES_MAX
+    /// Removes the records of consecutive blocks that `keep` rejects, which sees the newest one first.
+    fn rewrite(
+        &mut self,
+        blocks: &[EntryId],
+        mut keep: impl FnMut(&mut Self, &Record<'_>) -> bool,
+    ) -> Result<()> {
+        self.save()?;
+        let mut next = None;
+        for step in blocks.rchunks(blocks.len().div_ceil(REWRITE_STEPS_MAX).max(REWRITE_BLOCKS_MIN))
         {
-            let mut successor = load(&self.entries, second)?;
-            successor.omitted += self.remove(first)?.omitted + 1;
-            self.put(successor)?;
+            let transaction = self.database.begin_write()?;
+            let mut writer = BlockWriter::open(&transaction)?;
+            for first in step.iter().rev() {
+                next = writer.retain(*first, next, |record| keep(self, record))?;
+            }
+            drop(writer);
+            transaction.open_table(THINNED)?.insert((), encode(&self.thinned)?.as_slice())?;
+            self.commit(transaction)?;
+        }
+        self.reload()
+    }
+
+    fn commit(&self, transaction: WriteTransaction) -> Result<()> {
+        transaction.open_table(SUMMARY)?.insert((), encode(&self.summary)?.as_slice())?;
+        Ok(transaction.commit()?)
+    }
+
+    /// Reads the size, the earliest time and the last block from the file.
+    fn reload(&mut self) -> Result<()> {
+        (self.recent, self.bytes, self.oldest) = (Vec::new(), 0, None);
+        let reader = Reader::open(&self.database, &[])?;
+        let mut newest = None;
+        for head in reader.heads(ALL_IDS)? {
+            let head = head?;
+            self.oldest.get_or_insert(head.from);
+            self.bytes += newest.replace(head).map_or(0, |full| full.file_bytes());
+        }
+        if let Some(head) = newest {
+            let bytes = reader.bytes(head.first)?;
+            self.last = self.last.max(records(&bytes)?.last().ok_or_else(malformed)?.id);
+            self.recent.push(Block { head, bytes });
         }
         Ok(())
     }
-
-    /// Stores or replaces an entry, without changing the index.
-    fn put(&mut self, entry: HistoryEntry) -> Result<()> {
-        let size = self.summary.size_of(Partition::of(&entry));
-        let key = key_of(entry.id);
-        let bytes = encode(&Stored::from(entry))?;
-        let replaced = self.entries.insert(key, bytes.as_slice())?.map_or(0, |it| it.value().len());
-        *size = (*size + bytes.len() as u64).saturating_sub(replaced as u64);
-        Ok(())
-    }
-
-    fn remove(&mut self, id: EntryId) -> Result<HistoryEntry> {
-        let removed = self.entries.remove(key_of(id))?.ok_or_else(missing)?;
-        let entry = decode::<Stored>(removed.value())?.into_entry(id);
-        let topics = Topic::all_of(&entry);
-        for topic in &topics {
-            self.index.remove(index_key(*topic, id))?;
-        }
-        let size = self.summary.size_of(Partition::of(&entry));
-        *size =
-            size.saturating_sub((removed.value().len() + topics.len() * INDEX_ROW_BYTES) as u64);
-        Ok(entry)
-    }
-
-    /// Removes the oldest entry if it precedes a time. Returns whether it did.
-    fn expire(&mut self, since: Timestamp) -> Result<bool> {
-        let Some(entry) = oldest(&self.entries)?.filter(|entry| entry.time < since) else {
-            return Ok(false);
-        };
-        self.remove(entry.id)?;
-        self.summary.gaps.expire(since);
-        Ok(true)
-    }
-
-    /// Removes the oldest entry of the largest partition if all exceed a size. Returns whether it did.
-    fn evict(&mut self, bytes_max: u64) -> Result<bool> {
-        if self.summary.bytes() <= bytes_max {
-            return Ok(false);
-        }
-        let partition = self.summary.largest().ok_or_else(missing)?;
-        let first = rows(&self.index, Topic::partition(partition), ALL_IDS)?.next();
-        let entry = self.remove(first.ok_or_else(missing)??.0)?;
-        self.summary
-            .gaps
-            .add(Gap::new(Timestamp(0), entry.time, Reason::Evicted).within(partition));
-        Ok(true)
-    }
-}
-
-fn key_of(id: EntryId) -> EntryKey {
-    (id.index, id.sequence)
-}
-
-fn index_key(topic: Topic, id: EntryId) -> IndexKey {
-    (topic.0, id.index, id.sequence)
-}
-
-/// Returns the IDs of a topic, each with its number among the entries of its object.
-fn rows(
-    index: &impl ReadableTable<IndexKey, u32>,
-    topic: Topic,
-    range: RangeInclusive<EntryId>,
-) -> Result<impl DoubleEndedIterator<Item = Result<(EntryId, u32)>>> {
-    let (start, end) = range.into_inner();
-    Ok(index.range(index_key(topic, start)..=index_key(topic, end))?.map(|row| {
-        let (key, number) = row?;
-        let (_, index, sequence) = key.value();
-        Ok((EntryId { index, sequence }, number.value()))
-    }))
-}
-
-fn load(
-    entries: &impl ReadableTable<EntryKey, &'static [u8]>,
-    id: EntryId,
-) -> Result<HistoryEntry> {
-    let bytes = entries.get(key_of(id))?.ok_or_else(missing)?;
-    Ok(decode::<Stored>(bytes.value())?.into_entry(id))
-}
-
-fn oldest(entries: &impl ReadableTable<EntryKey, &'static [u8]>) -> Result<Option<HistoryEntry>> {
-    let key = entries.first()?.map(|(key, _)| key.value()).filter(|key| *key != SUMMARY);
-    key.map(|(index, sequence)| load(entries, EntryId { index, sequence })).transpose()
-}
-
-fn missing() -> redb::Error {
-    redb::Error::Corrupted("an entry is missing".to_owned())
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(ENCODED_USUAL);
-    rmp_serde::encode::write(&mut bytes, value).map_err(std::io::Error::other)?;
-    Ok(bytes)
-}
-
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    rmp_serde::from_slice(bytes).map_err(|error| redb::Error::Corrupted(error.to_string()))
-}
-
-/// Entry in the file. It is encoded as a list, which has half the size of a map, so new fields must
-/// come last and have a default.
-#[derive(Serialize, Deserialize)]
-struct Stored {
-    time: Timestamp,
-    kind: ObjectKind,
-    change: ChangeKind,
-    omitted: u64,
-    texts: [String; 8],
-    /// Verified and reported accessor ID; addresses of the caller and of the agent.
-    caller: Option<([String; 2], [Option<IpAddr>; 2])>,
-}
-
-impl From<HistoryEntry> for Stored {
-    fn from(it: HistoryEntry) -> Self {
-        Self {
-            time: it.time,
-            kind: it.kind,
-            change: it.change,
-            omitted: it.omitted,
-            texts: [
-                it.name,
-                it.node,
-                it.service,
-                it.service_id,
-                it.status,
-                it.previous_status,
-                it.detail,
-                it.cause,
-            ],
-            caller: it
-                .caller
-                .map(|it| ([it.accessor_id, it.reported_accessor_id], [it.address, it.agent])),
-        }
-    }
-}
-
-impl Stored {
-    fn into_entry(self, id: EntryId) -> HistoryEntry {
-        let Self { time, kind, change, omitted, texts, caller } = self;
-        let [name, node, service, service_id, status, previous_status, detail, cause] = texts;
-        let caller =
-            caller.map(|([accessor_id, reported_accessor_id], [address, agent])| HistoryCaller {
-                accessor_id,
-                reported_accessor_id,
-                description: String::new(),
-                address,
-                agent,
-            });
-        HistoryEntry {
-            id,
-            time,
-            kind,
-            name,
-            change,
-            node,
-            service,
-            service_id,
-            status,
-            previous_status,
-            detail,
-            cause,
-            caller,
-            omitted,
-        }
-    }
+    Ok(rmp_serde::to_vec(value).map_err(std::io::Error::other)?)
 }

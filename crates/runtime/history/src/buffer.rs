@@ -12,7 +12,11 @@ use state::Step;
 use crate::describe;
 use crate::gaps::{Gap, Gaps, Reason};
 use crate::limits::{BUFFER_BYTES_MAX, BUFFERED_REPEATS_MAX, KIND_RATE, PARTITION_RATE, Rate};
+use crate::record::Encoded;
 use crate::topic::Partition;
+
+/// Memory of a waiting entry beside its record, in bytes. Collections can be half empty.
+const ENTRY_OVERHEAD_BYTES: usize = 2 * size_of::<(Encoded, u64, Repeats)>();
 
 /// End of the recorded part of the Raft log.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -28,13 +32,15 @@ pub struct Position {
 /// Contents of the buffer.
 #[derive(Default)]
 pub struct Batch {
-    pub entries: Vec<HistoryEntry>,
+    pub entries: Vec<Encoded>,
     pub gaps: Gaps,
     pub position: Position,
     /// Number of changes that got no entry.
     pub dropped: u64,
     /// True if the stored history belongs to another Raft log.
     pub has_diverged: bool,
+    /// True if a snapshot was restored.
+    pub has_restore: bool,
 }
 
 /// Token bucket that leaks: it stores the time for which its entries have paid.
@@ -63,6 +69,8 @@ struct Repeats {
     count: u32,
     /// Place of the latest one in the batch.
     last: usize,
+    /// Number of changes that the latest one has replaced.
+    omitted: u64,
 }
 
 /// Buffer between the state machine and the worker.
@@ -136,16 +144,19 @@ impl Buffer {
         let HistoryEntry { kind, node, name, change, status, .. } = &entry;
         let hash = self.repeats.hasher().hash_one((kind, node, name, change, status));
         let count = self.repeats.get(&hash).map_or(0, |repeats| repeats.count);
+        self.batch.has_restore |= entry.kind == ObjectKind::Restore;
         if self.admit(&entry, count) {
-            self.bytes += memory_of(&entry);
-            self.repeats.insert(hash, Repeats { count: count + 1, last: self.batch.entries.len() });
-            return self.batch.entries.push(entry);
+            let encoded = Encoded::from(&entry);
+            self.bytes += encoded.bytes.len() + ENTRY_OVERHEAD_BYTES;
+            let last = self.batch.entries.len();
+            self.repeats.insert(hash, Repeats { count: count + 1, last, omitted: 0 });
+            return self.batch.entries.push(encoded);
         }
         self.batch.dropped += 1;
-        if let Some(repeats) = self.repeats.get(&hash) {
-            let last = &mut self.batch.entries[repeats.last];
-            entry.omitted = last.omitted + 1;
-            *last = entry;
+        if let Some(repeats) = self.repeats.get_mut(&hash) {
+            repeats.omitted += 1;
+            entry.omitted = repeats.omitted;
+            self.batch.entries[repeats.last] = Encoded::from(&entry);
         } else {
             let gap = Gap::new(entry.time, entry.time, Reason::Overload);
             self.batch.gaps.add(gap.within(Partition::of(&entry)));
@@ -167,13 +178,4 @@ impl Buffer {
         let own = self.partitions.entry((Partition::of(entry), entry.change)).or_default();
         self.bytes < BUFFER_BYTES_MAX && own.admit(PARTITION_RATE, entry.time)
     }
-}
-
-/// Estimates the memory of an entry, in bytes.
-pub fn memory_of(entry: &HistoryEntry) -> usize {
-    let HistoryEntry { name, node, service, service_id, status, previous_status, .. } = entry;
-    let texts =
-        [name, node, service, service_id, status, previous_status, &entry.detail, &entry.cause];
-    let accessors = entry.caller.iter().flat_map(|it| [&it.accessor_id, &it.reported_accessor_id]);
-    size_of::<HistoryEntry>() + texts.into_iter().chain(accessors).map(String::len).sum::<usize>()
 }

@@ -1,8 +1,8 @@
 //! File that detects damage while it is open.
 //!
 //! The database verifies its pages only when it opens them all. Later, a damaged pointer could make
-//! it allocate gigabytes. So this file remembers a checksum of each block that it has read or
-//! written, and refuses a block that has changed on disk.
+//! it allocate gigabytes. So this file remembers a checksum of each page that it has read or
+//! written, and refuses a page that has changed on disk.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -12,10 +12,9 @@ use std::path::Path;
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 
-/// Size of the smallest page of the database, in bytes. Only its header is accessed in parts.
-const BLOCK_BYTES: usize = 4096;
+use crate::limits::FILE_PAGE_BYTES;
 
-/// Locked file with the checksums of its blocks.
+/// Locked file with the checksums of its pages.
 #[derive(Debug)]
 pub struct CheckedFile {
     file: File,
@@ -42,21 +41,21 @@ impl CheckedFile {
         }
     }
 
-    /// Stores the checksums of the blocks at an offset. Returns whether any known one has changed.
+    /// Stores the checksums of the pages at an offset. Returns whether any known one has changed.
     fn update_checksums(&self, offset: u64, data: &[u8]) -> bool {
         let start = offset as usize;
-        let blocks = start / BLOCK_BYTES..(start + data.len()).div_ceil(BLOCK_BYTES);
+        let pages = start / FILE_PAGE_BYTES..(start + data.len()).div_ceil(FILE_PAGE_BYTES);
         let mut checksums = self.checksums.lock();
-        if checksums.len() < blocks.end {
-            checksums.resize(blocks.end, None);
+        if checksums.len() < pages.end {
+            checksums.resize(pages.end, None);
         }
-        if data.len() != blocks.len() * BLOCK_BYTES {
-            checksums[blocks].fill(None);
+        if data.len() != pages.len() * FILE_PAGE_BYTES {
+            checksums[pages].fill(None);
             return false;
         }
         let mut has_changed = false;
-        for (known, block) in checksums[blocks].iter_mut().zip(data.chunks(BLOCK_BYTES)) {
-            let checksum = crc32fast::hash(block);
+        for (known, page) in checksums[pages].iter_mut().zip(data.chunks(FILE_PAGE_BYTES)) {
+            let checksum = crc32fast::hash(page);
             has_changed |= known.replace(checksum).is_some_and(|old| old != checksum);
         }
         has_changed
@@ -79,7 +78,7 @@ impl StorageBackend for CheckedFile {
     }
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {
-        self.checksums.lock().truncate(len as usize / BLOCK_BYTES);
+        self.checksums.lock().truncate(len as usize / FILE_PAGE_BYTES);
         Ok(self.file.set_len(len)?)
     }
 
@@ -99,14 +98,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_that_changes_on_disk_is_refused() {
+    fn a_page_that_changes_on_disk_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let checked = CheckedFile::open(&dir.path().join("file")).unwrap();
-        let mut blocks = [1; 2 * BLOCK_BYTES];
-        checked.write(0, &blocks).unwrap();
+        let mut pages = [1; 2 * FILE_PAGE_BYTES];
+        checked.write(0, &pages).unwrap();
         checked.write(0, b"header").unwrap();
-        checked.read(0, &mut blocks).unwrap();
+        checked.read(0, &mut pages).unwrap();
         checked.file.write_all_at(b"x", 5000).unwrap();
-        assert!(checked.read(0, &mut blocks).is_err());
+        assert!(checked.read(0, &mut pages).is_err());
     }
 }

@@ -3,18 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::history::{CHECK_RESULT, ChangeKind, EntryId, HistoryCaller, HistoryEntry, ObjectKind};
+use model::history::{
+    CHECK_RESULT, CRITICAL_TOO_LONG, ChangeKind, EntryId, HistoryEntry, ObjectKind,
+};
 use model::{
-    AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, ConfigEntry, HealthCheck,
-    HeldLock, KvEntry, Node, NodeService,
+    AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, ConfigEntry, EntryKind,
+    HealthCheck, HeldLock, KvEntry, Node, NodeService,
 };
 use state::{Effect, Instance, Origin, Versions};
 
-use crate::limits::{DETAIL_BYTES_MAX, NAME_BYTES_MAX};
+use crate::blame::{TTL_EXPIRED, attribute, excuse_invalidation};
+use crate::limits::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, RELATED_BYTES_MAX};
 use crate::redact::redact;
 
-/// Start of the output of a TTL check that has not been updated in time.
-const TTL_EXPIRED: &str = "TTL expired";
 /// Cause of the deletion of an instance that a registration has overwritten.
 const ID_REUSED: &str = "ID reused by another service";
 
@@ -47,46 +48,41 @@ pub fn entries(
     effects: &[Effect],
 ) -> impl Iterator<Item = HistoryEntry> {
     let mut cascade = Cascade::default();
-    let described = effects.iter().flat_map(move |effect| match effect {
-        // An instance that moves to another service leaves the history of its previous one.
-        Effect::Instance(it)
-            if both(it).is_some_and(|(old, new)| old.service.service != new.service.service) =>
-        {
-            [
-                instance(&Versions { old: it.old.clone(), new: None })
-                    .map(|entry| HistoryEntry { cause: ID_REUSED.to_owned(), ..entry }),
-                instance(&Versions { old: None, new: it.new.clone() }),
-            ]
-        }
-        _ => [cascade.describe(effect), None],
+    let described = effects.iter().flat_map(move |effect| {
+        let entries = match effect {
+            // An instance that moves to another service leaves the history of its previous one.
+            Effect::Instance(it)
+                if both(it)
+                    .is_some_and(|(old, new)| old.service.service != new.service.service) =>
+            {
+                [
+                    instance(&Versions { old: it.old.clone(), new: None })
+                        .map(|entry| HistoryEntry { cause: ID_REUSED.to_owned(), ..entry }),
+                    instance(&Versions { old: None, new: it.new.clone() }),
+                ]
+            }
+            _ => [cascade.describe(effect), None],
+        };
+        let is_invalidated = cascade.has_invalidated(effect);
+        entries.into_iter().flatten().map(move |entry| (entry, is_invalidated))
     });
-    described.flatten().zip(0..).map(move |(mut entry, sequence)| {
+    described.zip(0..).map(move |((mut entry, is_invalidated), sequence)| {
         entry.id = EntryId { index, sequence };
         entry.time = origin.time;
-        entry.caller = caller(origin);
         if entry.detail.len() > DETAIL_BYTES_MAX {
             let end = entry.detail.floor_char_boundary(DETAIL_BYTES_MAX);
             entry.detail = format!("{}...", &entry.detail[..end]);
         }
         let is_removal = entry.change == ChangeKind::Deleted && !entry.node.is_empty();
         if is_removal && origin.cause == CHECK_RESULT {
-            "critical for too long".clone_into(&mut entry.cause);
-        } else if entry.cause.is_empty() {
-            origin.cause.clone_into(&mut entry.cause);
+            CRITICAL_TOO_LONG.clone_into(&mut entry.cause);
+        }
+        attribute(&mut entry, origin);
+        if is_invalidated {
+            excuse_invalidation(&mut entry);
         }
         entry
     })
-}
-
-fn caller(origin: &Origin<'_>) -> Option<HistoryCaller> {
-    let caller = HistoryCaller {
-        accessor_id: origin.accessor.to_owned(),
-        reported_accessor_id: origin.reported_accessor.to_owned(),
-        description: String::new(),
-        address: origin.address,
-        agent: origin.agent,
-    };
-    (caller != HistoryCaller::default()).then_some(caller)
 }
 
 /// Earlier effects of a command that explain later ones.
@@ -144,6 +140,16 @@ impl Cascade {
         Some(HistoryEntry { detail, ..entry(ObjectKind::Lock, &lock.key.to_text(), change) })
     }
 
+    /// Returns whether an effect follows from a session that a change of the catalog has ended.
+    fn has_invalidated(&self, effect: &Effect) -> bool {
+        let session = match effect {
+            Effect::Key(Versions { old: Some(key), .. }) => &key.session,
+            Effect::Lock(Versions { old: Some(lock), .. }) => &lock.session,
+            _ => return false,
+        };
+        self.invalidation.is_some() && self.ended_session.as_ref() == Some(session)
+    }
+
     /// Describes the end of a session, if it has just ended.
     fn end_of(&self, session: &model::SessionId) -> Option<String> {
         (self.ended_session.as_ref() == Some(session)).then(|| match self.invalidation {
@@ -191,6 +197,23 @@ pub fn stored_name(name: &str) -> String {
     format!("{}{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], char::REPLACEMENT_CHARACTER)
 }
 
+/// Returns the name of a config entry in the history.
+pub fn config_name(kind: EntryKind, name: &str) -> String {
+    format!("{}/{name}", kind.as_str())
+}
+
+/// Returns the names of related services as they are stored.
+fn related<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut bytes = 0;
+    let stored = names.filter(|name| !name.is_empty()).map(stored_name);
+    let mut all = Vec::from_iter(stored.take_while(|name| {
+        bytes += name.len();
+        bytes <= RELATED_BYTES_MAX
+    }));
+    all.dedup();
+    all
+}
+
 fn changed<'a>(fields: impl Iterator<Item = &'a str>) -> String {
     let list = fields.collect::<Vec<_>>().join(", ").replace('_', " ");
     if list.is_empty() { list } else { format!("changed {list}") }
@@ -225,7 +248,9 @@ fn instance(versions: &Versions<Instance>) -> Option<HistoryEntry> {
             locality; ignores id, service, address, port, peer_name),
         None => endpoint(instance),
     };
+    let definitions = versions.old.iter().chain(&versions.new).map(|it| &it.service);
     Some(HistoryEntry {
+        related_services: related(definitions.map(|it| it.proxy.destination_service_name.as_str())),
         node: stored_name(&instance.node.node),
         service: stored_name(&instance.service.service),
         service_id: stored_name(&instance.service.id),
@@ -273,6 +298,7 @@ fn key(versions: &Versions<KvEntry>) -> Option<HistoryEntry> {
 
 fn config(versions: &Versions<ConfigEntry>) -> Option<HistoryEntry> {
     let (row, change) = latest(versions)?;
+    let intentions = changed_intentions(versions);
     let detail = match both(versions) {
         // Tools write the same entries again and again.
         Some((old, new)) if old.body == new.body => return None,
@@ -281,24 +307,41 @@ fn config(versions: &Versions<ConfigEntry>) -> Option<HistoryEntry> {
             let names: BTreeSet<&str> = old.keys().chain(new.keys()).map(String::as_str).collect();
             changed(names.into_iter().filter(|name| old.get(*name) != new.get(*name)))
         }
-        _ => changed_intentions(versions),
+        _ => {
+            let listed = intentions.iter().take(DETAIL_BYTES_MAX);
+            Vec::from_iter(listed.map(|it| format!("{}: {}", it.source, it.outcome))).join(", ")
+        }
     };
-    let name = format!("{}/{}", row.kind().as_str(), row.name);
-    Some(HistoryEntry { detail, ..entry(ObjectKind::Config, &name, change) })
+    let related_services = related(intentions.iter().filter(|it| it.is_local).map(|it| it.source));
+    let name = config_name(row.kind(), &row.name);
+    Some(HistoryEntry { detail, related_services, ..entry(ObjectKind::Config, &name, change) })
 }
 
-/// Lists the sources whose intentions have changed, such as `web: deny, api: removed`.
-fn changed_intentions(versions: &Versions<ConfigEntry>) -> String {
+/// Intention that a write of a config entry has changed.
+struct ChangedIntention<'a> {
+    source: &'a str,
+    /// False if the source is a service of a peer.
+    is_local: bool,
+    /// New action, `permissions` or `removed`.
+    outcome: &'a str,
+}
+
+fn changed_intentions(versions: &Versions<ConfigEntry>) -> Vec<ChangedIntention<'_>> {
     let [old, new] = [&versions.old, &versions.new].map(|entry| {
         let sources = entry.iter().flat_map(|entry| entry.sources());
         sources.map(|it| ((&it.name, &it.peer), it)).collect::<BTreeMap<_, _>>()
     });
     let written = new.iter().filter(|(key, source)| old.get(*key) != Some(*source));
-    let written = written.map(|(_, source)| match source.action.as_str() {
-        "" => format!("{}: permissions", source.name),
-        action => format!("{}: {action}", source.name),
+    let written = written.map(|(&key, &source)| match source.action.as_str() {
+        "" => (key, "permissions"),
+        action => (key, action),
     });
-    let removed = old.keys().filter(|key| !new.contains_key(*key));
-    let all = written.chain(removed.map(|(name, _)| format!("{name}: removed")));
-    all.take(DETAIL_BYTES_MAX).collect::<Vec<_>>().join(", ")
+    let removed = old.keys().filter(|key| !new.contains_key(*key)).map(|key| (*key, "removed"));
+    let all = written.chain(removed);
+    all.map(|((source, peer), outcome)| ChangedIntention {
+        source,
+        is_local: peer.is_empty(),
+        outcome,
+    })
+    .collect()
 }

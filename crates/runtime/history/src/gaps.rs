@@ -13,7 +13,10 @@ pub enum Reason {
     Missed,
     EarlierVersion,
     Overload,
+    /// Eviction from whole partitions, by an earlier version.
     Evicted,
+    /// Eviction from the groups that the file lists.
+    Thinned,
     Expired,
     DiskFull,
     Damaged,
@@ -28,7 +31,7 @@ impl Reason {
             Self::Missed => "the server was absent or not recording",
             Self::EarlierVersion => "the leader ran a version without a history",
             Self::Overload => "too many changes at once, so only some were recorded",
-            Self::Evicted => {
+            Self::Evicted | Self::Thinned => {
                 "the history reached history.max_bytes, so the busiest parts were shortened"
             }
             Self::Expired => "older than history.retention",
@@ -46,7 +49,7 @@ pub struct Gap {
     /// Start; 0 if the gap includes all earlier times.
     pub from: Timestamp,
     pub until: Timestamp,
-    reason: Reason,
+    pub reason: Reason,
     /// Affected kind; `None` for all.
     kind: Option<ObjectKind>,
     /// One bit for each affected partition of that kind.

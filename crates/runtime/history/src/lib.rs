@@ -7,25 +7,38 @@
 //!   effects of the commands that it applies into entries. So all servers have the same history
 //!   without replicating it, and each can answer without a leader.
 //! - Applying a command only adds its entries to a bounded buffer. One thread owns the file: it
-//!   writes the buffer each second, and executes the queries. A slow disk cannot delay a write.
+//!   empties the buffer each second, and executes the queries. A slow disk cannot delay a write.
+//! - The file consists of blocks of consecutive entries, so a new entry only changes its end. It has
+//!   no index of entries: each block lists its topics and its period, and queries skip other blocks.
 //! - The file stores the last index that it covers. After a crash, the replay of the Raft log adds
 //!   the missing entries. If the state jumps beyond that index, the history has a gap. A query
 //!   fills it from the other servers.
-//! - Entries are divided into partitions by kind, and by service or top-level folder. Rate limits
-//!   and eviction affect the busiest partitions, and each object has a limit too. Everything that
-//!   they remove is reported as a gap or as a count of omitted changes.
+//! - Rate limits affect the busiest partitions, which divide entries by kind, and by service or
+//!   top-level folder. A full history removes the oldest entries of the busiest objects; see
+//!   `eviction`. Every loss is reported as a gap or as a count of omitted changes.
 //! - The file is expendable. It is deleted if the Raft log needs its space, and set aside if it is
 //!   damaged.
 
 mod archive;
+mod blame;
+mod block;
 mod buffer;
 mod checked_file;
+mod current;
 mod describe;
+mod eviction;
 mod fill;
 mod gaps;
+mod group;
+mod legacy;
 mod limits;
+mod reader;
+mod record;
 mod redact;
 mod search;
+mod service;
+mod sketch;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod topic;

@@ -10,26 +10,52 @@ pub const NAME_BYTES_MAX: usize = 1024;
 pub const DETAIL_BYTES_MAX: usize = 256;
 /// Number of partitions of each kind of object. A gap has one bit for each.
 pub const PARTITIONS: u8 = 64;
-/// Maximum number of stored entries of one object.
-pub const OBJECT_ENTRIES_MAX: u32 = 1000;
+/// Maximum size of the names of the related services of an entry, in bytes.
+pub const RELATED_BYTES_MAX: usize = 8192;
 
-/// Interval at which entries become durable, and at which the free space is checked.
+/// Interval at which blocking queries see new entries, and at which the free space is checked.
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of commands without entries after which the position is stored anyway.
+/// Minimum interval at which few entries become durable. Each transaction writes several pages, and
+/// the Raft log has the commands in the meantime.
+pub const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+/// Number of commands after which the entries and the position are stored anyway.
 pub const UNSAVED_COMMANDS_MAX: u64 = 256;
+/// Maximum number of blocks that wait for a transaction.
+pub const UNSAVED_BLOCKS_MAX: usize = 16;
 /// Maximum size of the entries that wait for the disk, in bytes.
 pub const BUFFER_BYTES_MAX: usize = 6 << 20;
 /// Number of waiting entries of one object from which a new one replaces the last one.
 pub const BUFFERED_REPEATS_MAX: u32 = 100;
 /// Size of the page cache, in bytes.
-pub const CACHE_BYTES: usize = 4 << 20;
+pub const CACHE_BYTES: usize = 2 << 20;
 /// Maximum size of a history without a data directory, in bytes.
 pub const IN_MEMORY_BYTES_MAX: u64 = 8 << 20;
-/// Size of the file for each byte of entries. Pages are about half full, and a transaction copies
-/// the pages that it changes.
-pub const FILE_OVERHEAD_FACTOR: u64 = 3;
-/// Maximum number of entries that one transaction removes, beyond making space for its own.
-pub const REMOVALS_MAX: usize = 5000;
+/// Size of the file for each byte of blocks. A transaction copies the pages that it changes.
+pub const FILE_OVERHEAD_FACTOR: u64 = 2;
+/// Size of the smallest page of the database, in bytes. Only its header is accessed in parts.
+pub const FILE_PAGE_BYTES: usize = 4096;
+/// Space that the database needs in a page beside a value, in bytes.
+pub const ROW_OVERHEAD_BYTES: usize = 64;
+/// Maximum size of a block of several records, in bytes.
+pub const BLOCK_BYTES_MAX: usize = 4 * FILE_PAGE_BYTES - ROW_OVERHEAD_BYTES;
+
+/// Divisor of the retention that gives the longest delay of the removal of an old entry.
+pub const EXPIRY_DELAY_PART: u32 = 1000;
+/// Divisor of the size of a full history that gives the space that an eviction frees.
+pub const EVICTED_PART: u64 = 4;
+/// Maximum number of transactions of a removal. Each needs free space for the blocks that it changes.
+pub const REWRITE_STEPS_MAX: usize = 16;
+/// Minimum number of blocks in each transaction of a removal.
+pub const REWRITE_BLOCKS_MIN: usize = 8;
+/// Size of the counters during an eviction, in bytes.
+pub const PRESSURE_SKETCH_BYTES: usize = 1 << 20;
+/// Number of deleted objects that an eviction tracks exactly at once.
+pub const DELETED_EXACT_MAX: usize = 25_000;
+/// Size of the filter of further deleted objects during an eviction, in bytes.
+pub const DELETED_FILTER_BYTES: usize = 256 << 10;
+/// Size of the set of the groups or families that have lost entries, in bytes. With 5,000 members,
+/// one of 200 other names seems to be a member.
+pub const THINNED_FILTER_BYTES: usize = 8009;
 
 /// Rate limit for entries.
 #[derive(Clone, Copy)]
@@ -40,8 +66,8 @@ pub struct Rate {
     pub burst: u64,
 }
 
-/// Rate of each kind of object. An entry costs about as much CPU time as the write of a key.
-pub const KIND_RATE: Rate = Rate { sustained: 500, burst: 20_000 };
+/// Rate of each kind of object.
+pub const KIND_RATE: Rate = Rate { sustained: 1000, burst: 20_000 };
 /// Further rate of each partition, which the other partitions cannot use up.
 pub const PARTITION_RATE: Rate = Rate { sustained: 5, burst: 100 };
 
@@ -50,12 +76,14 @@ pub const GAPS_MAX: usize = 128;
 /// Distance up to which gaps with the same reason are merged.
 pub const GAP_MERGE_DISTANCE: Duration = Duration::from_secs(60);
 
-/// Maximum number of entries that a query examines for one page.
-pub const SCANNED_ENTRIES_MAX: usize = 10_000;
+/// Maximum number of blocks that a query examines for one page.
+pub const SCANNED_BLOCKS_MAX: usize = 512;
+/// Maximum number of checks whose current status a query looks up.
+pub const CURRENT_CHECKS_MAX: usize = 10_000;
 /// Size of the entries at which a page ends, in bytes.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of nodes whose own checks appear in the history of a service.
-pub const SERVICE_NODES_MAX: usize = 1000;
+/// Number of current and of past instances in which a query finds the nodes and proxies of a service.
+pub const SERVICE_INSTANCES_MAX: usize = 2000;
 /// Difference between the clocks of two leaders up to which `since` finds all entries.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 /// Timeout of a query, including its wait for other queries.

@@ -12,21 +12,21 @@ use std::time::{Duration, Instant};
 use model::Timestamp;
 use model::history::{EntryId, HistoryPage, HistoryQuery};
 use parking_lot::Mutex;
-use redb::Durability;
 use server::acl::{Caller, history as permissions};
 use state::View;
 use telemetry::Counter;
 use tokio::sync::watch;
 
-use crate::archive::{Archive, Result, Retention};
+use crate::archive::{Archive, Retention};
 use crate::buffer::{Buffer, Position};
 use crate::checked_file::CheckedFile;
 use crate::gaps::{Gap, Reason};
 use crate::limits::{
-    FILE_OVERHEAD_FACTOR, IN_MEMORY_BYTES_MAX, REOPEN_INTERVAL, SYNC_INTERVAL,
-    UNSAVED_COMMANDS_MAX, VOLUME_PART, delete_below, pause_below,
+    EXPIRY_DELAY_PART, FILE_OVERHEAD_FACTOR, IN_MEMORY_BYTES_MAX, REOPEN_INTERVAL, SAVE_INTERVAL,
+    SYNC_INTERVAL, UNSAVED_COMMANDS_MAX, VOLUME_PART, delete_below, pause_below,
 };
 use crate::search::search;
+use crate::tables::Result;
 
 /// Path of the history in the data directory.
 pub const FILE: &str = "history/changes.redb";
@@ -59,7 +59,7 @@ pub struct HistoryStatus {
     pub is_recording: bool,
     /// Space that the file takes on disk, in bytes.
     pub disk_bytes: u64,
-    /// Raft index up to which changes were last written.
+    /// Raft index up to which changes were last recorded.
     pub index: u64,
 }
 
@@ -88,6 +88,10 @@ pub struct Worker {
     archive: std::result::Result<Archive, Reason>,
     /// Position of the last batch.
     position: Position,
+    /// Index of the last batch with entries or gaps.
+    recorded_index: u64,
+    /// Earliest time at which few entries become durable.
+    save_at: Instant,
     /// Index of the last durable batch.
     saved_index: u64,
     /// True if entries or gaps are not durable yet.
@@ -111,6 +115,8 @@ impl Worker {
             buffer,
             archive: Err(Reason::Missed),
             position: Position::default(),
+            recorded_index: 0,
+            save_at: Instant::now(),
             saved_index: 0,
             is_dirty: false,
             is_paused: false,
@@ -138,7 +144,7 @@ impl Worker {
                 next_sync = Instant::now() + SYNC_INTERVAL;
             }
         }
-        self.is_dirty = true;
+        (self.is_dirty, self.save_at) = (true, Instant::now());
         self.sync(self.volume());
         self.close(Reason::Unavailable);
     }
@@ -158,7 +164,7 @@ impl Worker {
         self.buffer.lock().start(self.position);
     }
 
-    /// Makes all entries durable, and applies the limits.
+    /// Applies the limits, and makes the entries durable when that is due.
     pub fn sync(&mut self, volume: Option<Volume>) {
         self.check_space(volume);
         if self.archive.is_err() && !self.is_paused && Instant::now() >= self.reopen_at {
@@ -169,29 +175,29 @@ impl Worker {
         if self.is_paused {
             return;
         }
-        let retention = self.retention();
-        let is_pruning = self.with_archive(|archive| archive.exceeds(retention)) == Some(true);
         let is_behind = self.position.index.abs_diff(self.saved_index) >= UNSAVED_COMMANDS_MAX;
-        if std::mem::take(&mut self.is_dirty) || is_pruning || is_behind {
-            self.with_archive(|archive| {
-                archive.write(Vec::new(), retention, Durability::Immediate)
-            });
-            self.saved_index = self.position.index;
-            // A compaction that has not helped is only repeated after the file has grown.
-            if self.disk_bytes() > self.max_bytes.max(self.compacted_bytes)
-                && self.with_archive(|archive| archive.exceeds(retention)) == Some(false)
-            {
-                self.with_archive(Archive::compact);
-                self.compacted_bytes = self.disk_bytes();
-            }
+        if is_behind || self.is_dirty && Instant::now() >= self.save_at {
+            self.save();
+        }
+    }
+
+    fn save(&mut self) {
+        self.with_archive(Archive::save);
+        self.is_dirty = false;
+        self.saved_index = self.position.index;
+        self.save_at = Instant::now() + SAVE_INTERVAL;
+        // A compaction that has not helped is only repeated after the file has grown.
+        if self.disk_bytes() > self.max_bytes.max(self.compacted_bytes) {
+            self.with_archive(Archive::compact);
+            self.compacted_bytes = self.disk_bytes();
         }
         let age = || fs::metadata(self.path(SET_ASIDE)?).ok()?.modified().ok()?.elapsed().ok();
-        if is_pruning && age() > Some(self.settings.retention) {
+        if age() > Some(self.settings.retention) {
             self.delete(SET_ASIDE);
         }
     }
 
-    /// Moves the contents of the buffer into the file, without waiting for the disk to sync.
+    /// Moves the contents of the buffer into the archive, and removes entries beyond the retention.
     fn flush(&mut self) {
         let mut batch = self.buffer.lock().take();
         if batch.has_diverged {
@@ -208,16 +214,24 @@ impl Worker {
         if batch.dropped > 0 {
             DROPPED.add(batch.dropped);
         }
-        self.is_dirty |= !batch.entries.is_empty() || !batch.gaps.0.is_empty();
-        let retention = self.retention();
+        if !batch.entries.is_empty() || !batch.gaps.0.is_empty() {
+            (self.is_dirty, self.recorded_index) = (true, batch.position.index);
+        }
+        if batch.has_restore {
+            // A snapshot may follow, after which the log cannot replace lost entries.
+            self.save_at = Instant::now();
+        }
+        let (retention, is_paused) = (self.retention(), self.is_paused);
         self.with_archive(|archive| {
-            archive.summary.position = batch.position;
+            archive.upgrade(retention)?;
             batch.gaps.0.into_iter().for_each(|gap| archive.summary.gaps.add(gap));
-            if batch.entries.is_empty() {
-                return Ok(());
+            if !batch.entries.is_empty() {
+                RECORDED.add(batch.entries.len() as u64);
+                archive.append(batch.entries, retention)?;
             }
-            RECORDED.add(batch.entries.len() as u64);
-            archive.write(batch.entries, retention, Durability::None)
+            // The position must not become durable before its entries.
+            archive.summary.position = batch.position;
+            if is_paused { Ok(()) } else { archive.prune(retention) }
         });
     }
 
@@ -231,7 +245,7 @@ impl Worker {
         if let Err(reason) = self.archive {
             page.gaps.push(Gap::new(Timestamp(0), now, reason).into());
         }
-        permissions::disclose_callers(view, caller, &mut page);
+        page.callers_hidden = !permissions::can_read_callers(caller);
         page
     }
 
@@ -239,7 +253,7 @@ impl Worker {
         HistoryStatus {
             is_recording: self.is_recording(),
             disk_bytes: self.disk_bytes(),
-            index: self.saved_index,
+            index: self.recorded_index.max(self.saved_index),
         }
     }
 
@@ -248,9 +262,11 @@ impl Worker {
     }
 
     fn retention(&self) -> Retention {
-        let age = Timestamp(0).plus(self.settings.retention);
-        let since = Timestamp((self.settings.now)().0.saturating_sub(age.0));
-        Retention { since, bytes: self.max_bytes / FILE_OVERHEAD_FACTOR }
+        let earlier =
+            |time: Timestamp, age| Timestamp(time.0.saturating_sub(Timestamp(0).plus(age).0));
+        let since = earlier((self.settings.now)(), self.settings.retention);
+        let overdue = earlier(since, self.settings.retention / EXPIRY_DELAY_PART);
+        Retention { since, overdue, bytes: self.max_bytes / FILE_OVERHEAD_FACTOR }
     }
 
     fn path(&self, name: &str) -> Option<PathBuf> {

@@ -1,5 +1,9 @@
 //! Tests of a worker with a real store and a real file, but without its thread.
 
+mod churn;
+mod files;
+mod queries;
+
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +18,11 @@ use state::{Command, Origin, Store};
 
 use crate::buffer::Buffer;
 use crate::gaps::Reason;
-use crate::limits::{BUFFER_BYTES_MAX, KIND_RATE, NAME_BYTES_MAX, OBJECT_ENTRIES_MAX};
+use crate::limits::{BUFFER_BYTES_MAX, KIND_RATE, NAME_BYTES_MAX};
+use crate::record::Record;
 use crate::worker::{FILE, HistorySettings, SET_ASIDE, Volume, Worker};
 
+const DEFAULT_BYTES: u64 = 256 << 20;
 const DAY: Duration = Duration::from_secs(86_400);
 
 fn day(number: u32) -> Timestamp {
@@ -40,7 +46,7 @@ struct Server {
 
 impl Server {
     fn new() -> Self {
-        Self::open(tempfile::tempdir().unwrap(), 256 << 20)
+        Self::open(tempfile::tempdir().unwrap(), DEFAULT_BYTES)
     }
 
     fn open(dir: tempfile::TempDir, max_bytes: u64) -> Self {
@@ -65,7 +71,7 @@ impl Server {
         damage(&mut bytes);
         fs::create_dir(dir.path().join("history")).unwrap();
         fs::write(dir.path().join(FILE), bytes).unwrap();
-        Self { time: self.time, ..Self::open(dir, 256 << 20) }
+        Self { time: self.time, ..Self::open(dir, DEFAULT_BYTES) }
     }
 
     fn replay(&mut self, log: &[Vec<u8>]) {
@@ -76,8 +82,12 @@ impl Server {
     }
 
     fn apply(&mut self, command: &Command) {
+        self.apply_from(Origin { accessor: "writer", ..Origin::default() }, command);
+    }
+
+    fn apply_from(&mut self, origin: Origin<'_>, command: &Command) {
         self.time = self.time.plus(Duration::from_micros(10));
-        let origin = Origin { time: self.time, accessor: "writer", ..Origin::default() };
+        let origin = Origin { time: self.time, ..origin };
         self.replay(&[origin.attach(&command.encode()).unwrap()]);
     }
 
@@ -117,9 +127,50 @@ impl Server {
         self.worker.read(&self.store.reader().view(), caller, query)
     }
 
+    /// Returns the entries of all pages, newest first.
+    fn read_all(&mut self, mut query: HistoryQuery) -> Vec<HistoryEntry> {
+        let mut entries = Vec::new();
+        loop {
+            let page = self.read_as(&Caller::everything(), &query);
+            entries.extend(page.entries);
+            query.before = page.next;
+            if query.before.is_none() {
+                return entries;
+            }
+        }
+    }
+
     fn read(&mut self, kind: &str, name: &str) -> HistoryPage {
         self.read_as(&Caller::everything(), &query(kind, name))
     }
+}
+
+/// Returns the registration of an instance with a check on the node `a`.
+fn register(service: &str, id: &str, destination: &str, status: &str) -> Command {
+    let kind = if destination.is_empty() { "" } else { "connect-proxy" };
+    let proxy = serde_json::json!({"DestinationServiceName": destination});
+    let service = serde_json::json!({"Kind": kind, "ID": id, "Service": service, "Proxy": proxy});
+    Command::Register(Registration {
+        node: "a".into(),
+        service: Some(serde_json::from_value(service).unwrap()),
+        check: Some(HealthCheck {
+            node: "a".into(),
+            check_id: id.into(),
+            service_id: id.into(),
+            status: status.into(),
+            ..HealthCheck::default()
+        }),
+        ..Registration::default()
+    })
+}
+
+fn deregister(id: &str) -> Command {
+    let service_id = id.into();
+    Command::Deregister(Deregistration { node: "a".into(), service_id, ..Default::default() })
+}
+
+fn reader_with(rules: &str) -> Caller {
+    Caller::with_rules(&[rules.to_owned()], "r", acl::Default::Deny).unwrap()
 }
 
 fn query(kind: &str, name: &str) -> HistoryQuery {
@@ -245,8 +296,7 @@ fn an_entry_needs_access_to_its_object_and_its_caller_needs_operator_access() {
         service "web" {{ policy = "read" }}"#
     );
     for (more, sees_callers) in [("", false), (r#"operator = "read""#, true)] {
-        let caller =
-            Caller::with_rules(&[format!("{rules}\n{more}")], "r", acl::Default::Deny).unwrap();
+        let caller = reader_with(&format!("{rules}\n{more}"));
         let page = server.read_as(&caller, &query("", ""));
         let names: Vec<_> = page.entries.iter().map(|entry| entry.name.as_str()).collect();
         assert_eq!(names, ["web", "web", "a", "app/open"]);
@@ -270,10 +320,9 @@ fn a_busy_key_and_a_flapping_check_push_out_nothing_else() {
             server.worker.sync(None);
         }
     }
-    let busy = server.read("key", "app/busy");
-    assert_eq!(busy.entries.len(), OBJECT_ENTRIES_MAX as usize);
-    assert_eq!(busy.entries.iter().map(|entry| 1 + entry.omitted).sum::<u64>(), 3000);
-    assert_eq!(busy.entries[0].id.index, server.store.index() - 1);
+    let busy = server.read_all(query("key", "app/busy"));
+    assert_eq!(busy.iter().map(|entry| 1 + entry.omitted).sum::<u64>(), 3000);
+    assert_eq!(busy[0].id.index, server.store.index() - 1);
     assert_eq!(server.read("node", "busy").entries[0].status, "critical");
     assert_eq!(server.read("key", "app/quiet").entries.len(), 1);
     assert_eq!(server.read("node", "quiet").entries.len(), 3);
@@ -307,10 +356,14 @@ fn a_flood_on_a_stalled_disk_has_bounded_memory_and_hides_no_other_changes() {
     server.kv(KvVerb::Delete, "jobs/1");
     server.check("a", "", "critical", "");
     let batch = server.buffer.lock().take();
-    assert!(batch.entries.len() * size_of::<HistoryEntry>() <= BUFFER_BYTES_MAX);
+    assert!(
+        batch.entries.iter().map(|it| size_of_val(it) + it.bytes.len()).sum::<usize>()
+            <= BUFFER_BYTES_MAX
+    );
     assert!(batch.dropped > 0 && batch.gaps.0.len() == 1);
-    let [.., quiet, deleted, _, check] = &batch.entries[..] else { panic!("too few entries") };
-    assert_eq!(quiet.name, "app/quiet");
+    let records = Vec::from_iter(batch.entries.iter().map(|it| Record::parse(&it.bytes).unwrap()));
+    let [.., quiet, deleted, _, check] = &records[..] else { panic!("too few entries") };
+    assert_eq!(quiet.name, b"app/quiet");
     assert_eq!(deleted.change, ChangeKind::Deleted);
     assert_eq!(check.kind, ObjectKind::Check);
 }
