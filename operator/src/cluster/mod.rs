@@ -25,6 +25,7 @@ pub mod removed_nodes;
 pub mod request;
 pub mod seeding;
 pub mod status;
+pub(crate) mod status_part;
 mod tokens;
 pub mod validate;
 pub mod volumes;

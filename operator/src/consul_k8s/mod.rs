@@ -13,15 +13,15 @@ use consul_k8s::generated::{ObjectKey, Target};
 use consul_k8s::{APPLIED, is_controller_webhook};
 use futures::future::join_all;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
-use kube::api::{Api, ListParams, Patch, PatchParams};
-use kube::{Resource as _, ResourceExt as _};
+use kube::ResourceExt as _;
+use kube::api::{Api, ListParams};
+use operator_api::ConsulCluster;
 use operator_api::consul_k8s::{ConsulK8sPhase as Phase, ConsulK8sStatus};
-use operator_api::{ConsulCluster, MANAGER};
-use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use self::worker::KindWorker;
+use crate::cluster::status_part::{self, StatusPart};
 use crate::kubernetes::api_error::error_message;
 use crate::process::shutdown;
 use crate::resources::ResourceContext;
@@ -151,14 +151,5 @@ async fn report(
     if status_of(cluster) == status.as_ref() {
         return Ok(());
     }
-    let object = json!({
-        "apiVersion": ConsulCluster::api_version(&()),
-        "kind": ConsulCluster::kind(&()),
-        "metadata": {"name": cluster.name_any()},
-        "status": status.map_or_else(|| json!({}), |status| json!({"consulK8s": status})),
-    });
-    // With its own field manager, it does not affect the rest of the status.
-    let params = PatchParams::apply(&format!("{MANAGER}-consul-k8s")).force();
-    let api: Api<ConsulCluster> = resources.api_in_namespace_of(cluster);
-    api.patch_status(&cluster.name_any(), &params, &Patch::Apply(object)).await.map(drop)
+    status_part::write(&resources.client, cluster, StatusPart::ConsulK8s, status).await
 }

@@ -6,7 +6,7 @@
 //! assessment. An observer ends with the last resource of its cluster.
 
 mod ingresses;
-mod observer;
+pub(crate) mod observer;
 mod view;
 
 use std::collections::BTreeMap;

@@ -138,8 +138,11 @@ impl Observer<'_> {
             |row| Member::of(&row),
             |changes| drop(sender.send(Update::Instances(changes))),
         );
-        let entries =
-            Observation::KINDS.map(|kind| Box::pin(follow_entries(&consul, kind, &sender)));
+        let entries = Observation::KINDS.map(|kind| {
+            let sender = sender.clone();
+            let send = move |entries| drop(sender.send(Update::Entries(kind, entries)));
+            Box::pin(follow_entries(&consul, kind, send))
+        });
         tokio::select! {
             result = Box::pin(instances) => result.map_err(Into::into),
             (result, ..) = select_all(entries) => result.map_err(Into::into),
@@ -277,10 +280,11 @@ async fn healthy_instance(
     }))
 }
 
-async fn follow_entries(
+/// Passes all entries of a kind to `handle`, at first and after each change.
+pub(crate) async fn follow_entries(
     consul: &Client,
     kind: EntryKind,
-    updates: &mpsc::UnboundedSender<Update>,
+    handle: impl Fn(Vec<ConfigEntry>),
 ) -> Result<Infallible, client::Error> {
     let (mut index, mut known) = (0, None);
     loop {
@@ -297,15 +301,18 @@ async fn follow_entries(
                 .flatten()
                 .filter_map(decode)
                 .collect();
-            // The receiver ends together with this loop.
-            drop(updates.send(Update::Entries(kind, entries)));
+            handle(entries);
             known = Some(response.rows);
         }
         sleep(PAUSE).await;
     }
 }
 
-async fn settings(consul: &Client, cluster: &ConsulCluster) -> Result<Settings, client::Error> {
+/// Reads the settings on which the effect of entries depends.
+pub(crate) async fn settings(
+    consul: &Client,
+    cluster: &ConsulCluster,
+) -> Result<Settings, client::Error> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Peer {

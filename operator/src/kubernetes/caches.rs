@@ -86,12 +86,17 @@ impl Caches {
 }
 
 /// Removes the large metadata that no controller reads.
-fn reduce<K: Resource>(mut object: K) -> K {
+pub(crate) fn reduce<K: Resource>(mut object: K) -> K {
     object.meta_mut().managed_fields = None;
     if let Some(annotations) = &mut object.meta_mut().annotations {
         annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     }
     object
+}
+
+/// Returns the namespace and the name of an object.
+pub(crate) fn name_of(object: &impl Resource) -> ObjectName {
+    (object.namespace().unwrap_or_default(), object.name_any())
 }
 
 /// Change of the object with a name. The two versions can have different UIDs.
@@ -134,7 +139,7 @@ impl<T: Clone> Contents<T> {
         is_same: fn(&T, &T) -> bool,
     ) {
         let entry = |object: K| {
-            let name = (object.namespace().unwrap_or_default(), object.name_any());
+            let name = name_of(&object);
             let new = reduce(object);
             let same =
                 self.objects.as_ref().and_then(|all| all.get(&name)).filter(|it| is_same(it, &new));
@@ -205,10 +210,13 @@ impl<T: Clone + Send + Sync + 'static> SharedCache<T> {
         Self::start(api, reduce, |old, new| old.meta() == new.meta())
     }
 
-    fn start<K>(api: Api<K>, reduce: fn(K) -> T, is_same: fn(&T, &T) -> bool) -> Self
+    /// Like [`Self::of_objects`], for a cache that stores another type than the API returns.
+    pub(crate) fn start<K>(api: Api<K>, reduce: fn(K) -> T, is_same: fn(&T, &T) -> bool) -> Self
     where
-        K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
+        K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
     {
+        let plural = api.resource_url().rsplit('/').next().unwrap_or_default().to_owned();
+        let watched = plural.clone();
         let contents = Arc::new(Mutex::new(Contents::new(None)));
         let ((ready, is_ready), shared) = (watch::channel(false), Arc::clone(&contents));
         let mut events =
@@ -219,7 +227,7 @@ impl<T: Clone + Send + Sync + 'static> SharedCache<T> {
                 match event {
                     Ok(event) => shared.lock().apply(event, reduce, is_same),
                     Err(error) => {
-                        tracing::warn!("watching {}: {error}", K::plural(&()));
+                        tracing::warn!("watching {watched}: {error}");
                         shared.lock().last_error = Some(error.to_string());
                     }
                 }
@@ -228,7 +236,7 @@ impl<T: Clone + Send + Sync + 'static> SharedCache<T> {
                 }
             }
         }));
-        Self { plural: K::plural(&()).into_owned(), contents, is_ready, _task: Some(task) }
+        Self { plural, contents, is_ready, _task: Some(task) }
     }
 
     /// Waits for the first complete list. Until then, a missing object means nothing.

@@ -145,12 +145,8 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
     let uid = cluster.uid().unwrap_or_default();
     let is_clean = || context.clean.lock().contains(&uid);
     let is_enabled = context.has_mesh(&cluster);
-    let is_suspended = cluster.spec.hibernate
-        || cluster.spec.paused
-        || cluster.seeding().is_some()
-        || cluster.metadata.deletion_timestamp.is_some();
     let known = context.registrars.lock().remove(&uid);
-    if is_suspended {
+    if cluster.is_suspended() {
         return Ok(Requeue::await_change());
     }
     // The status of a cluster explains why it does not get the mesh. Its catalog stays as it is.

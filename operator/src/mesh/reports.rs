@@ -7,19 +7,18 @@ use std::time::Duration;
 use client::fetch::{Credential, Sent, text};
 use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, Patch, PatchParams};
-use kube::{Client, Resource as _, ResourceExt as _};
+use kube::{Client, ResourceExt as _};
 use kubernetes_catalog::cached_pod::CachedPod;
 use mesh_node::NodeReport;
 use model::{MeshTraffic, mesh_pod};
+use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use operator_api::status::MeshStatus;
-use operator_api::{ConsulCluster, MANAGER};
-use serde_json::json;
 use tokio::time::timeout;
 
 use super::outside_callers;
 use super::protection::{self, ObservedNode};
+use crate::cluster::status_part::{self, StatusPart};
 use crate::kubernetes::diagnosis::is_ready;
 
 /// Timeout for a response of a node proxy.
@@ -136,15 +135,5 @@ pub(super) async fn write(
     if status == cluster.status.as_ref().and_then(|status| status.mesh.clone()) {
         return Ok(());
     }
-    let object = json!({
-        "apiVersion": ConsulCluster::api_version(&()),
-        "kind": ConsulCluster::kind(&()),
-        "metadata": {"name": cluster.name_any()},
-        "status": {"mesh": status},
-    });
-    let api: Api<ConsulCluster> =
-        Api::namespaced(kube.clone(), &cluster.namespace().unwrap_or_default());
-    // With its own field manager, it does not affect the rest of the status.
-    let params = PatchParams::apply(&format!("{MANAGER}-mesh")).force();
-    api.patch_status(&cluster.name_any(), &params, &Patch::Apply(object)).await.map(drop)
+    status_part::write(kube, cluster, StatusPart::Mesh, status).await
 }

@@ -51,9 +51,6 @@ async fn supervise_all(resources: &Arc<ResourceContext>, pods: &Pods) {
 
 fn is_active(resources: &ResourceContext, cluster: &ConsulCluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| status.bootstrapped)
-        && !cluster.spec.hibernate
-        && !cluster.spec.paused
-        && cluster.seeding().is_none()
-        && cluster.metadata.deletion_timestamp.is_none()
+        && !cluster.is_suspended()
         && resources.trust.check_cluster(cluster).is_ok()
 }

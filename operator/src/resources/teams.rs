@@ -113,12 +113,7 @@ pub(super) async fn check(
     }
     let mut services =
         teams::services(desired).map_err(|error| AccessError::NotDelegated(error.to_string()))?;
-    // The administrator can reserve and share qualified names like any other.
-    let is_of_teams = |service: &mut &str| {
-        roster.reserves(service)
-            && !roster.listed.iter().any(|it| model::same_name(&it.name, service))
-    };
-    for service in services.extract_if(.., is_of_teams) {
+    for service in services.extract_if(.., |service| roster.is_of_teams(service)) {
         if !owns(team, service) {
             let text = format!("the service {service:?} does not belong to this namespace");
             return Err(AccessError::NotDelegated(text));

@@ -4,22 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kube::api::{Api, Patch, PatchParams};
+use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
-use kube::{Resource as _, ResourceExt as _};
 use kubernetes_catalog::teams::rename::missing_denials;
 use kubernetes_catalog::teams::{Roster, service_prefix};
 use model::{Intention, List};
 use operator_api::ConsulCluster;
-use operator_api::names::MANAGER;
 use operator_api::teams::{TeamStatus, TeamsStatus};
-use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::records::{Record, Records, advice};
 use super::registry::{ClusterTeams, TeamsError, can_have_teams, update};
 use super::{acl, used_names};
+use crate::cluster::status_part::{self, StatusPart};
 use crate::connect::connect;
 use crate::mesh::node_access::{IssuerCache, consistent};
 use crate::process::shutdown;
@@ -182,14 +180,5 @@ async fn report(
     if status.as_ref() == cluster.status.as_ref().and_then(|it| it.teams.as_ref()) {
         return Ok(());
     }
-    let object = json!({
-        "apiVersion": ConsulCluster::api_version(&()),
-        "kind": ConsulCluster::kind(&()),
-        "metadata": {"name": cluster.name_any()},
-        "status": status.map_or_else(|| json!({}), |teams| json!({"teams": teams})),
-    });
-    let api: Api<ConsulCluster> = resources.api_in_namespace_of(cluster);
-    // With its own field manager, it does not affect the rest of the status.
-    let params = PatchParams::apply(&format!("{MANAGER}-teams")).force();
-    api.patch_status(&cluster.name_any(), &params, &Patch::Apply(object)).await.map(drop)
+    status_part::write(&resources.client, cluster, StatusPart::Teams, status).await
 }

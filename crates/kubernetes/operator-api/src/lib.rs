@@ -249,6 +249,14 @@ impl ConsulCluster {
         self.status.as_ref()?.acl_stage.filter(|_| self.spec.acl.enabled)
     }
 
+    /// Returns whether controllers must leave the data of the cluster alone.
+    pub fn is_suspended(&self) -> bool {
+        self.spec.hibernate
+            || self.spec.paused
+            || self.seeding().is_some()
+            || self.metadata.deletion_timestamp.is_some()
+    }
+
     /// Returns the progress of a cluster that waits for a backup. Nothing may use its state.
     pub fn seeding(&self) -> Option<Seeding> {
         let has_source = self.spec.backup_source().is_some();

@@ -61,6 +61,13 @@ impl Roster {
         self.is_declared && is_qualified(name)
     }
 
+    /// Returns whether the form of a name decides about its owner. The administrator can reserve and
+    /// share a qualified name like any other, by listing it.
+    #[must_use]
+    pub fn is_of_teams(&self, name: &str) -> bool {
+        self.reserves(name) && !self.listed.iter().any(|it| model::same_name(&it.name, name))
+    }
+
     /// Returns the name in the catalog for one that a pod or Service requests; `None` if it is
     /// reserved for another team.
     #[must_use]
