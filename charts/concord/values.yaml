@@ -71,6 +71,7 @@ cluster:
   # Spec of the cluster, see `kubectl explain consulcluster.spec`.
   # A new cluster has the defaults acl.enabled: true and tls.http: Both, and without any `acl` also
   # acl.anonymous: Applications, unless it has `join`, `externalServers`, `migration` or `federation`.
+  # To serve the Gateway API: {mesh: {enabled: true}, gatewayAPI: {enabled: true}}.
   spec: {}
 
 # Exposes the web UI at /ui and the HTTP API of the cluster `cluster.name` outside of Kubernetes. Clients can do

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use crate::resources::{self, ResourceContext};
-use crate::{backup, consul_k8s, mesh, multi_cluster, operation, owners, peering, sync, teams};
+use crate::{
+    backup, consul_k8s, gateway_api, mesh, multi_cluster, operation, owners, peering, sync, teams,
+};
 
 /// Runs all controllers until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
@@ -11,6 +13,7 @@ pub async fn run(resources: Arc<ResourceContext>) {
         resources::run(Arc::clone(&resources)),
         backup::run(Arc::clone(&resources)),
         consul_k8s::run(Arc::clone(&resources)),
+        gateway_api::run(Arc::clone(&resources)),
         operation::run(Arc::clone(&resources)),
         owners::run(Arc::clone(&resources)),
         peering::run(Arc::clone(&resources)),

@@ -24,6 +24,7 @@ pub mod connect;
 pub mod consul_k8s;
 pub mod custom_resources;
 pub mod effects;
+pub mod gateway_api;
 pub mod gateways;
 pub mod install;
 pub mod kubernetes;

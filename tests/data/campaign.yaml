@@ -5,6 +5,7 @@
 refused:
   - {datacenter: dc2}
   - {domain: example}
+  - {gatewayAPI: {enabled: true}, mesh: {enabled: false}}
   - {acl: {enabled: false}}
   - {federation: {primaryDatacenter: dc2, cluster: {name: consul, namespace: default}}}
   - {externalServers: {join: [127.0.0.2], network: PodNetwork}}
@@ -27,6 +28,7 @@ valid:
   - {logJSON: true, tls: {minVersion: TLSv1_2, http: Both}, dns: {recursors: [127.0.0.1]}, server: {spread: Preferred}, image: {pullPolicy: Never, pullSecrets: [missing]}}
   - {inheritedMetadata: {labels: {team: a}, annotations: {note: b}}, server: {podTemplate: {metadata: {labels: {tier: c}}}}, acl: {defaultPolicy: allow}}
   - {agentless: {sharedServices: false, externalChecks: false}}
+  - {gatewayAPI: {className: edge, replicas: 1, serviceType: NodePort, serviceAnnotations: {a: b}, allowedInfrastructureKeys: [tier], trustedHops: 1, resources: {requests: {cpu: 10m}, limits: {cpu: 1}}, podTemplate: {metadata: {}, spec: {}}}}
   - {consulK8s: {enabled: true, adminNamespaces: [old]}}
   - {paused: true}
   - {deletionPolicy: Delete}

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kube::ResourceExt as _;
+use kubernetes_catalog::teams::{Roster, owns};
 use operator_api::status::NodeProblemReason;
 use operator_api::{AclPolicy, Anonymous, ConsulCluster, ConsulClusterSpec, Delegation, Plaintext};
 
@@ -56,6 +57,22 @@ pub fn delegates(
         Delegation::Owned => is_listed || is_first,
     };
     mesh.enabled && has_condition(cluster) && !service.contains('*') && is_delegated
+}
+
+/// Returns whether a service belongs to the team of a namespace, or the mesh [`delegates`] it.
+#[must_use]
+pub fn belongs_to(
+    cluster: &ConsulCluster,
+    roster: &Roster,
+    owners: &BTreeMap<String, String>,
+    namespace: &str,
+    service: &str,
+) -> bool {
+    if roster.is_of_teams(service) {
+        roster.is_granted(namespace) && owns(namespace, service)
+    } else {
+        delegates(cluster, owners, namespace, service)
+    }
 }
 
 fn has_condition(cluster: &ConsulCluster) -> bool {

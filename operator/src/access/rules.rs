@@ -3,8 +3,11 @@
 use consul_k8s::APPLIED;
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::ResourceExt;
+use kubernetes_gateway::api::Kind;
 use operator_api::objects::strings;
-use operator_api::{crds, multi_cluster};
+use operator_api::{crds, gateway_api, multi_cluster};
+
+use crate::gateway_api::definitions::definition_name;
 
 /// Name of the Lease for the leader election.
 pub const LEASE: &str = "concord-operator";
@@ -57,7 +60,7 @@ pub fn rules() -> Vec<PolicyRule> {
 /// watches one namespace.
 pub fn cluster_rules() -> Vec<PolicyRule> {
     let names: Vec<String> = crds::all().iter().map(ResourceExt::name_any).collect();
-    vec![
+    let mut rules = vec![
         // To find out whether a volume is tied to a node that no longer exists, and to register
         // node ports in the catalog. Only the startup taint of the mesh is changed.
         rule("", &["nodes"], &["get", "list", "watch", "patch"]),
@@ -89,6 +92,25 @@ pub fn cluster_rules() -> Vec<PolicyRule> {
                 &["get", "patch"],
             ),
         ),
+    ];
+    rules.extend(gateway_resources());
+    rules
+}
+
+/// Returns the permissions for `spec.gatewayAPI`, which an operator for one namespace does not offer.
+fn gateway_resources() -> [PolicyRule; 5] {
+    let with_status = Kind::ALL.into_iter().filter(|kind| *kind != Kind::ReferenceGrant);
+    let statuses = Vec::from_iter(with_status.map(|kind| format!("{}/status", kind.plural())));
+    [
+        rule(gateway_api::GROUP, &Kind::ALL.map(Kind::plural), &["list", "watch"]),
+        rule(gateway_api::GROUP, &statuses, &["patch"]),
+        rule(gateway_api::GROUP, &[Kind::GatewayClass.plural()], &["get", "create"]),
+        only_for(
+            &Kind::ALL.map(definition_name),
+            rule("apiextensions.k8s.io", &["customresourcedefinitions"], &["list", "watch"]),
+        ),
+        // An annotation makes the kubelet deliver changed certificates at once.
+        rule("", &["pods"], &["patch"]),
     ]
 }
 

@@ -29,6 +29,7 @@ pub(crate) enum Reason {
     // Reasons of the condition `concord.dev/Effective`.
     CertificateExpired,
     ListenerNotProgrammed,
+    ServiceNameRefused,
     Shadowed,
     TargetDenied,
     UnsupportedField,

@@ -46,6 +46,7 @@ pub(super) fn status(report: &GatewayReport, observed: &Observed<'_>) -> Gateway
         Reason::UnsupportedField
             .because(format!("the ConsulCluster does not permit {key} in spec.infrastructure"))
     }));
+    warnings.extend(state.name_refusal.iter().map(|it| Reason::ServiceNameRefused.because(it)));
     conditions.report(EFFECTIVE, false, &warnings);
     let of_listener = |it| listener_status(it, &report.gateway, obstacle.as_ref(), observed.now);
     GatewayStatus {

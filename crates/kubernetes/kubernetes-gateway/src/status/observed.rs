@@ -33,6 +33,8 @@ pub struct GatewayState {
     pub problem: Option<String>,
     /// Keys of the labels and annotations in `infrastructure` that are not permitted.
     pub ignored: Vec<String>,
+    /// Reason why its service has another name than the Gateway.
+    pub name_refusal: Option<String>,
 }
 
 impl Observed<'_> {
