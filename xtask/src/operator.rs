@@ -33,5 +33,8 @@ pub fn run(log: &Log, group: Option<&str>) -> Result<()> {
         .env("CONCORD_ETCD", etcd)
         .env("CONCORD_KUBE_APISERVER", api_server)
         .env("CONCORD_S3", store);
+    if group.is_none_or(|group| group == "gateways") {
+        command.env("CONCORD_GATEWAY_API", kubernetes::gateway_api::definitions()?);
+    }
     log.run(command.arg("--").args(runner::selection(group)))
 }

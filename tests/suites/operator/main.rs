@@ -12,6 +12,7 @@ mod cluster_set;
 mod consul_k8s;
 mod declared;
 mod effects;
+mod gateways;
 mod gitops;
 mod kubectl_plugin;
 mod kubelet;
@@ -59,6 +60,8 @@ const TEAMS: &str = "teams";
 const OWNERS: &str = "owners";
 /// Group with the pods of the mesh in the catalog.
 const PODS: &str = "pods";
+/// Group with the Gateway API.
+const GATEWAYS: &str = "gateways";
 /// Group with random histories of all resources that declare objects in Consul.
 const GITOPS: &str = "gitops";
 
@@ -153,6 +156,13 @@ const CASES: &[Grouped<Test>] = &[
     ("a_worker_is_healthy_but_no_endpoint", mesh_catalog::worker, &[PODS]),
     ("the_pods_of_the_mesh_are_repaired", mesh_catalog::repairs, &[PODS]),
     ("a_catalog_that_lacks_a_pod_is_never_confirmed", mesh_catalog::incomplete, &[PODS]),
+    ("the_gateway_api_can_be_installed_later", gateways::life_cycle::definitions, &[GATEWAYS]),
+    ("a_gateway_reports_its_pods_and_rejections", gateways::life_cycle::status, &[GATEWAYS]),
+    ("a_gateway_has_a_key_only_while_it_is_granted", gateways::life_cycle::certificates, &[GATEWAYS]),
+    ("a_gateway_outlasts_a_restart_and_a_restore", gateways::life_cycle::repairs, &[GATEWAYS]),
+    ("a_gateway_gives_a_hostile_team_nothing", gateways::hostile::attacks, &[GATEWAYS]),
+    ("a_new_route_among_1000_is_one_write", gateways::life_cycle::many_routes, &[GATEWAYS]),
+    ("turning_the_gateway_api_off_removes_its_objects", gateways::life_cycle::end, &[GATEWAYS]),
 ];
 
 /// Environment variable that marks the process inside the namespaces.
