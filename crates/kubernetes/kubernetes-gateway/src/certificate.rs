@@ -3,6 +3,7 @@
 use std::fmt;
 
 use k8s_openapi::api::core::v1::Secret;
+use pem::Pem;
 use rustls::SignatureAlgorithm;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject as _;
@@ -14,11 +15,11 @@ const CHAIN: &str = "tls.crt";
 /// Key of the private key in a Secret.
 const KEY: &str = "tls.key";
 
-/// Certificate chain with its private key, both in PEM format.
+/// Certificate chain with its private key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Certificate {
-    pub(crate) chain: Vec<u8>,
-    pub(crate) key: Vec<u8>,
+    /// Chain and key in one PEM file, so that Envoy cannot read them from different versions.
+    pub(crate) file: Vec<u8>,
     /// End of the validity, in seconds since 1970.
     pub(crate) expires: i64,
 }
@@ -50,22 +51,33 @@ impl Certificate {
         use InvalidCertificate::{Malformed, Missing, UnsupportedKey, WrongKey};
         let data = secret.ok_or(Missing)?.data.as_ref();
         let file = |name: &'static str| data.and_then(|it| it.get(name)).ok_or(Malformed(name));
-        let (chain, key) = (file(CHAIN)?.0.clone(), file(KEY)?.0.clone());
-        let encoded: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&chain).collect();
+        let encoded: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&file(CHAIN)?.0).collect();
         let encoded = encoded.map_err(|_| Malformed(CHAIN))?;
         let parsed: Option<Vec<_>> =
             encoded.iter().map(|it| parse_x509_certificate(it).ok()).collect();
         let (_, leaf) = parsed.iter().flatten().next().ok_or(Malformed(CHAIN))?;
-        let private = PrivateKeyDer::from_pem_slice(&key).map_err(|_| Malformed(KEY))?;
-        let private = any_supported_type(&private).map_err(|_| UnsupportedKey)?;
+        let key = PrivateKeyDer::from_pem_slice(&file(KEY)?.0).map_err(|_| Malformed(KEY))?;
+        let private = any_supported_type(&key).map_err(|_| UnsupportedKey)?;
         if !matches!(private.algorithm(), SignatureAlgorithm::RSA | SignatureAlgorithm::ECDSA) {
             return Err(UnsupportedKey);
         }
         if private.public_key().as_deref() != Some(leaf.public_key().raw) {
             return Err(WrongKey);
         }
-        Ok(Self { chain, key, expires: leaf.validity().not_after.timestamp() })
+        Ok(Self { file: encode(&encoded, &key), expires: leaf.validity().not_after.timestamp() })
     }
+}
+
+/// Encodes the validated parts, without anything else that the Secret's files contain.
+fn encode(chain: &[CertificateDer<'_>], key: &PrivateKeyDer<'_>) -> Vec<u8> {
+    let label = match key {
+        PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+        PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+        _ => "PRIVATE KEY",
+    };
+    let mut sections = Vec::from_iter(chain.iter().map(|it| Pem::new("CERTIFICATE", it.to_vec())));
+    sections.push(Pem::new(label, key.secret_der()));
+    pem::encode_many(&sections).into_bytes()
 }
 
 /// Omits the private key.

@@ -54,9 +54,17 @@ pub const SUPPORTED_FEATURES: &[&str] = &[
 /// Acceptance of classes, by name.
 pub(crate) type Classes = BTreeMap<String, Result<(), Problem>>;
 
+impl GatewayClass {
+    /// Returns whether the class names this controller.
+    #[must_use]
+    pub fn is_own(&self) -> bool {
+        self.0.spec.controller_name == CONTROLLER_NAME
+    }
+}
+
 /// Returns the classes that name this controller.
 pub(crate) fn own(classes: &[Arc<GatewayClass>], cluster: &ObjectName) -> Classes {
-    let own = classes.iter().filter(|class| class.0.spec.controller_name == CONTROLLER_NAME);
+    let own = classes.iter().filter(|class| class.is_own());
     own.map(|class| (class.0.name().to_owned(), check(class, cluster))).collect()
 }
 

@@ -77,12 +77,12 @@ impl GatewayReport {
         self.listeners.iter().filter(|it| self.identity.is_ok() && it.refusal.is_none())
     }
 
-    /// Returns the certificates in use, by the stem of their files.
+    /// Returns the certificates in use, by the names of their files.
     fn certificates(&self) -> BTreeMap<String, &Certificate> {
         BTreeMap::from_iter(self.accepted_listeners().flat_map(|listener| {
             let all = listener.certificates.iter().enumerate();
             all.map(|(at, (_, certificate))| {
-                (names::file_stem(&listener.spec.name, at), certificate)
+                (names::certificate_file(&listener.spec.name, at), certificate)
             })
         }))
     }
@@ -90,11 +90,11 @@ impl GatewayReport {
     fn build_entries(&self, identity: &str, context: &Context<'_>) -> Vec<ConfigEntry> {
         let (key, datacenter) = (self.gateway.0.key(), context.datacenter);
         let meta = names::meta(datacenter, Kind::Gateway, &key);
-        let mut entries = Vec::from_iter(self.certificates().keys().map(|stem| {
-            let [certificate, private_key] =
-                file_names(stem).map(|file| format!("{}/{file}", context.certificate_directory));
+        let mut entries = Vec::from_iter(self.certificates().keys().map(|file| {
+            let certificate = format!("{}/{file}", context.certificate_directory);
+            let private_key = certificate.clone();
             let files = FileSystemCertificate { certificate, private_key, meta: meta.clone() };
-            ConfigEntry::new(&names::certificate(datacenter, &key, stem), files)
+            ConfigEntry::new(&names::certificate(datacenter, &key, file), files)
         }));
         let listeners = self.listeners.iter().filter_map(|it| it.in_entry(datacenter, &key));
         let listeners = Vec::from_iter(listeners).into();
@@ -111,9 +111,7 @@ impl GatewayReport {
             let all = self.listeners.iter().map(|it| it.spec.port);
             ports.extend(all.filter(|port| !context.reserved_ports.contains(port)));
         }
-        let files = self.certificates().into_iter().flat_map(|(stem, certificate)| {
-            file_names(&stem).into_iter().zip([certificate.chain.clone(), certificate.key.clone()])
-        });
+        let files = self.certificates().into_iter().map(|(name, it)| (name, it.file.clone()));
         let infrastructure = &self.gateway.0.spec.infrastructure;
         (self.needs_pods() && !ports.is_empty()).then(|| GatewayPlan {
             gateway: Arc::clone(&self.gateway),
@@ -124,11 +122,6 @@ impl GatewayReport {
             annotations: infrastructure.annotations.clone(),
         })
     }
-}
-
-/// Returns the names of the files with a chain and its key.
-fn file_names(stem: &str) -> [String; 2] {
-    [format!("{stem}.crt"), format!("{stem}.key")]
 }
 
 /// Validates a Gateway, and returns its identity.

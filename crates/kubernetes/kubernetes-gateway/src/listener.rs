@@ -178,10 +178,10 @@ impl Listener {
         };
         // A reference to no entry closes the listener, and keeps its hosts from other listeners.
         let count = if self.lacks_certificate() { 1 } else { self.certificates.len() };
-        let stems = (0..count).map(|position| names::file_stem(&self.spec.name, position));
-        let certificates = Vec::from_iter(stems.map(|stem| Reference {
+        let files = (0..count).map(|position| names::certificate_file(&self.spec.name, position));
+        let certificates = Vec::from_iter(files.map(|file| Reference {
             kind: EntryKind::FileSystemCertificate.as_str().to_owned(),
-            name: names::certificate(datacenter, gateway, &stem),
+            name: names::certificate(datacenter, gateway, &file),
             section_name: String::new(),
         }));
         self.refusal.is_none().then(|| ApiListener {

@@ -51,15 +51,15 @@ pub(crate) fn route(datacenter: &str, kind: Kind, route: &ObjectName, identity: 
     format!("{datacenter}.{namespace}.{name}--{}_{identity}", kind.as_str().to_ascii_lowercase())
 }
 
-/// Returns the name of the files with a certificate of a listener, without their extension. It does
-/// not depend on the Secret, so a listener keeps its old certificate until the new one is mounted.
-pub(crate) fn file_stem(listener: &str, position: usize) -> String {
-    format!("{}-{position}", hex(&sha256(listener).as_ref()[..DIGEST_BYTES]))
+/// Returns the name of the file with a certificate of a listener. It does not depend on the Secret, so
+/// a listener keeps its old certificate until the new one is mounted.
+pub(crate) fn certificate_file(listener: &str, position: usize) -> String {
+    format!("{}-{position}.pem", hex(&sha256(listener).as_ref()[..DIGEST_BYTES]))
 }
 
-/// Returns the name of the entry for the certificate files of a Gateway.
-pub(crate) fn certificate(datacenter: &str, (namespace, name): &ObjectName, stem: &str) -> String {
-    format!("{datacenter}.{namespace}.{name}_{stem}")
+/// Returns the name of the entry for the certificate file of a Gateway.
+pub(crate) fn certificate(datacenter: &str, (namespace, name): &ObjectName, file: &str) -> String {
+    format!("{datacenter}.{namespace}.{name}_{file}")
 }
 
 /// Returns the name of a listener in entries, which allow no dots. Kubernetes allows no upper case.

@@ -133,7 +133,7 @@ fn a_foreign_key_is_only_mounted_while_it_is_granted() {
         let files = translation.gateways.values().flat_map(|plan| plan.files.keys());
         let certificates = entries::<FileSystemCertificate>(&translation);
         assert_eq!(certificates.len(), usize::from(is_granted), "{from} {to}");
-        let paths = certificates.into_iter().flat_map(|it| [it.certificate, it.private_key]);
+        let paths = certificates.into_iter().map(|it| it.private_key);
         assert!(files.map(|name| format!("/tls/{name}")).eq(paths));
         // Without a reference, the listener would accept plain text.
         assert_eq!(entries::<ApiGateway>(&translation)[0].listeners[0].tls.certificates.len(), 1);
