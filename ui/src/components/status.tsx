@@ -41,6 +41,7 @@ export function describe(service: ServiceHealth): string {
   if (service.FailingSidecars.length > 0) parts.push(`${service.FailingSidecars.length} with a failing sidecar`);
   if (service.Outdated) parts.push(`${service.Outdated.length} without a current status`);
   if (service.Starting) parts.push(`${service.Starting.length} starting`);
+  if (service.Terminating) parts.push(`${service.Terminating.length} terminating`);
   if (service.InMaintenance > 0) parts.push(`${service.InMaintenance} in maintenance`);
   if (service.Routing) parts.push(service.Routing.length > 1 ? "routing problems" : "a routing problem");
   return parts.length > 0 ? `${word}: ${parts.join(", ")}` : word;

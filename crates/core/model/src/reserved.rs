@@ -58,6 +58,9 @@ pub fn is_operator_node(name: &str) -> bool {
         .any(|node| same_name(name, node))
 }
 
+/// Metadata key of an instance that is critical because its pod is being deleted.
+pub const TERMINATING: &str = "concord-terminating";
+
 /// Returns whether a metadata key is reserved: it belongs to Concord or Consul, or marks the origin
 /// of an instance. An annotation cannot set it.
 #[must_use]

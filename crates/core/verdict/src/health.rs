@@ -139,6 +139,9 @@ pub struct ServiceHealth<'a> {
     /// Instances whose failing checks are younger than a minute and have never passed; absent without any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub starting: Vec<InstanceKey<'a>>,
+    /// Critical instances whose pods are being deleted; absent without any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub terminating: Vec<InstanceKey<'a>>,
     /// Instances whose status in the catalog may be wrong; absent without any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outdated: Vec<OutdatedInstance<'a>>,

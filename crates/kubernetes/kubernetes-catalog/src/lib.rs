@@ -171,6 +171,20 @@ fn proxy_for(service: &NodeService) -> Option<ProxyFor> {
     })
 }
 
+/// Marks the metadata of a pod that is being deleted, so that a rollout does not look like a
+/// failure. The mark never displaces another pair.
+fn mark_terminating(meta: &mut model::TextMap) {
+    // A worker needs one more pair.
+    if meta.len() + 1 < model::META_PAIRS_MAX {
+        meta.insert(model::reserved::TERMINATING.to_owned(), "true".to_owned());
+    }
+}
+
+/// Returns whether the pod of an endpoint is being deleted.
+fn is_ending(endpoint: &k8s_openapi::api::discovery::v1::Endpoint) -> bool {
+    endpoint.conditions.as_ref().is_some_and(|state| state.terminating == Some(true))
+}
+
 /// Returns the request for registering an instance on a node.
 pub fn registration(node: &str, id: &str, instance: &Instance) -> Registration {
     let status = if instance.ready { Status::Passing } else { Status::Critical };

@@ -263,6 +263,9 @@ fn instance(
     // Without the address of a Service, calls would bypass the mesh. A worker needs one more pair.
     let free = model::META_PAIRS_MAX.saturating_sub(meta.len() + 1);
     meta.extend(own.meta.into_iter().take(free));
+    if pod.metadata.deletion_timestamp.is_some() {
+        crate::mark_terminating(&mut meta);
+    }
     let conditions = status.conditions.iter().flatten();
     let ready = pod.metadata.deletion_timestamp.is_none()
         && conditions
@@ -795,7 +798,9 @@ mod tests {
         );
         let ending =
             pod("a", "10.0.0.1", &json!({"/metadata/deletionTimestamp": "2026-01-01T00:00:00Z"}));
-        assert!(!found(&[ending])["a"].ready, "a pod that ends gets no new connections");
+        let ending = &found(&[ending])["a"];
+        assert!(ending.meta.contains_key(model::reserved::TERMINATING));
+        assert!(!ending.ready, "a pod that ends gets no new connections");
     }
 
     #[test]

@@ -18,6 +18,7 @@ fn service_row(Service { verdict, .. }: &Service<'_>) -> Vec<String> {
         (verdict.failing_sidecars.len(), "with a failing sidecar"),
         (verdict.outdated.len(), "outdated"),
         (verdict.starting.len(), "starting"),
+        (verdict.terminating.len(), "terminating"),
         (verdict.in_maintenance, "in maintenance"),
     ];
     parts.extend(
@@ -40,6 +41,7 @@ fn instance_row(instance: &Instance<'_>) -> Vec<String> {
     let status = match instance.status {
         _ if instance.outdated.is_some() => "outdated",
         _ if instance.is_starting => "starting",
+        _ if instance.is_terminating => "terminating",
         _ if instance.failing_checks.iter().any(|it| it.is_maintenance) => "maintenance",
         Severity::Passing if !instance.has_checks => "no check",
         status => status.as_str(),

@@ -53,6 +53,7 @@ pub(super) struct Instance<'a> {
     pub port: i64,
     pub status: Severity,
     pub is_starting: bool,
+    pub is_terminating: bool,
     /// False if only the checks of its node observe it.
     pub has_checks: bool,
     pub outdated: Option<&'a OutdatedInstance<'a>>,
@@ -117,6 +118,7 @@ impl<'a> Details<'a> {
         let outdated: HashMap<_, _> =
             verdict.outdated.iter().map(|it| (&it.instance, it)).collect();
         let starting: HashSet<_> = verdict.starting.iter().collect();
+        let terminating: HashSet<_> = verdict.terminating.iter().collect();
         let rows =
             self.by_name.get(&verdict.name.to_lowercase()).filter(|_| verdict.peer.is_empty());
         let mut instances = Vec::from_iter(rows.into_iter().flatten().map(|&row| {
@@ -139,6 +141,7 @@ impl<'a> Details<'a> {
                 port: row.service.port,
                 status: failing_checks.iter().map(|it| it.status).fold(status, Severity::max),
                 is_starting: starting.contains(&key),
+                is_terminating: terminating.contains(&key),
                 has_checks: row.checks.iter().any(|it| !it.service_id.is_empty()),
                 outdated,
                 failing_checks,

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use model::reserved::TERMINATING;
 use model::{HealthCheck, Node, ServiceKind};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -44,6 +45,10 @@ pub(crate) struct HealthEvaluator<'a> {
 
 fn key(instance: &Instance) -> InstanceKey<'_> {
     InstanceKey::new(&instance.node.node, &instance.service.id)
+}
+
+fn has_meta(instance: &Instance, key: &str) -> bool {
+    instance.service.meta.iter().any(|meta| meta.contains_key(key))
 }
 
 impl<'a> HealthEvaluator<'a> {
@@ -119,7 +124,9 @@ impl<'a> HealthEvaluator<'a> {
             } else if own.receives_traffic() {
                 total.failing_sidecars.push(with_sidecar());
             }
-            if health == Health::Critical
+            if health == Health::Critical && has_meta(instance, TERMINATING) {
+                total.terminating.push(key(instance));
+            } else if health == Health::Critical
                 && parts().all(|it| self.fails_only_at_startup(it, observed))
             {
                 total.starting.push(key(instance));
@@ -142,7 +149,7 @@ impl<'a> HealthEvaluator<'a> {
     /// Returns whether all critical checks of an instance still wait for their first success.
     fn fails_only_at_startup(&self, instance: &Instance, observed: &Observations) -> bool {
         // Otherwise, a check without a type is critical because its writer has seen a failure.
-        let is_synced = instance.service.meta.iter().any(|it| it.contains_key(EXTERNAL_SOURCE));
+        let is_synced = has_meta(instance, EXTERNAL_SOURCE);
         let mut failing = instance.checks.iter().filter(|it| !of_check(it).receives_traffic());
         failing.all(|check| {
             !check.service_id.is_empty()
@@ -230,12 +237,13 @@ impl<'a> HealthEvaluator<'a> {
 }
 
 /// Returns the best health that the numbers of instances allow. A rollout may start or drain up to
-/// half of the instances.
+/// half of the instances that are not terminating.
 fn of_counts(total: &ServiceHealth<'_>) -> Health {
     let unhealthy = total.instances - total.healthy;
+    let in_rollout = total.healthy.min(total.starting.len() + total.in_maintenance);
     if unhealthy > 0 && total.healthy == 0 {
         if total.in_maintenance == unhealthy { Health::Maintenance } else { Health::Critical }
-    } else if unhealthy > total.healthy.min(total.starting.len() + total.in_maintenance) {
+    } else if unhealthy > in_rollout + total.terminating.len() {
         Health::Degraded
     } else if total.outdated.is_empty() {
         Health::None

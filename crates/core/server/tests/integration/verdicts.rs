@@ -166,3 +166,15 @@ fn a_report_changes_the_cached_verdict_but_not_discovery() {
         assert_eq!(fixture.json(health("api", true)), discovered);
     }
 }
+
+#[test]
+fn terminating_pods_raise_no_alarm_while_another_instance_is_healthy() {
+    let fixture = &mut Fixture::new();
+    let ending = json!({"Service": "api", "Meta": {model::reserved::TERMINATING: "true"}});
+    for node in ["a", "b"] {
+        register(fixture, node, &ending, "critical");
+    }
+    assert_eq!(api(fixture).health, Health::Critical);
+    register(fixture, "c", &json!({"Service": "api"}), "passing");
+    assert_eq!(api(fixture).health, Health::Passing);
+}

@@ -51,7 +51,7 @@ impl EndpointIndex {
             let Some(service) = slice.and_then(|it| service_of(it)) else { continue };
             self.by_service.set(service.clone(), Arc::clone(&name), is_present);
             // They get connections while no other endpoint is ready.
-            let ending = self.endpoints(&service).filter(|it| is_ending(it));
+            let ending = self.endpoints(&service).filter(|it| crate::is_ending(it));
             changed.extend(ending.filter_map(|it| it.addresses.first().cloned()));
         }
         changed
@@ -78,7 +78,7 @@ impl EndpointIndex {
         for name in slices.clone() {
             let slice = &self.slices[&**name];
             let Some(service) = service_of(slice) else { continue };
-            for endpoint in slice.endpoints.iter().filter(|it| is_ending(it) && is_own(it)) {
+            for endpoint in slice.endpoints.iter().filter(|it| crate::is_ending(it) && is_own(it)) {
                 ending_on.insert(&endpoint.node_name);
                 slices.extend(self.by_service.get(&service));
             }
@@ -124,8 +124,4 @@ pub fn service_of(slice: &EndpointSlice) -> Option<ObjectName> {
 
 pub(super) fn is_ready(endpoint: &Endpoint) -> bool {
     endpoint.conditions.as_ref().is_none_or(|state| state.ready != Some(false))
-}
-
-fn is_ending(endpoint: &Endpoint) -> bool {
-    endpoint.conditions.as_ref().is_some_and(|state| state.terminating == Some(true))
 }

@@ -183,6 +183,9 @@ impl Desired {
         if options.kubernetes_meta {
             instance.meta.extend(origin_meta(target.origin));
         }
+        if matches!(target.origin, Origin::Pod(pod) if crate::is_ending(pod)) && !instance.ready {
+            crate::mark_terminating(&mut instance.meta);
+        }
     }
 }
 
