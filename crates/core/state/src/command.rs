@@ -368,6 +368,9 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
+            Self::PutConfigEntry(put) if put.entry.body.has_route_extensions() => {
+                Level::ROUTE_EXTENSIONS
+            }
             Self::Register(_)
             | Self::Deregister(_)
             | Self::KvChange(_)

@@ -11,6 +11,7 @@
 //! | 10 | the baseline, which every supported program has |
 //! | 11 | new ACL objects can use the reserve of the quota |
 //! | 12 | a restore keeps shared registrations; config entries keep virtual addresses; a locked key that expires starts its lock-delay |
+//! | 13 | API gateways and their routes have settings that Consul does not have |
 //!
 //! A few commands have another effect at level 1: for example, revoked management tokens are not
 //! recorded yet. These rules must stay, because each log begins at level 1, and a replay must
@@ -45,8 +46,10 @@ impl Level {
     pub const ACL_RESERVE: Self = Self(11);
     /// Level from which registrations, virtual addresses and locks last as long as their subjects.
     pub const LIFETIMES: Self = Self(12);
+    /// Level from which routes of API gateways can have redirects, mirrors and other backends.
+    pub const ROUTE_EXTENSIONS: Self = Self(13);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::LIFETIMES;
+    pub const SUPPORTED: Self = Self::ROUTE_EXTENSIONS;
 
     /// Returns the level of an encoded command.
     #[must_use]

@@ -19,7 +19,7 @@ mod targets;
 mod tests;
 
 use model::ConfigEntry;
-use model::entry::EntryBody;
+use model::entry::{BackendKind, EntryBody};
 
 pub use catalog::{Catalog, Member};
 use check::Check;
@@ -58,11 +58,13 @@ pub fn assess(entry: &ConfigEntry, mesh: &Observation, reader: &Reader) -> Asses
             check.accepted(&gateway.status);
         }
         EntryBody::HttpRoute(route) => {
-            let services = route.rules.iter().flat_map(|it| &it.services).map(|it| &*it.name);
+            let services = route.rules.iter().flat_map(|it| &it.services);
+            let services = services.filter(|it| it.kind == BackendKind::Mesh).map(|it| &*it.name);
             check.gateway_route(&route.parents, &Vec::from_iter(services), &route.status);
         }
         EntryBody::TcpRoute(route) => {
-            let services = route.services.iter().map(|it| &*it.name);
+            let services =
+                route.services.iter().filter(|it| it.kind == BackendKind::Mesh).map(|it| &*it.name);
             check.gateway_route(&route.parents, &Vec::from_iter(services), &route.status);
         }
         EntryBody::ExportedServices(exports) => {

@@ -557,7 +557,7 @@ pub(crate) fn query_of(identity: &str, key: &InputKey) -> Option<(String, Query,
         }
         InputKey::ConfigEntry { kind, name } => own(entry(*kind, name)),
         InputKey::ConfigEntries { kind } | InputKey::Routing { kind } => {
-            own(MeshQuery::ConfigEntries { kind: Some(*kind) })
+            own(MeshQuery::ConfigEntries { kind: Some(*kind), parent: None })
         }
         InputKey::GatewayServices => own(MeshQuery::GatewayServices { gateway: identity.into() }),
         InputKey::Peers { is_complete } => {

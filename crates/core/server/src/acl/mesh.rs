@@ -4,7 +4,9 @@
 use acl::Level::{self, Read, Write as Change};
 use acl::Resource::{Intention as IntentionRight, Mesh, Node, Operator, Service};
 use connect_ca::{Identity, SigningRequest};
-use model::{EntryKind, Intention, IntentionSide};
+use model::entry::{ApiGateway, Reference};
+use model::{EntryKind, Intention, IntentionSide, same_name};
+use state::View;
 
 use super::guard::Caller;
 use super::objects::{WriteSet, authorize};
@@ -14,7 +16,16 @@ use crate::request::RequestError;
 /// Authorizes a query. List results are filtered by the caller's permissions instead.
 pub(super) fn check_query(caller: &Caller, query: &MeshQuery) -> Result<(), RequestError> {
     match query {
+        // See `check_stored_entry`.
+        MeshQuery::ConfigEntry { kind: EntryKind::FileSystemCertificate, .. }
+            if caller.allows_some(Service, Change) =>
+        {
+            Ok(())
+        }
         MeshQuery::ConfigEntry { kind, name } => entry(caller, *kind, name, Read),
+        MeshQuery::ConfigEntries { parent: Some(gateway), .. } => {
+            entry(caller, EntryKind::ApiGateway, gateway, Read)
+        }
         MeshQuery::IntentionMatch { names, .. } => names.iter().try_for_each(|name| {
             let bare = model::split_name(name).map_or(name.as_str(), |(_, bare)| bare);
             caller.require(IntentionRight, bare, Read)
@@ -39,10 +50,31 @@ pub(super) fn check_query(caller: &Caller, query: &MeshQuery) -> Result<(), Requ
     }
 }
 
+/// Authorizes the read of one config entry. A gateway can read the file certificates that its
+/// listeners name. They contain only paths, while inline certificates contain private keys.
+pub(crate) fn check_stored_entry(
+    view: &View,
+    caller: &Caller,
+    kind: EntryKind,
+    name: &str,
+) -> Result<(), RequestError> {
+    let Err(denial) = entry(caller, kind, name, Read) else { return Ok(()) };
+    let is_wanted =
+        |it: &Reference| it.certificate_kind() == Some(kind) && same_name(&it.name, name);
+    let is_used = kind == EntryKind::FileSystemCertificate
+        && view
+            .config_entries_of(EntryKind::ApiGateway)
+            .filter(|gateway| caller.allows(Service, &gateway.name, Change))
+            .filter_map(|gateway| gateway.get::<ApiGateway>())
+            .flat_map(|gateway| &gateway.listeners)
+            .any(|listener| listener.tls.certificates.iter().any(is_wanted));
+    if is_used { Ok(()) } else { Err(denial) }
+}
+
 /// Authorizes the names in a change.
 pub(super) fn check_write(caller: &Caller, write: &MeshWrite) -> Result<(), RequestError> {
     match write {
-        MeshWrite::PutEntry { entry, .. } => {
+        MeshWrite::PutEntry { entry, .. } | MeshWrite::PutExtendedEntry { entry, .. } => {
             // The errors of the validation reveal settings of the entry's targets.
             let mut written = WriteSet::default();
             written.put_config_entry(entry);
@@ -105,6 +137,7 @@ pub(super) fn entry(
         EntryKind::IngressGateway | EntryKind::TerminatingGateway if level == Read => {
             caller.require(Service, name, level)
         }
+        EntryKind::ApiGateway if level == Read && caller.allows(Service, name, Change) => Ok(()),
         // The proxy of any service may have to verify tokens.
         EntryKind::JwtProvider if level == Read && caller.allows_some(Service, Change) => Ok(()),
         EntryKind::ServiceIntentions => caller.require(IntentionRight, name, level),

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 
 use model::entry::{
     ApiGateway, ApiListener, EntryBody, HeaderComparison, HttpRoute, ListenerProtocol,
-    PathComparison, QueryComparison, QueryCondition, Reference, RuleMatch, TlsVersion,
+    PathComparison, QueryComparison, QueryCondition, Reference, RuleMatch, TcpRoute, TlsVersion,
 };
 use model::{ConfigEntry, EntryKind, canonical_host};
 
+use super::route_rules;
 use crate::request::{RequestError, failure};
 
 const METHODS: [&str; 9] =
@@ -19,10 +20,7 @@ pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
     match &entry.body {
         EntryBody::ApiGateway(gateway) => check_api_gateway(gateway),
         EntryBody::HttpRoute(route) => check_http_route(route),
-        EntryBody::TcpRoute(route) if route.services.len() > 1 => {
-            Err(failure!("tcp-route currently only supports one service"))
-        }
-        EntryBody::TcpRoute(route) => check_parents(&route.parents),
+        EntryBody::TcpRoute(route) => check_tcp_route(route),
         _ => Ok(()),
     }
 }
@@ -67,7 +65,7 @@ fn check_api_gateway(gateway: &ApiGateway) -> Result<(), RequestError> {
 
 fn check_listener(listener: &ApiListener) -> Result<(), RequestError> {
     check_host(&listener.hostname)?;
-    if !listener.is_http() && canonical_host(&listener.hostname) != "*" {
+    if listener.protocol == ListenerProtocol::Tcp && canonical_host(&listener.hostname) != "*" {
         return Err(failure!("hostname specification is not supported when using TCP"));
     }
     for certificate in &listener.tls.certificates {
@@ -110,13 +108,30 @@ fn check_parents(parents: &[Reference]) -> Result<(), RequestError> {
     }
 }
 
-fn check_http_route(route: &HttpRoute) -> Result<(), RequestError> {
-    if route.hostnames.iter().any(String::is_empty) {
+fn check_hosts(hosts: &[String]) -> Result<(), RequestError> {
+    if hosts.iter().any(String::is_empty) {
         return Err(failure!("Hostnames cannot contain an empty name"));
     }
-    route.hostnames.iter().try_for_each(|host| check_host(host))?;
+    hosts.iter().try_for_each(|host| check_host(host))
+}
+
+fn check_tcp_route(route: &TcpRoute) -> Result<(), RequestError> {
+    if route.services.len() > 1 && route.services.iter().all(|it| it.weight == 0) {
+        return Err(failure!("tcp-route currently only supports one service without a Weight"));
+    }
+    for (at, service) in route.services.iter().enumerate() {
+        route_rules::check_backend(service.backend())
+            .map_err(|cause| failure!("Services[{at}].{cause}"))?;
+    }
+    check_hosts(&route.hostnames)?;
+    check_parents(&route.parents)
+}
+
+fn check_http_route(route: &HttpRoute) -> Result<(), RequestError> {
+    check_hosts(&route.hostnames)?;
     check_parents(&route.parents)?;
     for (number, rule) in route.rules.iter().enumerate() {
+        route_rules::check_rule(rule).map_err(|cause| failure!("Rules[{number}].{cause}"))?;
         for (at, condition) in rule.matches.iter().enumerate() {
             check_match(condition)
                 .map_err(|cause| failure!("Rules[{number}].Matches[{at}].{cause}"))?;
@@ -133,6 +148,11 @@ fn check_match(RuleMatch { headers, method, path, query }: &RuleMatch) -> Result
         && !path.value.starts_with('/')
     {
         return Err(failure!("Path {:?} must start with '/'", path.value));
+    }
+    if path.whole_segments
+        && (path.comparison != PathComparison::Prefix || path.value.contains(['?', '#']))
+    {
+        return Err(failure!("Path.WholeSegments needs the Match prefix, without '?' or '#'"));
     }
     for (at, header) in headers.iter().enumerate() {
         if header.name.is_empty() || header.comparison == HeaderComparison::Unset {

@@ -17,6 +17,7 @@ mod graph;
 mod intentions;
 mod merge;
 mod policy_rules;
+mod route_rules;
 pub(crate) mod sameness;
 pub(crate) mod views;
 pub(crate) mod workers;
@@ -47,7 +48,7 @@ use crate::request::RequestError;
 pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
     match query {
         MeshQuery::ConfigEntry { kind: EntryKind::ApiGateway, name } => Source::GatewayStatus(name),
-        MeshQuery::ConfigEntries { kind: Some(EntryKind::ApiGateway) } => {
+        MeshQuery::ConfigEntries { kind: Some(EntryKind::ApiGateway), .. } => {
             Source::Tables(&[Table::ConfigEntries, Table::Checks])
         }
         MeshQuery::ConfigEntry { .. } | MeshQuery::ConfigEntries { .. } => {
@@ -92,15 +93,17 @@ pub(crate) fn evaluate(
 ) -> Result<Document, RequestError> {
     let value = match query {
         MeshQuery::ConfigEntry { kind, name } => {
+            permissions::check_stored_entry(view, caller, *kind, name)?;
             Ok(view.config_entry(*kind, name).map(|it| with_status(&Statuses::new(view), it)))
         }
-        MeshQuery::ConfigEntries { kind: Some(kind) } => {
-            return Document::list(
-                bytes_max,
-                entries(view, view.config_entries_of(*kind), caller, filter),
-            );
+        MeshQuery::ConfigEntries { kind, parent: Some(gateway) } => {
+            return Document::list(bytes_max, routes_of(view, *kind, gateway));
         }
-        MeshQuery::ConfigEntries { kind: None } => {
+        MeshQuery::ConfigEntries { kind: Some(kind), parent: None } => {
+            let all = view.config_entries_of(*kind);
+            return Document::list(bytes_max, entries(view, all, caller, filter));
+        }
+        MeshQuery::ConfigEntries { kind: None, parent: None } => {
             return Document::list(bytes_max, entries(view, view.config_entries(), caller, filter));
         }
         MeshQuery::Intentions => {
@@ -269,6 +272,16 @@ fn entries<'a>(
     })
 }
 
+/// Returns the routes of an API gateway, of one kind or of both.
+fn routes_of(view: &View, kind: Option<EntryKind>, gateway: &str) -> impl Iterator<Item = Json> {
+    [EntryKind::HttpRoute, EntryKind::TcpRoute]
+        .into_iter()
+        .filter(move |it| kind.is_none_or(|kind| kind == *it))
+        .flat_map(move |kind| view.config_entries_of(kind))
+        .filter(move |route| route.body.parents().iter().any(|it| it.names(gateway, None)))
+        .map(|route| model::to_value(&**route))
+}
+
 fn intention_match(
     view: &View,
     side: IntentionSide,
@@ -352,7 +365,7 @@ pub(crate) fn prepare(
     now: Timestamp,
 ) -> Result<Command, RequestError> {
     Ok(match write {
-        MeshWrite::PutEntry { entry, cas } => {
+        MeshWrite::PutEntry { entry, cas } | MeshWrite::PutExtendedEntry { entry, cas } => {
             let mut entry = checked_entry(entry)?;
             if entry.kind() == EntryKind::ServiceIntentions {
                 entry = intentions::checked_entry(view, &entry)?;

@@ -13,8 +13,13 @@ use serde::{Deserialize, Serialize};
 pub enum MeshQuery {
     /// Config entry.
     ConfigEntry { kind: EntryKind, name: String },
-    /// Config entries of a kind, or all of them.
-    ConfigEntries { kind: Option<EntryKind> },
+    /// Config entries of a kind, or all of them. `parent` selects the routes of an API gateway,
+    /// without their status; older servers ignore it.
+    ConfigEntries {
+        kind: Option<EntryKind>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        parent: Option<String>,
+    },
     /// All intentions, sorted by precedence.
     Intentions,
     /// Intention by ID.
@@ -87,6 +92,21 @@ pub enum MeshWrite {
     AssignVirtualIps(VirtualIpChange),
     /// Change the configuration of the Connect CA.
     SetCa(CaChange),
+    /// Like [`Self::PutEntry`], for an entry with route extensions. Older servers refuse this
+    /// request, and would drop these fields from the other one.
+    PutExtendedEntry { entry: ConfigEntry, cas: Option<u64> },
+}
+
+impl MeshWrite {
+    /// Returns the request that writes all fields of a config entry, or fails.
+    #[must_use]
+    pub fn put_entry(entry: ConfigEntry, cas: Option<u64>) -> Self {
+        if entry.body.has_route_extensions() {
+            Self::PutExtendedEntry { entry, cas }
+        } else {
+            Self::PutEntry { entry, cas }
+        }
+    }
 }
 
 /// Overrides for values from config entries.

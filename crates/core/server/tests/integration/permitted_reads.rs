@@ -231,7 +231,7 @@ fn query(random: &mut SmallRng) -> Query {
             ][random.random_range(0..5)]
             .clone(),
         ),
-        18 => Query::Mesh(MeshQuery::ConfigEntries { kind: None }),
+        18 => Query::Mesh(MeshQuery::ConfigEntries { kind: None, parent: None }),
         19 => Query::Mesh(MeshQuery::ConfigEntry { kind: EntryKind::ServiceDefaults, name }),
         20 => Query::Mesh(MeshQuery::Intentions),
         21 => Query::KvSince { prefix: "".into(), since: 0, from: None },

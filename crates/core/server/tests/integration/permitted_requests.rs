@@ -208,6 +208,11 @@ fn queries_and_cluster_requests_need_exactly_their_permissions() {
         ("", of(EntryKind::ProxyDefaults)),
         ("service:read:web", of(EntryKind::IngressGateway)),
         ("mesh:read", of(EntryKind::InlineCertificate)),
+        ("service:write:web", of(EntryKind::ApiGateway)),
+        (
+            "service:write:web",
+            Query::Mesh(MeshQuery::ConfigEntries { kind: None, parent: Some("web".to_owned()) }),
+        ),
         ("mesh:read", of(EntryKind::JwtProvider)),
         ("service:write:db", of(EntryKind::JwtProvider)),
         ("service:write:db", Query::Mesh(MeshQuery::Peers { service: "web".to_owned() })),

@@ -81,7 +81,10 @@ fn rows_are_shown_with_their_grants_and_hidden_without_any_of_them() {
         ),
         (
             "service:read:web",
-            Query::Mesh(MeshQuery::ConfigEntries { kind: Some(EntryKind::IngressGateway) }),
+            Query::Mesh(MeshQuery::ConfigEntries {
+                kind: Some(EntryKind::IngressGateway),
+                parent: None,
+            }),
         ),
     ];
     for (grants, query) in cases {

@@ -146,6 +146,9 @@ fn lost_entry(entry: &ConfigEntry, version: ConsulVersion) -> Option<String> {
     let description = format!("the config entry {} {:?}", entry.kind(), entry.name);
     match first_version_with_kind(entry.kind()) {
         first if first > version || entry.is_of_cluster_set() => Some(description),
+        _ if entry.body.has_route_extensions() => {
+            Some(format!("{description} because of settings that only Concord has"))
+        }
         (1, 8) if entry.kind() != EntryKind::ServiceIntentions => {
             let field = newer_field("", &serde_json::to_value(entry).ok()?, version)?;
             Some(format!("{description} because of its field {field}"))

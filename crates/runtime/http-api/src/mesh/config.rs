@@ -22,7 +22,7 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
     if let Some(warning) = parsed.warning() {
         tracing::warn!("{warning}");
     }
-    let write = MeshWrite::PutEntry { entry: parsed.entry, cas: cas_of(call)? };
+    let write = MeshWrite::put_entry(parsed.entry, cas_of(call)?);
     Ok(Reply::boolean(call.write_in(call.query.text("dc"), write.into()).await?))
 }
 
@@ -42,7 +42,8 @@ pub async fn get(call: &mut Call<'_>) -> HttpResult {
     };
     let Some((kind, name)) = path.split_once('/') else {
         let kind = if path.is_empty() { None } else { Some(kind_of(&path)?) };
-        let (meta, reply) = send_request(call, MeshQuery::ConfigEntries { kind }).await?;
+        let (meta, reply) =
+            send_request(call, MeshQuery::ConfigEntries { kind, parent: None }).await?;
         return Ok(reply
             .unwrap_or_else(|| Reply::json(Bytes::from_static(b"[]")))
             .with_read(&meta));

@@ -8,7 +8,8 @@ use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeSet, HashMap};
 
 use model::entry::{
-    ApiGateway, ApiListener, Condition, EntryBody, EntryStatus, Reference, TcpRoute,
+    ApiGateway, ApiListener, Condition, EntryBody, EntryStatus, ListenerProtocol, Reference,
+    TcpRoute,
 };
 use model::{ConfigEntry, EntryKind, common_host};
 use state::View;
@@ -90,11 +91,14 @@ impl<'v> Statuses<'v> {
         let conditions = match &entry.body {
             EntryBody::ApiGateway(gateway) => of_gateway(self, entry, gateway),
             EntryBody::HttpRoute(route) => {
-                let has_service = route.rules.iter().any(|rule| !rule.services.is_empty());
+                let has_service = route
+                    .rules
+                    .iter()
+                    .any(|rule| !rule.services.is_empty() || rule.filters.redirect.is_some());
                 of_route(self, entry, &route.parents, &route.hostnames, has_service)
             }
             EntryBody::TcpRoute(route) => {
-                of_route(self, entry, &route.parents, &[], !route.services.is_empty())
+                of_route(self, entry, &route.parents, &route.hostnames, !route.services.is_empty())
             }
             _ => return None,
         };
@@ -106,9 +110,13 @@ impl<'v> Statuses<'v> {
     fn tcp_routes(&self, gateway: &str, listener: &ApiListener) -> Vec<&'v str> {
         let index = self.tcp_routes.get_or_init(|| {
             let mut index = TcpRoutes::new();
-            for (at, entry) in self.view.config_entries_of(EntryKind::TcpRoute).enumerate() {
-                let parents = entry.get::<TcpRoute>().into_iter().flat_map(|it| &it.parents);
-                for parent in parents.filter(|it| it.names(&it.name, None)) {
+            let routes = self.view.config_entries_of(EntryKind::TcpRoute);
+            let routes = routes.filter_map(|entry| Some((entry, entry.get::<TcpRoute>()?)));
+            // A TCP listener does not see server names.
+            let mut routes = Vec::from_iter(routes.filter(|(_, it)| it.hostnames.is_empty()));
+            routes.sort_by_key(|(_, route)| route.priority);
+            for (at, (entry, route)) in routes.into_iter().enumerate() {
+                for parent in route.parents.iter().filter(|it| it.names(&it.name, None)) {
                     let names = index.entry((&*parent.name, &*parent.section_name)).or_default();
                     if names.len() < 2 && !names.contains(&(at, &entry.name)) {
                         names.push((at, &entry.name));
@@ -117,7 +125,9 @@ impl<'v> Statuses<'v> {
             }
             index
         });
-        let sections = ["", &*listener.name].into_iter().filter(|_| !listener.is_http());
+        let sections = ["", &*listener.name]
+            .into_iter()
+            .filter(|_| listener.protocol == ListenerProtocol::Tcp);
         let routes =
             BTreeSet::from_iter(sections.filter_map(|it| index.get(&(gateway, it))).flatten());
         routes.into_iter().map(|(_, name)| *name).collect()
@@ -255,15 +265,16 @@ fn of_route(
             );
         };
         let fits = |listener: &ApiListener| match entry.kind() {
-            EntryKind::TcpRoute => {
+            EntryKind::TcpRoute if listener.protocol != ListenerProtocol::Tls => {
                 statuses.tcp_routes(&gateway.name, listener).first() == Some(&entry.name.as_str())
             }
-            _ => {
+            kind => {
                 let mut hosts = hostnames
                     .iter()
                     .take_while(|it| statuses.spend(it.len() + listener.hostname.len()));
                 let is_served = |host: &String| common_host(&listener.hostname, host).is_some();
-                listener.is_http() && (hostnames.is_empty() || hosts.any(is_served))
+                listener.is_http() == (kind == EntryKind::HttpRoute)
+                    && (hostnames.is_empty() || hosts.any(is_served))
             }
         };
         let listeners = gateway.get::<ApiGateway>().into_iter().flat_map(|it| &it.listeners);
