@@ -12,8 +12,8 @@ use crate::cluster_names::{
 };
 use crate::document::{Content, QueryResult, texts_bytes};
 use crate::envoy::{
-    CONNECT_TIMEOUT, address, extension, fixed_cluster, outbound_tls, pipe, text, this_stream,
-    with_protocol, with_short_connections,
+    CONNECT_TIMEOUT, address, extension, fixed_cluster, outbound_tls, pipe, set_default, text,
+    this_stream, with_protocol, with_short_connections,
 };
 use crate::inputs::InputKey;
 use crate::knowledge::Knowledge;
@@ -25,7 +25,9 @@ use crate::snapshot::{Role, Snapshot, Upstream};
 use crate::targets::{
     Endpoint, Render, TargetCluster, healthy, healthy_from, limits, load_assignment,
 };
-use crate::{authorizers, jwt, mesh_gateway, overrides, terminating_gateway, transparent};
+use crate::{
+    authorizers, direct, jwt, mesh_gateway, overrides, pod_calls, terminating_gateway, transparent,
+};
 
 /// Default of Envoy for the smallest hash ring.
 const RING_SIZE_DEFAULT: u64 = 1024;
@@ -97,11 +99,15 @@ fn targets<'s>(snapshot: &'s Snapshot<'_>, render: Render) -> Vec<Part<'s, Json>
         parts.extend(mesh_gateway::targets(snapshot, render));
     }
     let of_upstream = move |upstream: &Upstream| {
-        let of_query = || query_target(snapshot, upstream).into_iter().collect();
+        let without_chain = || {
+            Vec::from_iter(
+                query_target(snapshot, upstream).or_else(|| direct::target(snapshot, upstream)),
+            )
+        };
         let found: Vec<_> = upstream
             .chain
             .as_ref()
-            .map_or_else(of_query, |it| chain_targets(snapshot, upstream, it));
+            .map_or_else(without_chain, |it| chain_targets(snapshot, upstream, it));
         // A listener of the user refers to the cluster of the user by its name.
         let own =
             upstream.config.envoy_cluster_json.as_ref().map(|own| text(&own.0, "name").to_owned());
@@ -164,6 +170,7 @@ fn chain_targets<'s>(
                 connect_timeout: resolver.connect_timeout.clone(),
                 load_balancer: node.load_balancer.as_ref(),
                 tls,
+                sockets: Json::Null,
                 options: Json::Null,
                 endpoints,
                 has_unknown_endpoints,
@@ -386,6 +393,7 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
         connect_timeout,
         load_balancer,
         tls,
+        sockets,
         options,
         endpoints,
         has_unknown_endpoints: _,
@@ -405,7 +413,16 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
         "transport_socket": tls,
         "upstream_connection_options": options,
     });
-    crate::pod_calls::remove_default_limits(snapshot, &mut cluster);
+    if !sockets.is_null() {
+        cluster["transport_socket_matches"] = meter::copy(sockets);
+    }
+    // Calls to Kubernetes Services have no limits without Envoy either.
+    if pod_calls::is_pod(snapshot) || !sockets.is_null() {
+        let names = ["max_connections", "max_pending_requests", "max_requests", "max_retries"];
+        remove_default_limits(&mut cluster, &names);
+    } else if snapshot.role == Role::ApiGateway {
+        remove_default_limits(&mut cluster, &["max_retries"]);
+    }
     if let Some(metrics_name) = metrics_name {
         cluster["alt_stat_name"] = json!(metrics_name);
     }
@@ -436,6 +453,16 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
         .as_ref()
         .map(|own| overrides::cluster(&own.0, &cluster))
         .unwrap_or(cluster)
+}
+
+/// Removes some limits unless an entry has set them. Envoy's defaults refuse the 1,025th connection
+/// and the fourth concurrent retry.
+fn remove_default_limits(cluster: &mut Json, names: &[&str]) {
+    let breakers = &mut cluster["circuit_breakers"];
+    set_default(breakers, json!({"thresholds": [{}]}));
+    for name in names {
+        set_default(&mut breakers["thresholds"][0][name], u32::MAX);
+    }
 }
 
 /// Returns the limits of a cluster. Through mesh gateways, each long HTTP/2 stream can keep an aged

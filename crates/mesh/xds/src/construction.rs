@@ -49,6 +49,7 @@ impl<'a> Snapshot<'a> {
             dialed: None,
             pod_calls: BTreeSet::new(),
             lacks_addresses: false,
+            has_rejected_routes: false,
         };
         if is_transparent {
             snapshot.lacks_addresses = transparent::lacks_addresses(inputs);
@@ -65,9 +66,8 @@ impl<'a> Snapshot<'a> {
     fn all_upstreams(&self, defaults: &ServiceDefaults) -> Vec<Upstream> {
         let registered = self.settings.proxy.upstreams.iter();
         let mut all: Vec<Wanted<'_>> = registered.filter_map(Wanted::registered).collect();
-        let behind = edge::destinations(self, defaults)
-            .into_iter()
-            .map(|it| (it.service.clone(), Origin::Gateway(it)));
+        let behind =
+            edge::destinations(self, defaults).into_iter().map(|it| (it.id(), Origin::Gateway(it)));
         let dialed = self.dialed.iter().flatten().map(|it| &it.service).chain(&self.pod_calls);
         let dialed = dialed.map(|service| (service.clone(), Origin::Dialed(service)));
         let authorizing = authorizers::upstreams(self).into_iter();
@@ -133,6 +133,12 @@ impl<'a> Snapshot<'a> {
         let peer = given.destination_peer.as_str();
         let input = if !peer.is_empty() {
             Imported::input(peer, &name)
+        } else if matches!(&wanted.origin, Origin::Gateway(it) if it.is_direct) {
+            InputKey::InstancesOutside {
+                service: name,
+                datacenter: datacenter.to_owned(),
+                filter: String::new(),
+            }
         } else if is_query(given) {
             InputKey::PreparedQuery { name, datacenter: datacenter.to_owned() }
         } else {

@@ -45,8 +45,7 @@ pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> Wanted {
         Role::ApiGateway => {
             first.push(entry(EntryKind::ApiGateway));
             first.extend(
-                [EntryKind::HttpRoute, EntryKind::TcpRoute]
-                    .map(|kind| InputKey::ConfigEntries { kind }),
+                [EntryKind::HttpRoute, EntryKind::TcpRoute].map(|kind| InputKey::Routes { kind }),
             );
         }
         Role::MeshGateway => first.extend(mesh_gateway::FIRST_INPUTS),
@@ -110,6 +109,7 @@ pub fn leads_to_others(key: &InputKey) -> bool {
         | InputKey::ProxyDefaults
         | InputKey::ConfigEntry { .. }
         | InputKey::ConfigEntries { .. }
+        | InputKey::Routes { .. }
         | InputKey::GatewayServices
         | InputKey::ServiceNames
         | InputKey::Datacenters
@@ -144,6 +144,7 @@ pub fn affected(key: &InputKey) -> &'static [Kind] {
         | InputKey::ConfigEntry { .. }
         | InputKey::ConfigEntries { .. }
         | InputKey::Peers { .. }
+        | InputKey::Routes { .. }
         | InputKey::GatewayServices => &Kind::ALL,
         InputKey::Leaf { .. } | InputKey::LeafOf { .. } => &[Kind::Secret],
         // Listeners of TCP services close connections that are no longer allowed.

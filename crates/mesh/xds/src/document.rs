@@ -11,10 +11,11 @@ use model::entry::{EntryFields, ServiceDefaults};
 use model::valid::Port;
 use model::{
     CheckServiceNode, ConfigEntry, EntryKind, Locality, PeerMeta, QueryExecution, ServiceKind,
-    Status, VIRTUAL_ADDRESS_TAG,
+    Status, TextMap, VIRTUAL_ADDRESS_TAG, gateway_endpoints,
 };
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::gateway_route::GatewayRoute;
 use crate::inputs::InputKey;
 use crate::meter;
 
@@ -30,6 +31,8 @@ pub(crate) enum Content {
     Text(Text),
     /// A list of config entries.
     Entries(Vec<Entry>),
+    /// Routes of an API gateway, in the order of their priorities.
+    Routes(Vec<GatewayRoute>),
     /// Names of services.
     Names(BTreeSet<String>),
     /// Instances, and how a peer describes their service.
@@ -72,6 +75,28 @@ pub(crate) struct Instance {
     pub weight: i64,
     pub is_terminating_gateway: bool,
     pub locality: Option<Locality>,
+    /// Set for an endpoint of a Kubernetes Service that is in the mesh.
+    pub mesh_port: Option<Box<MeshPort>>,
+}
+
+/// Port of a pod in the mesh, which is called through the pod's proxy.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct MeshPort {
+    /// Service in the certificate of the pod.
+    pub identity: String,
+    /// Port of the pod; 0 if it is invalid.
+    pub port: u16,
+    /// Text with both values.
+    pub name: String,
+}
+
+impl MeshPort {
+    fn new(meta: &TextMap) -> Option<Self> {
+        let identity = meta.get(gateway_endpoints::IDENTITY)?.clone();
+        let port = meta.get(gateway_endpoints::TARGET_PORT).and_then(|it| it.parse().ok());
+        let port = port.unwrap_or_default();
+        Some(Self { name: format!("{identity}:{port}"), identity, port })
+    }
 }
 
 /// Result of a prepared query.
@@ -112,6 +137,7 @@ impl Document {
             // See `Self::of_query`.
             InputKey::PreparedQuery { .. } => Content::Invalid,
             InputKey::ServiceNames => names(&json).unwrap_or(Content::Invalid),
+            InputKey::Routes { .. } => routes(&json).unwrap_or(Content::InvalidEntry),
             InputKey::ConfigEntries { kind } => {
                 entries(*kind, &json).unwrap_or(Content::InvalidEntry)
             }
@@ -165,10 +191,8 @@ impl Document {
         let of_instances = |all: &[Instance]| all.iter().map(Instance::bytes).sum::<usize>();
         match self.content() {
             Content::Text(text) => text.json.len(),
-            Content::Entries(entries) => entries
-                .iter()
-                .map(|it| size_of::<Entry>() + text_bytes(&it.name) + it.text.json.len())
-                .sum(),
+            Content::Entries(entries) => entries.iter().map(Entry::bytes).sum(),
+            Content::Routes(routes) => routes.iter().map(GatewayRoute::bytes).sum(),
             Content::Names(names) => texts_bytes(names),
             Content::Instances(instances, meta) => {
                 let of_meta = meta.as_ref().map_or(0, |it| {
@@ -219,6 +243,15 @@ impl Text {
 }
 
 impl Entry {
+    pub(crate) fn new(name: String, json: &[u8]) -> Self {
+        Self { name, text: Text::new(Bytes::copy_from_slice(json)) }
+    }
+
+    /// Returns its memory, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Self>() + text_bytes(&self.name) + self.text.json.len()
+    }
+
     /// Returns its fields; `None` if it is of another kind.
     pub(crate) fn decode<T: EntryFields>(&self) -> Option<T> {
         self.text.decode::<ConfigEntry>()?.get().cloned()
@@ -240,13 +273,15 @@ impl Instance {
             weight: if is_warning { weights.warning } else { weights.passing },
             is_terminating_gateway: row.service.kind == ServiceKind::TerminatingGateway,
             locality: row.locality().cloned(),
+            mesh_port: row.service.meta.as_ref().and_then(MeshPort::new).map(Box::new),
         }
     }
 
     fn bytes(&self) -> usize {
         let hosts = self.local.iter().chain(&self.remote).map(|(host, _)| host);
         let places = self.locality.iter().flat_map(|it| [&it.region, &it.zone]);
-        size_of::<Self>() + texts_bytes(hosts.chain(places))
+        let pod = self.mesh_port.iter().flat_map(|it| [&it.identity, &it.name]);
+        size_of::<Self>() + texts_bytes(hosts.chain(places).chain(pod))
     }
 }
 
@@ -313,6 +348,14 @@ fn routing(json: &[u8]) -> Option<Content> {
     Some(Content::Routing(all))
 }
 
+fn routes(json: &[u8]) -> Option<Content> {
+    let mut all = Vec::new();
+    for_each(json, |entry, own| all.extend(GatewayRoute::new(entry, own)))?;
+    // The servers sort by name.
+    all.sort_by_key(|route: &GatewayRoute| route.priority);
+    Some(Content::Routes(all))
+}
+
 fn names(json: &[u8]) -> Option<Content> {
     let names = serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(json).ok()?.into_keys();
     Some(Content::Names(names.filter(|name| model::valid::name("", name).is_ok()).collect()))
@@ -327,7 +370,7 @@ fn entries(kind: EntryKind, json: &[u8]) -> Option<Content> {
             dialed_directly.insert(entry.name.to_lowercase());
         }
         Some(_) => {}
-        None => all.push(Entry { name: entry.name, text: Text::new(Bytes::copy_from_slice(own)) }),
+        None => all.push(Entry::new(entry.name, own)),
     })?;
     let is_reduced = kind == EntryKind::ServiceDefaults;
     Some(if is_reduced { Content::Names(dialed_directly) } else { Content::Entries(all) })

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use model::entry::{ServiceDefaults, UpstreamLimits};
 
-use crate::gateway::{Destination, GatewayListener, entry, secret_name};
+use crate::gateway::{Destination, Detail, GatewayListener, entry, secret_name};
 use crate::inputs::InputKey;
 use crate::snapshot::{Role, Snapshot};
 use crate::{api_gateway, ingress_gateway};
@@ -23,10 +23,13 @@ pub(crate) fn destinations(
     };
     let mut merged: BTreeMap<String, Destination> = BTreeMap::new();
     for destination in all {
-        let name = destination.service.clone();
-        merged.entry(name).and_modify(|it| it.restrict(&destination.limits)).or_insert(destination);
+        merged
+            .entry(destination.id())
+            .and_modify(|it| it.restrict(&destination.limits))
+            .or_insert(destination);
     }
-    for (name, destination) in &mut merged {
+    for destination in merged.values_mut() {
+        let name = &destination.service;
         let central = || defaults.upstream_config.iter().flat_map(|it| it.of_upstream(name, ""));
         let limits = central().filter_map(|it| it.limits.clone()).last().unwrap_or_default();
         let passive_health_check =
@@ -37,9 +40,9 @@ pub(crate) fn destinations(
 }
 
 /// Returns the listeners of a gateway into the mesh; none for other proxies.
-pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
+pub(crate) fn listeners(snapshot: &Snapshot<'_>, detail: Detail) -> Vec<GatewayListener> {
     match snapshot.role {
-        Role::ApiGateway => api_gateway::listeners(snapshot),
+        Role::ApiGateway => api_gateway::listeners(snapshot, detail),
         Role::IngressGateway => ingress_gateway::listeners(snapshot),
         Role::Sidecar | Role::TerminatingGateway | Role::MeshGateway => Vec::new(),
     }

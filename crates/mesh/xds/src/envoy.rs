@@ -26,6 +26,13 @@ pub(crate) fn with(mut object: Json, field: &str, value: impl Into<Json>) -> Jso
     object
 }
 
+/// Sets a field unless it has a value.
+pub(crate) fn set_default(field: &mut Json, value: impl Into<Json>) {
+    if field.is_null() {
+        *field = value.into();
+    }
+}
+
 /// Returns a message with its type.
 pub(crate) fn any(message: &str, mut settings: Json) -> Json {
     if let Some(settings) = settings.as_object_mut() {
@@ -222,6 +229,8 @@ pub(crate) struct ServerTls {
     pub parameters: Json,
 }
 
+/// Duration that turns a timeout off.
+pub(crate) const NO_TIMEOUT: &str = "0s";
 /// Default timeout for connecting.
 pub(crate) const CONNECT_TIMEOUT: &str = "5s";
 

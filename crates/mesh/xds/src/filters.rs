@@ -4,7 +4,9 @@ use model::entry::RequestNormalization;
 use model::protection::{Direction, limit};
 use model::{Json, MergedProxy};
 
-use crate::envoy::{HTTP_MANAGER, extension, separate_filter, snake_case_fields, this_stream};
+use crate::envoy::{
+    HTTP_MANAGER, extension, separate_filter, set_default, snake_case_fields, this_stream,
+};
 use crate::inputs::InputKey;
 use crate::intentions::{HTTP_FILTER, NETWORK_FILTER};
 use crate::limits::HEADERS_KB_MAX;
@@ -47,11 +49,9 @@ impl Inbound<'_> {
             filters.push(proxy);
             return filters;
         }
-        if let Some(timeout) =
-            self.config.local_request_timeout_ms.filter(|_| action["timeout"].is_null())
-        {
-            action["timeout"] = milliseconds(timeout).into();
-        }
+        // By default, only the route of the caller limits the time of a request.
+        let timeout = self.config.local_request_timeout_ms.unwrap_or_default();
+        set_default(&mut action["timeout"], milliseconds(timeout));
         action["idle_timeout"] = idle_timeout.into();
         let mut manager = http_manager(self.snapshot, statistics, Vec::new());
         manager["route_config"] = routes::configuration(

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use model::entry::{
-    CertificateService, EntryBody, EntryFields, HttpMatch, ServiceResolver, Subset, UpstreamLimits,
+    Backend, BackendKind, CertificateService, EntryBody, EntryFields, HttpMatch, Protocol,
+    ServiceResolver, Subset, UpstreamLimits,
 };
 use model::{ConfigEntry, EntryKind, FreeForm, Json};
 
@@ -39,14 +40,27 @@ pub(crate) struct GatewayListener {
 pub(crate) enum Traffic {
     /// Requests pass these filters, and go to one of these virtual hosts of Envoy.
     Requests { guards: Vec<Json>, hosts: Vec<Json> },
-    /// Connections go to this service.
-    Connections(String),
+    /// Connections go to these clusters, by their weights. With `is_tls`, they must start with a TLS
+    /// handshake.
+    Connections { clusters: Vec<(String, u32)>, is_tls: bool },
+}
+
+/// Parts of the listeners that a caller needs. Routes take most of the time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Detail {
+    WithRoutes,
+    /// The virtual hosts may be missing.
+    WithoutRoutes,
 }
 
 /// A service behind a gateway, with the settings of the connections to it.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Destination {
     pub service: String,
+    /// True if it is called without a discovery chain.
+    pub is_direct: bool,
+    /// Protocol of the calls; `None` for the protocol of the service.
+    protocol: Option<Protocol>,
     pub limits: UpstreamLimits,
 }
 
@@ -67,7 +81,43 @@ impl Destination {
             max_concurrent_requests: given(|it| it.max_concurrent_requests),
             passive_health_check: levels().find_map(|it| it.passive_health_check.clone()),
         };
-        Self { service: service.to_owned(), limits }
+        Self { service: service.to_owned(), is_direct: false, protocol: None, limits }
+    }
+
+    /// Reads the backend of a route whose `traffic` is HTTP or TCP; `None` if it is invalid.
+    pub(crate) fn of_backend(
+        Backend { name, kind, protocol }: Backend<'_>,
+        traffic: Protocol,
+        limits: Option<&UpstreamLimits>,
+    ) -> Option<Self> {
+        let is_direct = match kind {
+            BackendKind::Mesh => false,
+            BackendKind::Catalog | BackendKind::Endpoints => true,
+            BackendKind::Invalid => return None,
+        };
+        let protocol = protocol.filter(|it| it.is_http2()).or(is_direct.then_some(traffic));
+        Some(Self { is_direct, protocol, ..Self::new(name, limits, None) })
+    }
+
+    /// Adds the limits of the gateway where it has none.
+    pub(crate) fn with_defaults(self, defaults: Option<&UpstreamLimits>) -> Self {
+        let limits = Self::new(&self.service, Some(&self.limits), defaults).limits;
+        Self { limits, ..self }
+    }
+
+    /// Returns the ID of its upstream.
+    pub(crate) fn id(&self) -> String {
+        let service = &self.service;
+        match self.protocol {
+            None => service.clone(),
+            Some(protocol) if self.is_direct => format!("direct~{protocol}~{service}"),
+            Some(protocol) => format!("{service}?protocol={protocol}"),
+        }
+    }
+
+    /// Returns its memory, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.service.len()
     }
 
     /// Adds other limits for the same service. The lower ones apply.
@@ -92,6 +142,9 @@ impl Destination {
         let check = limits.passive_health_check.take();
         config.set("limits", model::to_value(&limits));
         config.set("passive_health_check", model::to_value(&check));
+        if let Some(protocol) = self.protocol {
+            config.set("protocol", protocol.as_str());
+        }
         config
     }
 }

@@ -9,6 +9,7 @@ use model::entry::{
 };
 use model::{GatewayLink, Json, WILDCARD};
 
+use crate::cluster_names::first_cluster;
 use crate::envoy::{LEAF, ServerTls, parameters_of, secret, tls_parameters, with};
 use crate::gateway::{self, Destination, GatewayListener, Traffic};
 use crate::inputs::InputKey;
@@ -81,7 +82,7 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
         let mut listener = |links: &[&GatewayLink], own| {
             let hosts =
                 links.iter().filter_map(|it| hosts_of.remove(&(port, it.service.name.clone())));
-            listener(&entry, settings, links, hosts.collect(), own)
+            listener(snapshot, &entry, settings, links, hosts.collect(), own)
         };
         // A service with its own certificate is only reachable with that certificate.
         let has_own = |link: &&GatewayLink| own_certificate(settings, link).is_some();
@@ -138,6 +139,7 @@ fn closed_host(link: &GatewayLink) -> Json {
 /// Returns a listener for some of the services in its settings, with their virtual hosts. `own` is the certificate of such a
 /// service.
 fn listener(
+    snapshot: &Snapshot<'_>,
     entry: &IngressGateway,
     settings: &IngressListener,
     links: &[&GatewayLink],
@@ -148,7 +150,11 @@ fn listener(
     let traffic = if settings.protocol.is_http() {
         Traffic::Requests { guards: Vec::new(), hosts }
     } else {
-        Traffic::Connections(links.first()?.service.name.clone())
+        let cluster = snapshot.chain_of(&links.first()?.service.name).and_then(first_cluster);
+        Traffic::Connections {
+            clusters: Vec::from_iter(cluster.map(|name| (name, 1))),
+            is_tls: false,
+        }
     };
     let blocks = [settings.tls.clone().unwrap_or_default(), entry.tls.clone()];
     let external =

@@ -9,6 +9,7 @@ use model::{ConfigEntry, EntryKind, Open, ServiceKind};
 use serde::de::DeserializeOwned;
 
 use crate::document::{Content, Document, Entry, Instance};
+use crate::gateway_route::GatewayRoute;
 use crate::knowledge::Knowledge;
 use crate::limits::{FOLLOWER_BYTES, INPUT_BYTES, KEY_FACTOR};
 
@@ -61,6 +62,11 @@ pub enum InputKey {
     /// All config entries of a kind.
     ConfigEntries {
         /// Kind.
+        kind: EntryKind,
+    },
+    /// Routes that name the API gateway as a parent.
+    Routes {
+        /// `http-route` or `tcp-route`.
         kind: EntryKind,
     },
     /// Names and destinations in all routing entries of a kind. For `service-defaults`, the names of
@@ -162,6 +168,7 @@ impl InputKey {
             | Self::Intentions
             | Self::IntentionsFrom
             | Self::ServiceDefaults
+            | Self::Routes { .. }
             | Self::GatewayServices
             | Self::Peers { .. } => true,
             Self::Roots
@@ -213,6 +220,7 @@ impl InputKey {
             | Self::ProxyDefaults
             | Self::ConfigEntry { .. }
             | Self::ConfigEntries { .. }
+            | Self::Routes { .. }
             | Self::GatewayServices
             | Self::ServiceNames
             | Self::Datacenters
@@ -245,6 +253,7 @@ impl InputKey {
             | Self::ConfigEntry { .. }
             | Self::ConfigEntries { .. }
             | Self::ServiceNames
+            | Self::Routes { .. }
             | Self::GatewayServices => true,
             Self::Registration { .. }
             | Self::Leaf { .. }
@@ -459,6 +468,14 @@ impl Inputs {
     pub(crate) fn entries(&self, kind: EntryKind) -> &[Entry] {
         match self.content(&InputKey::ConfigEntries { kind }) {
             Some(Content::Entries(entries)) => entries,
+            _ => &[],
+        }
+    }
+
+    /// Returns the routes of an API gateway. Older servers also send the routes of other gateways.
+    pub(crate) fn routes(&self, kind: EntryKind) -> &[GatewayRoute] {
+        match self.content(&InputKey::Routes { kind }) {
+            Some(Content::Routes(routes)) => routes,
             _ => &[],
         }
     }

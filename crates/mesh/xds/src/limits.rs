@@ -104,6 +104,11 @@ pub(crate) const SERVER_NAME_MAX: usize = 255;
 /// Number of groups into which the hosts, routes or listeners of a gateway are divided to find those
 /// that Envoy rejects.
 pub(crate) const SUSPECT_GROUPS_MAX: usize = 16;
+/// Number of other listeners on a port whose hosts get the status 421. With more, all foreign hosts
+/// get it. A Kubernetes Gateway has at most 64 listeners.
+pub(crate) const MISDIRECTED_HOSTS_MAX: usize = 64;
+/// Further instances that pods and API gateways try if one cannot be reached, as in the node proxy.
+pub(crate) const CONNECT_RETRIES: u64 = 3;
 /// Length of Envoy's reasons in the status of a gateway, in characters.
 pub const REJECTION_REPORT_CHARS_MAX: usize = 1024;
 /// Attempts of Envoy to choose an instance that a repeated request has not used yet.
@@ -129,6 +134,8 @@ pub(crate) const QUICK_PART: usize = 16;
 pub(crate) const RESULTS_PART: usize = 8;
 /// The same for their discovery chains and the keys of their inputs, which are not.
 pub(crate) const INPUTS_PART: usize = 4;
+/// Divisor of the limit for the routes of an API gateway, which are copied at most once.
+pub(crate) const GATEWAY_ROUTES_PART: usize = 4;
 /// Memory with which a destination is tried first, in bytes, and its factor for each further attempt.
 pub(crate) const ATTEMPT_BYTES_FIRST: usize = 256 << 10;
 pub(crate) const ATTEMPT_GROWTH: usize = 4;

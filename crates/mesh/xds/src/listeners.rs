@@ -13,9 +13,9 @@ use crate::envoy::{
     with,
 };
 use crate::filters::{self, Inbound, upstream_filters};
-use crate::gateway::{self, GatewayListener, Traffic};
+use crate::gateway::{self, Detail, GatewayListener, Traffic};
 use crate::inputs::InputKey;
-use crate::limits::{RESULTS_PART, SUSPECT_GROUPS_MAX};
+use crate::limits::{CONNECT_RETRIES, RESULTS_PART, SUSPECT_GROUPS_MAX};
 use crate::meter::{self, Part, Plan};
 use crate::settings::Balance;
 use crate::snapshot::{Bind, Role, Snapshot, Upstream};
@@ -108,8 +108,9 @@ fn of_gateway(
 /// chooses by the server name of a connection.
 fn of_edge(snapshot: &Snapshot<'_>) -> Vec<Json> {
     let mut ports: BTreeMap<i64, Vec<GatewayListener>> = BTreeMap::new();
-    for listener in
-        edge::listeners(snapshot).into_iter().filter(|listener| listener.blocked_by.is_none())
+    for listener in edge::listeners(snapshot, Detail::WithoutRoutes)
+        .into_iter()
+        .filter(|listener| listener.blocked_by.is_none())
     {
         ports.entry(listener.port).or_default().push(listener);
     }
@@ -191,9 +192,19 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
             filters::normalize_requests(snapshot, &mut manager);
             filters.push(extension("http", HTTP_MANAGER, manager));
         }
-        Traffic::Connections(service) => {
-            let cluster = cluster_names::first_cluster(snapshot.chain_of(service)?)?;
-            filters.extend(filters::outbound_connections(snapshot, &listener.name, &cluster));
+        Traffic::Connections { clusters, is_tls: _ } => {
+            let (first, _) = clusters.first()?;
+            filters.extend(filters::outbound_connections(snapshot, &listener.name, first));
+            let proxy = &mut filters.last_mut()?["typed_config"];
+            if clusters.len() > 1 {
+                let all =
+                    clusters.iter().map(|(name, weight)| json!({"name": name, "weight": weight}));
+                proxy["cluster"] = Json::Null;
+                proxy["weighted_clusters"]["clusters"] = all.collect();
+            }
+            if snapshot.role == Role::ApiGateway {
+                proxy["max_connect_attempts"] = (1 + CONNECT_RETRIES).into();
+            }
         }
     }
     let mut chain = json!({"filters": filters});
@@ -203,6 +214,8 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
     }
     if !listener.host_names.is_empty() {
         chain["filter_chain_match"] = json!({"server_names": listener.host_names});
+    } else if matches!(listener.traffic, Traffic::Connections { is_tls: true, .. }) {
+        chain["filter_chain_match"] = json!({"transport_protocol": "tls"});
     }
     Some(chain)
 }

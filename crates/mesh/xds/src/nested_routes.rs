@@ -9,9 +9,11 @@ use crate::paths::PathRule;
 
 /// Fields of a match that concern the path.
 const PATH_FIELDS: [&str; 4] = ["path", "prefix", "safe_regex", "case_sensitive"];
+/// Pattern of a rewrite that replaces the whole path.
+pub(crate) const WHOLE_PATH: &str = r"^\C+";
 
-/// Restricts a route to the requests that `outer` matches, and adds the settings of `outer`, which
-/// take precedence. Both conditions apply to the path before any rewrite.
+/// Restricts a route to the requests that `outer` matches, and adds the action of `outer`, which
+/// takes precedence. Both conditions apply to the path before any rewrite.
 pub(crate) fn nest(route: &mut Json, outer: &Json) {
     // A match has one path, so the other becomes a condition on a header. That is inexact for a
     // pattern, and the outer path decides what callers can reach.
@@ -42,7 +44,6 @@ pub(crate) fn nest(route: &mut Json, outer: &Json) {
             action.insert("regex_rewrite".to_owned(), rewrite);
         }
     }
-    append_header_changes(route, outer);
 }
 
 /// Adds the header changes of `later` after the header changes of a route.
@@ -99,11 +100,16 @@ fn path_header(route: &Json) -> Option<Json> {
 
 /// Returns the `prefix_rewrite` of a route in a form that does not depend on its match.
 fn pattern_rewrite(route: &Json) -> Option<Json> {
-    let substitution = route["route"]["prefix_rewrite"].as_str()?.replace('\\', r"\\");
+    let replacement = route["route"]["prefix_rewrite"].as_str()?;
     let regex = match path(route) {
         PathRule::Any => "^/".to_owned(),
         PathRule::Exact(start) | PathRule::Prefix(start) => format!("^{}", literal(route, start)),
-        PathRule::Pattern(_) => r"^\C+".to_owned(),
+        PathRule::Pattern(_) => WHOLE_PATH.to_owned(),
     };
-    Some(json!({"pattern": {"regex": regex}, "substitution": substitution}))
+    Some(regex_rewrite(&regex, replacement))
+}
+
+/// Returns the rewrite that replaces the match of a pattern with a literal text.
+pub(crate) fn regex_rewrite(regex: &str, replacement: &str) -> Json {
+    json!({"pattern": {"regex": regex}, "substitution": replacement.replace('\\', r"\\")})
 }

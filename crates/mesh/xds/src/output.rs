@@ -102,7 +102,8 @@ impl Snapshot<'_> {
         // Envoy keeps routes that are removed.
         if kind == Kind::Routes && last == OnRejection::Remove {
             // The last replacement has no routes.
-            let replacements = route_tables::replacements(name, document).rev().take(count.max(1));
+            let count = if self.has_rejected_routes { count.max(1) } else { 1 };
+            let replacements = route_tables::replacements(name, document).rev().take(count);
             return with_replacements(kind, resource, replacements, last);
         }
         if kind == Kind::Secret && secrets::is_of_peer(name) {

@@ -11,22 +11,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh_node::routing::{ROUTING_KINDS, References, envoy_socket};
-use model::entry::{ProxyDefaults, RouteDestination};
+use model::entry::ProxyDefaults;
 use model::{EntryKind, Intention, IntentionRule, Json, WILDCARD, mesh_pod};
 
 use crate::document::Content;
-use crate::envoy::{self, extension, pipe};
+use crate::envoy::{self, NO_TIMEOUT, extension, pipe, set_default};
 use crate::inputs::InputKey;
-use crate::routes::{configuration, retry_policy, routes_of};
+use crate::limits::CONNECT_RETRIES;
+use crate::routes::{configuration, connect_retries, routes_of};
 use crate::snapshot::{Role, Snapshot, Upstream};
 use crate::{filters, meter, transparent};
 
-/// Duration that turns a timeout off.
-const NO_TIMEOUT: &str = "0s";
-/// Further instances that are tried if one cannot be reached, as in the node proxy.
-const CONNECT_RETRIES: u64 = 3;
-
-fn is_pod(snapshot: &Snapshot<'_>) -> bool {
+/// Returns whether the proxy is the sidecar of a pod.
+pub(crate) fn is_pod(snapshot: &Snapshot<'_>) -> bool {
     let meta = snapshot.proxy.service.meta.as_ref();
     snapshot.role == Role::Sidecar && meta.is_some_and(|it| it.contains_key(mesh_pod::ENVOY_NODE))
 }
@@ -132,29 +129,10 @@ fn routes_name(upstream: &Upstream) -> String {
 
 /// Returns these routes.
 pub(crate) fn routes(upstream: &Upstream) -> Option<Json> {
-    let retries = RouteDestination { num_retries: CONNECT_RETRIES, ..RouteDestination::default() };
     let mut routes = routes_of(upstream.chain.as_ref()?)?;
     for action in routes.iter_mut().filter_map(|route| route.get_mut("route")) {
         set_default(&mut action["timeout"], NO_TIMEOUT);
-        set_default(&mut action["retry_policy"], retry_policy(&retries));
+        set_default(&mut action["retry_policy"], connect_retries());
     }
     Some(configuration(&routes_name(upstream), &routes))
-}
-
-/// Removes the limits that no entry has set from a cluster of a pod.
-pub(crate) fn remove_default_limits(snapshot: &Snapshot<'_>, cluster: &mut Json) {
-    if !is_pod(snapshot) {
-        return;
-    }
-    let breakers = &mut cluster["circuit_breakers"];
-    set_default(breakers, json!({"thresholds": [{}]}));
-    for name in ["max_connections", "max_pending_requests", "max_requests", "max_retries"] {
-        set_default(&mut breakers["thresholds"][0][name], u32::MAX);
-    }
-}
-
-fn set_default(field: &mut Json, value: impl Into<Json>) {
-    if field.is_null() {
-        *field = value.into();
-    }
 }

@@ -76,9 +76,10 @@ pub(crate) fn sort<T>(rules: &mut [T], rank: impl Fn(&T) -> Rank) {
 
 /// Returns the length by which Consul compares paths. No path counts as `/`, and an expression
 /// such as `/api/.*` as the prefix that it is.
-fn path_length(PathCondition { comparison, value }: &PathCondition) -> usize {
+fn path_length(PathCondition { comparison, value, whole_segments }: &PathCondition) -> usize {
     let path = match comparison {
         PathComparison::Unset => "",
+        PathComparison::Prefix if *whole_segments => value.trim_end_matches('/'),
         PathComparison::Exact | PathComparison::Prefix => value.as_str(),
         PathComparison::Regex => plain_prefix(value).unwrap_or(value),
     };
@@ -106,7 +107,7 @@ mod tests {
             (PathComparison::Regex, "/[a-z]*", Restriction::Open),
         ]
         .map(|(comparison, value, restriction)| {
-            let path = PathCondition { comparison, value: value.into() };
+            let path = PathCondition { comparison, value: value.into(), whole_segments: false };
             Rank::new(&RuleMatch { path, ..RuleMatch::default() }, restriction)
         });
         let mut ranks = expected;

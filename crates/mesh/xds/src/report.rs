@@ -4,6 +4,7 @@
 use model::DEFAULT_NAMESPACE;
 use model::protection::unknown_keys;
 
+use crate::gateway::Detail;
 use crate::limits::REPORTS_MAX;
 use crate::snapshot::{Role, Snapshot};
 use crate::{edge, listeners, mesh_gateway, terminating_gateway};
@@ -34,6 +35,7 @@ impl Snapshot<'_> {
             .chain(unsupported.map(str::to_owned))
             .chain(of_upstreams)
             .chain(crate::peers::unreachable(self))
+            .chain(crate::direct::refused(self))
             .take(REPORTS_MAX)
             .collect()
     }
@@ -68,7 +70,7 @@ impl Snapshot<'_> {
             .upstreams
             .iter()
             .filter_map(|it| Some((format!("calls of {}", it.id), it.blocked_by.clone()?)));
-        let listeners = edge::listeners(self).into_iter();
+        let listeners = edge::listeners(self, Detail::WithoutRoutes).into_iter();
         let listeners = listeners
             .filter_map(|it| Some((format!("port {}", it.port), it.blocked_by?.to_owned())));
         let unknown = self.lacks_addresses.then(|| {

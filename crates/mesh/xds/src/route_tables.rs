@@ -6,7 +6,7 @@ use model::Json;
 use model::entry::{HeaderMatch, HttpMatch};
 
 use crate::envoy::{list, text, with};
-use crate::gateway::{self, Traffic};
+use crate::gateway::{self, Detail, Traffic};
 use crate::limits::SUSPECT_GROUPS_MAX;
 use crate::meter::{self, Part, Plan};
 use crate::paths::{PathRule, start, traversal};
@@ -17,7 +17,10 @@ use crate::{cluster_names, edge, pod_calls};
 /// Returns the routes of each HTTP upstream, or of each HTTP listener of a gateway.
 pub(crate) fn routes<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
     if snapshot.role != Role::Sidecar {
-        let own = edge::listeners(snapshot).into_iter().filter_map(of_gateway).collect();
+        let own = edge::listeners(snapshot, Detail::WithRoutes)
+            .into_iter()
+            .filter_map(of_gateway)
+            .collect();
         return Plan { own, parts: Vec::new() };
     }
     let of_upstream = |upstream: &Upstream| {

@@ -8,7 +8,7 @@ use model::{ChainNode, ChainRoute, ChainSplit, DiscoveryChain, ExposedPath, Json
 
 use crate::envoy::{extension, literal_pattern};
 use crate::intentions::{header_matcher, method_matcher};
-use crate::limits::HOST_SELECTIONS_MAX;
+use crate::limits::{CONNECT_RETRIES, HOST_SELECTIONS_MAX};
 use crate::paths::{PathRule, dot_segment};
 
 use crate::cluster_names::{self, cluster_of};
@@ -212,6 +212,12 @@ fn parameter_matcher(QueryMatch { name, present: _, exact, regex }: &QueryMatch)
         ("", pattern) => json!({"name": name, "string_match": {"safe_regex": {"regex": pattern}}}),
         (exact, _) => json!({"name": name, "string_match": {"exact": exact}}),
     }
+}
+
+/// Returns the policy that tries other instances if one cannot be reached.
+pub(crate) fn connect_retries() -> Json {
+    retry_policy(&RouteDestination { num_retries: CONNECT_RETRIES, ..RouteDestination::default() })
+        .into()
 }
 
 /// Returns when a request is repeated; `None` for never.

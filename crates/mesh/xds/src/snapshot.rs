@@ -79,7 +79,7 @@ pub(crate) struct Upstream {
     /// Settings of the registration, merged with central configuration.
     pub config: UpstreamConfig,
     pub input: InputKey,
-    /// The chain; none for prepared queries, and for a service whose chain cannot be compiled.
+    /// The chain; none for prepared queries, direct backends and chains that cannot be compiled.
     pub chain: Option<DiscoveryChain>,
     /// Setting that cannot be enforced, because of which it must not be called.
     pub blocked_by: Option<String>,
@@ -121,6 +121,8 @@ pub struct Snapshot<'a> {
     pub(crate) pod_calls: BTreeSet<String>,
     /// It does not know the addresses of all services.
     pub(crate) lacks_addresses: bool,
+    /// Envoy has rejected routes. Only then does a gateway compute their many replacements.
+    pub has_rejected_routes: bool,
 }
 
 impl Snapshot<'_> {

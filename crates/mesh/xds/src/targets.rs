@@ -14,6 +14,9 @@ use crate::knowledge::Knowledge;
 use crate::meter;
 use crate::settings::{Limits, UpstreamConfig};
 
+/// Key of the metadata with which an endpoint names its transport socket.
+pub(crate) const SOCKET_KEY: &str = "socket";
+
 /// Instances that a sidecar or gateway calls.
 #[derive(Clone, Default)]
 pub(crate) struct TargetCluster<'s> {
@@ -27,6 +30,8 @@ pub(crate) struct TargetCluster<'s> {
     pub load_balancer: Option<&'s LoadBalancer>,
     /// Transport socket; null for none.
     pub tls: Json,
+    /// Transport sockets that endpoints can name; null for none.
+    pub sockets: Json,
     /// Options of its connections; null for none.
     pub options: Json,
     pub endpoints: Vec<Endpoint<'s>>,
@@ -48,6 +53,14 @@ pub(crate) struct Endpoint<'s> {
     weight: i64,
     /// Only endpoints at the same distance share traffic. The others are used if these fail.
     proximity: Proximity,
+    socket: Option<&'s str>,
+}
+
+impl<'s> Endpoint<'s> {
+    /// Selects one of [`TargetCluster::sockets`].
+    pub(crate) fn with_socket(self, name: &'s str) -> Self {
+        Self { socket: Some(name), ..self }
+    }
 }
 
 /// Returns the healthy ones of some instances.
@@ -76,7 +89,7 @@ pub(crate) fn healthy_from<'s>(
             origin.map_or(Proximity::Elsewhere, |origin| origin.proximity(it.locality.as_ref()));
         // Envoy rejects endpoints whose weights add up to more than 32 bits.
         let weight = it.weight.clamp(1, u16::MAX.into());
-        Some(Endpoint { host, port: *port, weight, proximity })
+        Some(Endpoint { host, port: *port, weight, proximity, socket: None })
     };
     instances.into_iter().filter_map(endpoint).collect()
 }
@@ -92,7 +105,12 @@ impl TargetCluster<'_> {
 pub(crate) fn load_assignment(cluster: &TargetCluster<'_>) -> Json {
     let endpoint = |endpoint: &Endpoint<'_>| {
         let address = address(endpoint.host, endpoint.port.into());
-        json!({"endpoint": {"address": address}, "health_status": "HEALTHY", "load_balancing_weight": endpoint.weight})
+        let mut found = json!({"endpoint": {"address": address}, "health_status": "HEALTHY", "load_balancing_weight": endpoint.weight});
+        if let Some(name) = endpoint.socket {
+            found["metadata"] =
+                json!({"filter_metadata": {"envoy.transport_socket_match": {SOCKET_KEY: name}}});
+        }
+        found
     };
     let mut groups: BTreeMap<Proximity, Vec<Json>> = BTreeMap::new();
     for it in &cluster.endpoints {

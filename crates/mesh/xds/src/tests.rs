@@ -158,7 +158,7 @@ fn a_large_route_of_an_api_gateway_closes_only_its_hosts() {
         json!({"Kind": "http-route", "Name": name, "Parents": [{"Name": "own"}], "Hostnames": hosts, "Rules": rules})
     };
     let routes = json!([route("large", names("h", 200), 500), route("small", Vec::new(), 1)]);
-    mesh.set(InputKey::ConfigEntries { kind: EntryKind::HttpRoute }, &routes);
+    mesh.set(InputKey::Routes { kind: EntryKind::HttpRoute }, &routes);
     mesh.chain("web", 1);
     let (tables, omitted) = mesh.resources(Kind::Routes);
     assert_eq!(omitted, ["large"]);
@@ -335,7 +335,7 @@ fn stored_mistakes_of_an_api_gateway_close_only_their_own_paths() {
         route("/private", "second", json!([]), json!({"JWT": {"Providers": [{"Name": "login"}]}})),
         route("/unserved", "second", json!([]), json!({})),
     ]);
-    mesh.set(InputKey::ConfigEntries { kind: EntryKind::HttpRoute }, &routes);
+    mesh.set(InputKey::Routes { kind: EntryKind::HttpRoute }, &routes);
     let chain = json!({"Chain": {
         "ServiceName": "web", "Protocol": "http", "StartNode": "t",
         "Nodes": {"t": {"Resolver": {"Target": "t"}}},

@@ -559,6 +559,9 @@ pub(crate) fn query_of(identity: &str, key: &InputKey) -> Option<(String, Query,
         InputKey::ConfigEntries { kind } | InputKey::Routing { kind } => {
             own(MeshQuery::ConfigEntries { kind: Some(*kind), parent: None })
         }
+        InputKey::Routes { kind } => {
+            own(MeshQuery::ConfigEntries { kind: Some(*kind), parent: Some(identity.to_owned()) })
+        }
         InputKey::GatewayServices => own(MeshQuery::GatewayServices { gateway: identity.into() }),
         InputKey::Peers { is_complete } => {
             own(MeshQuery::Peers { service: if *is_complete { "" } else { identity }.to_owned() })

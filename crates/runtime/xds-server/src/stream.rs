@@ -147,6 +147,7 @@ async fn run(
     session.handle(first, &node.id)?;
     let mut registration = Registration::new(shared, &token, &account, &node).await?;
     let proxy = registration.first().await?;
+    session.state.may_lack_listeners = proxy.service.is_gateway();
     let mut stream = Stream::new(Arc::clone(shared), token, account, proxy, session)?;
     stream.authorize().await?;
     let (connected, mut views) =
@@ -426,8 +427,10 @@ impl Stream {
         let proxy = &*self.proxy.service.id;
         let log = &mut self.log;
         let read = || {
-            let snapshot =
+            let mut snapshot =
                 (!self.is_too_large).then(|| Snapshot::new(&self.proxy, &self.inputs))?;
+            snapshot.has_rejected_routes =
+                self.session.state.rejections().any(|(kind, ..)| kind == Kind::Routes);
             Some((snapshot.blocked(), snapshot.ignored(), snapshot))
         };
         let Ok(read) = log.run((proxy, Topic::Destinations), limit, read) else {

@@ -48,6 +48,8 @@ pub struct Session {
     subscriptions: BTreeMap<Kind, Box<Subscription>>,
     responses: u64,
     bytes: usize,
+    /// The proxy finishes its start even if it has no listeners, like a gateway without routes.
+    pub may_lack_listeners: bool,
 }
 
 #[derive(Debug, Default)]
@@ -127,8 +129,9 @@ impl Session {
             is_first || !rejections.is_empty() || !request.resource_names_subscribe.is_empty();
         if is_first {
             subscription.wants_all = request.resource_names_subscribe.is_empty();
-            subscription.awaits_first =
-                kind == Kind::Cluster && request.initial_resource_versions.is_empty();
+            subscription.awaits_first = (kind == Kind::Cluster
+                || kind == Kind::Listener && self.may_lack_listeners)
+                && request.initial_resource_versions.is_empty();
             let versions = request.initial_resource_versions.into_iter();
             subscription.known =
                 versions.map(|(name, version)| (name, Version::parse(&version))).collect();

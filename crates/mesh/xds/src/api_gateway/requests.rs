@@ -1,0 +1,137 @@
+//! Filters and virtual hosts of HTTP listeners.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::entry::{ApiGateway, ApiListener, HttpMatch, HttpRoute};
+use model::{EntryKind, Json};
+
+use super::access::{Access, CLAIMS_FILTER, listener_tokens};
+use super::cors;
+use super::hosts::{ListenerHosts, ReservedHosts};
+use super::rules::{Rule, envoy_routes};
+use crate::document::text_bytes;
+use crate::envoy::{extension, with};
+use crate::gateway_route::GatewayRoute;
+use crate::intentions::HTTP_FILTER;
+use crate::limits::{GATEWAY_ROUTES_PART, HOST_BYTES};
+use crate::precedence::{self, Rank};
+use crate::snapshot::Snapshot;
+use crate::{gateway, jwt, meter, routes};
+
+/// Response to a request for the host of another listener.
+const MISDIRECTED: &str = "this host needs a TLS connection with its own server name";
+
+/// Rules that a route adds to the hosts of a listener.
+pub(super) struct Binding(Vec<(String, Vec<Rule>)>);
+
+impl Binding {
+    fn new(hosts: BTreeSet<String>, rules: &[Rule]) -> Self {
+        let of_host = |host: String| {
+            meter::charge(text_bytes(&host));
+            let copy =
+                |Rule { rank, route }: &Rule| Rule { rank: *rank, route: meter::copy(route) };
+            (host, rules.iter().map(copy).collect())
+        };
+        Self(hosts.into_iter().map(of_host).collect())
+    }
+
+    /// Refuses all requests for the hosts of a route.
+    fn closed(hosts: BTreeSet<String>) -> Self {
+        Self::new(hosts, &[Rule { rank: Rank::FIRST, route: gateway::closed_route() }])
+    }
+
+    fn bytes(&self) -> usize {
+        let of_host = |(host, rules): &(String, Vec<Rule>)| {
+            HOST_BYTES + host.len() + rules.iter().map(|it| meter::size(&it.route)).sum::<usize>()
+        };
+        self.0.iter().map(of_host).sum()
+    }
+}
+
+fn routes_of<'s>(snapshot: &'s Snapshot<'_>, listener: &ApiListener) -> Vec<&'s GatewayRoute> {
+    let all = snapshot.inputs.routes(EntryKind::HttpRoute).iter();
+    all.filter(|it| listener.is_http() && it.is_bound(&snapshot.service, Some(&listener.name)))
+        .collect()
+}
+
+/// Returns the HTTP routes by the position of the listener that accepts their connections. A route
+/// that needs too much memory closes its hosts, because its requests could match other routes.
+pub(super) fn bindings(
+    snapshot: &Snapshot<'_>,
+    gateway: &ApiGateway,
+    hosts: &ListenerHosts,
+) -> BTreeMap<usize, Vec<Binding>> {
+    let mut pairs = Vec::new();
+    for (at, listener) in gateway.listeners.iter().enumerate() {
+        for route in routes_of(snapshot, listener) {
+            meter::charge(size_of::<Binding>());
+            pairs.push((at, listener, route));
+        }
+    }
+    let conflicts = gateway.conflicts();
+    let compute = |(at, listener, route): &(usize, &ApiListener, &GatewayRoute)| {
+        let hosts = hosts.served(listener, &route.hostnames);
+        let decoded = if hosts.is_empty() { None } else { route.entry.decode::<HttpRoute>() };
+        let Some(decoded) = decoded else { return Binding::closed(hosts) };
+        let mut rules = Vec::new();
+        for rule in &decoded.rules {
+            if let Some(access) = Access::new(gateway, listener, rule, conflicts[*at].is_some()) {
+                rules.extend(envoy_routes(snapshot, listener, rule, &access));
+            }
+        }
+        for rule in &mut rules {
+            rule.route["name"] = json!(route.entry.name);
+        }
+        Binding::new(hosts, &rules)
+    };
+    let results =
+        meter::each(&pairs, GATEWAY_ROUTES_PART, |it| &it.2.entry.name, compute, Binding::bytes);
+    let owners = gateway.connection_owners();
+    let mut all = BTreeMap::<usize, Vec<Binding>>::new();
+    for ((at, listener, route), binding) in pairs.iter().zip(results) {
+        let closed = || Binding::closed(hosts.served(listener, &route.hostnames));
+        all.entry(owners[*at]).or_default().push(binding.unwrap_or_else(closed));
+    }
+    all
+}
+
+/// Returns the HTTP filters of listeners with the same connections. The filters for CORS and claims
+/// are always present: routes can arrive before a new listener, and a changed listener closes its
+/// WebSockets. Preflight requests have no token, so CORS comes first.
+pub(super) fn filters(snapshot: &Snapshot<'_>, members: &[&ApiListener]) -> Vec<Json> {
+    let mut providers = BTreeSet::new();
+    for listener in members {
+        providers.extend(listener_tokens(listener).flat_map(jwt::provider_names));
+        for route in routes_of(snapshot, listener) {
+            meter::charge(route.providers.len());
+            providers.extend(route.providers.iter().cloned());
+        }
+    }
+    let claims = extension(CLAIMS_FILTER, HTTP_FILTER, json!({}));
+    [Some(cors::filter()), jwt::filter(snapshot.inputs, &providers), Some(claims)]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// Returns the virtual hosts of listeners with the same connections.
+pub(super) fn virtual_hosts(bindings: Vec<Binding>, reserved: ReservedHosts<'_>) -> Vec<Json> {
+    let ReservedHosts { own, misdirected } = reserved;
+    let mut hosts = BTreeMap::from_iter(own.into_iter().map(|name| (name, Vec::new())));
+    for (host, rules) in bindings.into_iter().flat_map(|it| it.0) {
+        hosts.entry(host).or_default().extend(rules);
+    }
+    let virtual_host = |(host, mut rules): (String, Vec<Rule>)| {
+        precedence::sort(&mut rules, |rule| rule.rank);
+        let routes: Vec<Json> = rules.into_iter().map(|rule| rule.route).collect();
+        let retries = meter::scope(routes::connect_retries, meter::size);
+        let found = with(json!({"name": host, "domains": [host]}), "retry_policy", retries);
+        with(found, "routes", routes)
+    };
+    // Status 421 asks a client to open a connection with the right server name.
+    let others = (!misdirected.is_empty()).then(|| {
+        let route = routes::response(&HttpMatch::default(), 421, MISDIRECTED);
+        with(json!({"name": "other listeners", "domains": misdirected}), "routes", vec![route])
+    });
+    hosts.into_iter().map(virtual_host).chain(others).collect()
+}

@@ -1,0 +1,96 @@
+//! Translation of one rule of an `http-route` into routes of Envoy.
+
+use model::Json;
+use model::entry::{ApiListener, HttpRule, RuleMatch};
+
+use super::access::{Access, CLAIMS_FILTER, claims};
+use super::actions::Action;
+use super::conditions::{Condition, conditions, is_valid, other_spellings};
+use super::{backends, cors};
+use crate::precedence::{Rank, Restriction};
+use crate::snapshot::Snapshot;
+use crate::{meter, routes};
+
+/// A route of Envoy, with the rank of its rule.
+pub(super) struct Rule {
+    pub rank: Rank,
+    pub route: Json,
+}
+
+/// Returns the routes of a rule: the routes of each of its services, for each way to match it.
+pub(super) fn envoy_routes(
+    snapshot: &Snapshot<'_>,
+    listener: &ApiListener,
+    rule: &HttpRule,
+    access: &Access<'_>,
+) -> Vec<Rule> {
+    let claims = claims(&access.tokens);
+    let actions = actions(rule);
+    let everything = [RuleMatch::default()];
+    let mut all = Vec::new();
+    for given in if rule.matches.is_empty() { &everything[..] } else { &rule.matches[..] } {
+        let rank = Rank::new(given, access.restriction);
+        let refused = access.refused.or((!is_valid(given)).then_some((503, routes::INVALID)));
+        for (action, bound) in &actions {
+            let cors = action.cors().map(cors::policy);
+            for condition in conditions(given, action.prefix_replacement()) {
+                let compute = || match refused {
+                    Some((status, cause)) => vec![routes::response(&condition.http, status, cause)],
+                    None => action.routes(snapshot, listener, &condition),
+                };
+                for mut route in meter::scope(compute, |found| meter::sizes(found.as_slice())) {
+                    if let Some(bound) = bound {
+                        route["match"]["runtime_fraction"] = backends::fraction(*bound);
+                    }
+                    for (filter, settings) in [(CLAIMS_FILTER, &claims), (cors::FILTER, &cors)] {
+                        if let Some(settings) = settings {
+                            route["typed_per_filter_config"][filter] = meter::copy(settings);
+                        }
+                    }
+                    all.push(Rule { rank, route });
+                }
+            }
+        }
+        if access.restriction != Restriction::Open {
+            let rank = Rank::new(given, Restriction::OtherSpellings);
+            for Condition { http, .. } in conditions(given, "") {
+                all.extend(other_spellings(&http).map(|route| Rule { rank, route }));
+            }
+        }
+    }
+    all
+}
+
+/// Returns the action for each service of a rule, with the share of the requests that go to this
+/// service or an earlier one. A single action has no share.
+fn actions(rule: &HttpRule) -> Vec<(Action<'_>, Option<f64>)> {
+    let shares = backends::shares(&rule.services, |it| it.weight);
+    if shares.len() <= 1 {
+        return vec![(Action { rule, service: shares.first().map(|(it, _)| *it) }, None)];
+    }
+    let mut sum = 0.0;
+    let mut all = Vec::new();
+    for (service, share) in shares {
+        sum += share;
+        all.push((Action { rule, service: Some(service) }, Some(sum)));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use model::protection::decode;
+
+    use super::*;
+
+    #[test]
+    fn the_most_specific_route_comes_first() {
+        let exact = json!({"Path": {"Match": "exact", "Value": "/a"}});
+        let long = json!({"Path": {"Match": "prefix", "Value": "/abc"}});
+        let short = json!({"Path": {"Match": "prefix", "Value": "/"}});
+        let with_method = json!({"Method": "GET"});
+        let mut all = [&short, &long, &with_method, &exact];
+        all.sort_by_key(|it| Rank::new(&decode(it).unwrap(), Restriction::Open));
+        assert_eq!(all, [&exact, &long, &with_method, &short]);
+    }
+}
