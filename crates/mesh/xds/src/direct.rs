@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use model::{Json, mesh_pod, reserved};
+use model::{Json, mesh_pod, reserved, valid};
 
 use crate::document::{Instance, MeshPort};
 use crate::envoy::{CONNECT_TIMEOUT, extension, outbound_tls, with};
@@ -75,26 +75,30 @@ fn socket(snapshot: &Snapshot<'_>, name: &str, mesh_port: Option<&MeshPort>) -> 
 
 /// Returns whether the gateway may call an instance. Local addresses lead to Envoy's admin port or to
 /// the metadata service of a cloud, and a host name can resolve to them. A gateway on a loopback
-/// address exposes nothing by calling another one.
+/// address exposes nothing by calling another one. Pods of the mesh are never called without TLS.
 fn is_callable(snapshot: &Snapshot<'_>, instance: &Instance) -> bool {
     let parse = |host: &str| host.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
-    match instance.local.as_ref().and_then(|(host, _)| parse(host)) {
+    match instance
+        .local
+        .as_ref()
+        .filter(|_| !instance.is_on_mesh_node)
+        .and_then(|(host, _)| parse(host))
+    {
         None => false,
         Some(ip) if ip.is_loopback() => {
             parse(&snapshot.bind_host()).is_some_and(|own| own.is_loopback())
         }
-        Some(IpAddr::V4(ip)) => !ip.is_unspecified() && !ip.is_link_local(),
-        Some(IpAddr::V6(ip)) => !ip.is_unspecified() && !ip.is_unicast_link_local(),
+        Some(ip) => !valid::is_local_address(ip),
     }
 }
 
-/// Describes the instances that the gateway does not call because of their addresses.
+/// Describes the instances that the gateway does not call.
 pub(crate) fn refused<'s>(snapshot: &'s Snapshot<'_>) -> impl Iterator<Item = String> + 's {
     snapshot.upstreams.iter().filter_map(move |upstream| {
         let service = service(upstream)?;
         let mut instances = snapshot.inputs.instances(&upstream.input).iter();
         instances.any(|it| !is_callable(snapshot, it)).then(|| {
-            format!("instances of {service} with a host name, or a loopback or link-local address")
+            format!("instances of {service} that are in the mesh, or have a host name or a local address")
         })
     })
 }

@@ -74,6 +74,7 @@ pub(crate) struct Instance {
     /// Weight with its current health.
     pub weight: i64,
     pub is_terminating_gateway: bool,
+    pub is_on_mesh_node: bool,
     pub locality: Option<Locality>,
     /// Set for an endpoint of a Kubernetes Service that is in the mesh.
     pub mesh_port: Option<Box<MeshPort>>,
@@ -272,6 +273,7 @@ impl Instance {
             is_warning,
             weight: if is_warning { weights.warning } else { weights.passing },
             is_terminating_gateway: row.service.kind == ServiceKind::TerminatingGateway,
+            is_on_mesh_node: model::same_name(&row.node.node, model::reserved::MESH_NODE),
             locality: row.locality().cloned(),
             mesh_port: row.service.meta.as_ref().and_then(MeshPort::new).map(Box::new),
         }

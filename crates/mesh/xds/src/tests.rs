@@ -355,3 +355,58 @@ fn stored_mistakes_of_an_api_gateway_close_only_their_own_paths() {
         [("/nameless", Some(503)), ("/private", Some(503)), ("/good", None)]
     );
 }
+
+fn instances_key(service: &str) -> InputKey {
+    let (service, datacenter) = (service.to_owned(), "dc1".to_owned());
+    InputKey::InstancesOutside { service, datacenter, filter: String::new() }
+}
+
+/// Returns a gateway with two listeners, and with a route and a host for each service.
+fn gateway_to(kind: &str, services: &[String]) -> Mesh {
+    let mut mesh = Mesh::new(ServiceKind::ApiGateway, json!({}));
+    let listeners =
+        [80, 81].map(|port| json!({"Name": format!("l{port}"), "Port": port, "Protocol": "http"}));
+    mesh.entry(EntryKind::ApiGateway, "own", json!({"Listeners": listeners}));
+    let route = |name: &String| {
+        let rule = json!({
+            "Matches": [{"Path": {"Match": "prefix", "Value": "/api", "WholeSegments": true}}],
+            "Filters": {"TimeoutFilter": {"NoRequestTimeout": true}},
+            "Services": [{"Name": name, "Kind": kind}],
+        });
+        json!({"Kind": "http-route", "Name": name, "Parents": [{"Name": "own"}], "Hostnames": [name], "Rules": [rule]})
+    };
+    mesh.set(
+        InputKey::Routes { kind: EntryKind::HttpRoute },
+        &services.iter().map(route).collect(),
+    );
+    mesh
+}
+
+#[test]
+fn an_agent_with_256_mib_serves_a_thousand_routes_with_their_own_hosts_and_backends() {
+    let service = |name: &String| model::gateway_endpoints::service_name("shop", name, 80);
+    let mesh = gateway_to("endpoints", &Vec::from_iter(names("s", 1000).iter().map(service)));
+    let limit = Limit::Full(64 << 20);
+    let (snapshot, _) = limit.run(|| Snapshot::new(&mesh.proxy, &mesh.inputs)).unwrap();
+    for (kind, count) in [(Kind::Cluster, 1000), (Kind::Listener, 2), (Kind::Routes, 2)] {
+        assert_eq!(limit.run(|| snapshot.resources(kind).0.len()), Ok((count, Vec::new())));
+    }
+}
+
+#[test]
+fn a_catalog_backend_cannot_lead_to_the_gateway_itself_or_into_the_mesh() {
+    let mut mesh = gateway_to("catalog", &names("s", 1));
+    let row = |node: &str, address: &str| {
+        let meta = json!({model::gateway_endpoints::IDENTITY: "db"});
+        json!({"Node": {"Node": node, "Address": address}, "Service": {"Port": 80, "Meta": meta}, "Checks": []})
+    };
+    let hosts = ["10.0.0.1", "127.0.0.1", "::ffff:127.0.0.1", "169.254.169.254", "localhost"];
+    let rows =
+        hosts.iter().map(|it| row("n", it)).chain([row(model::reserved::MESH_NODE, "10.0.0.2")]);
+    mesh.set(instances_key("s0"), &rows.collect());
+    let snapshot = Snapshot::new(&mesh.proxy, &mesh.inputs);
+    let endpoints = snapshot.documents(Kind::Endpoints)[0].1.to_string();
+    assert!(endpoints.contains("10.0.0.1") && endpoints.matches("port_value").count() == 1);
+    assert!(!mesh.resources(Kind::Cluster).0[0].contains("spiffe://"));
+    assert!(snapshot.ignored()[0].contains("instances of s0"));
+}
