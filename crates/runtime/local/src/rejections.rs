@@ -1,31 +1,28 @@
 //! Reports of the configuration that an API gateway has rejected. A report is a check of the
 //! instance, from which the servers compute the status of the gateway's config entry.
 //!
-//! The check passes, because one bad route must not take all instances out of discovery. It is not
-//! stored on disk, because it ends with the stream of the gateway.
+//! The check is not stored on disk, because it ends with the stream of the gateway.
 
 use std::time::Instant;
 
 use model::entry::ApiGateway;
-use model::{CheckId, HealthCheck, ServiceId, ServiceKind};
+use model::{HealthCheck, ServiceId, ServiceKind};
 
 use super::LocalAgent;
-
-fn check_id(gateway: &ServiceId) -> CheckId {
-    CheckId::from(format!("_rejected_configuration:{gateway}"))
-}
 
 impl LocalAgent {
     /// Returns whether a gateway has a report.
     #[must_use]
     pub fn has_rejections(&self, gateway: &ServiceId) -> bool {
-        self.with_registry(|registry| registry.checks().contains_key(&check_id(gateway)))
+        self.with_registry(|registry| {
+            registry.checks().contains_key(&ApiGateway::rejection_check_id(gateway))
+        })
     }
 
     /// Replaces the report of an API gateway, or removes it if `reasons` is empty. Other services
     /// get no report.
     pub fn report_rejections(&self, gateway: &ServiceId, reasons: &str) {
-        let check_id = check_id(gateway);
+        let check_id = ApiGateway::rejection_check_id(gateway);
         let node = self.node().node.clone();
         let changed = self.with_registry_mut(|registry| {
             let known = registry.checks().get(&check_id);
@@ -39,15 +36,9 @@ impl LocalAgent {
             let entry = entry.filter(|it| it.service.kind == ServiceKind::ApiGateway)?;
             let check = HealthCheck {
                 node,
-                check_id,
-                name: "Rejected configuration".to_owned(),
-                status: "passing".into(),
-                notes: reasons.to_owned(),
-                service_id: gateway.clone(),
                 service_name: entry.service.service.clone(),
                 service_tags: entry.service.tags.clone(),
-                kind: ApiGateway::REJECTION_CHECK.to_owned(),
-                ..HealthCheck::default()
+                ..ApiGateway::rejection_check(gateway, reasons)
             };
             let token = entry.token.clone();
             registry.put_fixed_check(check, token, Instant::now());

@@ -10,6 +10,7 @@ mod inbox;
 mod ledger;
 mod listener;
 mod registration;
+mod rejections;
 mod status;
 mod stream;
 

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use budget::Account;
-use model::{CheckServiceNode, NodeService, Token};
+use model::entry::ApiGateway;
+use model::{CheckServiceNode, ServiceKind, Token};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -24,6 +25,7 @@ pub(crate) struct Registration {
     shared: Arc<XdsContext>,
     id: String,
     source: Source,
+    stored_report: Option<String>,
 }
 
 enum Source {
@@ -62,12 +64,18 @@ impl Registration {
                 Source::Catalog(followers)
             }
         };
-        Ok(Self { shared: Arc::clone(shared), id: proxy.id.clone(), source })
+        Ok(Self { shared: Arc::clone(shared), id: proxy.id.clone(), source, stored_report: None })
     }
 
     /// Returns whether the proxy is registered with this agent.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self.source, Source::Agent(_))
+    }
+
+    /// Returns the rejections that the catalog has for the pod of an API gateway; `None` for other
+    /// proxies.
+    pub(crate) fn stored_report(&self) -> Option<&str> {
+        self.stored_report.as_deref()
     }
 
     /// Returns the registration. Waits until a proxy is in the catalog.
@@ -107,7 +115,9 @@ impl Registration {
                 // The proxy keeps its configuration while the catalog cannot be read.
                 match followers.changes().await.pop() {
                     Some((_, Value::Known(document))) => {
-                        let service = read(&document).ok_or_else(|| self.missing())?;
+                        let row = read(&document).ok_or_else(|| self.missing())?;
+                        self.stored_report = report_in(&row);
+                        let service = crate::located(row.service, &row.node);
                         return self.shared.proxy(service, Vec::new());
                     }
                     Some((_, Value::TooLarge)) => {
@@ -127,7 +137,13 @@ impl Registration {
 }
 
 /// Reads the only instance in a response of `/v1/health`.
-fn read(document: &Document) -> Option<Arc<NodeService>> {
+fn read(document: &Document) -> Option<CheckServiceNode> {
     let rows: Vec<CheckServiceNode> = document.decode()?;
-    rows.into_iter().next().map(|row| crate::located(row.service, &row.node))
+    rows.into_iter().next()
+}
+
+fn report_in(row: &CheckServiceNode) -> Option<String> {
+    let check = row.checks.iter().find(|it| it.kind == ApiGateway::REJECTION_CHECK);
+    (row.service.kind == ServiceKind::ApiGateway)
+        .then(|| check.map(|it| it.notes.clone()).unwrap_or_default())
 }

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use local::LocalAgent;
-use model::{Json, ServiceId};
+use model::Json;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Map, json};
 use tokio::sync::{mpsc, oneshot};
-use xds::limits::REJECTION_REPORT_CHARS_MAX;
 use xds::{Kind, Session, Snapshot, TooLarge};
 
 /// A request for the configuration of a proxy.
@@ -68,48 +66,6 @@ impl Connected {
         let rendered: Vec<Json> = rendered.collect();
         if let Some(entry) = self.proxies.lock().get_mut(&self.id) {
             entry.rejections = rendered;
-        }
-    }
-}
-
-/// Report to the servers of what a gateway has rejected; withdrawn when dropped.
-pub(crate) struct RejectionReport {
-    local: Arc<LocalAgent>,
-    gateway: ServiceId,
-    reasons: String,
-}
-
-impl RejectionReport {
-    pub(crate) fn new(local: &Arc<LocalAgent>, gateway: &str) -> Self {
-        Self { local: Arc::clone(local), gateway: gateway.into(), reasons: String::new() }
-    }
-
-    /// Reports the current rejections.
-    pub(crate) fn update(&mut self, session: &Session) {
-        let parts = session.rejections().flat_map(|(kind, name, it)| {
-            ["Envoy rejected the ", kind.name(), " ", name, ": ", cause(&it.reason), "\n"]
-        });
-        let reasons: String = parts.flat_map(str::chars).take(REJECTION_REPORT_CHARS_MAX).collect();
-        // A new registration or the end of an earlier stream may have removed the report.
-        let is_lost = !reasons.is_empty() && !self.local.has_rejections(&self.gateway);
-        if is_lost || reasons != self.reasons {
-            self.local.report_rejections(&self.gateway, reasons.trim_end());
-            self.reasons = reasons;
-        }
-    }
-}
-
-/// Returns the last line of Envoy's reason. The lines before it can repeat the whole resource, which
-/// readers of the catalog must not see. A long reason is cut off within these indented lines.
-fn cause(reason: &str) -> &str {
-    let last = reason.trim_end().lines().next_back().filter(|line| !line.starts_with(' '));
-    last.map_or("see the log of Envoy", |line| line.trim_start_matches(": "))
-}
-
-impl Drop for RejectionReport {
-    fn drop(&mut self) {
-        if !self.reasons.is_empty() {
-            self.local.report_rejections(&self.gateway, "");
         }
     }
 }

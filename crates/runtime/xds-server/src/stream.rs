@@ -25,7 +25,8 @@ use crate::XdsContext;
 use crate::follow::{Change, Followers};
 use crate::grpc::{Requests, Responses, exhausted};
 use crate::registration::{NODE_NAME, Registration};
-use crate::status::{ConfigRequest, Connected, RejectionReport, configuration};
+use crate::rejections::RejectionReport;
+use crate::status::{ConfigRequest, Connected, configuration};
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
@@ -159,11 +160,9 @@ async fn run(
     authorization.reset();
     let mut retries = interval(RESEND_INTERVAL);
     retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut report = registration.is_local().then(|| RejectionReport::new(&shared.local, &node.id));
+    let mut report = RejectionReport::new(shared, stream.token.clone(), &node.id);
     loop {
-        if let Some(report) = &mut report {
-            report.update(&stream.session.state);
-        }
+        report.update(&registration, &stream.session.state);
         let has_rejections = stream.session.state.rejections().next().is_some();
         tokio::select! {
             request = requests.next() => {

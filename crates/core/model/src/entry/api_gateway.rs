@@ -10,7 +10,9 @@ use super::{
     Protocol, RedirectFilter, ServiceTls, TlsVersion, UpstreamLimits,
 };
 use crate::field::is_default;
-use crate::{EntryKind, List, Nanos, ServiceKind, TextMap, canonical_host};
+use crate::{
+    CheckId, EntryKind, HealthCheck, List, Nanos, ServiceId, ServiceKind, TextMap, canonical_host,
+};
 
 /// Gateway into the mesh whose routes are separate entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -548,6 +550,29 @@ impl ApiGateway {
     /// Type of the check with which an agent reports the configuration that an instance of a gateway
     /// has rejected. The notes of the check have Envoy's reasons.
     pub const REJECTION_CHECK: &str = "rejected-configuration";
+    /// Start of the ID of that check. The ID of the instance follows.
+    pub const REJECTION_CHECK_PREFIX: &str = "_rejected_configuration:";
+
+    /// Returns the ID of the check with the rejections of an instance.
+    #[must_use]
+    pub fn rejection_check_id(instance: &ServiceId) -> CheckId {
+        CheckId::from(format!("{}{instance}", Self::REJECTION_CHECK_PREFIX))
+    }
+
+    /// Returns the check with the rejections of an instance, without its node. The check passes,
+    /// because one bad route must not take all instances out of discovery.
+    #[must_use]
+    pub fn rejection_check(instance: &ServiceId, reasons: &str) -> HealthCheck {
+        HealthCheck {
+            check_id: Self::rejection_check_id(instance),
+            name: "Rejected configuration".to_owned(),
+            status: "passing".into(),
+            notes: reasons.to_owned(),
+            service_id: instance.clone(),
+            kind: Self::REJECTION_CHECK.to_owned(),
+            ..HealthCheck::default()
+        }
+    }
 
     /// Returns, for each listener, the position of the first listener that accepts the same
     /// connections. Only the port and the server name of TLS distinguish connections.

@@ -3,7 +3,8 @@
 
 use acl::Level::{Read, Write};
 use acl::Resource::{Mesh, Node, Query, Service, Session};
-use model::{TextMap, TxnOp, reserved};
+use model::entry::ApiGateway;
+use model::{HealthCheck, TextMap, TxnOp, reserved};
 use state::{Command, View};
 pub use state::{NODE_MAINTENANCE, NodeContents, Object, SERVICE_MAINTENANCE_PREFIX, WriteSet};
 
@@ -72,11 +73,33 @@ fn authorize_nodes(view: &View, caller: &Caller, command: &Command) -> Result<()
         write_on_node(view, caller, &given.node, given.node_meta.as_ref().filter(|_| sets_node))
     };
     match command {
+        _ if is_rejection_report(command) => Ok(()),
         Command::Register(given) => register(given),
         Command::RegisterAll(all) => all.iter().try_for_each(register),
         Command::Deregister(given) => write_on_node(view, caller, &given.node, None),
         Command::Txn(all) => all.iter().try_for_each(|it| authorize_txn_node(view, caller, it)),
         _ => Ok(()),
+    }
+}
+
+/// Returns whether a command only sets or removes the report of what a gateway pod has rejected.
+/// Agents write it with the token of the gateway, and the write set limits that to its own instances.
+fn is_rejection_report(command: &Command) -> bool {
+    match command {
+        Command::Register(given) if &*given.node == reserved::GATEWAY_NODE => {
+            let [check] = given.checks.as_slice() else { return false };
+            let report = ApiGateway::rejection_check(&check.service_id, &check.notes);
+            given.skip_node_update
+                && given.service.is_none()
+                && given.check.is_none()
+                && !check.service_id.is_empty()
+                && *check == HealthCheck { node: given.node.clone(), ..report }
+        }
+        Command::Deregister(given) if &*given.node == reserved::GATEWAY_NODE => {
+            given.service_id.is_empty()
+                && given.check_id.starts_with(ApiGateway::REJECTION_CHECK_PREFIX)
+        }
+        _ => false,
     }
 }
 
