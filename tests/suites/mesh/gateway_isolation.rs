@@ -8,42 +8,42 @@ use crate::gateways::{EDGE, Edge};
 use crate::settings::{admins, bearer, provider};
 use crate::{TIMEOUT, entry, set_entry};
 
-fn gateway(listeners: &[Value]) -> Value {
+pub(crate) fn gateway(listeners: &[Value]) -> Value {
     entry("api-gateway", EDGE, json!({"Listeners": listeners}))
 }
 
-fn plain(name: &str, host: &str) -> Value {
+pub(crate) fn plain(name: &str, host: &str) -> Value {
     json!({"Name": name, "Port": 8080, "Protocol": "http", "Hostname": host})
 }
 
-fn secure(name: &str, host: &str) -> Value {
+pub(crate) fn secure(name: &str, host: &str) -> Value {
     let tls = json!({"Certificates": [{"Name": "shop"}]});
     json!({"Name": name, "Port": 8443, "Protocol": "http", "Hostname": host, "TLS": tls})
 }
 
-fn with(mut object: Value, field: &str, value: Value) -> Value {
+pub(crate) fn with(mut object: Value, field: &str, value: Value) -> Value {
     object[field] = value;
     object
 }
 
-fn certificate() -> Value {
+pub(crate) fn certificate() -> Value {
     let pair = rcgen::generate_simple_self_signed(["a.test".to_owned()]).expect("a certificate");
     let key = pair.signing_key.serialize_pem();
     entry("inline-certificate", "shop", json!({"Certificate": pair.cert.pem(), "PrivateKey": key}))
 }
 
-fn route(name: &str, prefix: &str, services: &Value) -> Value {
+pub(crate) fn route(name: &str, prefix: &str, services: &Value) -> Value {
     let rule =
         json!({"Matches": [{"Path": {"Match": "prefix", "Value": prefix}}], "Services": services});
     entry("http-route", name, json!({"Parents": [{"Name": EDGE}], "Rules": [rule]}))
 }
 
-fn to_api(name: &str) -> Value {
+pub(crate) fn to_api(name: &str) -> Value {
     route(name, "/", &json!([{"Name": "api"}]))
 }
 
 /// Waits until the status of the gateway has a rejection with this text, or none.
-fn until_rejection(agent: &Agent, wanted: Option<&str>) {
+pub(crate) fn until_rejection(agent: &Agent, wanted: Option<&str>) {
     eventually(&format!("the rejection {wanted:?}"), TIMEOUT, || {
         let entry = agent.get_json(&format!("/v1/config/api-gateway/{EDGE}"));
         let mut conditions = entry["Status"]["Conditions"].as_array().into_iter().flatten();
@@ -79,6 +79,9 @@ fn a_wider_listener_does_not_bypass_the_token_of_a_host() {
         }
         let flags = ["--insecure", "--header", &format!("host: {host}")];
         let response = edge.get("https://a.test:8443/", &flags);
+        assert!(response.ends_with(" 421"), "{response}");
+        let response =
+            edge.get(&format!("https://{host}:8443/"), &["--insecure", "--header", "host: a.test"]);
         assert!(response.ends_with(" 421"), "{response}");
     }
 }
@@ -123,7 +126,18 @@ fn invalid_listeners_and_routes_are_refused() {
     let tls = |tls| with(secure("b", ""), "TLS", tls);
     let tcp = |host| with(plain("b", host), "Protocol", "tcp".into());
     let matching = |it: Value| entry("http-route", "r", json!({"Rules": [{"Matches": [it]}]}));
+    let filtered = |it: Value| entry("http-route", "r", json!({"Rules": [{"Filters": it}]}));
     for (entry, reason) in [
+        (filtered(json!({"Redirect": {"StatusCode": 200}})), "Rules[0].Filters.Redirect.Status"),
+        (filtered(json!({"Redirect": {"Scheme": "ftp"}})), "use http or https"),
+        (filtered(json!({"URLRewrite": {"Path": "/a", "FullPath": "/b"}})), "remove one"),
+        (filtered(json!({"URLRewrite": {"Hostname": "a/b"}})), "DNS name"),
+        (filtered(json!({"Mirrors": [{"Name": "a", "Percent": 101}]})), "between 0 and 100"),
+        (filtered(json!({"CORS": {"AllowOrigins": ["https://*shop.test"]}})), "AllowOrigins"),
+        (route("r", "/", &json!([{"Name": "a", "Kind": "endpoints"}])), "must end with"),
+        (route("r", "/", &json!([{"Name": "a.k8s-endpoints", "Kind": "catalog"}])), "Kind must"),
+        (entry("tcp-route", "r", json!({"Services": [{"Name": "a"}, {"Name": "b"}]})), "Weight"),
+        (matching(json!({"Path": {"Match": "regex", "WholeSegments": true}})), "WholeSegments"),
         (gateway(&[secure("a", ""), tls(json!({}))]), "cannot be merged"),
         (gateway(&[secure("a", "*"), tls(json!({"Certificates": [{"Name": "x"}]}))]), "be merged"),
         (gateway(&[plain("a", "a.test"), tcp("")]), "cannot be merged"),

@@ -13,27 +13,53 @@ use crate::{GRPC, TIMEOUT, entry, grpc, set_entry};
 
 /// Name of the gateway's service.
 pub(crate) const EDGE: &str = "edge";
+/// Token with only the service identity of the gateway.
+pub(crate) const EDGE_TOKEN: &str = "ed6e0000-0000-4000-8000-000000000001";
 
 /// A gateway in front of the HTTP service `api`.
 pub(crate) struct Edge {
     pub(crate) agent: Agent,
-    gateway: RunningEnvoy,
+    pub(crate) gateway: RunningEnvoy,
     _api: RunningEnvoy,
-    dir: tempfile::TempDir,
+    pub(crate) dir: tempfile::TempDir,
 }
 
 impl Edge {
     pub(crate) fn start(kind: &str, entries: &[Value]) -> Self {
-        let dir = tempfile::tempdir().expect("a temporary folder");
         let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
+        let address = agent.address().port(8444).to_string();
+        let flags = ["-gateway", kind, "-register", "-service", EDGE, "-address", &address];
+        Self::start_on(agent, &flags, entries)
+    }
+
+    /// Starts an API gateway like a pod: it is only in the catalog, and has [`EDGE_TOKEN`]. ACLs deny
+    /// by default, an intention lets it call `api`, and requests without a token may do anything.
+    pub(crate) fn start_pod(entries: &[Value]) -> Self {
+        let acl = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" default = "root" } }"#;
+        let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC, acl]);
+        let token = json!({"SecretID": EDGE_TOKEN, "ServiceIdentities": [{"ServiceName": EDGE}]});
+        eventually("the token of the gateway", TIMEOUT, || {
+            let reply = agent.request("PUT", "/v1/acl/token", token.to_string().as_bytes())?;
+            if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
+        });
+        let address = agent.address().to_string();
+        let pod = json!({"ID": "pod", "Address": address, "Service": EDGE, "Kind": "api-gateway", "Port": 8444});
+        let pod = json!({"Node": "kubernetes-gateways", "Address": address, "Service": pod});
+        agent.put("/v1/catalog/register", &pod.to_string());
+        let sources = json!({"Sources": [{"Name": EDGE, "Action": "allow"}]});
+        set_entry(&agent, &entry("service-intentions", "api", sources));
+        let flags = ["-node-name=kubernetes-gateways", "-proxy-id=pod", "-token", EDGE_TOKEN];
+        Self::start_on(agent, &flags, entries)
+    }
+
+    fn start_on(agent: Agent, flags: &[&str], entries: &[Value]) -> Self {
+        let dir = tempfile::tempdir().expect("a temporary folder");
         http_at(agent.address().port(5000), "api");
         set_entry(&agent, &json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"}));
         entries.iter().for_each(|entry| set_entry(&agent, entry));
         register(&agent, "api", 5000, 21000, &[]);
         let api = RunningEnvoy::start(&agent, "api", 19000, dir.path());
-        let address = agent.address().port(8444).to_string();
-        let flags = ["-gateway", kind, "-register", "-service", EDGE, "-address", &address];
-        let gateway = RunningEnvoy::start_as(&agent, &flags, 19001, dir.path());
+        let gateway = RunningEnvoy::start_as(&agent, flags, 19001, dir.path());
         Self { agent, gateway, _api: api, dir }
     }
 

@@ -3,6 +3,8 @@
 //! `cargo xtask test mesh` fetches Envoy and names it in `CONCORD_ENVOY`.
 
 mod datacenters;
+mod gateway_backends;
+mod gateway_filters;
 mod gateway_isolation;
 mod gateways;
 mod grpc;

@@ -145,6 +145,26 @@ impl Generator {
         json!({"Matches": [{"Path": path}], "Filters": self.some(filters), "Services": services})
     }
 
+    /// Returns a route with the fields that Consul does not have.
+    fn extended_route(&mut self) -> Value {
+        let path = self.pick(&PATHS);
+        let target = self
+            .one_of(&[json!({"Path": path}), json!({"FullPath": "/a\\1", "Hostname": "a.test"})]);
+        let kinds = ["mesh", "catalog", "invalid"];
+        let filters = json!({
+            "URLRewrite": target, "TimeoutFilter": {"BackendTimeout": self.pick(&DURATIONS)},
+            "Mirrors": [{"Name": self.service(), "Kind": self.pick(&kinds), "Percent": 0.5}],
+            "CORS": {"AllowOrigins": ["*", "https://*.(a"], "AllowHeaders": [self.pick(&VALUES)]},
+        });
+        let services = self.several(|it| {
+            let filters = it.some(json!({"Redirect": target}));
+            json!({"Name": it.service(), "Kind": it.pick(&kinds), "Protocol": it.pick(&["http", "grpc"]), "Filters": filters})
+        });
+        let path = json!({"Match": "prefix", "Value": self.pick(&PATHS), "WholeSegments": true});
+        let rule = json!({"Matches": [{"Path": path}], "Filters": self.some(filters), "Services": services});
+        entry("http-route", "extended", json!({"Parents": [{"Name": "api"}], "Rules": [rule]}))
+    }
+
     fn entries(&mut self) -> Vec<Value> {
         let name = self.service().as_str().expect("a name").to_owned();
         let permission =
@@ -225,10 +245,11 @@ fn envoy_rejects_no_configuration_that_comes_from_accepted_entries() {
             dir.path(),
         ));
     }
+    let mut extensions = Generator { rng: StdRng::seed_from_u64(seed), services: services.clone() };
     let (mut generator, mut accepted, mut refused) =
         (Generator { rng: StdRng::seed_from_u64(seed), services }, 0, 0);
     for round in 0..ROUNDS {
-        for entry in generator.entries() {
+        for entry in generator.entries().into_iter().chain([extensions.extended_route()]) {
             let response = agent
                 .request("PUT", "/v1/config", entry.to_string().as_bytes())
                 .expect("a response");
