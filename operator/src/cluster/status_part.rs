@@ -13,6 +13,7 @@ pub(crate) enum StatusPart {
     GatewayApi,
     Mesh,
     Teams,
+    TerminatingGateway,
 }
 
 /// Sets or removes a field.
@@ -27,6 +28,7 @@ pub(crate) async fn write(
         StatusPart::GatewayApi => ("gatewayAPI", "gateway-api"),
         StatusPart::Mesh => ("mesh", "mesh"),
         StatusPart::Teams => ("teams", "teams"),
+        StatusPart::TerminatingGateway => ("terminatingGateway", "terminating-gateway"),
     };
     let object = json!({
         "apiVersion": ConsulCluster::api_version(&()),

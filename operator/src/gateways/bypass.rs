@@ -52,8 +52,8 @@ impl Network {
         let mut targets = Vec::new();
         for row in found.map_err(|error| error.to_string())?.rows {
             let Some((host, port)) = row.address(false) else { continue };
-            let address = model::host_and_port(host.as_str(), i64::from(port));
-            let resolved = host_lookup::resolve_address(&address).await;
+            let port = u16::try_from(i64::from(port)).unwrap_or_default();
+            let resolved = host_lookup::resolve(host.as_str(), port).await;
             for address in
                 resolved.map_err(|error| format!("cannot resolve {}: {error}", host.as_str()))?
             {
