@@ -81,7 +81,7 @@ pub fn translate(kind: Kind, name: &str, spec: &Value) -> Result<Translation, Re
     if kind.entry == EntryKind::TerminatingGateway {
         for field in WORKLOAD {
             if fields.remove(field).is_some_and(|value| value != false && value != json!({})) {
-                warnings.push(format!("spec.{field} has no effect: run the gateway yourself"));
+                warnings.push(format!("spec.{field} has no effect: set spec.mesh.terminatingGateway of the ConsulCluster"));
             }
         }
     }

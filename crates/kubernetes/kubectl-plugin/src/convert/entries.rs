@@ -1,9 +1,10 @@
 //! Resources of consul-k8s that declare config entries.
 
 use consul_k8s::{GROUP, Kind, set_fields, translate};
-use model::ConfigEntry;
+use model::{ConfigEntry, EntryKind};
 use serde_json::{Value, json};
 
+use super::gateway_resources::GUIDE;
 use super::{Conversion, Impact};
 
 /// Converts a resource into a `ConsulConfigEntry`.
@@ -47,6 +48,11 @@ pub(super) fn convert(resource: &Value, cluster: &str, conversion: &mut Conversi
             format!("another resource also declares {kind}/{name}; merge them"),
             Impact::Security,
         );
+    }
+    if kind == EntryKind::IngressGateway {
+        conversion.add_task(format!(
+            "the operator runs no pods for {input}: replace it with a Gateway; {GUIDE}"
+        ));
     }
     if let Some(warning) = parsed.warning {
         conversion.report_unsupported(format!("a part of {input}"), warning, Impact::Feature);

@@ -6,6 +6,8 @@
 mod agents;
 mod catalog_sync;
 mod entries;
+mod gateway_resources;
+mod gateway_values;
 mod releases;
 mod values;
 
@@ -47,6 +49,8 @@ struct Conversion {
     token_secret: Option<String>,
     /// The input has resources. Their converted forms would conflict with the applied originals.
     has_entries: bool,
+    /// The input has a Gateway, so the cluster must run gateways.
+    has_gateways: bool,
 }
 
 impl Conversion {
@@ -111,6 +115,9 @@ pub fn convert(
             }
         }
     }
+    let (of_gateways, resources): (Vec<_>, Vec<_>) =
+        resources.into_iter().partition(gateway_resources::includes);
+    conversion.has_gateways = of_gateways.iter().any(|it| it["kind"] == "Gateway");
     conversion.has_entries = !resources.is_empty();
     let helm_values = helm_values.map(releases::chart_values).transpose()?;
     let named = helm_values.as_ref().and_then(|values| values["global"]["name"].as_str());
@@ -121,6 +128,7 @@ pub fn convert(
     for resource in &resources {
         entries::convert(resource, &cluster, &mut conversion);
     }
+    gateway_resources::convert(&of_gateways, &mut conversion);
     render(&conversion, is_partial)
 }
 

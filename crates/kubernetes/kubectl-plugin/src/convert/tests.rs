@@ -313,3 +313,69 @@ fn resources_are_either_converted_or_applied() {
     let both = run(&[values, &resource("ServiceDefaults", "{}")], false).unwrap();
     assert!(!both.contains("consulK8s"), "{both}");
 }
+
+const GATEWAY: &str = "
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge, uid: x, annotations: {cloud.example/internal: 'true', note: x}}
+spec: {gatewayClassName: consul}
+";
+const GATEWAY_VALUES: &str = "
+connectInject:
+  apiGateway:
+    managedGatewayClass:
+      serviceType: NodePort
+      deployment: {defaultInstances: 3}
+      copyAnnotations: {service: {annotations: '- cloud.example/internal'}}
+terminatingGateways:
+  enabled: true
+  defaults: {replicas: 1, extraVolumes: [{type: secret, name: db-ca}]}
+  gateways: [{name: exit, replicas: 4}, {name: second}]
+";
+
+#[test]
+fn gateways_keep_their_settings_and_a_private_load_balancer() {
+    let output = run(&[GATEWAY_VALUES, GATEWAY], false).unwrap();
+    let [cluster, gateway] = &resources(&output)[..] else { panic!("{output}") };
+    let expected = json!({"enabled": true, "serviceType": "NodePort", "replicas": 3, "allowedInfrastructureKeys": ["cloud.example/internal"]});
+    assert_eq!(cluster["spec"]["gatewayAPI"], expected);
+    assert_eq!(cluster["spec"]["consulK8s"]["enabled"], true);
+    let exit = &cluster["spec"]["mesh"]["terminatingGateway"];
+    assert_eq!(json!([exit["name"], exit["replicas"]]), json!(["exit", 4]));
+    assert!(exit.to_string().contains("/consul/userconfig/db-ca"));
+    assert!(output.contains("# Not converted: terminatingGateways.gateways"), "{output}");
+    let infrastructure = json!({"annotations": {"cloud.example/internal": "true"}});
+    assert_eq!(
+        gateway["spec"],
+        json!({"gatewayClassName": "concord", "infrastructure": infrastructure})
+    );
+    assert!(run(&[GATEWAY], false).is_err());
+}
+
+#[test]
+fn a_gateway_that_needs_a_jwt_is_never_converted() {
+    let input = [GATEWAY_VALUES, GATEWAY, &resource("GatewayPolicy", "{targetRef: {name: edge}}")];
+    assert!(run(&input, false).is_err());
+    assert_eq!(resources(&run(&input, true).unwrap()).len(), 1);
+}
+
+#[test]
+fn a_route_loses_the_extensions_of_consul_except_its_authentication() {
+    let reference = |kind| json!({"group": "consul.hashicorp.com", "kind": kind, "name": "web"});
+    let filters = ["RouteAuthFilter", "RouteRetryFilter", "RouteTimeoutFilter"]
+        .map(|kind| json!({"type": "ExtensionRef", "extensionRef": reference(kind)}));
+    let rule = json!({"filters": filters, "backendRefs": [reference("MeshService")]});
+    let route = json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "HTTPRoute", "spec": {"rules": [rule]}});
+    let (service, timeout) = (
+        resource("MeshService", "{name: billing}"),
+        resource("RouteTimeoutFilter", "{requestTimeout: 1m0s}"),
+    );
+    let output = run(&[&route.to_string(), &service, &timeout], false).unwrap();
+    let expected = json!({
+        "filters": [filters[0]],
+        "backendRefs": [{"group": "concord.dev", "kind": "MeshService", "name": "billing"}],
+        "timeouts": {"request": "1m0s"},
+    });
+    assert_eq!(resources(&output)[0]["spec"]["rules"][0], expected);
+    assert!(output.contains("status 500") && output.contains("retries are left out"), "{output}");
+}

@@ -7,7 +7,7 @@ use operator_api::extra_config::reserved;
 use serde_json::{Value, json};
 
 use super::agents::{self, Clients};
-use super::{Conversion, Impact, catalog_sync, merge};
+use super::{Conversion, Impact, catalog_sync, gateway_values, merge};
 
 /// Values that only move: the path in the chart, and that in the spec of a `ConsulCluster`.
 const MOVED: &[(&str, &str)] = &[
@@ -114,9 +114,11 @@ const ADVICE: &[(&str, &str, bool)] = &[
     ("server.", "see spec.server.podTemplate", false),
     ("client.", "see spec.client.podTemplate", false),
     ("ui.", "see spec.services.http, and ui in the values of Concord's chart", false),
-    ("meshGateway", "the operator runs no gateways; see docs/guides/mesh.md", false),
-    ("ingressGateways", "use an ingress controller; see docs/guides/mesh-ingress.md", false),
-    ("terminatingGateways", "the operator runs no gateways; see docs/guides/mesh.md", false),
+    ("meshGateway", "the operator runs no mesh gateways; see docs/guides/mesh.md", false),
+    ("ingressGateways", "use a Gateway; see docs/operations/migrating-gateways.md", false),
+    ("terminatingGateways", "see spec.mesh.terminatingGateway", false),
+    ("apiGateway", "see spec.gatewayAPI", false),
+    ("connectInject.apiGateway", "see spec.gatewayAPI", false),
     ("connectInject.", "the mesh has no such setting; see spec.mesh", false),
 ];
 
@@ -138,6 +140,31 @@ impl Input {
     pub fn take(&mut self, path: &str) -> Option<Value> {
         let value = self.0.pointer_mut(&format!("/{}", path.replace('.', "/")))?.take();
         Some(value).filter(|value| !is_empty(value) && value != "-")
+    }
+
+    /// Removes a value that can be YAML or JSON inside of a string. Reports a Helm template.
+    pub fn take_embedded(
+        &mut self,
+        path: &str,
+        conversion: &mut Conversion,
+    ) -> Result<Option<Value>> {
+        match self.take(path) {
+            Some(Value::String(text)) if text.contains("{{ ") => {
+                let impact =
+                    if path.ends_with("extraConfig") { Impact::Security } else { Impact::Feature };
+                conversion.report_unsupported(path, "it is a Helm template", impact);
+                Ok(None)
+            }
+            Some(Value::String(text)) => {
+                let value =
+                    serde_json::from_str::<Value>(&text).or_else(|_| serde_yaml::from_str(&text));
+                value
+                    .ok()
+                    .map(Some)
+                    .with_context(|| format!("{path} contains neither JSON nor YAML"))
+            }
+            other => Ok(other),
+        }
     }
 
     pub fn flag(&mut self, path: &str) -> Result<Option<bool>> {
@@ -199,6 +226,7 @@ pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion)
     }
     if has_mesh && has_servers {
         mesh(&mut input, &mut spec, conversion)?;
+        gateway_values::convert(&mut input, &mut spec, conversion)?;
     } else if has_mesh {
         input.take("connectInject");
         conversion.report_unsupported(
@@ -233,24 +261,8 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
         }
     }
     for (from, to) in EMBEDDED {
-        match input.take(from) {
-            Some(Value::String(text)) if text.contains("{{ ") => {
-                conversion.report_unsupported(
-                    *from,
-                    "it is a Helm template",
-                    if from.ends_with("extraConfig") { Impact::Security } else { Impact::Feature },
-                );
-            }
-            Some(Value::String(text)) => {
-                let value = serde_json::from_str(&text).or_else(|_| serde_yaml::from_str(&text));
-                set(
-                    spec,
-                    to,
-                    value.ok().with_context(|| format!("{from} contains neither JSON nor YAML"))?,
-                );
-            }
-            Some(value) => set(spec, to, value),
-            None => {}
+        if let Some(value) = input.take_embedded(from, conversion)? {
+            set(spec, to, value);
         }
     }
     for (from, to) in [("mode", "mode"), ("readRate", "read_rate"), ("writeRate", "write_rate")] {
@@ -381,11 +393,14 @@ fn report(value: &Value, path: &[&str], conversion: &mut Conversion) {
             let found = ADVICE.iter().find(|(start, ..)| whole.starts_with(start));
             let (start, advice, is_protective) =
                 found.unwrap_or(&("", "Concord has no such setting", false));
+            // Other values of these sections are converted.
+            let is_of_gateway = start.ends_with("apiGateway") || *start == "terminatingGateways";
             let depth = start.split_terminator('.').count().max(2).min(path.len());
             // A parent chart can include the chart under any alias.
             let is_nested = whole.contains(".global.acls.") || whole.contains(".global.tls.");
             let is_protective = (*is_protective || is_nested) && *value != false;
-            let input = if is_protective { whole } else { path[..depth].join(".") };
+            let input =
+                if is_protective || is_of_gateway { whole } else { path[..depth].join(".") };
             conversion.report_unsupported(
                 input,
                 *advice,
