@@ -57,6 +57,9 @@ export function conditionOf({ Total, Failed, Denied }: TrafficRates): Condition 
   return Denied > 0 ? "denied" : "healthy";
 }
 
+/** Returns whether a service should report metrics itself. Gateways report for the other ones. */
+export const hasProxy = (service: TrafficService | undefined) => service?.Role !== "Backend" && service?.Role !== "External";
+
 export const isProblem = (edge: Edge) => edge.condition === "failing" || edge.condition === "denied";
 
 /** Orders problems first, and then by their rate after `scale`. */

@@ -4,7 +4,7 @@ import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { Link } from "../core/router";
 import { curve } from "../core/routing";
 import type { TrafficRates } from "../core/schema";
-import { conditionOf, type Edge, formatRate, formatShare, isProblem, layOut, type Shape, sum, type Vertex } from "../core/traffic";
+import { conditionOf, type Edge, formatRate, formatShare, hasProxy, isProblem, layOut, type Shape, sum, type Vertex } from "../core/traffic";
 
 /** Sizes in pixels, which match the style sheet. */
 const BOX_HEIGHT = 50;
@@ -76,7 +76,7 @@ export function Drawing({ edges, focus, linkTo }: { edges: Edge[]; focus: string
         <ul>
           {vertices.map((vertex, at) => {
             const box = places.boxes[at];
-            const classes = [vertex.id === focus && "focus", vertex.service?.Metrics !== "Complete" && "unobserved", vertex.incoming.some((edge) => edge.condition === "failing") && "failing"];
+            const classes = [vertex.id === focus && "focus", hasProxy(vertex.service) && vertex.service?.Metrics !== "Complete" && "unobserved", vertex.incoming.some((edge) => edge.condition === "failing") && "failing"];
             const style = { left: `${box?.x}px`, top: `${box?.y}px`, width: `${box?.width}px`, height: `${box?.height}px` };
             return (
               <li key={vertex.id} class={classes.filter(Boolean).join(" ")} style={style} title={vertex.title} onMouseMove={() => setHovered(vertex.id)} onMouseLeave={() => setHovered(undefined)}>
@@ -96,7 +96,9 @@ export function Drawing({ edges, focus, linkTo }: { edges: Edge[]; focus: string
 
 function summaryOf({ service, incoming }: Vertex): string {
   if (!service) return "hidden by ACLs";
+  if (!hasProxy(service)) return service.Role === "External" ? "external" : "backend";
   if (service.Metrics !== "Complete") return service.Metrics === "Missing" ? "no metrics" : "partial metrics";
+  if (service.Role === "Gateway") return "gateway";
   for (const unit of ["req", "conn"] as const) {
     const { Total } = sum(incoming.filter((edge) => edge.unit === unit).map((edge) => edge.rates));
     if (Total > 0) return formatRate(Total, unit);

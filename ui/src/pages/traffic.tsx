@@ -5,7 +5,7 @@ import { useLive } from "../core/live";
 import { go, link, Link, type Route } from "../core/router";
 import type { TrafficMap } from "../core/schema";
 import { settings } from "../core/settings";
-import { drawable, type Edge, formatRate, formatShare, graphOf, isProblem, type Vertex } from "../core/traffic";
+import { drawable, type Edge, formatRate, formatShare, graphOf, hasProxy, isProblem, type Vertex } from "../core/traffic";
 import { Absent, Await, Card, Checkbox, Empty, matches, Page, plural, Search, Select } from "../components/common";
 import { Chip } from "../components/status";
 import { Drawing, problemOf, rateOf, Share } from "./traffic-map";
@@ -82,7 +82,7 @@ function Observed({ route, map, focus, search }: { route: Route; map: TrafficMap
   const [failing, denied] = ["failing", "denied"].map((condition) => edges.filter((edge) => edge.condition === condition).length);
   return (
     <>
-      <MissingMetrics vertices={graph.vertices.filter((vertex) => !focus || vertex.id === focus || ends.includes(vertex))} />
+      <MissingMetrics vertices={graph.vertices.filter((vertex) => hasProxy(vertex.service) && (!focus || vertex.id === focus || ends.includes(vertex)))} />
       {edges.length === 0 ? (
         <Empty>The proxies have reported no {graph.edges.length > 0 && "matching "}calls in this period.</Empty>
       ) : (

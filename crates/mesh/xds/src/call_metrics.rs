@@ -6,7 +6,7 @@
 use model::Json;
 
 use crate::envoy::extension;
-use crate::snapshot::Snapshot;
+use crate::snapshot::{Role, Snapshot};
 
 /// Metadata of a proxy that enables the counters, and its value.
 const ENABLED: (&str, &str) = ("concord-call-metrics", "true");
@@ -33,12 +33,15 @@ pub(crate) fn count_outgoing_requests(snapshot: &Snapshot<'_>, manager: &mut Jso
         return;
     }
     let own = literal(&snapshot.uri(&snapshot.proxy.identity(), &snapshot.proxy.datacenter));
-    let ends = [
+    let mut ends = vec![
         ("source", own.as_str()),
         // After a failover, only the certificate names the destination.
         ("destination", "%UPSTREAM_PEER_URI_SAN%"),
         ("upstream_cluster", "%UPSTREAM_CLUSTER%"),
     ];
+    if snapshot.role != Role::Sidecar {
+        ends.push(("source_kind", snapshot.proxy.service.kind.as_str()));
+    }
     add_counter(manager, "outgoing_requests_total", &[&ends[..], &STATUS].concat());
 }
 

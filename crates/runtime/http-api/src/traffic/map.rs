@@ -32,6 +32,18 @@ struct TrafficService {
     peer: bool,
     /// Proxies of the service that report.
     metrics: TrafficCoverage,
+    /// Relation to the mesh.
+    role: TrafficRole,
+}
+
+/// Relation of a service to the mesh. A `Gateway` leads into the mesh, a `Backend` is only known from
+/// the requests of a gateway, and an `External` service is behind a terminating gateway.
+#[derive(Clone, Copy, Debug, JsonSchema, PartialEq, Eq, Serialize)]
+pub(super) enum TrafficRole {
+    Service,
+    Gateway,
+    Backend,
+    External,
 }
 
 /// Proxies of a service that Prometheus scrapes successfully.
@@ -137,6 +149,8 @@ pub(super) struct Observations {
     pub scraped: BTreeSet<ServiceId>,
     /// Services with a proxy that Prometheus cannot reach any more.
     pub unreachable: BTreeSet<ServiceId>,
+    /// Gateways, and the services that they represent or call directly.
+    pub roles: BTreeMap<ServiceId, TrafficRole>,
 }
 
 impl Observations {
@@ -183,7 +197,11 @@ impl Observations {
             Location::Peer => (None, true),
         };
         let metrics = self.coverage(service);
-        TrafficService { name: service.name.clone(), datacenter, peer, metrics }
+        // A service can have instances with and without a proxy.
+        let applies =
+            |it: &TrafficRole| *it == TrafficRole::Gateway || metrics == TrafficCoverage::Missing;
+        let role = self.roles.get(service).copied().filter(applies).unwrap_or(TrafficRole::Service);
+        TrafficService { name: service.name.clone(), datacenter, peer, metrics, role }
     }
 
     fn coverage(&self, service: &ServiceId) -> TrafficCoverage {

@@ -4,10 +4,10 @@ use connect_ca::Identity;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::map::{Location, Observations, ServiceId, TrafficRates};
+use super::map::{Location, Observations, ServiceId, TrafficRates, TrafficRole};
 
 /// Fields of [`Labels`].
-const LABELS: &str = "source,destination,destination_subset,destination_version,\
+const LABELS: &str = "source,source_kind,destination,destination_subset,destination_version,\
     destination_datacenter,upstream_cluster,result,response_code,grpc_status,response_flags,\
     termination,consul_source_service,consul_source_datacenter,consul_destination_service,\
     consul_destination_service_subset,consul_destination_datacenter,consul_destination_peer";
@@ -56,6 +56,7 @@ struct Sample {
 #[serde(default)]
 struct Labels {
     source: String,
+    source_kind: String,
     destination: String,
     destination_subset: String,
     destination_version: String,
@@ -151,6 +152,19 @@ impl Metric {
                 Self::ConnectionsReceived => labels.named(local, &labels.destination_version),
             };
             let Some((source, destination, part)) = ends else { continue };
+            if !labels.source_kind.is_empty() {
+                observations.roles.insert(source.clone(), TrafficRole::Gateway);
+            }
+            if direct_service(&labels.upstream_cluster) == Some(&destination.name) {
+                observations.roles.entry(destination.clone()).or_insert(TrafficRole::Backend);
+            }
+            if matches!(self, Self::EnvoyRequestsReceived | Self::EnvoyConnectionsReceived)
+                && labels
+                    .reporter(local)
+                    .is_some_and(|it| !model::same_name(&it.name, &destination.name))
+            {
+                observations.roles.insert(destination.clone(), TrafficRole::External);
+            }
             let pair = observations.pairs.entry((source, destination)).or_default();
             pair.has_tcp_callers |=
                 value > 0.0 && matches!(self, Self::ConnectionsSent | Self::ConnectionsOpen);
@@ -272,9 +286,18 @@ fn identities(own: &str, other: &str, local: &str) -> Option<(ServiceId, Option<
     Some((own, other))
 }
 
+/// Returns the service in `direct~PROTOCOL~SERVICE`, the name of a cluster through which a gateway
+/// calls instances without a discovery chain.
+fn direct_service(cluster: &str) -> Option<&str> {
+    Some(cluster.strip_prefix("direct~")?.split_once('~')?.1)
+}
+
 /// Returns the service and the subset in the name of a cluster, which has the form
 /// `[PREFIX~][SUBSET.]SERVICE.NAMESPACE.PLACE.ROUTING.ID.consul`.
 fn cluster_target<'a>(cluster: &'a str, local: &str) -> Option<(ServiceId, &'a str)> {
+    if let Some(name) = direct_service(cluster) {
+        return Some((service(name, Location::Local)?, ""));
+    }
     let parts: Vec<&str> = cluster.rsplit('~').next()?.rsplitn(7, '.').collect();
     let (location, name) = match parts[..] {
         ["consul", _, "internal", datacenter, _, name, ..] => (locate(datacenter, local), name),

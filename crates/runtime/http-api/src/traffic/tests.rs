@@ -82,3 +82,22 @@ fn equal_names_in_other_datacenters_and_peers_are_other_services() {
     ]);
     assert_eq!(found, expected);
 }
+
+#[test]
+fn gateways_show_the_services_without_a_proxy() {
+    let incoming = json!({"source": uri("edge"), "source_kind": "api-gateway", "upstream_cluster": "direct~http~docs"});
+    let outgoing =
+        json!({"source": uri("web"), "destination": uri("db"), "consul_source_service": "exit"});
+    let all = observed(&[
+        (Metric::EnvoyRequestsSent, incoming, 1.0),
+        (Metric::EnvoyConnectionsReceived, outgoing, 1.0),
+    ]);
+    let map = json!(all.map(|_| true));
+    let roles = Value::from_iter(
+        map["Services"].as_array().unwrap().iter().map(|it| json!([it["Name"], it["Role"]])),
+    );
+    assert_eq!(
+        roles,
+        json!([["db", "External"], ["docs", "Backend"], ["edge", "Gateway"], ["web", "Service"]])
+    );
+}
