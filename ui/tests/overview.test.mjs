@@ -130,6 +130,25 @@ it("shows who changed keys, tokens and config entries, also after their deletion
   await item("Changes", "registered").first().waitFor();
 });
 
+it("keeps a single change visible among heartbeats, and finds it by words and time", async () => {
+  const { page } = view;
+  for (let beat = 0; beat < 15; beat++) {
+    await deploy("txn", PARTS.map((part) => ({ KV: { Verb: "set", Key: `heartbeat/${part}`, Value: btoa(beat) } })));
+    if (beat === 0) await deploy("kv/feature/guilty", "on");
+  }
+  await view.goto("dc1/changes");
+  await item("Changes", /heartbeat\/db.*14 times since/).waitFor();
+  await page.getByLabel("Search changes").fill("GUILTY pipeline");
+  await item("Changes", "heartbeat").first().waitFor({ state: "detached" });
+  await page.getByLabel("Period").selectOption("custom");
+  await item("Changes", "feature/guilty").waitFor();
+  await page.getByLabel("From", { exact: true }).fill("2001-01-01T00:00");
+  await page.getByLabel("To", { exact: true }).fill("2001-01-02T00:00");
+  await item("Changes", "no matching changes").waitFor();
+  await view.goto("");
+  await item("Changes", "feature/guilty").waitFor();
+});
+
 it("shows sidecars under their service", async () => {
   const { page, row } = view;
   await view.goto("dc1/services?q=refunds");

@@ -91,6 +91,12 @@ function Caller({ dc, caller, isBrief }: { dc: string; caller: HistoryCaller; is
   );
 }
 
+/** Describes the earlier changes that the servers have folded into a change. */
+function repetitionsOf({ Repeats, Similar, FirstTime }: Change): string {
+  const counts = [Repeats && `${Repeats + 1} times`, Similar && `${Similar} more with similar names`].filter(Boolean);
+  return FirstTime ? `${counts.join(", and ")} since ${when(FirstTime)}` : "";
+}
+
 function ChangeRow({ dc, change, isBrief }: { dc: string; change: Change; isBrief: boolean }) {
   const isCheck = change.Kind === "check";
   const age = [<Age time={timeOf(change)} />, " ago"];
@@ -100,6 +106,7 @@ function ChangeRow({ dc, change, isBrief }: { dc: string; change: Change; isBrie
     !isCheck && !isBrief && change.Detail,
     change.Cause,
     change.Caller && <Caller dc={dc} caller={change.Caller} isBrief={isBrief} />,
+    repetitionsOf(change),
     change.Omitted > 0 && `${plural(change.Omitted, "earlier change")} omitted`,
   ].filter(Boolean);
   return (
@@ -132,12 +139,14 @@ interface ListProps {
   count?: number;
   /** Leaves out details, for a narrow column. */
   isBrief?: boolean;
+  /** The user has selected words or a period. */
+  isFiltered?: boolean;
   /** Shows a button if older changes exist. */
   onOlder?: () => void;
 }
 
 /** Lists changes with the gaps between them, newest first. */
-export function ChangeList({ dc, history, count, isBrief = false, onOlder }: ListProps) {
+export function ChangeList({ dc, history, count, isBrief = false, isFiltered, onOlder }: ListProps) {
   const changes = history.changes.slice(0, count);
   const hasOlder = Boolean(history.next) || changes.length < history.changes.length;
   /** Returns the gaps that end between the change at this position and the next newer one. */
@@ -149,7 +158,7 @@ export function ChangeList({ dc, history, count, isBrief = false, onOlder }: Lis
   return (
     <>
       <ul class="rows feed" aria-label="Changes">
-        {changes.length === 0 && <li class="dim">The history has no {hasOlder && "recent "}changes that your token can read.</li>}
+        {changes.length === 0 && <li class="dim">The history has no {hasOlder && "recent "}{isFiltered && "matching "}changes that your token can read.</li>}
         {changes.map((change, at) => [gapsAbove(at), <ChangeRow key={change.ID} dc={dc} change={change} isBrief={isBrief} />])}
         {!hasOlder && gapsAbove(changes.length)}
       </ul>

@@ -20,6 +20,9 @@ import { serviceLink } from "./instances";
 const DIAGNOSIS_INTERVAL = 30_000;
 const SUMMARY_INTERVAL = 2_000;
 const CALLERS_INTERVAL = 10_000;
+const RECENT_ROWS = 8;
+/** Number of folded changes from which a change is routine, such as a heartbeat or a batch job. */
+const ROUTINE_CHANGES_MIN = 10;
 /** Kinds of changes that can cause an incident. Checks and locks follow from one, and would crowd out its cause. */
 const CAUSES = "instance,node,acl,config,leader,restore";
 
@@ -42,9 +45,9 @@ function Dashboard({ dc, live }: { dc: string; live: Live<Summary> }) {
   const isLocal = dc === settings.datacenter;
   const diagnosis = useLive<Diagnosis>(isLocal ? "/v1/operator/diagnosis" : undefined, {}, DIAGNOSIS_INTERVAL);
   const top = useLive<TopCallers>(isLocal ? "/v1/operator/top" : undefined, { limit: 5 }, CALLERS_INTERVAL);
-  const recent = useHistory(dc, [{ kind: CAUSES }], 50);
+  const recent = useHistory(dc, [{ kind: CAUSES, fold: true }], 50);
   // Keys have their own query, so that a busy key does not displace all other changes.
-  const keys = useHistory(dc, [{ kind: "key" }], 50).data;
+  const keys = useHistory(dc, [{ kind: "key", fold: true }], 50).data;
   function forOperators<T>(part: Live<T>, show: (data: T) => ComponentChildren) {
     if (!isLocal) return <p class="dim">Open the UI of an agent in {dc} to see this.</p>;
     if (part.error instanceof ApiError && part.error.denied) return <p class="dim">{withCode("Your token needs `operator:read` to see this.")}</p>;
@@ -65,7 +68,7 @@ function Dashboard({ dc, live }: { dc: string; live: Live<Summary> }) {
             {forOperators(diagnosis, (data) => <Findings findings={data.Findings} />)}
           </Card>
           <Card title="Recent changes" actions={<Link href={link(dc, ["changes"])}>All changes</Link>}>
-            <AwaitHistory live={recent}>{(history) => <ChangeList dc={dc} history={lastOfEachObject(history, keys)} count={8} isBrief />}</AwaitHistory>
+            <AwaitHistory live={recent}>{(history) => <ChangeList dc={dc} history={lastOfEachObject(history, keys)} isBrief />}</AwaitHistory>
           </Card>
         </div>
       </div>
@@ -73,12 +76,19 @@ function Dashboard({ dc, live }: { dc: string; live: Live<Summary> }) {
   );
 }
 
-/** Merges two histories, and keeps the last change of each object. */
+const isRoutine = ({ Repeats = 0, Similar = 0 }: Change) => Repeats + Similar >= ROUTINE_CHANGES_MIN;
+
+/** Merges two histories, and keeps the last change of each object. Routine changes only get the rows that others leave. */
 function lastOfEachObject(history: History, other: History | null | undefined): History {
   const all = [...history.changes, ...(other?.changes ?? [])].sort((a, b) => timeOf(b) - timeOf(a));
   const objects = Map.groupBy(all, (change) => `${change.Kind}/${change.Node}/${change.Name}`);
   const gaps = [...history.gaps, ...(other?.gaps.filter((gap) => gap.Kind) ?? [])];
-  return { ...history, gaps, changes: [...objects.values()].flatMap((changes) => changes.slice(0, 1)) };
+  const last = [...objects.values()].flatMap((changes) => changes.find((change) => !isRoutine(change)) ?? changes.slice(0, 1));
+  const stepOf = (change: Change) => `${change.Kind}/${change.Service ?? change.Name}/${change.Change}`;
+  const routineSteps = new Set(all.filter((change) => change.Service && isRoutine(change)).map(stepOf));
+  const rank = (change: Change) => Number(isRoutine(change) || routineSteps.has(stepOf(change)));
+  const shown = last.sort((a, b) => rank(a) - rank(b) || timeOf(b) - timeOf(a)).slice(0, RECENT_ROWS);
+  return { ...history, gaps, next: last[RECENT_ROWS]?.ID ?? history.next, changes: shown.sort((a, b) => timeOf(b) - timeOf(a)) };
 }
 
 function Tiles({ dc, summary: { Services, Nodes } }: { dc: string; summary: Summary }) {
