@@ -320,11 +320,32 @@ fn check(parsed: &Parsed) -> Outcome {
             }
         };
         if verdict.allowed {
-            Ok(Report::line("Allowed"))
-        } else {
-            Ok(Report { code: 1, ..Report::line("Denied") })
+            return Ok(Report::line("Allowed"));
         }
+        let mut report = Report { code: 1, ..Report::line("Denied") };
+        if depends_on_requests(&client, parsed, source, destination).await {
+            report.err = format!(
+                "The intention has HTTP rules or a JWT, so requests may still be allowed.\n\
+                 Run `consul troubleshoot call {source} {destination}`.\n"
+            );
+        }
+        Ok(report)
     })
+}
+
+/// Returns whether the intention for a call decides about single requests; false if it is unreadable.
+async fn depends_on_requests(
+    client: &Client,
+    parsed: &Parsed,
+    source: &str,
+    destination: &str,
+) -> bool {
+    let pairs = [("by", "destination"), ("name", destination)];
+    let found = client.document(&[ALL[0], ALL[1], "match"], &pairs, &query_options(parsed)).await;
+    let found: BTreeMap<String, List<Intention>> = found.unwrap_or_default();
+    let enforced = found.values().flatten().filter(|it| !it.dry_run).cloned().collect();
+    Intention::decisive(&Intention::effective(enforced), split(source).1)
+        .is_some_and(|it| it.jwt.is_some() || !it.permissions.is_empty())
 }
 
 fn get(parsed: &Parsed) -> Outcome {
