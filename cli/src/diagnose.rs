@@ -1,10 +1,11 @@
-//! `consul troubleshoot cluster`, `troubleshoot dns`, `services health` and `operator top`. The
+//! `consul troubleshoot call`, `cluster` and `dns`, `services health` and `operator top`. The
 //! crate `diagnostics` implements them, for `kubectl consul` too.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 use client::{Client, Method};
+use diagnostics::call::CallQuery;
 use diagnostics::command::{Api, Diagnostic, Format};
 use model::Timestamp;
 
@@ -22,6 +23,28 @@ const SORT: Flag = Flag::new(
     ValueKind::Text("requests|watches|rejections"),
     "Order of the callers. Defaults to requests per second plus watches.",
 );
+const METHOD: Flag =
+    Flag::new("method", ValueKind::Text("method"), "HTTP method. Defaults to GET.");
+const PATH: Flag =
+    Flag::new("path", ValueKind::Text("path"), "Path with the query string. Defaults to /.");
+const HEADER: Flag =
+    Flag::new("header", ValueKind::Text("name:value"), "HTTP header. Can be repeated.");
+
+/// The row of `troubleshoot call`.
+pub const CALL: Command = Command {
+    name: "troubleshoot call",
+    synopsis: "Explains a call in the service mesh",
+    usage: "[options] SOURCE DESTINATION",
+    about: "Follows a call from a service or gateway through its proxies, routes, subsets, instances and intentions, \
+            as far as your token can read them. It sends no request. Without -method, -path and -header, it covers \
+            all requests.\n\n    $ consul troubleshoot call web api\n    \
+            $ consul troubleshoot call web api -method POST -path /orders\n\n\
+            The exit code is 0 if nothing stops the call, 2 with warnings or if something is unknown, 3 if calls \
+            fail, and 1 if the command fails.",
+    flags: &[FORMAT, HEADER, METHOD, PATH],
+    shared: SharedFlags::Http,
+    run: Run::Once(call),
+};
 
 /// The row of `troubleshoot cluster`.
 pub const CLUSTER: Command = Command {
@@ -79,6 +102,21 @@ pub const TOP: Command = Command {
     shared: SharedFlags::Http,
     run: Run::Once(top),
 };
+
+fn call(parsed: &Parsed) -> Outcome {
+    let parsed = &with_trailing_flags(&CALL.all_flags(), parsed)?;
+    let [source, destination, ..] = parsed.args.as_slice() else {
+        return Err(usage_error("Missing SOURCE or DESTINATION argument"));
+    };
+    let query = CallQuery {
+        source: source.clone(),
+        destination: destination.clone(),
+        method: parsed.text(METHOD).unwrap_or_default().to_owned(),
+        path: parsed.text(PATH).unwrap_or_default().to_owned(),
+        headers: parsed.values(HEADER).map(str::to_owned).collect(),
+    };
+    run(parsed, 2, Diagnostic::Call(&query))
+}
 
 fn cluster(parsed: &Parsed) -> Outcome {
     run(parsed, 0, Diagnostic::Cluster)

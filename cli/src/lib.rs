@@ -208,6 +208,7 @@ pub static COMMANDS: &[Command] = &[
     tls::CERT,
     tls::cert::CREATE,
     mesh::troubleshoot::COMMAND,
+    diagnose::CALL,
     diagnose::CLUSTER,
     diagnose::DNS,
     ports::COMMAND,

@@ -7,6 +7,7 @@ mod autopilot;
 mod bad_input;
 mod bad_requests;
 mod budgets;
+mod call_diagnosis;
 mod change_history;
 mod checks;
 mod compatibility;

@@ -20,10 +20,17 @@ fn deny(http: &Value) -> Value {
     json!({"Action": "deny", "HTTP": http})
 }
 
+/// Returns the status of a request, and checks that `troubleshoot call` predicts Envoy's decision.
 fn status(mesh: &Mesh, path: &str, headers: &[(&str, &str)]) -> u16 {
-    http::request(mesh.agent.address().port(9001), "GET", path, headers, b"")
-        .expect("a response")
-        .status
+    let response = http::request(mesh.agent.address().port(9001), "GET", path, headers, b"");
+    let status = response.expect("a response").status;
+    let flags =
+        Vec::from_iter(headers.iter().map(|(name, value)| format!("-header={name}:{value}")));
+    let mut words = vec!["troubleshoot", "call", "web", "api", "-path", path];
+    words.extend(flags.iter().map(String::as_str));
+    let output = mesh.agent.command(&words);
+    assert_eq!(output.status.code(), Some(if status == 200 { 0 } else { 3 }), "{output:?}");
+    status
 }
 
 #[test]

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use verdict::ServiceHealth;
 
 use crate::Severity;
+use crate::call::{CallExplanation, CallQuery};
 use crate::cluster::Diagnosis;
 use crate::dns::DnsExplanation;
 use crate::health::HealthReport;
@@ -37,6 +38,8 @@ pub trait Api {
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "the fields are the arguments of the commands")]
 pub enum Diagnostic<'a> {
+    /// `troubleshoot call`.
+    Call(&'a CallQuery),
     /// `troubleshoot cluster`.
     Cluster,
     /// `troubleshoot dns`.
@@ -98,6 +101,10 @@ impl Diagnostic<'_> {
     /// Fails if the agent cannot be reached, or refuses the request.
     pub async fn run<A: Api>(self, api: &A, format: Format) -> Result<Output, A::Error> {
         Ok(match self {
+            Self::Call(query) => {
+                let explanation: CallExplanation = read(api, &query.target()).await?;
+                format.output(explanation.status, &explanation)?
+            }
             Self::Cluster => {
                 let diagnosis: Diagnosis = read(api, "/v1/operator/diagnosis").await?;
                 format.output(diagnosis.status, &diagnosis)?

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`cluster`] | What is wrong with the cluster, and how do I fix it? |
 //! | [`health`] | Which instances of a service fail, why, and since when? |
+//! | [`call`] | Why does a call in the mesh fail? |
 //! | [`dns`] | Why is an instance in a DNS response, or not? |
 //! | [`routing`] | Which calls to a service reach no healthy instance? |
 //! | [`history`] | What has changed? |
@@ -12,6 +13,7 @@
 //! Each module has the result type and its text. [`command`] has the requests of the commands, which
 //! `consul` and `kubectl consul` share. The crate `inspection` collects the [`evidence`].
 
+pub mod call;
 pub mod cluster;
 pub mod command;
 pub mod dns;

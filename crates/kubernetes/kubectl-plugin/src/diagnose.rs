@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
+use diagnostics::call::CallQuery;
 use diagnostics::command::{Api, Diagnostic, Format, Output};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use k8s_openapi::api::core::v1::Pod;
@@ -21,7 +22,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Diagnostic command.
 #[derive(Debug, PartialEq, Eq, Subcommand)]
 pub(crate) enum Command {
-    /// Find problems of the cluster, or explain a DNS answer.
+    /// Find problems of the cluster, or explain a call or a DNS answer.
     Troubleshoot {
         #[command(subcommand)]
         subject: Subject,
@@ -60,6 +61,8 @@ pub(crate) struct Options {
 
 #[derive(Debug, PartialEq, Eq, Subcommand)]
 pub(crate) enum Subject {
+    /// Explain a call in the mesh. Exits with 2 for warnings or unknown parts, and 3 if calls fail.
+    Call(Call),
     /// Find common problems and their remedies. Exits with 2 for warnings, and 3 for critical ones.
     Cluster,
     /// Explain the DNS answer of a server. Exits with 2 if it lacks instances, and 3 if it is empty.
@@ -70,6 +73,39 @@ pub(crate) enum Subject {
         #[arg(long = "type")]
         record_type: Option<String>,
     },
+}
+
+#[derive(clap::Args, Debug, PartialEq, Eq)]
+pub(crate) struct Call {
+    /// Calling service or gateway; NAMESPACE/NAME for a service with the prefix of a team.
+    source: String,
+    /// Called service, in the same form.
+    destination: String,
+    /// HTTP method; default: GET.
+    #[arg(long)]
+    method: Option<String>,
+    /// Path with the query string; default: /.
+    #[arg(long)]
+    path: Option<String>,
+    /// HTTP header; can be repeated.
+    #[arg(long, value_name = "NAME:VALUE")]
+    header: Vec<String>,
+}
+
+impl Call {
+    fn query(&self) -> CallQuery {
+        let in_catalog = |name: &str| match name.split_once('/') {
+            Some((namespace, name)) => kubernetes_catalog::teams::qualify(namespace, name),
+            None => name.to_owned(),
+        };
+        CallQuery {
+            source: in_catalog(&self.source),
+            destination: in_catalog(&self.destination),
+            method: self.method.clone().unwrap_or_default(),
+            path: self.path.clone().unwrap_or_default(),
+            headers: self.header.clone(),
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Eq, Subcommand)]
@@ -151,6 +187,9 @@ pub(crate) async fn run(cluster: &Cluster, command: &Command) -> Result<Output> 
     let (diagnostic, options) = match command {
         Command::History { selection, options } => {
             return history::run(&server, selection, options.format, now).await;
+        }
+        Command::Troubleshoot { subject: Subject::Call(call), options } => {
+            return Diagnostic::Call(&call.query()).run(&server, options.format).await;
         }
         Command::Troubleshoot { subject: Subject::Cluster, options } => {
             (Diagnostic::Cluster, options)

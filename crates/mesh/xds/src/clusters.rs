@@ -256,22 +256,22 @@ fn gateways(snapshot: &Snapshot<'_>, mode: &str, datacenter: &str) -> Option<Inp
 }
 
 /// Returns the input with the local mesh gateways if a service of a peer is called through them.
-fn gateways_to_peer(snapshot: &Snapshot<'_>, target: &ChainTarget) -> Option<InputKey> {
+pub(crate) fn gateways_to_peer(snapshot: &Snapshot<'_>, target: &ChainTarget) -> Option<InputKey> {
     (target.mesh_gateway.mode == "local")
         .then(|| InputKey::Gateways { datacenter: snapshot.proxy.datacenter.clone() })
 }
 
 /// The inputs of a target. A gateway is healthy whatever is behind it, so a failover also needs the
 /// instances there.
-struct TargetInputs {
-    gateways: Option<InputKey>,
+pub(crate) struct TargetInputs {
+    pub gateways: Option<InputKey>,
     instances: Option<InputKey>,
     /// Instances behind terminating gateways.
-    outside: Option<InputKey>,
+    pub outside: Option<InputKey>,
 }
 
 impl TargetInputs {
-    fn new(snapshot: &Snapshot<'_>, target: &ChainTarget, has_failover: bool) -> Self {
+    pub(crate) fn new(snapshot: &Snapshot<'_>, target: &ChainTarget, has_failover: bool) -> Self {
         let service = &target.service;
         let datacenter = &target.datacenter;
         let filter = &target.subset.filter;

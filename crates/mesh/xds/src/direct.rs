@@ -76,7 +76,7 @@ fn socket(snapshot: &Snapshot<'_>, name: &str, mesh_port: Option<&MeshPort>) -> 
 /// Returns whether the gateway may call an instance. Local addresses lead to Envoy's admin port or to
 /// the metadata service of a cloud, and a host name can resolve to them. A gateway on a loopback
 /// address exposes nothing by calling another one. Pods of the mesh are never called without TLS.
-fn is_callable(snapshot: &Snapshot<'_>, instance: &Instance) -> bool {
+pub(crate) fn is_callable(snapshot: &Snapshot<'_>, instance: &Instance) -> bool {
     let parse = |host: &str| host.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
     match instance
         .local

@@ -260,7 +260,7 @@ impl Entry {
 }
 
 impl Instance {
-    fn new(row: &CheckServiceNode) -> Self {
+    pub(crate) fn new(row: &CheckServiceNode) -> Self {
         let has = |status: Status| row.checks.iter().any(|check| check.status == status);
         let address =
             |is_remote| row.address(is_remote).map(|(host, port)| (host.as_str().to_owned(), port));

@@ -232,7 +232,7 @@ impl InputKey {
 
     /// Returns whether the proxy could allow more without it. Other inputs only add destinations, or
     /// close those whose protection they have.
-    fn protects_proxy(&self) -> bool {
+    pub(crate) fn protects_proxy(&self) -> bool {
         matches!(
             self,
             Self::Roots | Self::ServiceDefaults | Self::ProxyDefaults | Self::ConfigEntry { .. }

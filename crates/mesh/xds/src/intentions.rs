@@ -17,7 +17,7 @@ pub(crate) const NETWORK_FILTER: &str = "envoy.extensions.filters.network.rbac.v
 pub(crate) const HTTP_FILTER: &str = "envoy.extensions.filters.http.rbac.v3.RBAC";
 
 /// Envoy's name for the header `Host`.
-const AUTHORITY: &str = ":authority";
+pub(crate) const AUTHORITY: &str = ":authority";
 
 /// Permissions that are compared in one list. Each repeats the denials before it, so longer lists
 /// are split.
@@ -279,7 +279,7 @@ fn single_identity() -> Json {
 }
 
 /// Matches the requests that a permission is about.
-fn request(http: &HttpPermission, allows: bool) -> Json {
+pub(crate) fn request(http: &HttpPermission, allows: bool) -> Json {
     let HttpPermission { path_exact, path_prefix, path_regex, header: headers, methods } = http;
     let mut rules = Vec::new();
     match PathRule::new(path_exact, path_prefix, path_regex) {
@@ -453,6 +453,8 @@ mod tests {
     use model::protection::decode;
 
     use super::*;
+    use crate::call::matcher::Matcher;
+    use crate::call::request::Request;
     use crate::envoy::{list, text};
 
     fn intention(source: &str, action: &str, precedence: i64) -> Intention {
@@ -554,46 +556,14 @@ mod tests {
     /// Evaluates rules as Envoy does. A request is a map of headers, which include `:path`, the
     /// URI of the caller as `:caller`, and `:token` if it has a valid one.
     fn admits(rule: &Json, request: &Json) -> bool {
-        let (way, rule) = rule.as_object().and_then(|rule| rule.iter().next()).expect("a rule");
-        let parts = || list(rule, "rules").iter().chain(list(rule, "ids"));
-        match way.as_str() {
-            "any" => true,
-            "not_rule" | "not_id" => !admits(rule, request),
-            "or_rules" | "or_ids" => parts().any(|part| admits(part, request)),
-            "and_rules" | "and_ids" => parts().all(|part| admits(part, request)),
-            "url_path" => compares(&rule["path"], text(request, ":path")),
-            "authenticated" => compares(&rule["principal_name"], text(request, ":caller")),
-            "metadata" | "sourced_metadata" => request[":token"] == true,
-            "header" => {
-                let name = text(rule, "name");
-                let inverts = rule["invert_match"] == true;
-                assert!(!name.is_empty(), "{rule}");
-                match (request[name].as_str(), rule.get("string_match")) {
-                    (Some(value), Some(matcher)) => compares(matcher, value) != inverts,
-                    (None, Some(_)) => false,
-                    (value, None) => value.is_some() != inverts,
-                }
-            }
-            other => panic!("unknown rule {other}"),
-        }
-    }
-
-    fn compares(matcher: &Json, value: &str) -> bool {
-        let (way, given) = matcher.as_object().and_then(|it| it.iter().next()).expect("a matcher");
-        let folded = |text: &str| {
-            if matcher["ignore_case"] == true { text.to_lowercase() } else { text.to_owned() }
-        };
-        let part = folded(given.as_str().unwrap_or_default());
-        match way.as_str() {
-            "exact" => folded(value) == part,
-            "prefix" => folded(value).starts_with(&part),
-            "suffix" => folded(value).ends_with(&part),
-            "contains" => folded(value).contains(&part),
-            _ => {
-                let pattern = format!("^(?:{})$", text(given, "regex").replace(r"\C", "."));
-                regex_automata::meta::Regex::new(&pattern).unwrap().is_match(value)
-            }
-        }
+        let names = request.as_object().unwrap().keys();
+        let headers = Request(names.map(|it| (it.clone(), text(request, it).to_owned())).collect());
+        Matcher::default().rule(rule, text(request, ":caller"), Some(&headers)).unwrap_or_else(
+            || {
+                assert!(rule.to_string().contains("jwt_payload"), "{rule}");
+                request[":token"] == true
+            },
+        )
     }
 
     fn uri(trust_domain: &str, name: &str) -> String {

@@ -53,6 +53,7 @@ mod api_gateway;
 mod authorization;
 mod authorizers;
 pub mod bootstrap;
+pub mod call;
 mod call_metrics;
 mod callers;
 mod cluster_names;

@@ -155,3 +155,16 @@ pub(crate) const JSON_OBJECT_BYTES: usize = 384;
 pub(crate) const HOST_BYTES: usize = 2 << 10;
 /// Memory of a name in the first request of a proxy in addition to its text, which is there twice, bytes.
 pub(crate) const NAME_OVERHEAD_BYTES: usize = 32;
+
+/// Path and headers of a call to explain, in bytes. It is Envoy's default limit for a request.
+pub(crate) const CALL_REQUEST_BYTES_MAX: usize = 60 * 1024;
+/// Different settings among the proxies of one service with which a call is explained.
+pub(crate) const CALL_GROUPS_MAX: usize = 8;
+/// JSON of instances that one explanation decodes in all its rounds, in bytes. It limits the CPU time.
+pub(crate) const CALL_DECODED_BYTES_MAX: usize = 256 << 20;
+/// Findings about a call, beyond which only more severe ones are added.
+pub(crate) const CALL_FINDINGS_MAX: usize = 200;
+/// Steps for the regular expressions of one explanation. A step takes about 10 ns at most.
+pub(crate) const CALL_STEPS_MAX: u64 = 200_000_000;
+/// Steps that the compilation of one regular expression counts as.
+pub(crate) const CALL_COMPILATION_STEPS: u64 = 100_000;

@@ -153,6 +153,17 @@ pub(crate) fn blocked(snapshot: &Snapshot<'_>) -> Vec<(String, String)> {
     Part::collect(&parts, RESULTS_PART, identity, bytes)
 }
 
+/// Returns the input with the intentions of a linked service, whether it has HTTP requests, and the
+/// setting because of which its callers are denied.
+pub(crate) fn admission(
+    snapshot: &Snapshot<'_>,
+    service: &str,
+) -> Option<(InputKey, bool, Option<String>)> {
+    let link = links(snapshot).into_iter().find(|it| same_name(&it.service.name, service))?;
+    let outside = Outside::new(snapshot, &link);
+    Some((outside.intentions(), outside.config.is_http(), outside.blocked_by()))
+}
+
 /// Returns the certificates of the services, by the names of their secrets.
 pub(crate) fn certificates(snapshot: &Snapshot<'_>) -> Vec<(String, InputKey)> {
     let of = |link: GatewayLink| {

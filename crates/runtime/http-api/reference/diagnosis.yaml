@@ -32,6 +32,16 @@ endpoints:
       "excluded": true
     }
 
+- name: GET /v1/agent/connect/call
+  added: true
+  permission: '`service:read` for both services and their proxies, and `node:read`; what the token cannot read is `unknown`'
+  about: Without `method`, `path` and `header`, it covers all requests. It sends no request to the destination.
+  parameters:
+    source: Name of the calling service or gateway.
+  example: |
+    $ curl 'localhost:8500/v1/agent/connect/call?source=web&destination=db' | jq -r '.Findings[0].Cause'
+    web is registered, but has no proxy in the mesh
+
 - name: GET /v1/history
   added: true
   permission: read access to each object, and `operator:read` to see the callers; other entries are omitted

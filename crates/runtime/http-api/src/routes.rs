@@ -361,6 +361,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/agent/connect/authorize": OWN => { POST Servers => mesh::intentions::authorize }
     "/v1/agent/connect/ca/leaf/": OWN.suffix(LocalName) => { GET Servers => mesh::connect_ca::leaf }
     "/v1/agent/connect/ca/roots": OWN => { GET Servers in Cluster => mesh::connect_ca::agent_roots }
+    "/v1/agent/connect/call": OWN => { GET Servers => mesh::call::explain }
     "/v1/agent/connect/proxies": OWN => { GET Objects => mesh::proxies::list }
     "/v1/agent/connect/proxy/": OWN.suffix(LocalName) => {
         GET Objects => mesh::proxies::configuration,

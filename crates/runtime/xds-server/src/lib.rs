@@ -4,6 +4,7 @@
 //! `registration` looks it up, and `follow` reads the inputs of its configuration, whose memory `ledger` divides. The crate `xds`
 //! computes the resources.
 
+mod explain;
 mod follow;
 mod grpc;
 mod inbox;
@@ -30,6 +31,7 @@ use server::request::{ErrorKind, RequestError};
 use tonic::{Code, Status};
 use xds::Proxy;
 
+pub use explain::CallExplainer;
 pub use follow::FollowedInputs;
 pub use listener::{Listeners, serve};
 pub use status::Proxies;

@@ -10,7 +10,7 @@ use crate::jwt;
 use crate::precedence::Restriction;
 
 /// Name of the filter that checks the tokens which a route requires.
-pub(super) const CLAIMS_FILTER: &str = "jwt_claims";
+pub(crate) const CLAIMS_FILTER: &str = "jwt_claims";
 
 /// Requirements on the requests of a rule at one listener.
 pub(super) struct Access<'e> {

@@ -22,6 +22,7 @@ use model::entry::{
 };
 use model::{ConfigEntry, EntryKind, Json, is_default};
 
+pub(crate) use self::access::CLAIMS_FILTER;
 use self::hosts::ListenerHosts;
 use crate::envoy::{ServerTls, parameters_of, secret, tls_parameters};
 use crate::gateway::{self, Destination, Detail, GatewayListener, Traffic};

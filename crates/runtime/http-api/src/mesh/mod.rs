@@ -1,6 +1,7 @@
 //! Endpoints of the service mesh: config entries, intentions, discovery chains and the certificate
 //! authority.
 
+pub mod call;
 pub mod chain;
 pub mod config;
 pub mod connect_ca;

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use diagnostics::call::CallExplanation;
 use diagnostics::cluster::Diagnosis;
 use diagnostics::dns::DnsExplanation;
 use diagnostics::top::TopCallers;
@@ -183,6 +184,7 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("format", "string", "Another format than JSON: `text`, or `prometheus` for metrics."),
     ("global", FLAG, "Includes all datacenters."),
     ("hash", "string", "Waits until the `ContentHash` differs from this one."),
+    ("header", "string", "Header of the request as `NAME: VALUE`; can be repeated."),
     ("history", FLAG, "Returns the past versions of the key."),
     ("id", "string", "ID of the server."),
     ("index", "integer", "Waits until `X-Consul-Index` exceeds this index."),
@@ -195,6 +197,7 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("loglevel", "string", "Lowest level of the lines."),
     ("max-pause", "string", "Longest time for which requests are held, such as `10s`."),
     ("merge-central-config", FLAG, "Adds config entries to the settings of proxies."),
+    ("method", "string", "HTTP method of the request."),
     ("move-from", "string", "Like `copy-from`, and deletes the originals."),
     ("name", "string", "Name of the object."),
     ("near", "string", "Sorts by the round-trip time from this node, or `_agent`."),
@@ -203,6 +206,7 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("note", "string", "Output of the check."),
     ("partial", FLAG, "Accepts the loss of data that cannot be copied."),
     ("passing", FLAG, "Returns only instances whose checks are all passing."),
+    ("path", "string", "Path of the request, with its query string."),
     ("peer", "string", "Name of the peering from which the service is imported."),
     ("pem", "boolean", "Returns only the certificates, in PEM format."),
     ("policy", "string", "ID of a policy."),
@@ -587,6 +591,8 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Returns the configuration of a connected Envoy proxy.";
     PUT "/v1/agent/cut-off" [] Nothing => Nothing,
         "Reports that a leader exists, so that the agent is not ready without it for 15 seconds.";
+    GET "/v1/agent/connect/call" ["source destination method path header"] Nothing => json::<CallExplanation>(),
+        "Explains a call in the service mesh.";
     GET "/v1/agent/dns/{name}" ["type"] Nothing => json::<DnsExplanation>(),
         "Explains why instances are in a DNS response or not.";
     GET "/v1/agent/ready" ["stale"] Nothing => Other("*/*"),
