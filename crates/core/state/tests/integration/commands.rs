@@ -577,3 +577,21 @@ proptest! {
         assert_eq!(store.reader().view().index(), 2);
     }
 }
+
+#[test]
+fn only_routes_with_extensions_need_their_level() {
+    let level = |rule: &str| {
+        let text = format!(r#"{{"Kind": "http-route", "Name": "a", "Rules": [{rule}]}}"#);
+        let entry = model::ConfigEntry::from_document(&text.parse().unwrap()).unwrap();
+        Command::PutConfigEntry(state::PutConfigEntry { entry, cas: None }).level()
+    };
+    assert_eq!(level(r#"{"Filters": {"URLRewrite": {"Path": "/"}}}"#), state::Level::FIRST);
+    for rule in [
+        r#"{"Filters": {"Redirect": {}}}"#,
+        r#"{"Matches": [{"Path": {"WholeSegments": true}}]}"#,
+        r#"{"Services": [{"Kind": "invalid"}]}"#,
+        r#"{"Services": [{"Filters": {"URLRewrite": {"Hostname": "a"}}}]}"#,
+    ] {
+        assert_eq!(level(rule), state::Level::ROUTE_EXTENSIONS, "{rule}");
+    }
+}
