@@ -107,6 +107,31 @@ fn filters_keep_their_meaning() {
 }
 
 #[test]
+fn each_standard_field_of_a_rule_is_supported() {
+    let mut world = World::new();
+    let rules = world.rules(
+        "[{name: all, matches: [{path: {type: PathPrefix, value: /v2}, method: GET, \
+             headers: [{type: Exact, name: a, value: first}, {name: A, value: second}], \
+             queryParams: [{type: RegularExpression, name: q, value: 'a+'}]}], \
+           filters: [{type: CORS, cors: {allowOrigins: ['*'], allowMethods: [GET], allowHeaders: [a], \
+                                         exposeHeaders: [b], allowCredentials: true, maxAge: 5}}, \
+             {type: URLRewrite, urlRewrite: {hostname: a.test}}, \
+             {type: RequestMirror, requestMirror: {backendRef: {name: web, port: 80}, percent: 5}}], \
+           backendRefs: [{group: '', kind: Service, namespace: shop, name: web, port: 80, weight: 1, \
+             filters: [{type: ResponseHeaderModifier, \
+                        responseHeaderModifier: {add: [{name: a, value: b}], remove: [c]}}]}]}, \
+          {filters: [{type: RequestRedirect, requestRedirect: {hostname: a.test, port: 81, \
+             path: {type: ReplaceFullPath, replaceFullPath: /new}}}]}]",
+    );
+    assert_eq!(world.route_problems(ROUTE), "");
+    let condition = &rules[0].matches[0];
+    assert!(condition.path.whole_segments && condition.method == "GET");
+    assert_eq!(Vec::from_iter(condition.headers.iter().map(|it| &it.value)), ["first"]);
+    assert_eq!(*rules[0].services[0].response_filters.headers[0].remove, ["c"]);
+    assert_eq!(rules[1].filters.redirect.as_ref().unwrap().full_path, "/new");
+}
+
+#[test]
 fn grpc_methods_become_paths() {
     let mut world = World::new();
     world.route(
