@@ -15,8 +15,8 @@ use model::{EntryKind, IntentionSide, QueryExecution, Token};
 use parking_lot::{Mutex, MutexGuard};
 use server::operation::{self, Operation};
 use server::request::{
-    ErrorKind, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource, ReadMeta, ReadOptions,
-    RequestError,
+    EntryScope, ErrorKind, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource, ReadMeta,
+    ReadOptions, RequestError,
 };
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -557,11 +557,12 @@ pub(crate) fn query_of(identity: &str, key: &InputKey) -> Option<(String, Query,
         }
         InputKey::ConfigEntry { kind, name } => own(entry(*kind, name)),
         InputKey::ConfigEntries { kind } | InputKey::Routing { kind } => {
-            own(MeshQuery::ConfigEntries { kind: Some(*kind), parent: None })
+            own(MeshQuery::ConfigEntries { kind: Some(*kind), scope: EntryScope::All })
         }
-        InputKey::Routes { kind } => {
-            own(MeshQuery::ConfigEntries { kind: Some(*kind), parent: Some(identity.to_owned()) })
-        }
+        InputKey::Routes { kind } => own(MeshQuery::ConfigEntries {
+            kind: Some(*kind),
+            scope: EntryScope::RoutesOf(identity.to_owned()),
+        }),
         InputKey::GatewayServices => own(MeshQuery::GatewayServices { gateway: identity.into() }),
         InputKey::Peers { is_complete } => {
             own(MeshQuery::Peers { service: if *is_complete { "" } else { identity }.to_owned() })

@@ -10,7 +10,7 @@ use state::View;
 
 use super::guard::Caller;
 use super::objects::{WriteSet, authorize};
-use crate::mesh::{MeshQuery, MeshWrite};
+use crate::mesh::{EntryScope, MeshQuery, MeshWrite};
 use crate::request::RequestError;
 
 /// Authorizes a query. List results are filtered by the caller's permissions instead.
@@ -23,7 +23,7 @@ pub(super) fn check_query(caller: &Caller, query: &MeshQuery) -> Result<(), Requ
             Ok(())
         }
         MeshQuery::ConfigEntry { kind, name } => entry(caller, *kind, name, Read),
-        MeshQuery::ConfigEntries { parent: Some(gateway), .. } => {
+        MeshQuery::ConfigEntries { scope: EntryScope::RoutesOf(gateway), .. } => {
             entry(caller, EntryKind::ApiGateway, gateway, Read)
         }
         MeshQuery::IntentionMatch { names, .. } => names.iter().try_for_each(|name| {

@@ -16,6 +16,7 @@ mod gateway_rules;
 mod graph;
 mod intentions;
 mod merge;
+mod older_agents;
 mod policy_rules;
 mod route_rules;
 pub(crate) mod sameness;
@@ -34,7 +35,9 @@ use model::{
 };
 use state::{Command, DeleteConfigEntry, DeleteIntention, PutConfigEntry, Source, Table, View};
 
-pub use crate::request::mesh::{IntentionCheck, IntentionVerdict, MeshQuery, MeshWrite, Overrides};
+pub use crate::request::mesh::{
+    EntryScope, IntentionCheck, IntentionVerdict, MeshQuery, MeshWrite, Overrides,
+};
 pub(crate) use merge::merge;
 
 use crate::acl::{Caller, denied, mesh as permissions};
@@ -96,15 +99,18 @@ pub(crate) fn evaluate(
             permissions::check_stored_entry(view, caller, *kind, name)?;
             Ok(view.config_entry(*kind, name).map(|it| with_status(&Statuses::new(view), it)))
         }
-        MeshQuery::ConfigEntries { kind, parent: Some(gateway) } => {
+        MeshQuery::ConfigEntries { kind, scope: EntryScope::RoutesOf(gateway) } => {
             return Document::list(bytes_max, routes_of(view, *kind, gateway));
         }
-        MeshQuery::ConfigEntries { kind: Some(kind), parent: None } => {
+        MeshQuery::ConfigEntries { kind: Some(kind), scope } => {
             let all = view.config_entries_of(*kind);
-            return Document::list(bytes_max, entries(view, all, caller, filter));
+            return Document::list(bytes_max, entries(view, all, caller, filter, scope));
         }
-        MeshQuery::ConfigEntries { kind: None, parent: None } => {
-            return Document::list(bytes_max, entries(view, view.config_entries(), caller, filter));
+        MeshQuery::ConfigEntries { kind: None, scope } => {
+            return Document::list(
+                bytes_max,
+                entries(view, view.config_entries(), caller, filter, scope),
+            );
         }
         MeshQuery::Intentions => {
             let all = intentions::visible(view, caller, filter, bytes_max)?;
@@ -263,10 +269,15 @@ fn entries<'a>(
     all: impl Iterator<Item = &'a std::sync::Arc<model::ConfigEntry>>,
     caller: &Caller,
     filter: Option<&Filter>,
+    scope: &EntryScope,
 ) -> impl Iterator<Item = Json> {
     let readable = all.filter(move |it| permissions::can_read_entry(caller, it.kind(), &it.name));
     let statuses = Statuses::new(view);
-    readable.map(move |it| with_status(&statuses, it)).filter(move |value| {
+    let documents = readable.map(move |it| match scope {
+        EntryScope::OlderAgent => with_status(&statuses, &older_agents::safe_form(it)),
+        EntryScope::All | EntryScope::RoutesOf(_) => with_status(&statuses, it),
+    });
+    documents.filter(move |value| {
         filter
             .is_none_or(|it| it.matches(&filter::JsonRow { value, schema: &filter::CONFIG_ENTRY }))
     })

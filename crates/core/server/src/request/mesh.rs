@@ -13,12 +13,11 @@ use serde::{Deserialize, Serialize};
 pub enum MeshQuery {
     /// Config entry.
     ConfigEntry { kind: EntryKind, name: String },
-    /// Config entries of a kind, or all of them. `parent` selects the routes of an API gateway,
-    /// without their status; older servers ignore it.
+    /// Config entries of a kind, or all of them.
     ConfigEntries {
         kind: Option<EntryKind>,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        parent: Option<String>,
+        #[serde(default)]
+        scope: EntryScope,
     },
     /// All intentions, sorted by precedence.
     Intentions,
@@ -50,6 +49,18 @@ pub enum MeshQuery {
     VirtualIp { service: ServiceName },
     /// Allocated virtual addresses by service.
     VirtualIps,
+}
+
+/// Selection and form of the config entries in a list. Older servers ignore it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum EntryScope {
+    /// All entries, for an older agent, which sends no scope and knows no route extensions.
+    #[default]
+    OlderAgent,
+    /// All entries.
+    All,
+    /// The routes of an API gateway, without their status.
+    RoutesOf(String),
 }
 
 /// Check whether a service can connect to another one.

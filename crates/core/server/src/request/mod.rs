@@ -32,7 +32,7 @@ pub mod replication;
 pub mod views;
 
 pub use description::{Description, Expense, Priority};
-pub use mesh::{IntentionCheck, MeshQuery, MeshWrite, Overrides};
+pub use mesh::{EntryScope, IntentionCheck, MeshQuery, MeshWrite, Overrides};
 
 use acl::{AclQuery, AclResponse, AclWrite};
 use migration::{MigrationReply, MigrationRequest};

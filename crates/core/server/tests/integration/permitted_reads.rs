@@ -16,7 +16,8 @@ use server::endpoint::{evaluate_page, parse_filter};
 use server::peering::{self, PeeringQuery};
 use server::request::replication::{Changes, ReplicatedKind};
 use server::request::{
-    ExecuteQuery, MeshQuery, MeshWrite, Page, Query, QueryChange, QuerySource, UiQuery, Write,
+    EntryScope, ExecuteQuery, MeshQuery, MeshWrite, Page, Query, QueryChange, QuerySource, UiQuery,
+    Write,
 };
 use state::Command;
 
@@ -231,7 +232,7 @@ fn query(random: &mut SmallRng) -> Query {
             ][random.random_range(0..5)]
             .clone(),
         ),
-        18 => Query::Mesh(MeshQuery::ConfigEntries { kind: None, parent: None }),
+        18 => Query::Mesh(MeshQuery::ConfigEntries { kind: None, scope: EntryScope::All }),
         19 => Query::Mesh(MeshQuery::ConfigEntry { kind: EntryKind::ServiceDefaults, name }),
         20 => Query::Mesh(MeshQuery::Intentions),
         21 => Query::KvSince { prefix: "".into(), since: 0, from: None },

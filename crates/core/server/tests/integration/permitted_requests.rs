@@ -9,7 +9,7 @@ use server::acl::{AclQuery, Caller, table};
 use server::endpoint::{Prepared, evaluate, evaluate_page};
 use server::request::migration::MigrationRequest;
 use server::request::{
-    Cluster, ErrorKind, IntentionCheck, KeyOperation, MeshQuery, MeshWrite, Page, Rows,
+    Cluster, EntryScope, ErrorKind, IntentionCheck, KeyOperation, MeshQuery, MeshWrite, Page, Rows,
 };
 use server::request::{Query, QueryChange, RequestError, Response, Write};
 
@@ -211,7 +211,10 @@ fn queries_and_cluster_requests_need_exactly_their_permissions() {
         ("service:write:web", of(EntryKind::ApiGateway)),
         (
             "service:write:web",
-            Query::Mesh(MeshQuery::ConfigEntries { kind: None, parent: Some("web".to_owned()) }),
+            Query::Mesh(MeshQuery::ConfigEntries {
+                kind: None,
+                scope: EntryScope::RoutesOf("web".to_owned()),
+            }),
         ),
         ("mesh:read", of(EntryKind::JwtProvider)),
         ("service:write:db", of(EntryKind::JwtProvider)),

@@ -6,7 +6,7 @@ use model::{
 use serde_json::json;
 use server::acl::{Caller, rows};
 use server::endpoint::{evaluate_page, parse_filter};
-use server::request::{ExecuteQuery, MeshQuery, Page, Query, QueryChange, Rows, Write};
+use server::request::{EntryScope, ExecuteQuery, MeshQuery, Page, Query, QueryChange, Rows, Write};
 use state::Command;
 
 use crate::common::{Fixture, kv};
@@ -83,7 +83,7 @@ fn rows_are_shown_with_their_grants_and_hidden_without_any_of_them() {
             "service:read:web",
             Query::Mesh(MeshQuery::ConfigEntries {
                 kind: Some(EntryKind::IngressGateway),
-                parent: None,
+                scope: EntryScope::All,
             }),
         ),
     ];

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::StatusCode;
 use model::EntryKind;
-use server::request::{MeshQuery, MeshWrite, Query};
+use server::request::{EntryScope, MeshQuery, MeshWrite, Query};
 
 use super::send_request;
 use crate::extract::{Call, parse_u64};
@@ -43,7 +43,7 @@ pub async fn get(call: &mut Call<'_>) -> HttpResult {
     let Some((kind, name)) = path.split_once('/') else {
         let kind = if path.is_empty() { None } else { Some(kind_of(&path)?) };
         let (meta, reply) =
-            send_request(call, MeshQuery::ConfigEntries { kind, parent: None }).await?;
+            send_request(call, MeshQuery::ConfigEntries { kind, scope: EntryScope::All }).await?;
         return Ok(reply
             .unwrap_or_else(|| Reply::json(Bytes::from_static(b"[]")))
             .with_read(&meta));
