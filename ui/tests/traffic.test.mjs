@@ -8,10 +8,10 @@ const uri = (name) => `spiffe://a.consul/ns/default/dc/dc1/svc/${name}`;
 const scraped = (name) => [") ({__name__", { consul_source_service: name }, 1];
 
 /** Returns the samples of both ends: a part of their query, their labels and their value. */
-function requests(from, to, rate, { subset = "", response_code = "200" } = {}) {
+function requests(from, to, rate, { subset = "", response_code = "200", source_kind = "" } = {}) {
   const labels = { source: uri(from), destination: uri(to), response_code };
   return [
-    ["envoy_mesh_outgoing_requests", { ...labels, upstream_cluster: `${subset && `${subset}.`}${to}.default.dc1.internal.a.consul` }, rate],
+    ["envoy_mesh_outgoing_requests", { ...labels, source_kind, upstream_cluster: `${subset && `${subset}.`}${to}.default.dc1.internal.a.consul` }, rate],
     ["envoy_mesh_incoming_requests", labels, rate],
   ];
 }
@@ -25,7 +25,7 @@ function connections(source, destination, rate, result = "connected") {
 
 const SHOP = [
   ...["ingress", "web", "api", "cart", "db", "cache", "reports"].map(scraped),
-  ...requests("ingress", "web", 64),
+  ...requests("ingress", "web", 64, { source_kind: "api-gateway" }),
   ...requests("web", "api", 45, { subset: "v1" }),
   ...requests("web", "api", 4, { subset: "v2" }),
   ...requests("web", "api", 1, { subset: "v2", response_code: "503" }),

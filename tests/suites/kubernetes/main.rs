@@ -156,6 +156,7 @@ const CASES: &[Grouped<Test>] = &[
     ("a_gateway_waits_a_minute_if_the_route_allows_it", gateways::backends::long_request, &[GATEWAYS]),
     ("a_gateway_keeps_web_sockets_through_changes", gateways::changes::web_sockets, &[GATEWAYS]),
     ("a_gateway_fails_no_request_during_changes", gateways::changes::under_load, &[GATEWAYS]),
+    ("one_field_runs_a_terminating_gateway", gateways::egress::one_field, &[GATEWAYS]),
     ("a_deleted_namespace_returns_from_s3", drill::from_the_docs, &[INSTALLATION]),
     ("an_operator_with_injected_faults_loses_nothing", interrupted::whole_life, &[INSTALLATION]),
     ("two_datacenters_answer_for_each_other", federation::two_datacenters, &[INSTALLATION]),

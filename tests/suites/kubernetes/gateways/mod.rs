@@ -6,6 +6,7 @@ pub mod benchmark;
 mod caller;
 pub mod changes;
 mod edge;
+pub mod egress;
 
 use std::net::IpAddr;
 
