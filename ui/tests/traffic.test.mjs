@@ -93,6 +93,7 @@ test("the map shows rates, failures, denials, the shares of a canary and missing
   assert.deepEqual(await view.cells("cart → billing"), ["1.5 req/s", "0%", "unknown"]);
   assert.deepEqual(await view.cells("cart → cache"), ["8 open", "–", "–"]);
   assert.match(await view.boxes.filter({ hasText: "api" }).textContent(), /v1 90%v2 10%/);
+  assert.match(await view.boxes.filter({ hasText: "ingress" }).textContent(), /gateway/);
   assert.match(await view.page.getByRole("list", { name: "Versions" }).textContent(), /v2 10%5 req\/s20% failed/);
   await view.page.getByText("lacks metrics from proxies of billing.").waitFor();
   await checkPage(view, "traffic", { all: true });

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use client::{Client, Error};
 use gateway_workload::{GatewayKind, registration};
+use kubernetes_catalog::identity::Identity;
 use kubernetes_catalog::{Instances, Step, deregistration, plan};
 use model::reserved::GATEWAY_NODE;
 
@@ -17,10 +18,7 @@ pub(super) async fn synchronize(
     wanted: Instances,
     known: &mut Option<Instances>,
 ) -> Result<Vec<(String, Error)>, Error> {
-    let present = match known.take() {
-        Some(present) => present,
-        None => read_instances(consul, GATEWAY_NODE, kind.as_str()).await?.0,
-    };
+    let present = take(consul, kind, known).await?;
     let mut refused = Vec::new();
     for step in plan(&wanted, &present, &BTreeSet::new()) {
         match step {
@@ -37,4 +35,29 @@ pub(super) async fn synchronize(
     }
     *known = refused.is_empty().then_some(wanted);
     Ok(refused)
+}
+
+/// Deregisters the pods that have none of these identities. Their Envoy then keeps its last
+/// configuration until new pods replace it, instead of following the removal of its config entries.
+pub(super) async fn retain(
+    consul: &Client,
+    kind: GatewayKind,
+    identities: &[Identity],
+    known: &mut Option<Instances>,
+) -> Result<(), Error> {
+    let present = take(consul, kind, known).await?;
+    let mut wanted = known.insert(present).clone();
+    wanted.retain(|_, instance| identities.iter().any(|it| it.service == instance.name));
+    synchronize(consul, kind, wanted, known).await.map(drop)
+}
+
+async fn take(
+    consul: &Client,
+    kind: GatewayKind,
+    known: &mut Option<Instances>,
+) -> Result<Instances, Error> {
+    match known.take() {
+        Some(present) => Ok(present),
+        None => Ok(read_instances(consul, GATEWAY_NODE, kind.as_str()).await?.0),
+    }
 }

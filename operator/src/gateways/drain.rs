@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use client::fetch::{Credential, Sent, UrlError, text};
-use gateway_workload::{ADMIN_PORT, RESERVED_PORTS};
+use gateway_workload::RESERVED_PORTS;
+use model::mesh_pod::ADMIN_PORT;
 use tokio::time::sleep;
 
 /// Time without any connection after which no caller is expected anymore.

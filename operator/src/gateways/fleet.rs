@@ -133,7 +133,12 @@ impl GatewayFleet {
         let claims = Claims::new(resources, cluster, claims).await?;
         let identities = match self.memory.identities.take() {
             Some((known, identities)) if known == claims => identities,
-            _ => Box::pin(claims.assign(resources, cluster, consul, self.kind)).await?,
+            _ => {
+                let new = Box::pin(claims.assign(resources, cluster, consul, self.kind)).await?;
+                Box::pin(catalog::retain(consul, self.kind, &new, &mut self.memory.instances))
+                    .await?;
+                new
+            }
         };
         self.memory.identities = Some((claims, identities.clone()));
         Ok(identities)

@@ -48,6 +48,9 @@ pub const WORKER: &str = "concord-worker";
 /// Port of a pod for connections of other proxies.
 pub const PORT: u16 = 15_008;
 
+/// Port of Envoy's admin interface on the loopback address of a gateway's pod.
+pub const ADMIN_PORT: u16 = 19_000;
+
 /// Port of the node proxies for metrics.
 pub const METRICS_PORT: u16 = 9102;
 

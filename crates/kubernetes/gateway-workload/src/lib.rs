@@ -18,5 +18,5 @@ mod workload;
 pub use instances::registration;
 pub use names::{FLEET_LABEL, PROGRAM, certificate_secret, object_name, token_secret};
 pub use objects::addresses;
-pub use pod::{ADMIN_PORT, CERTIFICATE_DIRECTORY, PodSettings, RESERVED_PORTS};
+pub use pod::{CERTIFICATE_DIRECTORY, PodSettings, RESERVED_PORTS};
 pub use workload::{GatewayKind, Workload};

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubernetes_catalog::envoy_metrics;
+use model::mesh_pod::ADMIN_PORT;
 use model::reserved::GATEWAY_NODE;
 use operator_api::Resources;
 use operator_api::objects::{labels, read_only_mount, selector, some, strings, volume};
@@ -18,8 +19,6 @@ use sidecar_injector::{InjectorSettings, parts};
 use crate::names::{IDENTITY_ANNOTATION, certificate_secret, token_secret};
 use crate::workload::{GatewayKind, Workload};
 
-/// Port of Envoy's admin interface on the loopback address.
-pub const ADMIN_PORT: u16 = 19_000;
 /// Ports that no listener of a gateway can have.
 pub const RESERVED_PORTS: [u16; 3] = [ADMIN_PORT, envoy_metrics::PORT, parts::PORT_READY];
 /// Directory in which Envoy finds the keys of the Secret [`certificate_secret`] as files.

@@ -11,11 +11,11 @@ use model::entry::{ServiceResolver, Subset, TerminatingGateway};
 use model::protection::{limit, setting};
 use model::{
     EntryKind, GatewayLink, Json, MergedProxy, PeerMeta, ProxySettings, WILDCARD,
-    merge_central_config, same_name,
+    merge_central_config, mesh_pod, same_name,
 };
 
 use crate::callers::{self, Callers};
-use crate::document::texts_bytes;
+use crate::document::{Instance, texts_bytes};
 use crate::envoy::{extension, inbound_tls};
 use crate::filters::Inbound;
 use crate::gateway::{self, Resolver};
@@ -119,6 +119,7 @@ pub(crate) fn targets<'s>(snapshot: &'s Snapshot<'_>, render: Render) -> Vec<Par
     services(snapshot, move |outside| {
         let target = |(name, subset): (&str, &Subset)| {
             let instances = snapshot.inputs.instances(&outside.instances(&subset.filter));
+            let instances = instances.iter().filter(|it| !exposes_admin_port(snapshot, it));
             let endpoints = targets::healthy(instances, false, subset.only_passing);
             let cluster = outside.resolver.cluster(snapshot, outside.server_name(name), endpoints);
             let protocol = outside.config.protocol.known();
@@ -126,6 +127,18 @@ pub(crate) fn targets<'s>(snapshot: &'s Snapshot<'_>, render: Render) -> Vec<Par
         };
         outside.resolver.all_subsets().filter_map(target).collect()
     })
+}
+
+/// Returns whether an instance can lead to the admin interface in the pod of a gateway, which shows
+/// the ACL token for all linked services. Any host name can resolve to a loopback address.
+fn exposes_admin_port(snapshot: &Snapshot<'_>, instance: &Instance) -> bool {
+    let meta = snapshot.proxy.service.meta.as_ref();
+    meta.is_some_and(|it| it.contains_key(mesh_pod::NAMESPACE))
+        && instance
+            .local
+            .as_ref()
+            .is_some_and(|it| i64::from(it.1) == i64::from(mesh_pod::ADMIN_PORT))
+        && !crate::direct::is_callable(snapshot, instance)
 }
 
 /// Returns the filters that enforce the intentions of the services.

@@ -28,6 +28,7 @@ pub fn one_field(environment: &Environment) -> Result<()> {
     replace_token(&site)?;
     check_intentions(kubectl)?;
     block_direct_connections(kubectl)?;
+    hide_admin_interface(kubectl)?;
     set_mesh(kubectl, &json!({"terminatingGateway": null}))?;
     wait_for("nothing is left of the gateway", CHANGED_MAX, || {
         let left = [
@@ -172,4 +173,21 @@ fn block_direct_connections(kubectl: &Kubectl) -> Result<()> {
     kubectl
         .run(&["delete", "networkpolicies", "-A", "--field-selector=metadata.name=no-egress"])
         .map(drop)
+}
+
+/// The author of an instance cannot lead the gateway to the interface that shows its token.
+fn hide_admin_interface(kubectl: &Kubectl) -> Result<()> {
+    let patch = json!({"spec": {"address": "127.0.0.1", "port": model::mesh_pod::ADMIN_PORT}});
+    kubectl.run(&[
+        "patch",
+        "consulexternalservice/ledger",
+        "--type=merge",
+        "-p",
+        &patch.to_string(),
+    ])?;
+    let failure = wait_for("the gateway leaves the database", CHANGED_MAX, || {
+        Ok(shell(kubectl, ALLOWED[0], CALL).err())
+    })?;
+    ensure!(!failure.to_string().contains("HTTP/1.1"), "Envoy responds: {failure}");
+    Ok(())
 }
