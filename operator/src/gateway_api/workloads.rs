@@ -120,8 +120,7 @@ impl Workloads {
                     &plan.identity,
                     settings,
                     plan.ports.clone(),
-                    &plan.labels,
-                    &plan.annotations,
+                    (&plan.labels, &plan.annotations),
                 ));
             }
         }

@@ -11,7 +11,7 @@ use super::*;
 fn workload(settings: &GatewayApi, port: u16, metadata: &[(&str, &str)]) -> Workload {
     let owner = OwnerReference { name: "edge".into(), ..Default::default() };
     let metadata = labels(metadata);
-    Workload::api("shop", owner, "edge", settings, [port].into(), &metadata, &metadata)
+    Workload::api("shop", owner, "edge", settings, [port].into(), (&metadata, &metadata))
 }
 
 fn template(workload: &Workload, accessor: &str) -> Value {

@@ -79,8 +79,7 @@ impl Workload {
         identity: &str,
         settings: &GatewayApi,
         ports: BTreeSet<u16>,
-        labels: &Labels,
-        annotations: &Labels,
+        (labels, annotations): (&Labels, &Labels),
     ) -> Self {
         let allowed = &settings.allowed_infrastructure_keys;
         Self {
