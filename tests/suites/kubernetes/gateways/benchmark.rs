@@ -9,10 +9,10 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::{Value, json};
 
 use super::caller::Answer;
-use super::edge::{EDGE, Edge, PLAIN, route, rule_to};
+use super::edge::{EDGE, Edge, GATEWAY_LABEL, PLAIN, route, rule_to};
 use crate::cluster::{READY_MAX, seconds};
 use crate::environment::Environment;
-use crate::kubectl::{text, wait_for};
+use crate::kubectl::wait_for;
 use crate::mesh::CHANGED_MAX;
 
 const ROUTES: usize = 1000;
@@ -29,7 +29,7 @@ const PROGRAMS: [(&str, &str, &str); 4] = [
     ("operator", "concord-system", "app.kubernetes.io/name=concord-operator"),
     ("server", "default", "app.kubernetes.io/component=server"),
     ("client agent", "default", "app.kubernetes.io/component=client"),
-    ("Envoy", EDGE, "gateway.networking.k8s.io/gateway-name"),
+    ("Envoy", EDGE, GATEWAY_LABEL),
 ];
 
 /// Runs the benchmark.
@@ -128,8 +128,7 @@ impl<'a> Benchmark<'a> {
     /// Records the resident memory of the largest process of each program, and its peak.
     fn record_memory(&self, size: &str) -> Result<()> {
         for (program, namespace, label) in PROGRAMS {
-            let pods = self.edge.kubectl.list(&["pods", "-n", namespace, "-l", label])?;
-            let processes = processes_of(&pods)?;
+            let processes = self.edge.processes(namespace, label)?;
             let largest = |field: &str| {
                 let all = processes.iter().filter_map(|id| tests::usage::memory_kb(*id, field));
                 all.max().map(|kb| kb / 1024).with_context(|| format!("no {program} runs"))
@@ -139,14 +138,4 @@ impl<'a> Benchmark<'a> {
         }
         Ok(())
     }
-}
-
-/// Returns the IDs of the processes in pods. The path of their cgroup contains the UID of the pod.
-fn processes_of(pods: &[Value]) -> Result<Vec<u32>> {
-    let id_in_pods = |entry: std::fs::DirEntry| {
-        let id: u32 = entry.file_name().to_str()?.parse().ok()?;
-        let cgroup = std::fs::read_to_string(entry.path().join("cgroup")).ok()?;
-        pods.iter().any(|pod| cgroup.contains(&text(pod, "/metadata/uid"))).then_some(id)
-    };
-    Ok(std::fs::read_dir("/proc")?.flatten().filter_map(id_in_pods).collect())
 }

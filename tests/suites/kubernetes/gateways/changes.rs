@@ -1,6 +1,7 @@
 //! Changes of routes, certificates, backends and gateway pods while clients keep calling.
 
 use std::collections::BTreeMap;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -9,7 +10,9 @@ use client::tls::TlsSettings;
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::edge::{BACKENDS, Backend, EDGE, Edge, PLAIN, replace_certificate, rule_to};
+use super::edge::{
+    BACKENDS, Backend, EDGE, Edge, GATEWAY_LABEL, PLAIN, replace_certificate, rule_to,
+};
 use crate::cluster::{READY_MAX, condition};
 use crate::environment::Environment;
 use crate::kubectl::wait_for;
@@ -120,10 +123,25 @@ pub fn web_sockets(environment: &Environment) -> Result<()> {
                 sockets.push((name, caller.web_socket().context(name)?));
             }
         }
+        let before = listener_changes(edge)?;
         change_other_routes(edge)?;
         change_certificate(edge)?;
+        // A replaced listener would only close its WebSockets minutes later, when its drain ends.
+        let after = listener_changes(edge)?;
+        ensure!(before == after, "Envoy has replaced listeners:\n{before}\n{after}");
         sockets.iter_mut().try_for_each(|(name, socket)| socket.check_echo().context(*name))
     })
+}
+
+/// Returns the counters of changed listeners from the admin interface of the Gateway.
+fn listener_changes(edge: &Edge<'_>) -> Result<String> {
+    let process = edge.processes(EDGE, GATEWAY_LABEL)?.pop().context("no gateway runs")?;
+    let output = Command::new("nsenter")
+        .args(["--net", &format!("--target={process}"), "curl", "--noproxy", "*", "-fsS"])
+        .arg("127.0.0.1:19000/stats?filter=listener_(modified%7Cremoved%7Cin_place_updated)")
+        .output()?;
+    ensure!(output.status.success() && !output.stdout.is_empty(), "{output:?}");
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Adds a route, points it to a missing Service and deletes it, for each backend.

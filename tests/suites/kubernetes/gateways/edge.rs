@@ -13,11 +13,13 @@ use tokio::runtime::Runtime;
 
 use super::caller::{Answer, Caller};
 use crate::environment::Environment;
-use crate::kubectl::{Kubectl, wait_for};
+use crate::kubectl::{Kubectl, text, wait_for};
 use crate::mesh::CHANGED_MAX;
 
 /// Name and namespace of the Gateway.
 pub const EDGE: &str = "edge";
+/// Label of the pods of all Gateways.
+pub const GATEWAY_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
 /// Domain of the routes. Each route has the host name `NAME.DOMAIN`.
 const DOMAIN: &str = "edge.example";
 
@@ -105,6 +107,17 @@ impl Edge<'_> {
     /// Returns a client for the host name of a route.
     pub fn caller(&self, route: &str) -> Caller<'_> {
         Caller::new(&self.runtime, self.address, format!("{route}.{DOMAIN}"))
+    }
+
+    /// Returns the IDs of the processes in pods. The path of a cgroup contains the UID of its pod.
+    pub fn processes(&self, namespace: &str, label: &str) -> Result<Vec<u32>> {
+        let pods = self.kubectl.list(&["pods", "-n", namespace, "-l", label])?;
+        let id_in_pods = |entry: std::fs::DirEntry| {
+            let id: u32 = entry.file_name().to_str()?.parse().ok()?;
+            let cgroup = read_to_string(entry.path().join("cgroup")).ok()?;
+            pods.iter().any(|pod| cgroup.contains(&text(pod, "/metadata/uid"))).then_some(id)
+        };
+        Ok(std::fs::read_dir("/proc")?.flatten().filter_map(id_in_pods).collect())
     }
 
     /// Starts backends with their routes and intentions, and waits until they respond.
