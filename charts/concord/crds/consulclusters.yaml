@@ -885,6 +885,81 @@ spec:
                   rule: '!has(self.primaryDatacenter) || !has(self.sharedWith)'
                 - message: 'spec.federation.primaryDatacenter cannot be changed: the keys would not fit'
                   rule: has(self.primaryDatacenter) == has(oldSelf.primaryDatacenter) && (!has(self.primaryDatacenter) || self.primaryDatacenter == oldSelf.primaryDatacenter)
+              gatewayAPI:
+                description: Gateways and routes of the Kubernetes Gateway API.
+                nullable: true
+                properties:
+                  allowedInfrastructureKeys:
+                    description: |-
+                      Keys of the labels and annotations that a Gateway can set in `spec.infrastructure`. A `*` at
+                      the end matches any text. Annotations without a prefix are always allowed.
+                    items:
+                      type: string
+                    type: array
+                  className:
+                    default: concord
+                    description: Name of the GatewayClass that the operator creates; empty for none.
+                    pattern: ^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)?$
+                    type: string
+                  enabled:
+                    default: false
+                    description: |-
+                      Runs Envoy for each Gateway whose class has the controller `concord.dev/gateway-controller`.
+                      Turning it off removes these gateways. Needs `spec.mesh.enabled`.
+                    type: boolean
+                  podTemplate:
+                    default: {}
+                    description: Changes to the pod template of all gateways.
+                    properties:
+                      metadata:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      spec:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                    type: object
+                  replicas:
+                    default: 2
+                    description: Number of pods of each gateway, unless its Deployment is scaled by something else.
+                    format: int32
+                    minimum: 1.0
+                    type: integer
+                  resources:
+                    default: {}
+                    description: Resource requests and limits of Envoy in each pod.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Limits.
+                        type: object
+                      requests:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Requests.
+                        type: object
+                    type: object
+                  serviceAnnotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations of the Service of each gateway, for example for a cloud load balancer.
+                    type: object
+                  serviceType:
+                    default: LoadBalancer
+                    description: Type of the Service of each gateway.
+                    enum:
+                    - ClusterIP
+                    - NodePort
+                    - LoadBalancer
+                    type: string
+                  trustedHops:
+                    default: 0
+                    description: Number of proxies in front of the gateways whose `X-Forwarded-For` is trusted.
+                    format: uint8
+                    maximum: 255.0
+                    minimum: 0.0
+                    type: integer
+                type: object
               gossip:
                 default:
                   encrypted: true
@@ -1053,7 +1128,7 @@ spec:
                     type: boolean
                   envoyImage:
                     default: docker.io/envoyproxy/envoy:distroless-v1.40.2
-                    description: 'Container image of Envoy, for pods with the annotation `concord.dev/proxy: envoy`.'
+                    description: 'Container image of Envoy, for gateways and pods with the annotation `concord.dev/proxy: envoy`.'
                     type: string
                   helperResources:
                     default: {}
@@ -1132,6 +1207,62 @@ spec:
                       - name
                       type: object
                     type: array
+                  terminatingGateway:
+                    description: Gateway through which the mesh calls services outside of it, such as managed databases.
+                    nullable: true
+                    properties:
+                      name:
+                        default: terminating-gateway
+                        description: |-
+                          Name of the gateway in the catalog, and of its config entry. Federated datacenters need
+                          different names.
+                        maxLength: 63
+                        pattern: ^[a-z0-9]([a-z0-9-]*[a-z0-9])?$
+                        type: string
+                      podTemplate:
+                        default: {}
+                        description: Changes to the pod template.
+                        properties:
+                          metadata:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          spec:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                        type: object
+                      replicas:
+                        default: 2
+                        description: Number of pods, unless the Deployment is scaled by something else.
+                        format: int32
+                        minimum: 1.0
+                        type: integer
+                      resources:
+                        default: {}
+                        description: Resource requests and limits of Envoy in each pod.
+                        properties:
+                          limits:
+                            additionalProperties:
+                              x-kubernetes-preserve-unknown-fields: true
+                            description: Limits.
+                            type: object
+                          requests:
+                            additionalProperties:
+                              x-kubernetes-preserve-unknown-fields: true
+                            description: Requests.
+                            type: object
+                        type: object
+                      services:
+                        description: |-
+                          Services in the catalog that the gateway represents. If the list is empty, you write the
+                          `terminating-gateway` config entry yourself, for example to set `CAFile`.
+                        items:
+                          pattern: ^[a-z0-9]([a-z0-9_-]*[a-z0-9])?$
+                          type: string
+                        type: array
+                    type: object
+                    x-kubernetes-validations:
+                    - message: the name cannot be changed; remove spec.mesh.terminatingGateway first
+                      rule: self.name == oldSelf.name
                 type: object
               metrics:
                 default:
@@ -1932,6 +2063,8 @@ spec:
               rule: '!has(self.teams) || !has(self.externalServers)'
             - message: spec.teams.login needs spec.acl.enabled
               rule: '!has(self.teams) || !self.teams.login || self.acl.enabled'
+            - message: spec.gatewayAPI needs spec.mesh.enabled; no namespace has to join the mesh
+              rule: '!has(self.gatewayAPI) || !self.gatewayAPI.enabled || self.mesh.enabled'
             - message: 'spec.mesh needs the client agents: set spec.client.enabled'
               rule: '!self.mesh.enabled || self.client.enabled'
             - message: spec.federation.primaryDatacenter must be another one than spec.datacenter
@@ -2080,6 +2213,28 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              gatewayAPI:
+                description: Support for the Gateway API, until it is turned off and its gateways are removed.
+                nullable: true
+                properties:
+                  kinds:
+                    description: Installed kinds with the version that the operator reads, such as `HTTPRoute/v1`.
+                    items:
+                      type: string
+                    type: array
+                  message:
+                    description: Cause and remedy, unless the phase is `Active`.
+                    type: string
+                  phase:
+                    description: Summary.
+                    enum:
+                    - Active
+                    - Waiting
+                    - Failed
+                    type: string
+                required:
+                - phase
+                type: object
               gossipKeySince:
                 description: Time of the last gossip key rotation, in RFC 3339 format.
                 nullable: true
@@ -2400,6 +2555,42 @@ spec:
                     description: Reason why the declaration is not applied completely.
                     nullable: true
                     type: string
+                type: object
+              terminatingGateway:
+                description: Terminating gateway, until it is removed.
+                nullable: true
+                properties:
+                  message:
+                    description: Cause and remedy of a problem.
+                    type: string
+                  ready:
+                    default: false
+                    description: True if a pod is ready and the config entry links the services.
+                    type: boolean
+                  services:
+                    description: Services that the gateway represents.
+                    items:
+                      description: Service behind the terminating gateway.
+                      properties:
+                        bypass:
+                          description: Direct connections from the namespaces of the mesh, to which no intention applies.
+                          enum:
+                          - Possible
+                          - Blocked
+                          - Unknown
+                          type: string
+                        message:
+                          description: Evidence for `bypass`.
+                          type: string
+                        name:
+                          description: Name of the service.
+                          type: string
+                      required:
+                      - bypass
+                      - message
+                      - name
+                      type: object
+                    type: array
                 type: object
               version:
                 default: ''
