@@ -6766,6 +6766,7 @@ rules:
   - tcproutes
   - tlsroutes
   - referencegrants
+  - backendtlspolicies
   verbs:
   - list
   - watch
@@ -6797,6 +6798,7 @@ rules:
   - tcproutes.gateway.networking.k8s.io
   - tlsroutes.gateway.networking.k8s.io
   - referencegrants.gateway.networking.k8s.io
+  - backendtlspolicies.gateway.networking.k8s.io
   resources:
   - customresourcedefinitions
   verbs:

@@ -419,6 +419,7 @@ cluster:
   - tcproutes
   - tlsroutes
   - referencegrants
+  - backendtlspolicies
   verbs:
   - list
   - watch
@@ -450,6 +451,7 @@ cluster:
   - tcproutes.gateway.networking.k8s.io
   - tlsroutes.gateway.networking.k8s.io
   - referencegrants.gateway.networking.k8s.io
+  - backendtlspolicies.gateway.networking.k8s.io
   resources:
   - customresourcedefinitions
   verbs:

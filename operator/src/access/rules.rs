@@ -99,7 +99,7 @@ pub fn cluster_rules() -> Vec<PolicyRule> {
 
 /// Returns the permissions for `spec.gatewayAPI`, which an operator for one namespace does not offer.
 fn gateway_resources() -> [PolicyRule; 5] {
-    let with_status = Kind::ALL.into_iter().filter(|kind| *kind != Kind::ReferenceGrant);
+    let with_status = Kind::ALL.into_iter().filter(|kind| kind.gets_status());
     let statuses = Vec::from_iter(with_status.map(|kind| format!("{}/status", kind.plural())));
     [
         rule(gateway_api::GROUP, &Kind::ALL.map(Kind::plural), &["list", "watch"]),

@@ -7,7 +7,8 @@ use kube::Resource;
 use kube::api::{Api, ApiResource};
 use kubernetes_gateway::Objects;
 use kubernetes_gateway::api::{
-    Gateway, GatewayClass, GrpcRoute, HttpRoute, ReferenceGrant, TcpRoute, TlsRoute,
+    BackendTlsPolicy, Gateway, GatewayClass, GrpcRoute, HttpRoute, ReferenceGrant, TcpRoute,
+    TlsRoute,
 };
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
@@ -26,6 +27,7 @@ pub(super) struct Watches {
     tcp_routes: Watch<TcpRoute>,
     tls_routes: Watch<TlsRoute>,
     grants: Watch<ReferenceGrant>,
+    tls_policies: Watch<BackendTlsPolicy>,
 }
 
 /// Watch of one kind with its version; `None` if the kind is not installed.
@@ -48,6 +50,7 @@ impl Watches {
             tcp_routes: reader.all(&mut self.tcp_routes).await?,
             tls_routes: reader.all(&mut self.tls_routes).await?,
             grants: reader.all(&mut self.grants).await?,
+            tls_policies: reader.all(&mut self.tls_policies).await?,
             namespaces: reader.ready(caches.namespaces()).await?.all(),
             services: reader.ready(caches.services()).await?.all(),
             slices: reader.ready(caches.slices()).await?.all(),

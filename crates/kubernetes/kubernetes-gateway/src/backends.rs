@@ -1,6 +1,7 @@
 //! Resolution of references to backends.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use kubernetes_catalog::Instances;
@@ -12,11 +13,12 @@ use model::{WILDCARD, gateway_endpoints, reserved};
 use operator_api::multi_cluster;
 
 use crate::api::reference::{CONCORD_GROUP, GroupKind, ObjectRef, SERVICE};
-use crate::api::{Kind, name_of};
+use crate::api::{BackendTlsPolicy, Kind, name_of};
 use crate::endpoints::{Endpoints, Network};
 use crate::grants::Grants;
 use crate::input::{Context, Objects};
 use crate::problem::{Problem, Reason};
+use crate::tls_policies;
 
 const SERVICE_IMPORT: GroupKind<'static> = (multi_cluster::GROUP, "ServiceImport");
 const MESH_SERVICE: GroupKind<'static> = (CONCORD_GROUP, "MeshService");
@@ -58,6 +60,7 @@ pub(crate) struct References {
 pub(crate) struct Backends<'a> {
     context: &'a Context<'a>,
     grants: &'a Grants<'a>,
+    tls_policies: &'a [Arc<BackendTlsPolicy>],
     services: HashMap<(&'a str, &'a str), &'a Service>,
     routed: HashMap<(&'a str, &'a str), &'a ServiceRoute>,
     network: Network<'a>,
@@ -74,6 +77,7 @@ impl<'a> Backends<'a> {
         Self {
             context,
             grants,
+            tls_policies: &objects.tls_policies,
             services: objects.services.iter().map(|it| (name_of(&it.metadata), &**it)).collect(),
             routed: context.mesh.routes().map(|it| ((&*it.namespace, &*it.name), it)).collect(),
             network: Network::new(objects, context.mesh),
@@ -97,6 +101,12 @@ impl<'a> Backends<'a> {
     ) -> Result<Backend, Problem> {
         let kind = to.kind_or(SERVICE);
         let target = self.grants.follow(route, namespace, kind, to);
+        // A policy for a Service can name one of its ports.
+        if kind != SERVICE
+            && let Ok(target) = &target
+        {
+            tls_policies::check(self.tls_policies, kind, target, None)?;
+        }
         match kind {
             SERVICE => self.service(route, &target?, to.port, found),
             SERVICE_IMPORT => {
@@ -141,7 +151,7 @@ impl<'a> Backends<'a> {
     fn service(
         &mut self,
         route: Kind,
-        (namespace, name): &ObjectName,
+        target @ (namespace, name): &ObjectName,
         number: Option<u16>,
         found: &mut References,
     ) -> Result<Backend, Problem> {
@@ -159,6 +169,7 @@ impl<'a> Backends<'a> {
         let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
         let port = ports.find(|it| it.port == i32::from(number) && is_tcp(it.protocol.as_deref()));
         let port = port.ok_or_else(|| missing(&format!("has no TCP port {number}")))?;
+        tls_policies::check(self.tls_policies, SERVICE, target, port.name.as_deref())?;
         let protocol =
             protocol(route, port).map_err(|text| problem(Reason::UnsupportedProtocol, text))?;
         if let Some(routed) = self.routed.get(&key)

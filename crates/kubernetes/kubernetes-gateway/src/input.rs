@@ -11,7 +11,8 @@ use kubernetes_catalog::teams::Roster;
 
 use crate::api::route::Route;
 use crate::api::{
-    Gateway, GatewayClass, GrpcRoute, HttpRoute, Kind, ReferenceGrant, TcpRoute, TlsRoute,
+    BackendTlsPolicy, Gateway, GatewayClass, GrpcRoute, HttpRoute, Kind, ReferenceGrant, TcpRoute,
+    TlsRoute,
 };
 use crate::certificate::{Certificate, InvalidCertificate};
 use crate::class;
@@ -35,6 +36,8 @@ pub struct Objects {
     pub tls_routes: Vec<Arc<TlsRoute>>,
     /// Grants for references between namespaces.
     pub grants: Vec<Arc<ReferenceGrant>>,
+    /// Policies that demand TLS to backends.
+    pub tls_policies: Vec<Arc<BackendTlsPolicy>>,
     /// Namespaces, with their labels.
     pub namespaces: Vec<Arc<Namespace>>,
     /// Services, with their type, addresses and ports.

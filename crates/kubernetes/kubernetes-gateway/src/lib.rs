@@ -24,6 +24,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tls_policies;
 mod translation;
 
 pub use certificate::{Certificate, InvalidCertificate};

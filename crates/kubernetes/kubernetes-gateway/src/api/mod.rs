@@ -18,7 +18,7 @@ use serde::Deserialize;
 
 use self::gateway::{ClassSpec, GatewaySpec};
 pub(crate) use self::object::{Object, Parsed, name_of};
-use self::reference::GrantSpec;
+use self::reference::{GrantSpec, PolicySpec};
 use self::route::Route;
 use self::status::{ClassStatus, GatewayStatus};
 
@@ -32,7 +32,7 @@ macro_rules! kinds {
         }
 
         impl Kind {
-            /// All supported kinds.
+            /// All kinds that a translation reads.
             pub const ALL: [Self; [$($name),+].len()] = [$(Self::$kind),+];
 
             /// Returns the name in manifests.
@@ -99,6 +99,16 @@ kinds! {
     TlsRoute(Route) = "TLSRoute", "tlsroutes", NamespaceResourceScope;
     /// Permission for other namespaces to refer to objects.
     ReferenceGrant(Object<GrantSpec, ()>) = "ReferenceGrant", "referencegrants", NamespaceResourceScope;
+    /// Demand for TLS to backends. It is not supported, and closes these backends.
+    BackendTlsPolicy(Object<PolicySpec, ()>) = "BackendTLSPolicy", "backendtlspolicies", NamespaceResourceScope;
+}
+
+impl Kind {
+    /// Returns whether this controller writes the status of the kind.
+    #[must_use]
+    pub fn gets_status(self) -> bool {
+        !matches!(self, Self::ReferenceGrant | Self::BackendTlsPolicy)
+    }
 }
 
 impl Gateway {

@@ -40,6 +40,15 @@ impl ObjectRef {
     }
 }
 
+/// Targets of a policy, in its own namespace.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct PolicySpec {
+    pub target_refs: Vec<ObjectRef>,
+    /// Only target in the version `v1alpha2`.
+    pub target_ref: Option<ObjectRef>,
+}
+
 /// Spec of a `ReferenceGrant`. An unknown field could narrow the grant, and is therefore a defect.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]

@@ -47,6 +47,29 @@ fn an_invalid_backend_keeps_its_share() {
 }
 
 #[test]
+fn a_backend_with_a_tls_policy_gets_no_plain_text() {
+    let service = "group: '', kind: Service, name: web";
+    let machine = "group: concord.dev, kind: CatalogService, name: team-shop--db";
+    for (namespace, spec, backend, is_closed) in [
+        ("shop", format!("targetRefs: [{{{service}}}]"), service, true),
+        ("shop", format!("targetRef: {{{service}, sectionName: main}}"), service, true),
+        ("shop", format!("targetRefs: [{{{machine}}}]"), machine, true),
+        ("shop", "targetRefs: 7".to_owned(), service, true),
+        ("shop", format!("targetRefs: [{{{service}, sectionName: admin}}]"), service, false),
+        ("shop", format!("targetRefs: [{{{machine}}}]"), service, false),
+        ("bank", format!("targetRefs: [{{{service}, namespace: shop}}]"), service, false),
+    ] {
+        let mut world = World::new();
+        world.set("Service shop/web", "spec: {ports: [{name: main, port: 80}]}");
+        world.set(&format!("BackendTLSPolicy {namespace}/tls"), &format!("spec: {{{spec}}}"));
+        let rules = world.rules(&format!("[{{backendRefs: [{{{backend}, port: 80}}]}}]"));
+        assert_eq!(rules[0].services[0].kind == BackendKind::Invalid, is_closed, "{spec}");
+        let expected = if is_closed { "ResolvedRefs=False/UnsupportedProtocol" } else { "" };
+        assert_eq!(world.route_problems(ROUTE), expected);
+    }
+}
+
+#[test]
 fn an_import_leads_to_its_derived_service() {
     let mut world = World::new();
     let derived = cluster_set::objects::service_name(&cluster_set::Key::new("shop", "web"));

@@ -97,6 +97,7 @@ impl World {
             tcp_routes: self.list("TCPRoute"),
             tls_routes: self.list("TLSRoute"),
             grants: self.list("ReferenceGrant"),
+            tls_policies: self.list("BackendTLSPolicy"),
             namespaces: self.list("Namespace"),
             services: self.list("Service"),
             slices: self.list("EndpointSlice"),
