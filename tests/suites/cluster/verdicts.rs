@@ -96,9 +96,10 @@ fn a_wiped_server_in_a_second_cluster_is_no_voter_of_the_first() {
         "-node-id={}",
         old.get_json("/v1/agent/self")["Config"]["NodeID"].as_str().expect("an ID")
     );
+    // At the old address, the first cluster could fill the server before the second one forms.
+    let mut wiped = Agent::server(&program, &["-node=n3", &id]);
     old.kill();
-    let wiped =
-        Agent::start_at(&program, old.address(), &["-server", "-bootstrap", "-node=n3", &id]);
+    wiped.restart_at(old.address());
     wiped.wait_for_leader();
     wiped.put(&format!("/v1/agent/join/{}", cluster.servers[0].address()), "");
     let separate = "critical*separate clusters: n1, n2; n3";
