@@ -28,8 +28,11 @@ impl Certificates {
         wanted: &BTreeSet<ObjectName>,
         poll: bool,
     ) -> kube::Result<()> {
-        let requests = Vec::from_iter(self.due(wanted, poll).into_iter().map(|it| read(kube, it)));
-        self.contents.extend(send_all(requests).await?);
+        // A failure keeps the results of the earlier batches.
+        for batch in self.due(wanted, poll).chunks(REQUESTS_MAX) {
+            let requests = Vec::from_iter(batch.iter().map(|name| read(kube, name.clone())));
+            self.contents.extend(send_all(requests).await?);
+        }
         Ok(())
     }
 

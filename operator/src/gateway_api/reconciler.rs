@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use gateway_workload::{CERTIFICATE_DIRECTORY, RESERVED_PORTS};
 use kube::ResourceExt as _;
 use kubernetes_catalog::identity::Owners;
 use kubernetes_catalog::mesh_index::ObjectName;
 use kubernetes_gateway::api::Kind;
-use kubernetes_gateway::{Context, Objects, Observed, Translation, translate};
+use kubernetes_gateway::{Context, Objects, Observed, StatusUpdate, Translation, translate};
 use model::EntryKind;
 use operator_api::ConsulCluster;
 use tokio::sync::mpsc;
@@ -72,6 +73,7 @@ impl Reconciler {
         poll: bool,
     ) -> Result<(), GatewayError> {
         let (kube, settings) = (self.resources.client.clone(), cluster.spec.enabled_gateway_api());
+        let start = Instant::now();
         let known = self.servers.take();
         let poll = poll || known.is_none();
         let mut servers = match known {
@@ -94,7 +96,8 @@ impl Reconciler {
         }
         self.certificates.update(&kube, &objects.secrets(&name_of(cluster)), poll).await?;
         let translation = Box::pin(self.translate(cluster, &objects, &servers)).await?;
-        let has_more = Box::pin(self.apply(cluster, &objects, &translation, &mut servers)).await?;
+        let updates = Box::pin(self.apply(cluster, &objects, &translation, &mut servers)).await?;
+        let has_more = self.statuses.write(&kube, &self.installed, &updates, start.elapsed()).await;
         if has_more {
             self.wake.try_send(()).ok();
         }
@@ -167,14 +170,14 @@ impl Reconciler {
         Ok(claimed.into_iter().map(|(name, it)| (name, check(it.service))).collect())
     }
 
-    /// Writes each object before those that refer to it. Returns whether statuses remain to be written.
+    /// Writes each object before its users. Returns the statuses that have changed.
     async fn apply(
         &mut self,
         cluster: &ConsulCluster,
         objects: &Objects,
         translation: &Translation,
         servers: &mut Servers,
-    ) -> Result<bool, GatewayError> {
+    ) -> Result<Vec<StatusUpdate>, GatewayError> {
         let Servers { consul, observer, entries, endpoints } = servers;
         self.workloads.copy_certificates(objects, translation).await;
         endpoints.register(consul, &translation.endpoints).await?;
@@ -183,7 +186,7 @@ impl Reconciler {
         endpoints.prune(consul, &translation.endpoints, &backends).await?;
         let gateways =
             Box::pin(self.workloads.apply(cluster, consul, translation, entries)).await?;
-        let updates = observer.with_view(|view| {
+        Ok(observer.with_view(|view| {
             let observed = Observed {
                 gateways: &gateways,
                 unwritten: &entries.refusals(),
@@ -192,7 +195,6 @@ impl Reconciler {
                 now: &format!("{:.0}", jiff::Timestamp::now()),
             };
             translation.statuses(objects, &observed)
-        });
-        Ok(self.statuses.write(&self.resources.client, &self.installed, &updates).await)
+        }))
     }
 }

@@ -1,6 +1,7 @@
 //! Writes the statuses of classes, Gateways and routes.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use kube::Client;
@@ -34,13 +35,14 @@ impl StatusWriter {
         }
     }
 
-    /// Writes one batch, so that many statuses do not delay a change of the traffic. Returns whether
-    /// updates remain.
+    /// Writes batches until `budget` has passed, so that many statuses do not hold up a change of the
+    /// traffic. Returns whether updates remain.
     pub(super) async fn write(
         &mut self,
         kube: &Client,
         installed: &Installed,
         updates: &[StatusUpdate],
+        budget: Duration,
     ) -> bool {
         let (earlier, mut due) = (std::mem::take(&mut self.sent), Vec::new());
         for update in updates {
@@ -51,11 +53,27 @@ impl StatusWriter {
                 due.push((attempt, update));
             }
         }
-        let has_more = due.len() > REQUESTS_MAX;
-        due.truncate(REQUESTS_MAX);
+        // The oldest change comes first, so that objects that change often cannot starve others.
+        due.sort_by_cached_key(|(_, it)| it.resource_version.as_ref()?.parse::<u64>().ok());
+        let (start, mut batches) = (Instant::now(), due.chunks(REQUESTS_MAX));
+        for batch in batches.by_ref() {
+            self.write_batch(kube, installed, batch).await;
+            if start.elapsed() > budget {
+                break;
+            }
+        }
+        batches.next().is_some()
+    }
+
+    async fn write_batch(
+        &mut self,
+        kube: &Client,
+        installed: &Installed,
+        due: &[(Attempt, &StatusUpdate)],
+    ) {
         let requests = Vec::from_iter(due.iter().map(|(_, it)| send(kube, installed, it)));
         let results = join_all(requests).await;
-        for ((attempt, update), result) in due.into_iter().zip(results) {
+        for ((attempt, update), result) in due.iter().zip(results) {
             if let Err(error) = result {
                 let StatusUpdate { kind, namespace, name, .. } = update;
                 let cause = error_message(&error);
@@ -67,9 +85,8 @@ impl StatusWriter {
                 );
                 self.failed.push(attempt.clone());
             }
-            self.sent.insert(attempt);
+            self.sent.insert(attempt.clone());
         }
-        has_more
     }
 }
 
