@@ -30,7 +30,6 @@ pub fn pods(environment: &Environment) -> Result<()> {
 /// A route leads to the healthy instances of a catalog service, but not from any namespace.
 pub fn machine(environment: &Environment) -> Result<()> {
     let site = Site { environment, namespace: "default" };
-    site.prepare()?;
     Edge::test(environment, |edge| {
         edge.kubectl.apply(&file("machine.yaml")?)?;
         let pod = ["-n", PLAIN.namespace, "pod/machine"];

@@ -19,7 +19,6 @@ const CALL: &str = "timeout 30 wget -q -O - http://ledger.virtual.consul:8080/cg
 /// One field lets intentions decide which pods reach a database outside of the mesh.
 pub fn one_field(environment: &Environment) -> Result<()> {
     let (kubectl, site) = (&environment.kubectl, Site { environment, namespace: "default" });
-    site.prepare()?;
     create_services(environment)?;
     set_mesh(kubectl, &json!({"terminatingGateway": {"services": ["ledger"]}}))?;
     wait_for_bypass(kubectl, "Possible")?;

@@ -15,10 +15,12 @@ use anyhow::{Result, ensure};
 use crate::cluster::{READY_MAX, condition};
 use crate::environment::Environment;
 use crate::kubectl::{Kubectl, text, wait_for};
+use crate::site::Site;
 
 /// Creates the cluster of the group, and waits for its GatewayClass.
 pub fn cluster(environment: &Environment) -> Result<()> {
     crate::matrix::cluster(environment)?;
+    Site { environment, namespace: "default" }.prepare()?;
     wait_for("an accepted GatewayClass", READY_MAX, || {
         let class = environment.kubectl.get(&["gatewayclass/concord"])?;
         Ok(condition(&class, "Accepted").then_some(()))
