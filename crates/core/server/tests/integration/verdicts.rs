@@ -5,10 +5,11 @@ use std::time::Duration;
 use model::{ConfigEntry, EntryKind};
 use serde_json::{Value, json};
 use server::acl::Caller;
-use server::request::{MeshWrite, Query, Rows, UiQuery};
+use server::request::{Query, Rows, UiQuery};
 use verdict::sync::{SyncFailure, SyncReport, SyncReports};
 use verdict::{Health, ServiceHealth, Severity};
 
+use crate::chains::put_unchecked;
 use crate::common::{Fixture, health};
 
 fn register(fixture: &mut Fixture, node: &str, service: &Value, status: &str) {
@@ -32,7 +33,7 @@ fn deploy(fixture: &mut Fixture, node: &str, name: &str, version: &str, status: 
 
 fn put(fixture: &mut Fixture, kind: EntryKind, name: &str, fields: &Value) {
     let entry = ConfigEntry::from_fields(kind, name, fields).expect("an entry");
-    fixture.write(&MeshWrite::PutEntry { entry, cas: None }.into()).expect("valid");
+    put_unchecked(fixture, entry);
 }
 
 /// Sends a share of the calls to version 2.
