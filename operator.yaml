@@ -6771,6 +6771,13 @@ rules:
   - list
   - watch
 - apiGroups:
+  - consul.hashicorp.com
+  resources:
+  - gatewaypolicies
+  verbs:
+  - list
+  - watch
+- apiGroups:
   - gateway.networking.k8s.io
   resources:
   - gatewayclasses/status
@@ -6799,6 +6806,7 @@ rules:
   - tlsroutes.gateway.networking.k8s.io
   - referencegrants.gateway.networking.k8s.io
   - backendtlspolicies.gateway.networking.k8s.io
+  - gatewaypolicies.consul.hashicorp.com
   resources:
   - customresourcedefinitions
   verbs:

@@ -424,6 +424,13 @@ cluster:
   - list
   - watch
 - apiGroups:
+  - consul.hashicorp.com
+  resources:
+  - gatewaypolicies
+  verbs:
+  - list
+  - watch
+- apiGroups:
   - gateway.networking.k8s.io
   resources:
   - gatewayclasses/status
@@ -452,6 +459,7 @@ cluster:
   - tlsroutes.gateway.networking.k8s.io
   - referencegrants.gateway.networking.k8s.io
   - backendtlspolicies.gateway.networking.k8s.io
+  - gatewaypolicies.consul.hashicorp.com
   resources:
   - customresourcedefinitions
   verbs:

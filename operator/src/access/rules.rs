@@ -98,11 +98,16 @@ pub fn cluster_rules() -> Vec<PolicyRule> {
 }
 
 /// Returns the permissions for `spec.gatewayAPI`, which an operator for one namespace does not offer.
-fn gateway_resources() -> [PolicyRule; 5] {
+fn gateway_resources() -> [PolicyRule; 6] {
+    let watch = |group: &str| {
+        let kinds = Kind::ALL.into_iter().filter(|kind| kind.group() == group);
+        rule(group, &Vec::from_iter(kinds.map(Kind::plural)), &["list", "watch"])
+    };
     let with_status = Kind::ALL.into_iter().filter(|kind| kind.gets_status());
     let statuses = Vec::from_iter(with_status.map(|kind| format!("{}/status", kind.plural())));
     [
-        rule(gateway_api::GROUP, &Kind::ALL.map(Kind::plural), &["list", "watch"]),
+        watch(gateway_api::GROUP),
+        watch(Kind::GatewayPolicy.group()),
         rule(gateway_api::GROUP, &statuses, &["patch"]),
         rule(gateway_api::GROUP, &[Kind::GatewayClass.plural()], &["get", "create"]),
         only_for(

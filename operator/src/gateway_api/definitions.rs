@@ -11,7 +11,7 @@ use kube::api::{Api, ApiResource, GroupVersionKind, ObjectMeta};
 use kube::core::DynamicResourceScope;
 use kube::runtime::watcher::Config;
 use kube::{Client, Resource};
-use kubernetes_gateway::api::{GROUP, Kind};
+use kubernetes_gateway::api::Kind;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
@@ -25,7 +25,7 @@ pub(super) type Installed = BTreeMap<Kind, ApiResource>;
 
 /// Returns the name of the definition of a kind.
 pub(crate) fn definition_name(kind: Kind) -> String {
-    format!("{}.{GROUP}", kind.plural())
+    format!("{}.{}", kind.plural(), kind.group())
 }
 
 /// Definition without its large schemas.
@@ -73,7 +73,7 @@ impl Definitions {
         let mut installed = Installed::new();
         for (kind, definition) in &self.0 {
             if let Some(version) = definition.values().await?.values().flatten().next() {
-                let name = GroupVersionKind::gvk(GROUP, version, kind.as_str());
+                let name = GroupVersionKind::gvk(kind.group(), version, kind.as_str());
                 installed.insert(*kind, ApiResource::from_gvk_with_plural(&name, kind.plural()));
             }
         }

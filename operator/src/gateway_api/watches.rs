@@ -7,8 +7,8 @@ use kube::Resource;
 use kube::api::{Api, ApiResource};
 use kubernetes_gateway::Objects;
 use kubernetes_gateway::api::{
-    BackendTlsPolicy, Gateway, GatewayClass, GrpcRoute, HttpRoute, ReferenceGrant, TcpRoute,
-    TlsRoute,
+    BackendTlsPolicy, Gateway, GatewayClass, GatewayPolicy, GrpcRoute, HttpRoute, ReferenceGrant,
+    TcpRoute, TlsRoute,
 };
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
@@ -28,6 +28,7 @@ pub(super) struct Watches {
     tls_routes: Watch<TlsRoute>,
     grants: Watch<ReferenceGrant>,
     tls_policies: Watch<BackendTlsPolicy>,
+    jwt_policies: Watch<GatewayPolicy>,
 }
 
 /// Watch of one kind with its version; `None` if the kind is not installed.
@@ -51,6 +52,7 @@ impl Watches {
             tls_routes: reader.all(&mut self.tls_routes).await?,
             grants: reader.all(&mut self.grants).await?,
             tls_policies: reader.all(&mut self.tls_policies).await?,
+            jwt_policies: reader.all(&mut self.jwt_policies).await?,
             namespaces: reader.ready(caches.namespaces()).await?.all(),
             services: reader.ready(caches.services()).await?.all(),
             slices: reader.ready(caches.slices()).await?.all(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::entry::{ApiGateway, FileSystemCertificate};
 use model::{ConfigEntry, TextMap};
 
-use crate::api::{Gateway, Kind};
+use crate::api::{Gateway, GatewayPolicy, Kind};
 use crate::certificate::Certificate;
 use crate::grants::Grants;
 use crate::input::Context;
@@ -46,11 +46,13 @@ impl GatewayReport {
     pub(crate) fn new(
         gateway: &Arc<Gateway>,
         class: &Result<(), Problem>,
+        policies: &[Arc<GatewayPolicy>],
         grants: &Grants<'_>,
         context: &Context<'_>,
     ) -> Self {
         let specs = gateway.0.spec.listeners.iter();
-        let listeners = Vec::from_iter(specs.map(|it| Listener::new(it, gateway, grants, context)));
+        let listeners =
+            Vec::from_iter(specs.map(|it| Listener::new(it, gateway, policies, grants, context)));
         let identity = class.clone().and_then(|()| accept(gateway, &listeners, context));
         let mut report =
             Self { gateway: Arc::clone(gateway), identity, listeners, entries: Vec::new() };

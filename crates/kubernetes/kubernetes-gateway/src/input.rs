@@ -11,8 +11,8 @@ use kubernetes_catalog::teams::Roster;
 
 use crate::api::route::Route;
 use crate::api::{
-    BackendTlsPolicy, Gateway, GatewayClass, GrpcRoute, HttpRoute, Kind, ReferenceGrant, TcpRoute,
-    TlsRoute,
+    BackendTlsPolicy, Gateway, GatewayClass, GatewayPolicy, GrpcRoute, HttpRoute, Kind,
+    ReferenceGrant, TcpRoute, TlsRoute,
 };
 use crate::certificate::{Certificate, InvalidCertificate};
 use crate::class;
@@ -38,6 +38,8 @@ pub struct Objects {
     pub grants: Vec<Arc<ReferenceGrant>>,
     /// Policies that demand TLS to backends.
     pub tls_policies: Vec<Arc<BackendTlsPolicy>>,
+    /// Policies of consul-k8s that demand a JWT.
+    pub jwt_policies: Vec<Arc<GatewayPolicy>>,
     /// Namespaces, with their labels.
     pub namespaces: Vec<Arc<Namespace>>,
     /// Services, with their type, addresses and ports.

@@ -15,6 +15,7 @@ mod endpoints;
 mod gateway;
 mod grants;
 mod input;
+mod jwt_policies;
 mod listener;
 mod mesh;
 mod names;

@@ -1,6 +1,7 @@
 //! Listeners of a Gateway: their validity, their conflicts, and the routes that they allow.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kube::core::{Selector, SelectorExt as _};
 use kubernetes_catalog::mesh_index::ObjectName;
@@ -9,12 +10,12 @@ use model::{EntryKind, TextMap, canonical_host};
 
 use crate::api::gateway::{FromNamespaces, ListenerSpec, Protocol};
 use crate::api::reference::ObjectRef;
-use crate::api::{GROUP, Gateway, Kind, Parsed};
+use crate::api::{GROUP, Gateway, GatewayPolicy, Kind, Parsed};
 use crate::certificate::Certificate;
 use crate::grants::Grants;
 use crate::input::Context;
 use crate::problem::{Problem, Reason, unsupported_fields};
-use crate::{names, tls};
+use crate::{jwt_policies, names, tls};
 
 /// Decisions about a listener.
 pub(crate) struct Listener {
@@ -31,6 +32,8 @@ pub(crate) struct Listener {
     pub attached_routes: usize,
     /// Server names whose connections already have a route.
     pub taken_hosts: BTreeSet<String>,
+    /// It can have its port and host name, even if its other settings are refused.
+    has_address: bool,
     /// Selector of the namespaces of routes, if it is valid.
     selector: Option<Selector>,
     /// TLS settings without the certificates.
@@ -41,10 +44,12 @@ impl Listener {
     pub(crate) fn new(
         spec: &ListenerSpec,
         gateway: &Gateway,
+        policies: &[Arc<GatewayPolicy>],
         grants: &Grants<'_>,
         context: &Context<'_>,
     ) -> Self {
         let selector = spec.allowed_routes.namespaces.selector.clone();
+        let address = check_address(spec, gateway, context);
         let mut listener = Self {
             spec: spec.clone(),
             refusal: None,
@@ -54,10 +59,14 @@ impl Listener {
             certificates: Vec::new(),
             attached_routes: 0,
             taken_hosts: BTreeSet::new(),
+            has_address: address.is_ok(),
             selector: selector.and_then(|it| it.try_into().ok()),
             tls: ListenerTls::default(),
         };
-        listener.refusal = listener.accept(gateway, context).err();
+        listener.refusal = address
+            .and_then(|()| listener.accept(gateway))
+            .and_then(|()| jwt_policies::check(policies, gateway, &spec.name))
+            .err();
         for reference in spec.termination().iter().flat_map(|tls| &tls.certificate_refs) {
             match certificate(reference, gateway, grants, context) {
                 Ok(found) if listener.certificates.contains(&found) => {}
@@ -73,19 +82,10 @@ impl Listener {
         listener
     }
 
-    /// Validates everything but the references, and reads the TLS options.
-    fn accept(&mut self, gateway: &Gateway, context: &Context<'_>) -> Result<(), Problem> {
+    /// Validates everything but the address and the references, and reads the TLS options.
+    fn accept(&mut self, gateway: &Gateway) -> Result<(), Problem> {
         let spec = &self.spec;
         let unsupported = |message: &str| Err(Reason::UnsupportedValue.because(message));
-        if spec.protocol == Protocol::Unsupported {
-            let message = "the protocol is not supported; use HTTP, HTTPS, TLS or TCP";
-            return Err(Reason::UnsupportedProtocol.because(message));
-        }
-        if context.reserved_ports.contains(&spec.port) {
-            let message = format!("the gateway's pods need the port {}; use another", spec.port);
-            return Err(Reason::PortUnavailable.because(message));
-        }
-        gateway.0.spec.listeners.iter().try_for_each(|other| check_distinct(spec, other))?;
         let from = spec.allowed_routes.namespaces.from;
         if from == FromNamespaces::Unsupported
             || from == FromNamespaces::Selector && self.selector.is_none()
@@ -168,7 +168,8 @@ impl Listener {
             }
     }
 
-    /// Returns the listener for the entry of its Gateway; `None` if it is not accepted.
+    /// Returns the listener for the entry of its Gateway; `None` if it cannot have its address. A
+    /// listener with refused settings has no routes there, and keeps its hosts from wider listeners.
     pub(crate) fn in_entry(&self, datacenter: &str, gateway: &ObjectName) -> Option<ApiListener> {
         let protocol = match self.spec.protocol {
             Protocol::Http | Protocol::Https => ListenerProtocol::Http,
@@ -184,7 +185,7 @@ impl Listener {
             name: names::certificate(datacenter, gateway, &file),
             section_name: String::new(),
         }));
-        self.refusal.is_none().then(|| ApiListener {
+        self.has_address.then(|| ApiListener {
             name: names::listener(&self.spec.name),
             hostname: self.spec.hostname.clone(),
             port: self.spec.port.into(),
@@ -193,6 +194,23 @@ impl Listener {
             ..ApiListener::default()
         })
     }
+}
+
+/// Fails if a listener cannot have its protocol, port and host name.
+fn check_address(
+    spec: &ListenerSpec,
+    gateway: &Gateway,
+    context: &Context<'_>,
+) -> Result<(), Problem> {
+    if spec.protocol == Protocol::Unsupported {
+        let message = "the protocol is not supported; use HTTP, HTTPS, TLS or TCP";
+        return Err(Reason::UnsupportedProtocol.because(message));
+    }
+    if context.reserved_ports.contains(&spec.port) {
+        let message = format!("the gateway's pods need the port {}; use another", spec.port);
+        return Err(Reason::PortUnavailable.because(message));
+    }
+    gateway.0.spec.listeners.iter().try_for_each(|other| check_distinct(spec, other))
 }
 
 /// Fails if traffic can match both listeners. The API forbids choosing one of them.

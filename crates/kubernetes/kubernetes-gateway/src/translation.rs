@@ -37,7 +37,8 @@ pub fn translate(objects: &Objects, context: &Context<'_>) -> Translation {
     let grants = Grants::new(&objects.grants);
     let reports = BTreeMap::from_iter(objects.gateways.iter().filter_map(|gateway| {
         let class = classes.get(&gateway.0.spec.gateway_class_name)?;
-        Some((gateway.0.key(), GatewayReport::new(gateway, class, &grants, context)))
+        let report = GatewayReport::new(gateway, class, &objects.jwt_policies, &grants, context);
+        Some((gateway.0.key(), report))
     }));
     if reports.is_empty() {
         return Translation { classes, ..Translation::default() };

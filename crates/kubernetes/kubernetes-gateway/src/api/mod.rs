@@ -62,7 +62,7 @@ macro_rules! kinds {
             }
 
             fn group((): &()) -> Cow<'_, str> {
-                GROUP.into()
+                Kind::$kind.group().into()
             }
 
             fn version((): &()) -> Cow<'_, str> {
@@ -101,13 +101,21 @@ kinds! {
     ReferenceGrant(Object<GrantSpec, ()>) = "ReferenceGrant", "referencegrants", NamespaceResourceScope;
     /// Demand for TLS to backends. It is not supported, and closes these backends.
     BackendTlsPolicy(Object<PolicySpec, ()>) = "BackendTLSPolicy", "backendtlspolicies", NamespaceResourceScope;
+    /// Demand of consul-k8s for a JWT on listeners. It is not supported, and closes these listeners.
+    GatewayPolicy(Object<PolicySpec, ()>) = "GatewayPolicy", "gatewaypolicies", NamespaceResourceScope;
 }
 
 impl Kind {
+    /// Returns the API group.
+    #[must_use]
+    pub fn group(self) -> &'static str {
+        if self == Self::GatewayPolicy { operator_api::consul_k8s::GROUP } else { GROUP }
+    }
+
     /// Returns whether this controller writes the status of the kind.
     #[must_use]
     pub fn gets_status(self) -> bool {
-        !matches!(self, Self::ReferenceGrant | Self::BackendTlsPolicy)
+        !matches!(self, Self::ReferenceGrant | Self::BackendTlsPolicy | Self::GatewayPolicy)
     }
 }
 

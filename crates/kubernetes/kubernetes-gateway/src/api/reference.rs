@@ -40,12 +40,12 @@ impl ObjectRef {
     }
 }
 
-/// Targets of a policy, in its own namespace.
+/// Targets of a policy.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct PolicySpec {
     pub target_refs: Vec<ObjectRef>,
-    /// Only target in the version `v1alpha2`.
+    /// Only target of a `GatewayPolicy`, or of a `BackendTLSPolicy` in the version `v1alpha2`.
     pub target_ref: Option<ObjectRef>,
 }
 

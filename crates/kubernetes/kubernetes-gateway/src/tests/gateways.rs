@@ -72,6 +72,33 @@ fn an_invalid_gateway_serves_nothing_but_keeps_its_address() {
 }
 
 #[test]
+fn a_listener_with_a_jwt_policy_gets_no_routes() {
+    for (namespace, target, open) in [
+        ("shop", "{name: edge, sectionName: admin}", &["all"][..]),
+        ("shop", "{name: edge, sectionName: renamed}", &[]),
+        ("shop", "{name: edge, namespace: ''}", &[]),
+        ("shop", "7", &[]),
+        ("bank", "{name: edge, namespace: shop}", &[]),
+        ("bank", "{name: edge}", &["all", "admin"]),
+        ("shop", "{name: other}", &["all", "admin"]),
+    ] {
+        let mut world = World::new();
+        let http = "port: 80, protocol: HTTP";
+        world.listeners(&format!(
+            "[{{name: all, {http}}}, {{name: admin, hostname: a.test, {http}}}]"
+        ));
+        world.route(ROUTE, TO_WEB);
+        let spec = format!("spec: {{targetRef: {target}, override: {{jwt: {{}}}}}}");
+        world.set(&format!("GatewayPolicy {namespace}/jwt"), &spec);
+        let translation = world.settle();
+        let parents = translation.entries.values().flat_map(|it| it.body.parents());
+        assert_eq!(Vec::from_iter(parents.map(|it| it.section_name.as_str())), open, "{target}");
+        assert!(entries::<ApiGateway>(&translation).iter().all(|it| it.listeners.len() == 2));
+        assert_eq!(world.problems(GATEWAY, "/listeners/1").is_empty(), open.contains(&"admin"));
+    }
+}
+
+#[test]
 fn an_invalid_listener_leaves_the_others_working() {
     let reserved = format!("port: {RESERVED_PORT}, protocol: TCP");
     for (fields, reason) in [
@@ -91,7 +118,12 @@ fn an_invalid_listener_leaves_the_others_working() {
     ] {
         let mut world = World::new();
         world.listeners(&format!("[{{name: a, port: 80, protocol: HTTP}}, {{name: b, {fields}}}]"));
-        assert_eq!(entries::<ApiGateway>(&world.settle())[0].listeners.len(), 1, "{fields}");
+        world.route(ROUTE, TO_WEB);
+        let translation = world.settle();
+        // A listener with refused settings keeps its host, without any route.
+        let count = 1 + usize::from(reason == "UnsupportedValue");
+        assert_eq!(entries::<ApiGateway>(&translation)[0].listeners.len(), count, "{fields}");
+        assert_eq!(entries::<HttpRoute>(&translation)[0].parents.len(), 1, "{fields}");
         assert_eq!(world.problems(GATEWAY, ""), "Accepted=True/ListenersNotValid");
         assert_eq!(world.problems(GATEWAY, "/listeners/0"), "");
         let problems = world.problems(GATEWAY, "/listeners/1");

@@ -98,6 +98,7 @@ impl World {
             tls_routes: self.list("TLSRoute"),
             grants: self.list("ReferenceGrant"),
             tls_policies: self.list("BackendTLSPolicy"),
+            jwt_policies: self.list("GatewayPolicy"),
             namespaces: self.list("Namespace"),
             services: self.list("Service"),
             slices: self.list("EndpointSlice"),

@@ -1,0 +1,33 @@
+//! Listeners for which a `GatewayPolicy` of consul-k8s demands a JWT. The operator does not apply
+//! such a policy, so these listeners must not serve at all.
+
+use std::sync::Arc;
+
+use crate::api::{Gateway, GatewayPolicy};
+use crate::problem::{Problem, Reason};
+
+/// Fails if a policy can apply to a listener. As in consul-k8s, it can be in any namespace. A policy
+/// that names no existing listener applies to all, and one without a target to its whole namespace.
+pub(crate) fn check(
+    policies: &[Arc<GatewayPolicy>],
+    Gateway(gateway): &Gateway,
+    listener: &str,
+) -> Result<(), Problem> {
+    let is_other_listener =
+        |name: &str| name != listener && gateway.spec.listeners.iter().any(|it| it.name == name);
+    let applying = policies.iter().map(|it| &it.0).filter(|policy| {
+        let target = policy.spec.target_ref.as_ref();
+        let namespace = target.and_then(|it| it.namespace.as_deref()).filter(|it| !it.is_empty());
+        namespace.unwrap_or(policy.namespace()) == gateway.namespace()
+            && target.is_none_or(|it| {
+                it.name == gateway.name()
+                    && !it.section_name.as_deref().is_some_and(is_other_listener)
+            })
+    });
+    let Some((namespace, name)) = applying.map(|it| (it.namespace(), it.name())).min() else {
+        return Ok(());
+    };
+    Err(Reason::UnsupportedValue.because(format!(
+        "the GatewayPolicy {namespace}/{name} is not supported, so the listener gets no traffic; require the JWT in the intentions of the backends, and remove the policy"
+    )))
+}
