@@ -18,6 +18,9 @@ use crate::kubernetes::hash::hash;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
 
+/// Conditions of a Deployment that cannot create pods, or whose new pods do not become ready.
+const FAILURES: [(&str, &str); 2] = [("ReplicaFailure", "True"), ("Progressing", "False")];
+
 /// Writer for the gateways of one kind and one cluster.
 pub(super) struct ObjectWriter<'a> {
     pub resources: &'a ResourceContext,
@@ -75,7 +78,11 @@ impl ObjectWriter<'_> {
         self.apply(workload, workload.deployment(&fleet, settings, accessor, live.as_deref()))
             .await?;
         outcome.problem = live.and_then(|live| {
-            live.status?.conditions?.into_iter().find(|it| it.type_ == "ReplicaFailure")?.message
+            let all = live.status?.conditions?;
+            let find = |(type_, status): (&str, &str)| {
+                all.iter().find(|it| it.type_ == type_ && it.status == status)
+            };
+            FAILURES.into_iter().find_map(find)?.message.clone()
         });
         self.apply(workload, workload.disruption_budget(&fleet)).await
     }

@@ -67,7 +67,8 @@ impl Workload {
     }
 
     /// Returns the Secret for an ACL token. It has no metadata of the Gateway, which could make
-    /// other controllers copy it.
+    /// other controllers copy it. It is not immutable, because kubelets would then give new pods
+    /// the cached token of a deleted Secret.
     #[must_use]
     pub fn token_secret(&self, token: String) -> Secret {
         let mut labels = self.labels();
@@ -77,7 +78,6 @@ impl Workload {
                 owner_references: Some(vec![self.owner.clone()]),
                 ..metadata(token_secret(&self.name), labels)
             },
-            immutable: Some(true),
             string_data: some([(tokens::KEY.to_owned(), token)]),
             ..Default::default()
         }
