@@ -37,12 +37,17 @@ impl RejectionReport {
         }
     }
 
-    /// Reports the current rejections.
-    pub(crate) fn update(&mut self, registration: &Registration, session: &Session) {
+    /// Reports the current rejections, and a part that is `omitted` for lack of memory.
+    pub(crate) fn update(
+        &mut self,
+        registration: &Registration,
+        session: &Session,
+        omitted: Option<&str>,
+    ) {
         if registration.is_local() {
-            self.update_agent(reasons(session));
+            self.update_agent(reasons(session, omitted));
         } else if let Some(stored) = registration.stored_report() {
-            self.update_catalog(reasons(session), stored);
+            self.update_catalog(reasons(session, omitted), stored);
         }
     }
 
@@ -101,12 +106,20 @@ async fn repeat(shared: Arc<XdsContext>, token: Token, write: Write) {
     }
 }
 
-/// Returns the text of a report; empty without rejections.
-fn reasons(session: &Session) -> String {
+/// Returns the text of a report; empty if nothing is rejected or omitted.
+fn reasons(session: &Session, omitted: Option<&str>) -> String {
     let parts = session.rejections().flat_map(|(kind, name, it)| {
         ["Envoy rejected the ", kind.name(), " ", name, ": ", cause(&it.reason), "\n"]
     });
-    let reasons: String = parts.flat_map(str::chars).take(REJECTION_REPORT_CHARS_MAX).collect();
+    let omission = omitted.into_iter().flat_map(|part| {
+        [
+            "the agent has too little memory for ",
+            part,
+            ", whose traffic is denied; use smaller routes, or add memory\n",
+        ]
+    });
+    let reasons: String =
+        omission.chain(parts).flat_map(str::chars).take(REJECTION_REPORT_CHARS_MAX).collect();
     reasons.trim_end().to_owned()
 }
 
@@ -115,4 +128,15 @@ fn reasons(session: &Session) -> String {
 fn cause(reason: &str) -> &str {
     let last = reason.trim_end().lines().next_back().filter(|line| !line.starts_with(' '));
     last.map_or("see the log of Envoy", |line| line.trim_start_matches(": "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_omitted_route_is_reported_although_envoy_rejects_nothing() {
+        assert_eq!(reasons(&Session::default(), None), "");
+        assert!(reasons(&Session::default(), Some("shop")).contains("memory for shop,"));
+    }
 }

@@ -77,6 +77,8 @@ struct Stream {
 struct Log {
     /// Hashes of the findings, by topic.
     logged: Vec<(Topic, BTreeSet<u64>)>,
+    /// First part that the last computation of each topic has omitted.
+    omitted: Vec<(Topic, String)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -108,6 +110,13 @@ impl Log {
         self.logged.iter().any(|(known, _)| *known == topic)
     }
 
+    /// Returns a part of the configuration that is omitted for lack of memory.
+    fn omission(&self) -> Option<&str> {
+        let lacks_inputs = self.has(Topic::Inputs) || self.has(Topic::Targets);
+        let named = self.omitted.iter().map(|(_, part)| part.as_str()).min();
+        named.or(lacks_inputs.then_some("some entries or instances"))
+    }
+
     /// Runs a computation within a limit, and logs what does not fit. Returns `None` if nothing does.
     ///
     /// # Errors
@@ -123,6 +132,8 @@ impl Log {
             (Err(error), Limit::Quick(_)) => return Err(error),
             (Err(TooLarge), Limit::Full(_)) => (None, vec!["the proxy itself".to_owned()]),
         };
+        self.omitted.retain(|(known, _)| *known != topic);
+        self.omitted.extend(omitted.first().map(|part| (topic, part.clone())));
         for part in self.new_ones(topic, omitted) {
             tracing::error!(target: "agent::xds", proxy, part, "a part of a proxy's configuration needs too much memory, so its traffic is denied; use fewer or smaller settings for it, or add memory to the agent");
         }
@@ -162,7 +173,7 @@ async fn run(
     retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut report = RejectionReport::new(shared, stream.token.clone(), &node.id);
     loop {
-        report.update(&registration, &stream.session.state);
+        report.update(&registration, &stream.session.state, stream.log.omission());
         let has_rejections = stream.session.state.rejections().next().is_some();
         tokio::select! {
             request = requests.next() => {
