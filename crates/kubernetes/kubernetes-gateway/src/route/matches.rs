@@ -23,6 +23,10 @@ pub(super) fn translate(source: &Match) -> Result<RuleMatch, String> {
         Some(Method::Http(name)) => (name.clone(), path),
         Some(Method::Grpc(call)) => (String::new(), grpc_path(call, &mut headers)),
     };
+    // In an entry, an empty path matches all requests.
+    if value.is_empty() {
+        return Err("the path of a match is empty".to_owned());
+    }
     check_value(&value, kind == PathMatchKind::RegularExpression)?;
     let comparison = match kind {
         PathMatchKind::Exact => PathComparison::Exact,

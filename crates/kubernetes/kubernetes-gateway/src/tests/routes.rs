@@ -73,7 +73,11 @@ fn a_rule_with_an_unsupported_filter_fails_its_requests() {
 #[test]
 fn unreadable_input_is_reported_and_matches_nothing() {
     let mut world = World::new();
-    for condition in ["path: {type: RegularExpression, value: '('}", "cookies: []"] {
+    for condition in [
+        "path: {type: RegularExpression, value: '('}",
+        "path: {type: RegularExpression, value: ''}",
+        "cookies: []",
+    ] {
         assert!(world.rules(&format!("[{{matches: [{{{condition}}}]}}]")).is_empty());
         assert_eq!(world.route_problems(ROUTE), "Accepted=False/UnsupportedValue");
     }
