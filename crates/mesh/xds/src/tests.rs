@@ -356,6 +356,59 @@ fn stored_mistakes_of_an_api_gateway_close_only_their_own_paths() {
     );
 }
 
+/// Returns a route with one exact path, for the listener `listener` or for all.
+fn route_of_host(name: &str, host: &str, listener: &str, priority: i64) -> Json {
+    let matches = json!([{"Path": {"Match": "exact", "Value": format!("/{name}")}}]);
+    json!({
+        "Kind": "http-route", "Name": name, "Hostnames": [host], "Priority": priority,
+        "Parents": [{"Name": "own", "SectionName": listener}],
+        "Rules": [{"Matches": matches, "Services": [{"Name": "web", "Kind": "catalog"}]}],
+    })
+}
+
+#[test]
+fn unmatched_requests_get_the_wildcard_routes_of_their_own_listener() {
+    let mut mesh = Mesh::new(ServiceKind::ApiGateway, json!({}));
+    let listeners = [("open", ""), ("admin", "*.admin.test")].map(
+        |(name, host)| json!({"Name": name, "Hostname": host, "Port": 80, "Protocol": "http"}),
+    );
+    mesh.entry(EntryKind::ApiGateway, "own", json!({"Listeners": listeners}));
+    let routes = json!([
+        route_of_host("everything", "*", "open", 1),
+        route_of_host("domain", "*.test", "open", 1),
+        route_of_host("acme", "shop.test", "open", 1),
+        route_of_host("consul", "old.test", "open", 0),
+        route_of_host("admin", "a.admin.test", "admin", 1),
+    ]);
+    mesh.set(InputKey::Routes { kind: EntryKind::HttpRoute }, &routes);
+    let (_, table) = Snapshot::new(&mesh.proxy, &mesh.inputs).documents(Kind::Routes).remove(0);
+    let routes_of = |name: &str| {
+        let host = crate::envoy::list(&table, "virtual_hosts").iter().find(|it| it["name"] == name);
+        let routes = crate::envoy::list(host.unwrap(), "routes").iter();
+        Vec::from_iter(routes.filter_map(|it| it["name"].as_str())).join(" ")
+    };
+    assert_eq!(routes_of("shop.test"), "acme domain everything");
+    assert_eq!(routes_of("*.test"), "domain everything");
+    assert_eq!(routes_of("old.test"), "consul");
+    assert_eq!(routes_of("a.admin.test"), "admin");
+    assert_eq!(routes_of("*.admin.test"), "");
+}
+
+#[test]
+fn a_thousand_hosts_share_a_wildcard_route_and_keep_their_own_beside_many() {
+    for (wildcards, fits) in [(1, true), (100, false)] {
+        let mut mesh = gateway_to("catalog", &[]);
+        let own = names("h", 1000).into_iter().map(|it| route_of_host(&it, &it, "", 1));
+        let shared = names("w", wildcards).into_iter().map(|it| route_of_host(&it, "*", "", 1));
+        mesh.set(InputKey::Routes { kind: EntryKind::HttpRoute }, &own.chain(shared).collect());
+        let snapshot = Snapshot::new(&mesh.proxy, &mesh.inputs);
+        let (tables, omitted) =
+            Limit::Full(64 << 20).run(|| snapshot.resources(Kind::Routes).0).unwrap();
+        assert_eq!(omitted.is_empty(), fits);
+        assert!(tables.iter().all(|it| String::from_utf8_lossy(&it.bytes).contains("/h999")));
+    }
+}
+
 fn instances_key(service: &str) -> InputKey {
     let (service, datacenter) = (service.to_owned(), "dc1".to_owned());
     InputKey::InstancesOutside { service, datacenter, filter: String::new() }

@@ -2,7 +2,7 @@
 //! they belong to.
 //!
 //! `hosts` divides the host names between listeners. `connections` serves TCP and TLS listeners.
-//! `requests` collects the virtual hosts of HTTP listeners: `access` has the requirements of a rule,
+//! `requests` collects the rules for the `virtual_hosts`: `access` has the requirements of a rule,
 //! and `rules` turns it into routes of Envoy with `conditions`, `actions` and `cors`.
 
 mod access;
@@ -14,6 +14,7 @@ mod cors;
 mod hosts;
 mod requests;
 mod rules;
+mod virtual_hosts;
 
 use std::collections::BTreeMap;
 
@@ -24,6 +25,7 @@ use model::{ConfigEntry, EntryKind, Json, is_default};
 
 pub(crate) use self::access::CLAIMS_FILTER;
 use self::hosts::ListenerHosts;
+use self::virtual_hosts::HostTable;
 use crate::envoy::{ServerTls, parameters_of, secret, tls_parameters};
 use crate::gateway::{self, Destination, Detail, GatewayListener, Traffic};
 use crate::inputs::InputKey;
@@ -70,8 +72,15 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>, detail: Detail) -> Vec<GatewayL
     for (listener, owner) in gateway.listeners.iter().zip(gateway.connection_owners()) {
         groups.entry(owner).or_default().push(listener);
     }
-    let mut bindings =
-        (detail == Detail::WithRoutes).then(|| requests::bindings(snapshot, &gateway, &hosts));
+    let mut tables = BTreeMap::new();
+    if detail == Detail::WithRoutes {
+        let mut bindings = requests::bindings(snapshot, &gateway, &hosts);
+        for (owner, members) in groups.iter().filter(|(at, _)| gateway.listeners[**at].is_http()) {
+            let bindings = bindings.remove(owner).unwrap_or_default();
+            tables.insert(*owner, HostTable::new(bindings, hosts.reserved(members)));
+        }
+    }
+    let mut virtual_hosts = virtual_hosts::of_tables(tables);
     let mut all = Vec::new();
     for (owner, members) in groups {
         let first = &gateway.listeners[owner];
@@ -90,8 +99,7 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>, detail: Detail) -> Vec<GatewayL
             }
         };
         if first.is_http() {
-            let bindings = bindings.as_mut().map(|it| it.remove(&owner).unwrap_or_default());
-            let hosts = bindings.map(|it| requests::virtual_hosts(it, hosts.reserved(&members)));
+            let hosts = virtual_hosts.remove(&owner);
             let guards = requests::filters(snapshot, &members);
             let traffic = Traffic::Requests { guards, hosts: hosts.unwrap_or_default() };
             all.push(listener(gateway.server_name(first), traffic, None));

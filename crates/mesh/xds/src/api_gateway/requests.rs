@@ -1,28 +1,28 @@
-//! Filters and virtual hosts of HTTP listeners.
+//! Filters and rules of HTTP listeners.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::entry::{ApiGateway, ApiListener, HttpMatch, HttpRoute};
+use model::entry::{ApiGateway, ApiListener, HttpRoute};
 use model::{EntryKind, Json};
 
 use super::access::{Access, CLAIMS_FILTER, listener_tokens};
 use super::cors;
-use super::hosts::{ListenerHosts, ReservedHosts};
+use super::hosts::ListenerHosts;
 use super::rules::{Rule, envoy_routes};
 use crate::document::text_bytes;
-use crate::envoy::{extension, with};
+use crate::envoy::extension;
 use crate::gateway_route::GatewayRoute;
 use crate::intentions::HTTP_FILTER;
 use crate::limits::{GATEWAY_ROUTES_PART, HOST_BYTES};
-use crate::precedence::{self, Rank};
+use crate::precedence::Rank;
 use crate::snapshot::Snapshot;
-use crate::{gateway, jwt, meter, routes};
-
-/// Response to a request for the host of another listener.
-const MISDIRECTED: &str = "this host needs a TLS connection with its own server name";
+use crate::{gateway, jwt, meter};
 
 /// Rules that a route adds to the hosts of a listener.
-pub(super) struct Binding(Vec<(String, Vec<Rule>)>);
+pub(super) struct Binding {
+    pub hosts: Vec<(String, Vec<Rule>)>,
+    pub has_priority: bool,
+}
 
 impl Binding {
     fn new(hosts: BTreeSet<String>, rules: &[Rule]) -> Self {
@@ -32,7 +32,7 @@ impl Binding {
                 |Rule { rank, route }: &Rule| Rule { rank: *rank, route: meter::copy(route) };
             (host, rules.iter().map(copy).collect())
         };
-        Self(hosts.into_iter().map(of_host).collect())
+        Self { hosts: hosts.into_iter().map(of_host).collect(), has_priority: false }
     }
 
     /// Refuses all requests for the hosts of a route.
@@ -44,7 +44,7 @@ impl Binding {
         let of_host = |(host, rules): &(String, Vec<Rule>)| {
             HOST_BYTES + host.len() + rules.iter().map(|it| meter::size(&it.route)).sum::<usize>()
         };
-        self.0.iter().map(of_host).sum()
+        self.hosts.iter().map(of_host).sum()
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) fn bindings(
         for rule in &mut rules {
             rule.route["name"] = json!(route.entry.name);
         }
-        Binding::new(hosts, &rules)
+        Binding { has_priority: route.priority != 0, ..Binding::new(hosts, &rules) }
     };
     let results =
         meter::each(&pairs, GATEWAY_ROUTES_PART, |it| &it.2.entry.name, compute, Binding::bytes);
@@ -112,26 +112,4 @@ pub(super) fn filters(snapshot: &Snapshot<'_>, members: &[&ApiListener]) -> Vec<
         .into_iter()
         .flatten()
         .collect()
-}
-
-/// Returns the virtual hosts of listeners with the same connections.
-pub(super) fn virtual_hosts(bindings: Vec<Binding>, reserved: ReservedHosts<'_>) -> Vec<Json> {
-    let ReservedHosts { own, misdirected } = reserved;
-    let mut hosts = BTreeMap::from_iter(own.into_iter().map(|name| (name, Vec::new())));
-    for (host, rules) in bindings.into_iter().flat_map(|it| it.0) {
-        hosts.entry(host).or_default().extend(rules);
-    }
-    let virtual_host = |(host, mut rules): (String, Vec<Rule>)| {
-        precedence::sort(&mut rules, |rule| rule.rank);
-        let routes: Vec<Json> = rules.into_iter().map(|rule| rule.route).collect();
-        let retries = meter::scope(routes::connect_retries, meter::size);
-        let found = with(json!({"name": host, "domains": [host]}), "retry_policy", retries);
-        with(found, "routes", routes)
-    };
-    // Status 421 asks a client to open a connection with the right server name.
-    let others = (!misdirected.is_empty()).then(|| {
-        let route = routes::response(&HttpMatch::default(), 421, MISDIRECTED);
-        with(json!({"name": "other listeners", "domains": misdirected}), "routes", vec![route])
-    });
-    hosts.into_iter().map(virtual_host).chain(others).collect()
 }
