@@ -168,3 +168,6 @@ pub(crate) const CALL_FINDINGS_MAX: usize = 200;
 pub(crate) const CALL_STEPS_MAX: u64 = 200_000_000;
 /// Steps that the compilation of one regular expression counts as.
 pub(crate) const CALL_COMPILATION_STEPS: u64 = 100_000;
+/// Data that an API gateway buffers for an HTTP/2 stream of a caller, bytes. An HTTP/1 connection
+/// has the same limit. With Envoy's default of 16 MiB, a few dozen uploads fill the memory of a pod.
+pub(crate) const EDGE_STREAM_BYTES: usize = 1 << 20;

@@ -15,7 +15,7 @@ use crate::envoy::{
 use crate::filters::{self, Inbound, upstream_filters};
 use crate::gateway::{self, Detail, GatewayListener, Traffic};
 use crate::inputs::InputKey;
-use crate::limits::{CONNECT_RETRIES, RESULTS_PART, SUSPECT_GROUPS_MAX};
+use crate::limits::{CONNECT_RETRIES, EDGE_STREAM_BYTES, RESULTS_PART, SUSPECT_GROUPS_MAX};
 use crate::meter::{self, Part, Plan};
 use crate::settings::Balance;
 use crate::snapshot::{Bind, Role, Snapshot, Upstream};
@@ -184,6 +184,16 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
                 guards.clone(),
             );
             trust_load_balancers(snapshot, &mut manager);
+            if snapshot.role == Role::ApiGateway {
+                manager["http_protocol_options"] = json!({
+                    // Proxies in front of a gateway, such as nginx, often use HTTP/1.0.
+                    "accept_http_10": true,
+                    // Apache HttpClient offers this upgrade by default, and would get status 403.
+                    "ignore_http_11_upgrade": [{"prefix": "TLS/"}],
+                });
+                manager["http2_protocol_options"] =
+                    json!({"initial_stream_window_size": EDGE_STREAM_BYTES});
+            }
             if let Some(limit) = listener.headers_kb_max {
                 manager["max_request_headers_kb"] = limit.min(crate::limits::HEADERS_KB_MAX).into();
             }

@@ -463,3 +463,14 @@ fn a_catalog_backend_cannot_lead_to_the_gateway_itself_or_into_the_mesh() {
     assert!(!mesh.resources(Kind::Cluster).0[0].contains("spiffe://"));
     assert!(snapshot.ignored()[0].contains("instances of s0"));
 }
+
+#[test]
+fn an_api_gateway_accepts_old_clients_and_buffers_little_of_an_upload() {
+    let mesh = gateway_to("catalog", &names("s", 1));
+    assert_eq!(mesh.resources(Kind::Listener).0.len(), 2);
+    let (_, listener) =
+        Snapshot::new(&mesh.proxy, &mesh.inputs).documents(Kind::Listener).remove(0);
+    let manager = &listener["filter_chains"][0]["filters"][0]["typed_config"];
+    assert_eq!(manager["http_protocol_options"]["accept_http_10"], true);
+    assert_eq!(manager["http2_protocol_options"]["initial_stream_window_size"], 1 << 20);
+}
