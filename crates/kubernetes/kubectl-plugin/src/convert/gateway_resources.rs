@@ -54,6 +54,10 @@ pub(super) fn convert(all: &[Value], conversion: &mut Conversion) {
                 let advice = format!("a Gateway verifies no JWT; {GUIDE}");
                 conversion.report_unsupported(title(resource), advice, Impact::Security);
             }
+            "ReferencePolicy" => {
+                let advice = "the Gateway API has renamed this kind to ReferenceGrant";
+                conversion.report_unsupported(title(resource), advice, Impact::Feature);
+            }
             kind if kind.ends_with("Route") => route(resource, all, conversion),
             _ => {}
         }
@@ -70,7 +74,12 @@ fn declared(resource: &Value) -> Value {
             .retain(|key, _| !key.starts_with("kubectl.") && !key.contains(consul_k8s::GROUP));
     }
     metadata.retain(|_, value| *value != json!({}));
-    json!({"apiVersion": resource["apiVersion"], "kind": resource["kind"], "metadata": metadata, "spec": resource["spec"]})
+    let mut version = text(&resource["apiVersion"]).to_owned();
+    // Current definitions no longer serve the first version of these kinds.
+    if matches!(text(&resource["kind"]), "Gateway" | "HTTPRoute") {
+        version = version.replace("/v1alpha2", "/v1beta1");
+    }
+    json!({"apiVersion": version, "kind": resource["kind"], "metadata": metadata, "spec": resource["spec"]})
 }
 
 fn gateway(resource: &Value, all: &[Value], conversion: &mut Conversion) {
@@ -138,7 +147,7 @@ fn route(resource: &Value, all: &[Value], conversion: &mut Conversion) {
             route.replace_mesh_service(backend);
         }
     }
-    if converted["spec"] != resource["spec"] {
+    if ["apiVersion", "spec"].into_iter().any(|field| converted[field] != resource[field]) {
         conversion.resources.push(converted);
     }
 }

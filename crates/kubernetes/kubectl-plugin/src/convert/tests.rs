@@ -353,6 +353,15 @@ fn gateways_keep_their_settings_and_a_private_load_balancer() {
 }
 
 #[test]
+fn resources_of_the_first_gateway_api_are_updated_or_reported() {
+    let old = ["Gateway", "HTTPRoute", "ReferencePolicy"]
+        .map(|kind| GATEWAY.replace("/v1", "/v1alpha2").replace("Gateway", kind));
+    let output = run(&[GATEWAY_VALUES, &old[0], &old[1], &old[2]], false).unwrap();
+    assert_eq!(output.matches("gateway.networking.k8s.io/v1beta1").count(), 2, "{output}");
+    assert!(output.contains("# Not converted: ReferencePolicy edge"), "{output}");
+}
+
+#[test]
 fn a_gateway_that_needs_a_jwt_is_never_converted() {
     let input = [GATEWAY_VALUES, GATEWAY, &resource("GatewayPolicy", "{targetRef: {name: edge}}")];
     assert!(run(&input, false).is_err());
