@@ -9,7 +9,7 @@ use model::{CheckServiceNode, Timestamp, printable};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use verdict::ServiceHealth;
+use verdict::{Health, ServiceHealth};
 
 use crate::Severity;
 use crate::call::{CallExplanation, CallQuery};
@@ -113,7 +113,7 @@ impl Diagnostic<'_> {
                 let target =
                     format!("/v1/agent/dns/{}?type={}", encoded(name), encoded(record_type));
                 let mut explanation: DnsExplanation = read(api, &target).await?;
-                if check_freshness(api, &mut explanation).await.is_err() {
+                if apply_verdicts(api, &mut explanation).await.is_err() {
                     let note = "The servers have not confirmed that this is current. Run `consul troubleshoot cluster`.";
                     explanation.doubt(note.to_owned());
                 }
@@ -170,13 +170,12 @@ async fn verdicts<A: Api>(
     read(api, &format!("/v1/internal/ui/service-health?{options}{name}")).await
 }
 
-/// Adds the reasons why the status behind a DNS response may be outdated.
-async fn check_freshness<A: Api>(
-    api: &A,
-    explanation: &mut DnsExplanation,
-) -> Result<(), A::Error> {
+/// Adds the reasons why the status behind a DNS response may be outdated, and notes whether its
+/// service is passing.
+async fn apply_verdicts<A: Api>(api: &A, explanation: &mut DnsExplanation) -> Result<(), A::Error> {
     let local = explanation.instances.iter().filter(|it| !it.datacenter.is_empty());
     let services = BTreeSet::from_iter(local.map(|it| (it.datacenter.clone(), it.service.clone())));
+    let mut worst = None;
     for (datacenter, service) in services {
         let (options, has_leader) = read_options(api, &datacenter, false).await?;
         if !has_leader {
@@ -185,8 +184,10 @@ async fn check_freshness<A: Api>(
         }
         for verdict in verdicts(api, &service, &options).await? {
             explanation.doubt_outdated(&verdict.outdated);
+            worst = worst.max(Some(verdict.health));
         }
     }
+    explanation.is_service_passing = worst.is_some_and(|health| health <= Health::Passing);
     Ok(())
 }
 

@@ -30,6 +30,10 @@ pub struct DnsExplanation {
     /// True if a note doubts that the status of the instances is current. Only commands set it.
     #[serde(skip)]
     pub is_doubted: bool,
+    /// True if the verdict on the service is passing, so only a rollout makes instances unhealthy.
+    /// Only commands set it.
+    #[serde(skip)]
+    pub is_service_passing: bool,
 }
 
 /// Instance or node that a DNS response could contain.
@@ -121,13 +125,17 @@ impl Exclusion {
 
 impl DnsExplanation {
     /// Returns critical for an empty response, and a warning if it lacks an instance that the name
-    /// asks for, or may be outdated.
+    /// asks for, or may be outdated. An instance that a rollout starts or drains is no problem.
     #[must_use]
     pub fn status(&self) -> Severity {
-        use ExclusionKind::{Locality, Port, Query, Tag};
+        use ExclusionKind::{Check, Locality, Maintenance, Node, Port, Query, Tag};
         let is_intended = |it: &Exclusion| matches!(it.kind, Tag | Port | Locality | Query);
-        let is_fine =
-            |it: &DnsInstance| it.exclusions.is_empty() || it.exclusions.iter().any(is_intended);
+        let is_rollout = |it: &Exclusion| {
+            self.is_service_passing && matches!(it.kind, Check | Node | Maintenance)
+        };
+        let is_fine = |it: &DnsInstance| {
+            it.exclusions.iter().all(is_rollout) || it.exclusions.iter().any(is_intended)
+        };
         if self.included() == 0 {
             Severity::Critical
         } else if !self.is_doubted && self.instances.iter().all(is_fine) {
@@ -197,5 +205,26 @@ impl fmt::Display for DnsExplanation {
             )?;
         }
         notes.iter().try_for_each(|note| writeln!(out, "\n{}", wrap("", 2, note)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_passing_verdict_excuses_only_exclusions_for_health() {
+        for (kind, is_service_passing, expected) in [
+            (ExclusionKind::Check, true, Severity::Passing),
+            (ExclusionKind::Maintenance, true, Severity::Passing),
+            (ExclusionKind::Check, false, Severity::Warning),
+            (ExclusionKind::Token, true, Severity::Warning),
+        ] {
+            let mut instances = vec![DnsInstance::default(); 2];
+            instances[0].exclusions.push(Exclusion::new(kind, ""));
+            let explanation =
+                DnsExplanation { instances, is_service_passing, ..DnsExplanation::default() };
+            assert_eq!(explanation.status(), expected, "{kind:?}");
+        }
     }
 }
