@@ -438,33 +438,45 @@ impl CheckScheduler {
         Some(entry)
     }
 
+    /// Returns the checks that let traffic pass although they give no results.
+    pub fn stalled(&self, now: Instant) -> impl Iterator<Item = &Arc<HealthCheck>> {
+        // After an election, the runners need a moment to report.
+        let is_settled = self.runners.are_known(now);
+        let trusted = self.entries.values().filter(move |it| is_settled && !it.check.is_critical());
+        trusted.filter(move |it| !self.problem(it, now).is_empty()).map(|it| &it.check)
+    }
+
+    /// Returns why a check gives no results; empty if it does.
+    fn problem(&self, entry: &Entry, now: Instant) -> String {
+        let has_runner = if is_shared_node(&entry.check.node) {
+            !self.runners.all.is_empty()
+        } else {
+            self.runners.all.values().any(|it| it.takes_external)
+        };
+        match &entry.plan {
+            Err(problem) => problem.to_string(),
+            Ok(Plan::Probe { .. }) if !has_runner => "no server reports as a runner".to_owned(),
+            Ok(_) if self.runners.ignores_failures() && self.runners.are_known(now) => {
+                "most servers do not report to the leader, so failures do not count; check its RPC port".to_owned()
+            }
+            Ok(Plan::Probe { timeout, .. }) if now > entry.due + 2 * *timeout + LATE => {
+                let seconds = (now - entry.due).as_secs();
+                format!("due for {seconds}s: targets or names that do not respond keep the servers busy")
+            }
+            Ok(_) if entry.is_tied => "half of the servers get a rejection, so the status stays".to_owned(),
+            Ok(_) => String::new(),
+        }
+    }
+
     /// Returns the last runs of the checks for which `is_wanted` returns true.
     pub fn runs<'a>(
         &'a self,
         is_wanted: impl Fn(&HealthCheck) -> bool + 'a,
         now: Instant,
     ) -> impl Iterator<Item = CheckRun> + 'a {
-        let has_external_runner = self.runners.all.values().any(|it| it.takes_external);
         self.entries.values().filter(move |it| is_wanted(&it.check)).map(move |entry| {
             let check = &entry.check;
-            let has_runner = if is_shared_node(&check.node) {
-                !self.runners.all.is_empty()
-            } else {
-                has_external_runner
-            };
-            let problem = match &entry.plan {
-                Err(problem) => problem.to_string(),
-                Ok(Plan::Probe { .. }) if !has_runner => "no server reports as a runner".to_owned(),
-                Ok(_) if self.runners.ignores_failures() && self.runners.are_known(now) => {
-                    "most servers do not report to the leader, so failures do not count; check its RPC port".to_owned()
-                }
-                Ok(Plan::Probe { timeout, .. }) if now > entry.due + 2 * *timeout + LATE => {
-                    let seconds = (now - entry.due).as_secs();
-                    format!("due for {seconds}s: targets or names that do not respond keep the servers busy")
-                }
-                Ok(_) if entry.is_tied => "half of the servers get a rejection, so the status stays".to_owned(),
-                Ok(_) => String::new(),
-            };
+            let problem = self.problem(entry, now);
             let last = entry.last_run.as_ref();
             CheckRun {
                 node: check.node.clone(),

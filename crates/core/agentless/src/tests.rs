@@ -387,8 +387,10 @@ fn a_probe_that_was_not_run_is_no_failure_but_is_reported() {
     let mut world = World::new(&[Mode::Working; 2]);
     world.register("a", 1, Some(Counts::default()));
     world.pass(4);
+    assert_eq!(world.scheduler.stalled(world.now).count(), 0);
     world.runners.iter_mut().for_each(|it| it.mode = Mode::Busy);
     world.pass(120);
+    assert_eq!(world.scheduler.stalled(world.now).count(), 1);
     assert_eq!(world.status(1), Some(Status::Passing));
     assert!(
         world.scheduler.runs(|_| true, world.now).all(|run| run.problem.starts_with("due for"))

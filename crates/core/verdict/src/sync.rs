@@ -18,7 +18,10 @@ pub const TAG: &str = "concord_sync";
 /// Maximum number of instances that a report names. With more, the report covers the whole node.
 pub const INSTANCES_MAX: usize = 12;
 
-/// Reason why an agent cannot write to the catalog.
+/// Number of agents with the same cause from which further reports are delayed, to protect gossip.
+pub const WIDESPREAD: usize = 64;
+
+/// Reason why the catalog lacks the current status from a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SyncFailure {
     /// No server responds.
@@ -33,6 +36,10 @@ pub enum SyncFailure {
     Denied,
     /// Any other refusal, and the causes of newer versions.
     Rejected,
+    /// The agent has sent no report, but a [`WIDESPREAD`] fault may delay it. No tag has this cause.
+    Unconfirmed,
+    /// The servers run the checks of the node, and one gives no results. No tag has this cause.
+    StalledCheck,
 }
 
 impl SyncFailure {
@@ -43,7 +50,7 @@ impl SyncFailure {
             Self::Throttled => "throttled",
             Self::UnknownToken => "unknown-token",
             Self::Denied => "denied",
-            Self::Rejected => "rejected",
+            Self::Rejected | Self::Unconfirmed | Self::StalledCheck => "rejected",
         }
     }
 
@@ -63,6 +70,10 @@ impl SyncFailure {
             Self::UnknownToken => "writes with a token that is unknown, deleted or expired",
             Self::Denied => "writes with a token that lacks service:write or node:write",
             Self::Rejected => "sends updates that the servers reject",
+            Self::Unconfirmed => {
+                "may share a fault of so many agents that their reports are delayed"
+            }
+            Self::StalledCheck => "is replaced by the servers, which skip or delay a check",
         }
     }
 
@@ -82,6 +93,8 @@ impl SyncFailure {
             Self::Rejected => {
                 "The log of the agent has the reason, such as a full quota or a duplicate node name."
             }
+            Self::Unconfirmed => "Run `consul troubleshoot cluster` to see the fault.",
+            Self::StalledCheck => "Run `consul catalog checks` to see the reason.",
         }
     }
 }
@@ -152,6 +165,33 @@ impl<'a> FromIterator<(&'a str, SyncReport)> for SyncReports {
 }
 
 impl SyncReports {
+    /// Doubts the `agents` without a report if a [`WIDESPREAD`] fault affects whole nodes. A fault
+    /// of single instances says nothing about other services.
+    pub fn doubt_silent<'a>(&mut self, agents: impl Iterator<Item = &'a str>) {
+        let mut nodes = BTreeMap::<SyncFailure, usize>::new();
+        for (failure, hashes) in self.0.values().flat_map(|report| &report.0) {
+            *nodes.entry(*failure).or_default() += usize::from(hashes.is_empty());
+        }
+        if nodes.values().any(|count| *count >= WIDESPREAD) {
+            self.add(SyncFailure::Unconfirmed, agents.map(|node| (node, "")));
+        }
+    }
+
+    /// Adds a cause for pairs of a node and a service ID. An empty ID is the whole node.
+    pub fn add<'a>(
+        &mut self,
+        failure: SyncFailure,
+        instances: impl Iterator<Item = (&'a str, &'a str)>,
+    ) {
+        let mut nodes = BTreeMap::<String, Vec<_>>::new();
+        for (node, service_id) in instances {
+            nodes.entry(node.to_lowercase()).or_default().push((service_id, failure));
+        }
+        for (node, failures) in nodes {
+            self.0.entry(node).or_default().0.extend(SyncReport::new(failures).0);
+        }
+    }
+
     /// Returns why the status of an instance is outdated. An empty `service_id` is the node itself.
     #[must_use]
     pub fn cause(&self, node: &str, service_id: &str) -> Option<SyncFailure> {
@@ -184,6 +224,24 @@ mod tests {
             assert_eq!(reports.cause("node", &ids[count - 1]), denied);
             assert_eq!(reports.cause("node", "db"), of_others);
             assert_eq!(reports.cause("other", "web-0"), None);
+        }
+    }
+
+    #[test]
+    fn silence_is_no_evidence_during_a_widespread_fault_of_nodes() {
+        let nodes = Vec::from_iter((0..5000).map(|number| format!("node-{number}")));
+        let names = || nodes.iter().map(String::as_str);
+        for (count, service_id, of_silent) in [
+            (WIDESPREAD - 1, "", None),
+            (WIDESPREAD, "", Some(SyncFailure::Unconfirmed)),
+            (4999, "web", None),
+        ] {
+            let mut reports = SyncReports::default();
+            reports.add(SyncFailure::Denied, names().take(count).map(|node| (node, service_id)));
+            reports.doubt_silent(names());
+            assert_eq!(reports.cause("node-0", "web"), Some(SyncFailure::Denied));
+            assert_eq!(reports.cause("node-4999", "db"), of_silent);
+            assert_eq!(reports.cause("external", "db"), None);
         }
     }
 

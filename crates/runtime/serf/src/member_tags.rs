@@ -162,7 +162,7 @@ pub fn cluster_of<'m>(members: &'m [Arc<Member>], server: &KnownServer) -> Optio
 }
 
 /// Returns the encoded report of a member. The failure of a member supersedes its report.
-pub(crate) fn sync_tag(member: &Member) -> Option<&str> {
+fn sync_tag(member: &Member) -> Option<&str> {
     member.tags.get(sync::TAG).filter(|tag| !tag.is_empty() && member.status == Status::Alive)
 }
 
@@ -172,10 +172,14 @@ pub fn sync_report(member: &Member) -> Option<SyncReport> {
     sync_tag(member).map(SyncReport::from_tag)
 }
 
-/// Returns the reports of all live agents that cannot write to the catalog.
+/// Returns the reports of all live agents that cannot write to the catalog, or may be unable to.
 #[must_use]
 pub fn sync_reports(members: &[Arc<Member>]) -> SyncReports {
-    members.iter().filter_map(|member| Some((&*member.name, sync_report(member)?))).collect()
+    let mut reports: SyncReports =
+        members.iter().filter_map(|member| Some((&*member.name, sync_report(member)?))).collect();
+    let alive = members.iter().filter(|member| member.status == Status::Alive);
+    reports.doubt_silent(alive.map(|member| &*member.name));
+    reports
 }
 
 /// Returns the address on which a server accepts peered clusters; `None` if it accepts none.

@@ -9,17 +9,15 @@ use std::time::Duration;
 use gossip::{Member, Status};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use verdict::sync::{SyncFailure, SyncReport, TAG};
+use verdict::sync::{SyncFailure, SyncReport, TAG, WIDESPREAD};
 
 use crate::Pool;
-use crate::member_tags::{AgentKind, kind, sync_tag, tag};
+use crate::member_tags::{AgentKind, kind, sync_report, tag};
 
 /// Time for which a failure must last. Retries usually end it sooner.
 const GRACE: Duration = Duration::from_secs(5);
 /// Interval at which a waiting agent reads the members again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of reporting agents from which a fault is widespread.
-const WIDESPREAD: u32 = 64;
 /// Average time between two reports if all agents have a failure, until the fault is widespread.
 const FIRST_GAP: Duration = Duration::from_millis(10);
 /// Average time between further reports, and between withdrawals.
@@ -38,8 +36,9 @@ pub async fn announce(lan: Pool, mut reports: watch::Receiver<SyncReport>) {
                 break;
             }
             let members = lan.members();
+            let known = members.iter().filter_map(|it| sync_report(it));
             // A falling count would shorten the delays of all remaining agents at once.
-            reporters = members.iter().filter_map(|it| sync_tag(it)).count().max(reporters);
+            reporters = known.filter(|other| is_delayed_by(&report, other)).count().max(reporters);
             let delay = if wanted.is_empty() {
                 (SUSTAINED_GAP * reporters as u32).mul_f64(position)
             } else {
@@ -65,9 +64,15 @@ fn publish(lan: &Pool, report: &SyncReport) {
     }
 }
 
+/// Returns whether the report of another agent counts for the delay of a report or a withdrawal.
+/// A lasting fault of many agents must not delay the news of a different fault.
+fn is_delayed_by(report: &SyncReport, other: &SyncReport) -> bool {
+    report.failures().all(|failure| other.failures().any(|it| it == failure))
+}
+
 /// Returns the time from a failure to its report. `position` is between 0 and 1.
 fn report_delay(members: u32, reporters: u32, position: f64) -> Duration {
-    let gap = if reporters < WIDESPREAD { FIRST_GAP } else { SUSTAINED_GAP };
+    let gap = if reporters < WIDESPREAD as u32 { FIRST_GAP } else { SUSTAINED_GAP };
     GRACE + (gap * members).mul_f64(position)
 }
 
@@ -85,13 +90,23 @@ fn is_fault_of_servers(failure: SyncFailure, members: &[Arc<Member>]) -> bool {
         SyncFailure::Throttled
         | SyncFailure::UnknownToken
         | SyncFailure::Denied
-        | SyncFailure::Rejected => false,
+        | SyncFailure::Rejected
+        | SyncFailure::Unconfirmed
+        | SyncFailure::StalledCheck => false,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_reports_of_the_same_cause_delay_a_report() {
+        let other = SyncReport::from_tag("denied:1a2b3c");
+        for (tag, is_delayed) in [("denied:4d5e6f", true), ("", true), ("unreachable", false)] {
+            assert_eq!(is_delayed_by(&SyncReport::from_tag(tag), &other), is_delayed, "{tag}");
+        }
+    }
 
     #[test]
     fn a_fault_of_5000_agents_causes_one_burst_and_then_two_reports_per_second() {

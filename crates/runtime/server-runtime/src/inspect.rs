@@ -8,9 +8,10 @@ use diagnostics::evidence::{RefusalKind, ServerReport};
 use inspection::Inspector;
 use model::{Node, Registration, Token};
 use server::request::{Cluster, ErrorKind, RequestError, Response, Write};
-use verdict::sync::SyncReports;
+use verdict::sync::{SyncFailure, SyncReports};
 
 use crate::server::{Attempt, Server};
+use crate::shared_requests::now;
 
 /// Time for which a denied update is reported. Anti-entropy repeats it within two minutes.
 const DENIAL_AGE_MAX: Duration = Duration::from_secs(130);
@@ -29,11 +30,16 @@ impl Server {
                 reports = serf::member_tags::sync_reports(&current);
                 members = current;
             }
+            let mut outdated = reports.clone();
+            outdated.add(
+                SyncFailure::StalledCheck,
+                self.schedule.stalled(now()).iter().map(|it| (&*it.node, &*it.service_id)),
+            );
             let raft = &self.raft;
             let is_current = raft.has_leader() && !raft.is_lagging() && !raft.lacks_state();
             self.shared.observe(
                 is_current.then(|| raft.reader().view()).as_deref(),
-                reports.clone(),
+                outdated,
                 start.elapsed(),
             );
             tokio::time::sleep(OBSERVATION_INTERVAL).await;

@@ -54,6 +54,12 @@ impl Schedule {
         self.written.send_replace(());
     }
 
+    /// Returns the checks that let traffic pass without results. Only the leader knows them.
+    pub(crate) fn stalled(&self, now: std::time::Instant) -> Vec<Arc<model::HealthCheck>> {
+        let slot = self.scheduler.lock();
+        slot.iter().flat_map(|(_, scheduler)| scheduler.stalled(now)).cloned().collect()
+    }
+
     /// Returns the number of checks that this server schedules, and the number of their runners.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
