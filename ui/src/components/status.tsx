@@ -5,13 +5,14 @@ import type { Health as Status, ServiceHealth } from "../core/schema";
 
 export type { Status };
 
-const SIGNS: Record<Status, string> = { passing: "✓", warning: "!", unknown: "?", outdated: "?", degraded: "◐", critical: "✕", maintenance: "‖", none: "–" };
+const SIGNS: Record<Status, string> = { passing: "✓", warning: "!", unknown: "?", outdated: "?", degraded: "◐", starting: "…", critical: "✕", maintenance: "‖", none: "–" };
 const WORDS: Record<Status, string> = {
   passing: "passing",
   warning: "warning",
   unknown: "unknown",
   outdated: "outdated",
   degraded: "degraded",
+  starting: "starting",
   critical: "critical",
   maintenance: "in maintenance",
   none: "no checks",
@@ -40,7 +41,7 @@ export function describe(service: ServiceHealth): string {
   else if (service.HasHiddenSidecars) parts.push("your token cannot read its sidecars");
   if (service.FailingSidecars.length > 0) parts.push(`${service.FailingSidecars.length} with a failing sidecar`);
   if (service.Outdated) parts.push(`${service.Outdated.length} without a current status`);
-  if (service.Starting) parts.push(`${service.Starting.length} starting`);
+  if (service.Starting && service.Health !== "starting") parts.push(`${service.Starting.length} starting`);
   if (service.Terminating) parts.push(`${service.Terminating.length} terminating`);
   if (service.InMaintenance > 0) parts.push(`${service.InMaintenance} in maintenance`);
   if (service.Routing) parts.push(service.Routing.length > 1 ? "routing problems" : "a routing problem");
@@ -67,7 +68,7 @@ export function overrides(services: ServiceHealth[]): (node: string, id: string)
   return (node, id) => all.get(`${node}/${id}`);
 }
 
-export const RANK: Record<Status, number> = { critical: 0, maintenance: 1, degraded: 2, outdated: 3, warning: 4, unknown: 5, none: 6, passing: 7 };
+export const RANK: Record<Status, number> = { critical: 0, maintenance: 1, degraded: 2, outdated: 3, warning: 4, unknown: 5, starting: 6, none: 7, passing: 8 };
 
 export const HEALTH_CHOICES = [
   { value: "", text: "Any health" },

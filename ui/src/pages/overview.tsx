@@ -145,6 +145,7 @@ function Failures({ dc, summary, recent }: { dc: string; summary: Summary; recen
         </Failure>
       ))}
       {more("node", (Nodes.critical ?? 0) - FailingNodes.length)}
+      {Services.starting && <li class="dim">Starting, and without a healthy instance so far: {plural(Services.starting, "service")}.</li>}
       {Services.unknown && <li class="dim">The health of {plural(Services.unknown, "service")} is unknown, because your token cannot read the sidecars or the targets of routes.</li>}
     </ul>
   );

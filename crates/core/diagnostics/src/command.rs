@@ -215,8 +215,7 @@ async fn health<A: Api>(
         }
         rows.extend(found);
     }
-    let mut report = HealthReport::new(&verdicts, &rows, &changes, now);
-    report.is_detailed = is_detailed;
+    let mut report = HealthReport::new(&verdicts, &rows, &changes, is_detailed, now);
     if verdicts.is_empty() {
         report.notes.push(crate::health::NO_INSTANCES);
     }

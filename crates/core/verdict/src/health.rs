@@ -28,6 +28,8 @@ pub enum Health {
     Outdated,
     /// Only some instances receive traffic, or only some calls reach their target.
     Degraded,
+    /// It receives no traffic yet, because all instances of the service are starting.
+    Starting,
     /// It receives no traffic, because checks fail or no route has a healthy target.
     Critical,
     /// It receives no traffic, because it is in maintenance mode.
@@ -38,7 +40,7 @@ impl Health {
     /// Returns whether discovery offers an instance with this health.
     #[must_use]
     pub fn receives_traffic(self) -> bool {
-        self < Self::Critical
+        self < Self::Starting
     }
 
     /// Returns the word for a service with this health.
@@ -51,6 +53,7 @@ impl Health {
             Self::Unknown => "unknown",
             Self::Outdated => "outdated",
             Self::Degraded => "degraded",
+            Self::Starting => "starting",
             Self::Critical => "down",
             Self::Maintenance => "in maintenance",
         }
@@ -158,7 +161,7 @@ impl ServiceHealth<'_> {
             Health::None | Health::Passing => Severity::Passing,
             Health::Unknown => Severity::Unknown,
             Health::Warning | Health::Outdated | Health::Degraded => Severity::Warning,
-            Health::Critical | Health::Maintenance => Severity::Critical,
+            Health::Starting | Health::Critical | Health::Maintenance => Severity::Critical,
         };
         self.routing.iter().map(|problem| problem.status).fold(of_health, Severity::max)
     }

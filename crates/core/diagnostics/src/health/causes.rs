@@ -43,10 +43,10 @@ fn decisive_checks<'a>(instance: &'a Instance<'a>) -> impl Iterator<Item = &'a F
 }
 
 /// Returns the causes, the worst and widest first. A rollout of a passing service is no cause.
-pub(super) fn of(services: &[Service<'_>], now: Timestamp) -> Vec<Cause> {
+pub(super) fn of(services: &[Service<'_>], is_detailed: bool, now: Timestamp) -> Vec<Cause> {
     let mut causes = Vec::new();
     let mut groups = BTreeMap::<(Subject<'_>, Severity), Group<'_>>::new();
-    for service in services.iter().filter(|it| it.status != Severity::Passing) {
+    for service in services.iter().filter(|it| it.alarm(is_detailed) != Severity::Passing) {
         causes.extend(service.verdict.routing.iter().map(|problem| Cause {
             status: problem.status,
             headline: format!("{}: {}.", service.name, problem.cause),

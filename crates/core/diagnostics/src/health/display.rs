@@ -64,7 +64,7 @@ impl fmt::Display for HealthReport<'_> {
             ));
         }
 
-        let causes = causes::of(&self.services, self.now);
+        let causes = causes::of(&self.services, self.is_detailed, self.now);
         for Cause { status, headline, details } in causes.iter().take(CAUSES_MAX) {
             writeln!(out, "\n{}", with_status(*status, headline))?;
             for detail in details {
@@ -107,6 +107,19 @@ mod tests {
     use crate::text::COLUMNS;
 
     #[test]
+    fn a_starting_service_is_only_an_alarm_in_its_own_report() {
+        let verdicts = [Health::Starting, Health::Degraded]
+            .map(|health| ServiceHealth { health, ..ServiceHealth::default() });
+        let status = |count: usize, is_detailed| {
+            HealthReport::new(&verdicts[..count], &[], &[], is_detailed, Timestamp::default())
+                .status
+        };
+        assert_eq!(status(1, true), Severity::Critical);
+        assert_eq!(status(1, false), Severity::Passing);
+        assert_eq!(status(2, false), Severity::Warning);
+    }
+
+    #[test]
     fn a_dead_node_is_one_cause_on_one_screen_and_complete_in_json() {
         let names = Vec::from_iter((0..140).map(|it| format!("service-{it}-{}", "x".repeat(it))));
         let verdicts = Vec::from_iter(names.iter().map(|name| ServiceHealth {
@@ -120,7 +133,7 @@ mod tests {
             json!({"Node": {"Node": "dead"}, "Service": {"ID": name, "Service": name}, "Checks": [check]})
         });
         let rows: Vec<CheckServiceNode> = serde_json::from_value(rows.collect()).unwrap();
-        let report = HealthReport::new(&verdicts, &rows, &[], Timestamp::default());
+        let report = HealthReport::new(&verdicts, &rows, &[], false, Timestamp::default());
         let text = report.to_string();
         assert!(text.lines().count() <= 30 && text.lines().all(|it| it.len() <= COLUMNS), "{text}");
         for part in ["Node dead", "Affects 140 instances", "125 services (down)"] {

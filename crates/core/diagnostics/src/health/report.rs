@@ -20,9 +20,9 @@ pub(crate) struct HealthReport<'a> {
     /// The worst service comes first.
     pub(super) services: Vec<Service<'a>>,
     pub notes: Vec<&'a str>,
-    /// True if the text also lists instances.
+    /// True if the report is about one service. Its text then also lists instances.
     #[serde(skip)]
-    pub is_detailed: bool,
+    pub(super) is_detailed: bool,
     #[serde(skip)]
     pub(super) now: Timestamp,
 }
@@ -41,6 +41,15 @@ pub(super) struct Service<'a> {
     pub instances: Vec<Instance<'a>>,
     #[serde(skip)]
     pub verdict: &'a ServiceHealth<'a>,
+}
+
+impl Service<'_> {
+    /// Returns the severity that the service adds to a report. With batch jobs, some service is
+    /// always starting, so a start only counts in the detailed report about that service.
+    pub fn alarm(&self, is_detailed: bool) -> Severity {
+        let is_routine = self.health == Health::Starting && self.routing.is_empty();
+        if is_routine && !is_detailed { Severity::Passing } else { self.status }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -169,6 +178,7 @@ impl<'a> HealthReport<'a> {
         verdicts: &'a [ServiceHealth<'a>],
         rows: &'a [CheckServiceNode],
         changes: &'a [HistoryEntry],
+        is_detailed: bool,
         now: Timestamp,
     ) -> Self {
         let times =
@@ -182,8 +192,8 @@ impl<'a> HealthReport<'a> {
         let mut services = Vec::from_iter(
             verdicts.iter().filter(|it| !it.is_sidecar).map(|it| details.service(it)),
         );
-        services.sort_by_key(|it| Reverse((it.status, it.health)));
-        let status = services.first().map_or(Severity::Critical, |worst| worst.status);
-        Self { status, services, notes: Vec::new(), is_detailed: false, now }
+        services.sort_by_key(|it| Reverse((it.alarm(is_detailed), it.health)));
+        let status = services.first().map_or(Severity::Critical, |worst| worst.alarm(is_detailed));
+        Self { status, services, notes: Vec::new(), is_detailed, now }
     }
 }

@@ -242,7 +242,13 @@ fn of_counts(total: &ServiceHealth<'_>) -> Health {
     let unhealthy = total.instances - total.healthy;
     let in_rollout = total.healthy.min(total.starting.len() + total.in_maintenance);
     if unhealthy > 0 && total.healthy == 0 {
-        if total.in_maintenance == unhealthy { Health::Maintenance } else { Health::Critical }
+        if total.in_maintenance == unhealthy {
+            Health::Maintenance
+        } else if total.starting.len() == unhealthy && total.outdated.is_empty() {
+            Health::Starting
+        } else {
+            Health::Critical
+        }
     } else if unhealthy > in_rollout + total.terminating.len() {
         Health::Degraded
     } else if total.outdated.is_empty() {

@@ -179,3 +179,19 @@ fn terminating_pods_raise_no_alarm_while_another_instance_is_healthy() {
     register(fixture, "c", &json!({"Service": "api"}), "passing");
     assert_eq!(api(fixture).health, Health::Passing);
 }
+
+#[test]
+fn a_new_service_is_starting_for_a_minute_unless_its_agent_cannot_report() {
+    let fixture = &mut Fixture::new();
+    observe(fixture, SyncReports::default(), 0);
+    deploy(fixture, "a", "api", "1", "critical");
+    let denied = SyncReports::from_iter([("a", SyncReport::new([("api", SyncFailure::Denied)]))]);
+    for (seconds, reports, expected) in [
+        (1, SyncReports::default(), Health::Starting),
+        (2, denied, Health::Critical),
+        (61, SyncReports::default(), Health::Critical),
+    ] {
+        observe(fixture, reports, seconds);
+        assert_eq!(api(fixture).health, expected, "after {seconds}s");
+    }
+}
