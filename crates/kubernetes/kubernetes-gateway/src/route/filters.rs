@@ -16,6 +16,9 @@ use crate::api::route::{
 };
 use crate::problem::{Problem, Reason};
 
+/// Time after which Envoy ends a request without any data by default.
+const IDLE_TIMEOUT: Nanos = Nanos(300_000_000_000);
+
 impl RuleBuilder<'_, '_> {
     /// Translates the filters of a rule or a backend. Fails if one of them cannot be applied.
     pub(super) fn filters(
@@ -151,11 +154,14 @@ pub(super) fn timeouts(timeouts: &Timeouts) -> Result<TimeoutFilter, Problem> {
         nanos.map_err(|error| Reason::UnsupportedValue.because(format!("timeouts: {error}")))
     };
     let request = parse(timeouts.request.as_deref())?;
+    let backend = parse(timeouts.backend_request.as_deref())?;
+    // A backend may be silent for as long as the rule waits for it.
+    let longest = request.max(backend);
     Ok(TimeoutFilter {
         request_timeout: Nanos(request),
-        backend_timeout: Nanos(parse(timeouts.backend_request.as_deref())?),
+        idle_timeout: Nanos(if longest > IDLE_TIMEOUT.0 { longest } else { 0 }),
+        backend_timeout: Nanos(backend),
         no_request_timeout: request == 0,
-        ..TimeoutFilter::default()
     })
 }
 
@@ -168,4 +174,19 @@ pub(super) fn retries(retry: &Retry) -> Option<RetryFilter> {
         retry_on_status_codes: retry.codes.clone().into(),
         retry_on_connect_failure: true,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_timeout_also_extends_the_idle_timeout() {
+        for (field, given, idle) in
+            [("request", "1m", "0s"), ("request", "1h", "1h"), ("backendRequest", "6m", "6m")]
+        {
+            let given = serde_json::from_value(serde_json::json!({field: given})).unwrap();
+            assert_eq!(timeouts(&given).ok().map(|it| it.idle_timeout.0), parse_nanos(idle).ok());
+        }
+    }
 }
