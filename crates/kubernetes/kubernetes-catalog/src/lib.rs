@@ -188,12 +188,17 @@ fn is_ending(endpoint: &k8s_openapi::api::discovery::v1::Endpoint) -> bool {
 /// Returns the request for registering an instance on a node.
 pub fn registration(node: &str, id: &str, instance: &Instance) -> Registration {
     let status = if instance.ready { Status::Passing } else { Status::Critical };
-    let output = if instance.ready && instance.meta.contains_key(model::mesh_pod::WORKER) {
+    let state = if instance.ready && instance.meta.contains_key(model::mesh_pod::WORKER) {
         "Kubernetes: the pod is a worker and gets no calls; if it is a server, select it with a Service"
     } else if instance.ready {
         "Kubernetes: ready"
     } else {
         "Kubernetes: not ready"
+    };
+    // The ID of a pod's instance is a UID, which `kubectl` cannot look up.
+    let output = match [model::mesh_pod::NAMESPACE, POD_NAME].map(|key| instance.meta.get(key)) {
+        [Some(namespace), Some(pod)] => format!("{state} (pod {namespace}/{pod})"),
+        _ => state.to_owned(),
     };
     let node_meta = [("external-node", "true"), ("external-probe", "false")];
     Registration {
@@ -218,7 +223,7 @@ pub fn registration(node: &str, id: &str, instance: &Instance) -> Registration {
             check_id: check_id(id).as_str().into(),
             name: "Kubernetes readiness".to_owned(),
             status: status.into(),
-            output: output.to_owned(),
+            output,
             service_id: id.into(),
             service_name: instance.name.as_str().into(),
             ..HealthCheck::default()
@@ -263,6 +268,16 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn the_check_of_a_pod_names_the_pod(all in instances()) {
+            for (id, mut instance) in all {
+                instance.meta.insert(model::mesh_pod::NAMESPACE.to_owned(), "shop".to_owned());
+                instance.meta.insert(POD_NAME.to_owned(), "web-1".to_owned());
+                let check = registration("node", &id, &instance).check.unwrap();
+                prop_assert!(check.output.ends_with("ready (pod shop/web-1)"));
+            }
+        }
+
         /// Checks that the changes lead to the wanted instances, do not affect instances of others,
         /// and that none remain afterwards.
         #[test]
