@@ -78,7 +78,7 @@ pub fn plugin(world: &World) {
     assert!(fine(&["operator", "top", "-format=json"]).contains("RequestsPerSecond"));
     assert!(fine(&["services", "health", "consul"]).contains("1 of 1"));
     let (is_ok, text) = say(&["troubleshoot", "call", "shop/web", "db", "-path", "/"]);
-    assert!(!is_ok && text.contains("team-shop--web is not registered"), "{text}");
+    assert!(!is_ok && text.contains(" web is not registered"), "{text}");
     let absent = start(&["troubleshoot", "dns", "absent"]).output().expect("it runs");
     assert_eq!(absent.status.code(), Some(3), "{absent:?}");
 

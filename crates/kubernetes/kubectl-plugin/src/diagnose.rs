@@ -12,6 +12,7 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use model::Timestamp;
 use operator_api::names::Names;
+use operator_api::teams::TeamStatus;
 
 use crate::cluster::Cluster;
 use crate::history;
@@ -92,15 +93,23 @@ pub(crate) struct Call {
     header: Vec<String>,
 }
 
+/// Returns the name in the catalog for `NAME` or `NAMESPACE/NAME`. Only teams have a prefix.
+fn in_catalog(reference: &str, teams: &[TeamStatus]) -> String {
+    let Some((namespace, name)) = reference.split_once('/') else { return reference.to_owned() };
+    if teams.iter().any(|team| team.name == namespace && team.state.is_qualified()) {
+        kubernetes_catalog::teams::qualify(namespace, name)
+    } else {
+        name.to_owned()
+    }
+}
+
 impl Call {
-    fn query(&self) -> CallQuery {
-        let in_catalog = |name: &str| match name.split_once('/') {
-            Some((namespace, name)) => kubernetes_catalog::teams::qualify(namespace, name),
-            None => name.to_owned(),
-        };
+    fn query(&self, cluster: &Cluster) -> CallQuery {
+        let teams = cluster.resource.status.as_ref().and_then(|status| status.teams.as_ref());
+        let teams = teams.map(|teams| teams.namespaces.as_slice()).unwrap_or_default();
         CallQuery {
-            source: in_catalog(&self.source),
-            destination: in_catalog(&self.destination),
+            source: in_catalog(&self.source, teams),
+            destination: in_catalog(&self.destination, teams),
             method: self.method.clone().unwrap_or_default(),
             path: self.path.clone().unwrap_or_default(),
             headers: self.header.clone(),
@@ -189,7 +198,7 @@ pub(crate) async fn run(cluster: &Cluster, command: &Command) -> Result<Output> 
             return history::run(&server, selection, options.format, now).await;
         }
         Command::Troubleshoot { subject: Subject::Call(call), options } => {
-            return Diagnostic::Call(&call.query()).run(&server, options.format).await;
+            return Diagnostic::Call(&call.query(cluster)).run(&server, options.format).await;
         }
         Command::Troubleshoot { subject: Subject::Cluster, options } => {
             (Diagnostic::Cluster, options)
@@ -207,4 +216,23 @@ pub(crate) async fn run(cluster: &Cluster, command: &Command) -> Result<Output> 
         }
     };
     diagnostic.run(&server, options.format).await
+}
+
+#[cfg(test)]
+mod tests {
+    use operator_api::teams::TeamState;
+
+    use super::*;
+
+    #[test]
+    fn only_the_namespace_of_a_team_adds_a_prefix() {
+        let teams = [TeamStatus {
+            name: "shop".to_owned(),
+            state: TeamState::Active,
+            service_prefix: String::new(),
+            message: None,
+        }];
+        let names = ["shop/web", "other/web", "web"].map(|it| in_catalog(it, &teams));
+        assert_eq!(names, ["team-shop--web", "web", "web"]);
+    }
 }
