@@ -108,6 +108,20 @@ fn backends_are_plain_pods_pods_of_the_mesh_and_machines() {
 }
 
 #[test]
+fn a_team_cannot_redirect_a_shared_gateway_to_a_foreign_service() {
+    let edge = Edge::start_pod(&[gateway(&[plain("a", "")])]);
+    for name in ["team-a--web", "web"] {
+        set_entry(&edge.agent, &entry("service-defaults", name, json!({"Protocol": "http"})));
+        let redirect = json!({"Redirect": {"Service": "api"}});
+        set_entry(&edge.agent, &entry("service-resolver", name, redirect));
+        set_entry(&edge.agent, &to_backend(name, "mesh", name));
+    }
+    edge.until("http://x:8080/web", &[], "api /web 200");
+    let response = edge.get("http://x:8080/team-a--web", &[]);
+    assert!(response.contains(" 50"), "{response}");
+}
+
+#[test]
 fn connections_follow_server_names_priorities_and_weights() {
     let listener = |name: &str, port: u16, protocol: &str, host: &str| json!({"Name": name, "Port": port, "Protocol": protocol, "Hostname": host});
     let tcp_route = |name: &str, listener: &str, services: &[&str]| {

@@ -15,7 +15,9 @@ use crate::limits::{INPUTS_PART, RESULTS_PART};
 use crate::peers::{self, Imported};
 use crate::settings::{Decoded, ProxyConfig, UpstreamConfig};
 use crate::snapshot::{Bind, Proxy, Role, Snapshot, Upstream};
-use crate::{authorizers, cluster_names, edge, meter, pod_calls, protections, transparent};
+use crate::{
+    api_gateway, authorizers, cluster_names, edge, meter, pod_calls, protections, transparent,
+};
 
 impl<'a> Snapshot<'a> {
     /// Reads the inputs. Missing ones are omitted and never make anything reachable.
@@ -182,8 +184,10 @@ impl<'a> Snapshot<'a> {
         });
         let is_http = chain.as_ref().map_or(&upstream.config.protocol, |it| &it.protocol).is_http();
         let has_own_port = upstream.bind.as_ref().is_some_and(|bind| self.listens_on(bind));
+        let published = chain.as_ref().filter(|_| matches!(self.role, Role::ApiGateway));
         let blocked_by = (upstream.blocked_by.clone())
             .or_else(|| self.blocks_upstream(upstream, is_http, given))
+            .or_else(|| api_gateway::foreign_target(&self.service, published?))
             .or_else(|| has_own_port.then(|| "the proxy's own port as LocalBindPort".to_owned()));
         match blocked_by {
             // Without a chain, it gets no resources.

@@ -14,6 +14,7 @@ mod cors;
 mod hosts;
 mod requests;
 mod rules;
+mod teams;
 mod virtual_hosts;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use model::{ConfigEntry, EntryKind, Json, is_default};
 
 pub(crate) use self::access::CLAIMS_FILTER;
 use self::hosts::ListenerHosts;
+pub(crate) use self::teams::foreign_target;
 use self::virtual_hosts::HostTable;
 use crate::envoy::{ServerTls, parameters_of, secret, tls_parameters};
 use crate::gateway::{self, Destination, Detail, GatewayListener, Traffic};
