@@ -127,7 +127,7 @@ impl Gateway {
         }));
         let identities = self.fleet.identify(resources, cluster, &consul, claims).await?;
         let status = match settings {
-            Some(settings) if identities.iter().all(|it| it.refusal.is_none()) => {
+            Some(settings) if identities.iter().all(|it| it.service == settings.name) => {
                 Some(Box::pin(self.apply(resources, cluster, &consul, settings)).await?)
             }
             _ => {

@@ -86,7 +86,8 @@ fn refused(roster: &Roster, gateway: &GatewayClaim) -> Identity {
     let anywhere = GatewayClaim { may_take_names: true, ..gateway.clone() };
     let cause = match (gateway.name(roster), anywhere.name(roster)) {
         (Some(_), _) => format!("its name belongs to another service; rename it, or {remedy}"),
-        (None, Some(_)) => format!("its namespace is not in the mesh; to use its name, {remedy}"),
+        // This is the normal identity outside of the mesh.
+        (None, Some(_)) => return Identity { service, refusal: None },
         (None, None) => "its name is reserved, too long or has a dot".to_owned(),
     };
     let refusal = format!("the gateway is the service {service}, because {cause}");
