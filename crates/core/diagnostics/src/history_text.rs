@@ -25,7 +25,11 @@ pub(crate) fn paragraph(entries: &[HistoryEntry]) -> String {
     let (object, detail) = if instances.len() > 1 {
         let services = Vec::from_iter(BTreeSet::from_iter(instances.iter().map(|it| &*it.service)));
         (format!("{} instances on {}", instances.len(), entry.node), services.join(", "))
-    } else if entry.kind == ObjectKind::Token && !entry.detail.is_empty() {
+    } else if entry.kind == ObjectKind::Token
+        && entry.change != ChangeKind::Updated
+        && !entry.detail.is_empty()
+    {
+        // The detail is the description, except for an update, where it lists the changed fields.
         (format!("token {:?} ({})", entry.detail, shortened(&entry.name)), String::new())
     } else {
         (object(entry), excerpt(&entry.detail))
@@ -116,6 +120,15 @@ mod tests {
     fn instance(service: &str) -> HistoryEntry {
         let (service, node) = (service.to_owned(), "n1".to_owned());
         HistoryEntry { name: format!("task-{ID}-http"), service, node, ..HistoryEntry::default() }
+    }
+
+    #[test]
+    fn the_changed_fields_of_a_token_are_not_its_name() {
+        let (kind, change) = (ObjectKind::Token, ChangeKind::Updated);
+        let (name, detail) = (ID.to_owned(), "changed roles".to_owned());
+        let all =
+            text(vec![HistoryEntry { kind, change, name, detail, ..HistoryEntry::default() }]);
+        assert!(all[0].ends_with("token acce5500: updated; changed roles"), "{all:#?}");
     }
 
     #[test]
