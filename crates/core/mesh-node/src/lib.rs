@@ -4,6 +4,7 @@
 //! [`NodeReport`], a proxy says what it protects.
 
 pub mod routing;
+pub mod teams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};

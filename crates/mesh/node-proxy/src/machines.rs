@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use client::{InstanceChanges, InstanceName};
+use mesh_node::teams::team_of;
 use model::{ChainTarget, CheckServiceNode, SERF_CHECK_ID, ServiceKind, Status};
 use proxy::Instance;
 
@@ -19,11 +20,6 @@ pub(crate) const FILTER: &str =
 
 /// Default range of the ports of a Kubernetes node that any Service can lead to its pods.
 const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
-
-/// Returns whether a name has the form `team-NAMESPACE--NAME`, in any spelling.
-fn is_of_team(service: &str) -> bool {
-    service.to_lowercase().strip_prefix("team-").is_some_and(|rest| rest.contains("--"))
-}
 
 /// One of these instances.
 pub(crate) struct Machine {
@@ -57,8 +53,8 @@ impl Machine {
             && row.checks.iter().any(|check| check.check_id.as_str() == SERF_CHECK_ID);
         // A token for any service can register it on the node of any agent.
         let service = row.service.mesh_destination().map(|it| it.to_string());
-        let may_claim =
-            is_of_agent && !is_of_team(service.as_deref().unwrap_or(row.service.service.as_str()));
+        let may_claim = is_of_agent
+            && team_of(service.as_deref().unwrap_or(row.service.service.as_str())).is_none();
         let verified = address.parse::<SocketAddr>().ok().filter(|_| may_claim);
         let sidecar = verified.filter(|it| !NODE_PORTS.contains(&it.port()));
         let local_port = u16::try_from(row.service.proxy.local_service_port).ok();

@@ -5,13 +5,10 @@
 //! `-`, so no prefix starts with another one. The fixed start makes the names of future teams
 //! recognizable, and keeps `--` away from the position where it marks an internationalized name.
 
+use mesh_node::teams::{SEPARATOR, START, team_of};
 use model::digest::sha256;
 use model::hex;
 
-/// Start of all qualified names.
-const START: &str = "team-";
-/// End of the label of the namespace.
-const SEPARATOR: &str = "--";
 /// Maximum length of a label in DNS.
 const NAME_MAX: usize = 63;
 /// Maximum length of the label of a namespace.
@@ -53,7 +50,7 @@ pub fn qualify(namespace: &str, name: &str) -> String {
 /// Returns whether a name can have the prefix of a present or future team, in any spelling.
 #[must_use]
 pub fn is_qualified(name: &str) -> bool {
-    name.to_lowercase().strip_prefix(START).is_some_and(|rest| rest.contains(SEPARATOR))
+    team_of(name).is_some()
 }
 
 /// Returns whether a name is a valid qualified name of a namespace.

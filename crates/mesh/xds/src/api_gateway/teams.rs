@@ -3,21 +3,17 @@
 //! All routes call with the identity of the gateway, and a team writes the routing of its own
 //! services. With a redirect, its route would publish any service that the gateway may call.
 
+use mesh_node::teams::team_of;
 use model::DiscoveryChain;
-
-/// Returns the team in a service name of the form `team-NAMESPACE--NAME`, in lower case.
-fn team(service: &str) -> Option<String> {
-    Some(service.to_lowercase().strip_prefix("team-")?.split_once("--")?.0.to_owned())
-}
 
 /// Returns why a gateway must not follow a chain: it leads out of a team that does not own the
 /// gateway.
 pub(crate) fn foreign_target(gateway: &str, chain: &DiscoveryChain) -> Option<String> {
-    let owner = team(&chain.service_name);
-    if owner.is_none() || owner == team(gateway) {
+    let owner = team_of(&chain.service_name);
+    if owner.is_none() || owner == team_of(gateway) {
         return None;
     }
-    let foreign = chain.targets.values().find(|target| team(&target.service) != owner)?;
+    let foreign = chain.targets.values().find(|target| team_of(&target.service) != owner)?;
     Some(format!("a team's routing to the foreign service {} on a shared gateway", foreign.service))
 }
 
