@@ -14,6 +14,7 @@ mod catalog;
 mod confirmation;
 mod destinations;
 mod discovery;
+mod envoy;
 mod health;
 pub mod helper;
 pub mod limits;

@@ -11,14 +11,12 @@ use proxy::limits::TRIES_MAX;
 use proxy::metrics::Purpose;
 use proxy::{AccessLog, Candidates, ConnectionError, Identity, Monitor, inbound, outbound, tunnel};
 use socket2::SockRef;
-use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::destinations::PodDestinations;
-use crate::discovery;
 use crate::limits::{
     AGENT_PORTS, CONNECT_TIMEOUT, EJECTION, ENDPOINT_TIMEOUT, FAILURES_LOGGED, HANDOVER_INTERVAL,
     HANDOVER_TIMEOUT, INBOUND_LINGER,
@@ -26,6 +24,7 @@ use crate::limits::{
 use crate::pods::{Pod, port_of};
 use crate::shared::NodeProxy;
 use crate::sockets::{IfServed, Listeners, Refusal};
+use crate::{discovery, envoy};
 
 /// Serves a pod until `stop` is cancelled. Open connections continue, and the redirection stays
 /// unless the pod has left the mesh. `joining` is dropped when the pod is served or cannot join, and
@@ -159,17 +158,11 @@ enum Path {
     Outside,
 }
 
-/// Passes a connection on to Envoy. A header of the PROXY protocol has its addresses.
+/// Passes a connection on to Envoy.
 async fn pass_to_envoy(
     mut stream: TcpStream,
     mut envoy: UnixStream,
-    from: SocketAddr,
-    to: SocketAddr,
 ) -> Result<(), ConnectionError> {
-    let family = if from.is_ipv4() { "TCP4" } else { "TCP6" };
-    let header =
-        format!("PROXY {family} {} {} {} {}\r\n", from.ip(), to.ip(), from.port(), to.port());
-    envoy.write_all(header.as_bytes()).await?;
     tunnel::tune(&stream)?;
     let copied = tunnel::copy(&mut stream, &mut envoy).await;
     tunnel::pass_on_end(&copied, [&stream]);
@@ -252,8 +245,8 @@ impl PodProxy {
         };
         // Without the flow label and scope of IPv6.
         let destination = SocketAddr::new(destination.ip(), destination.port());
-        let handled = match Box::pin(self.path(destination)).await {
-            Ok(Path::Envoy(envoy)) => pass_to_envoy(stream, envoy, address, destination).await,
+        let handled = match Box::pin(self.path(address, destination)).await {
+            Ok(Path::Envoy(envoy)) => pass_to_envoy(stream, envoy).await,
             Ok(Path::Mesh(service, found)) => self.call(stream, address, service, found).await,
             Ok(Path::Outside) => {
                 self.pass(stream, destination).await.inspect_err(|_| self.count_outage(destination))
@@ -276,13 +269,17 @@ impl PodProxy {
     }
 
     /// Chooses the way of a connection.
-    async fn path(&self, destination: SocketAddr) -> Result<Path, ConnectionError> {
+    async fn path(
+        &self,
+        source: SocketAddr,
+        destination: SocketAddr,
+    ) -> Result<Path, ConnectionError> {
         let node = &*self.node;
         let has_pods = node.pods().is_destination(destination.ip());
         if !has_pods {
             node.discovery.settled.cancelled().await;
         }
-        if let Some(path) = self.routed_path(destination).await? {
+        if let Some(path) = self.routed_path(source, destination).await? {
             return Ok(path);
         }
         let machine = || node.discovery.machines.read().at(destination).filter(|_| !has_pods);
@@ -297,7 +294,11 @@ impl PodProxy {
 
     /// Returns the way to a service of the mesh; `None` if Kubernetes decides which pods get the
     /// connection.
-    async fn routed_path(&self, destination: SocketAddr) -> Result<Option<Path>, ConnectionError> {
+    async fn routed_path(
+        &self,
+        source: SocketAddr,
+        destination: SocketAddr,
+    ) -> Result<Option<Path>, ConnectionError> {
         let node = &*self.node;
         let Some(call) = discovery::named(node, &self.uid, destination) else { return Ok(None) };
         let chain = node.discovery.chains.of(&call.service).await?;
@@ -312,7 +313,8 @@ impl PodProxy {
                 || call.is_equivalent
                     && is_envoy_current()
                     && node.pods().has_ready(&call.service));
-        if asks_envoy && let Some(envoy) = node.sockets.envoy(&self.uid, &call.service).await? {
+        let connect = || node.sockets.envoy(&self.uid, &call.service);
+        if asks_envoy && let Some(envoy) = envoy::open(source, destination, connect).await? {
             return Ok(Some(Path::Envoy(envoy)));
         }
         if !is_routed {
