@@ -22,6 +22,11 @@ fn deny(http: &Value) -> Value {
 
 /// Returns the status of a request, and checks that `troubleshoot call` predicts Envoy's decision.
 fn status(mesh: &Mesh, path: &str, headers: &[(&str, &str)]) -> u16 {
+    // A sidecar can serve before its check has passed, and the command reports that check.
+    eventually("healthy sidecars", TIMEOUT, || {
+        let failing = mesh.agent.get_json("/v1/health/state/critical");
+        if failing == json!([]) { Ok(()) } else { Err(failing.to_string()) }
+    });
     let response = http::request(mesh.agent.address().port(9001), "GET", path, headers, b"");
     let status = response.expect("a response").status;
     let flags =

@@ -146,6 +146,7 @@ endpoints:
   added: true
   permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
   example: |
+    $ curl -X PUT localhost:8500/v1/agent/check/register -d '{"Name": "disk", "TTL": "1h", "Status": "critical"}'
     $ curl localhost:8500/v1/internal/ui/overview | jq '.FailingServices[0].Service.Name'
     "web"
 
