@@ -556,6 +556,7 @@ mod tests {
     /// Evaluates rules as Envoy does. A request is a map of headers, which include `:path`, the
     /// URI of the caller as `:caller`, and `:token` if it has a valid one.
     fn admits(rule: &Json, request: &Json) -> bool {
+        assert!(!rule.to_string().contains(r#""name":"""#), "Envoy rejects an empty name: {rule}");
         let names = request.as_object().unwrap().keys();
         let headers = Request(names.map(|it| (it.clone(), text(request, it).to_owned())).collect());
         Matcher::default().rule(rule, text(request, ":caller"), Some(&headers)).unwrap_or_else(

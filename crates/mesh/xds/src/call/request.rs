@@ -117,3 +117,24 @@ impl Request {
 fn key(name: &str) -> String {
     if is_host(name) { AUTHORITY.to_owned() } else { name.to_ascii_lowercase() }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_may_be_as_large_as_envoy_accepts() {
+        let with_path = |bytes| {
+            let (source, destination, method, headers) = Default::default();
+            Request::of(&CallQuery {
+                source,
+                destination,
+                method,
+                headers,
+                path: "/".repeat(bytes),
+            })
+        };
+        assert!(matches!(with_path(CALL_REQUEST_BYTES_MAX), Ok(Some(_))));
+        assert!(matches!(with_path(CALL_REQUEST_BYTES_MAX + 1), Err(InvalidCall::TooLarge)));
+    }
+}
