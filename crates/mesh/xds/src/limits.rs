@@ -63,6 +63,9 @@ pub const REQUESTS_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// First backoff before rejected listeners and clusters are sent again.
 pub const RESEND_INTERVAL: Duration = Duration::from_secs(2);
+/// Number of these intervals for which a proxy keeps an unused cluster. They cover a retry after
+/// the default connect timeout of five seconds.
+pub(crate) const DRAIN_TICKS: u8 = 5;
 /// Longest such backoff, as a multiple of the first.
 pub(crate) const RESEND_TICKS_MAX: u64 = 16;
 /// Number of failed retries after which the others wait for the end of the next backoff.

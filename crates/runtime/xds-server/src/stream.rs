@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use budget::{Account, Class, Overloaded, Queue, Reservation, SizeLimits};
-use model::Token;
+use model::{ServiceKind, Token};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::{Code, Status};
 use xds::discovery::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
@@ -87,6 +87,7 @@ enum Topic {
     Ignored,
     Inputs,
     Targets,
+    Awaited,
     /// Omissions in the wanted inputs, in the destinations, and in each kind of resources.
     Wanted,
     Destinations,
@@ -174,7 +175,7 @@ async fn run(
     let mut report = RejectionReport::new(shared, stream.token.clone(), &node.id);
     loop {
         report.update(&registration, &stream.session.state, stream.log.omission());
-        let has_rejections = stream.session.state.rejections().next().is_some();
+        let needs_ticks = stream.session.state.needs_ticks();
         tokio::select! {
             request = requests.next() => {
                 let Some(request) = request? else { return Ok(()) };
@@ -189,10 +190,11 @@ async fn run(
             proxy = registration.next() => stream.replace(proxy?)?,
             _ = authorization.tick() => {
                 stream.authorize().await?;
+                stream.log_awaited_input();
                 stream.must_follow |= stream.lacks_targets;
                 stream.requests_time = Duration::ZERO;
             }
-            _ = retries.tick(), if has_rejections => stream.session.state.tick(),
+            _ = retries.tick(), if needs_ticks => stream.session.state.tick(),
             Some(view) = views.recv() => stream.show(view).await,
         }
         stream.update(responses).await?;
@@ -289,6 +291,16 @@ impl Stream {
     /// Checks that the token may represent the service.
     async fn authorize(&self) -> Result<(), Status> {
         self.shared.authorize(&self.token, &self.proxy.identity()).await
+    }
+
+    /// Logs an input that holds back the configuration, if it also did so at the last call.
+    fn log_awaited_input(&mut self) {
+        let awaited = self.followers.keys().find(|key| !self.inputs.has(key));
+        let is_known = self.log.new_ones(Topic::Awaited, Vec::from_iter(awaited)).is_empty();
+        if let Some(input) = awaited.filter(|_| is_known) {
+            let proxy = &*self.proxy.service.id;
+            tracing::warn!(target: "agent::xds", proxy, ?input, "a proxy gets no changes until the servers answer a query; run `consul troubleshoot cluster`");
+        }
     }
 
     fn take_changes(&mut self, changes: Vec<Change>) {
@@ -461,6 +473,10 @@ impl Stream {
         {
             tracing::error!(target: "agent::xds", %proxy, ?input, "no memory for a part of a proxy's configuration, so its traffic is denied; add memory to the agent, or use fewer or smaller upstreams");
         }
+        // Callers of a mesh gateway choose its clusters by name, without a route.
+        self.session.state.drains_clusters = self.proxy.service.kind != ServiceKind::MeshGateway
+            && !log.has(Topic::Blocked)
+            && log.omission().is_none();
         let mut is_done = true;
         let responses = self.session.state.respond(|kind, subscribed| {
             let compute = || snapshot.as_ref().map(|snapshot| snapshot.resources(kind));

@@ -12,8 +12,8 @@ use crate::discovery::{
     AnyMessage, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveredResource,
 };
 use crate::limits::{
-    NAMES_MAX, REASON_BYTES_MAX, RESEND_FAILURES_MAX, RESEND_TICKS_MAX, SESSION_BYTES_MAX,
-    SESSION_ENTRY_BYTES,
+    DRAIN_TICKS, NAMES_MAX, REASON_BYTES_MAX, RESEND_FAILURES_MAX, RESEND_TICKS_MAX,
+    SESSION_BYTES_MAX, SESSION_ENTRY_BYTES,
 };
 use crate::resource::{Kind, OnRejection, Resource, Version};
 use crate::{gateway, secrets};
@@ -50,6 +50,9 @@ pub struct Session {
     bytes: usize,
     /// The proxy finishes its start even if it has no listeners, like a gateway without routes.
     pub may_lack_listeners: bool,
+    /// Unused clusters stay for some seconds, because Envoy fails the retry of a request whose
+    /// cluster is gone. It must be false if the removal of a cluster is what denies traffic.
+    pub drains_clusters: bool,
 }
 
 #[derive(Debug, Default)]
@@ -70,10 +73,22 @@ struct Subscription {
     /// one is next.
     suspects: Vec<BTreeSet<String>>,
     retries: Retries,
+    /// Unused clusters, with the number of ticks until their removal.
+    draining: BTreeMap<String, u8>,
     /// Something may have changed since the last response.
     is_outdated: bool,
     /// The proxy does not finish its start before it gets a response, even an empty one.
     awaits_first: bool,
+}
+
+/// Time at which a resource that no longer exists is removed from the proxy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removal {
+    Now,
+    /// Listeners or routes may still refer to it.
+    AfterOtherKinds,
+    /// Requests may still use it.
+    AfterDrain,
 }
 
 /// Retries of rejected versions. Each is sent alone, and changes nothing unless it is accepted.
@@ -181,12 +196,32 @@ impl Session {
     }
 
     /// Schedules retries of rejected listeners, clusters and secrets, which depend on the ports and files of
-    /// the proxy's machine. Call it at each [`crate::limits::RESEND_INTERVAL`] while any are rejected.
+    /// the proxy's machine, and the removal of drained clusters. Call it at each
+    /// [`crate::limits::RESEND_INTERVAL`] while [`Session::needs_ticks`].
     pub fn tick(&mut self) {
         for kind in [Kind::Cluster, Kind::Secret, Kind::Listener] {
             if let Some(subscription) = self.subscriptions.get_mut(&kind) {
                 subscription.tick();
             }
+        }
+    }
+
+    /// Returns whether any resource is rejected or draining.
+    #[must_use]
+    pub fn needs_ticks(&self) -> bool {
+        self.rejections().next().is_some()
+            || self.subscriptions.values().any(|it| !it.draining.is_empty())
+    }
+
+    fn removal(&self, kind: Kind) -> Removal {
+        if kind != Kind::Cluster {
+            Removal::Now
+        } else if self.subscriptions.iter().any(|(other, it)| *other != kind && !it.is_settled()) {
+            Removal::AfterOtherKinds
+        } else if self.drains_clusters && self.rejections().next().is_none() {
+            Removal::AfterDrain
+        } else {
+            Removal::Now
         }
     }
 
@@ -218,16 +253,13 @@ impl Session {
     ) -> Vec<DeltaDiscoveryResponse> {
         let mut responses = Vec::new();
         for kind in Kind::ALL {
-            // Clusters are removed only when no listener or route refers to them any more.
-            let others = self.subscriptions.iter().filter(|(other, _)| **other != kind);
-            let may_remove =
-                kind != Kind::Cluster || others.into_iter().all(|(_, other)| other.is_settled());
+            let removal = self.removal(kind);
             let is_due = self.is_due(kind);
             let Some(subscription) = self.subscriptions.get_mut(&kind).filter(|_| is_due) else {
                 continue;
             };
             let Some(current) = resources(kind, &subscription.names) else { break };
-            let (changed, removed) = subscription.update(kind, current, may_remove);
+            let (changed, removed) = subscription.update(kind, current, removal);
             if !std::mem::take(&mut subscription.awaits_first)
                 && changed.is_empty()
                 && removed.is_empty()
@@ -334,8 +366,12 @@ impl Subscription {
         rejections
     }
 
-    /// Starts a round of retries, after backoffs that double up to a limit.
+    /// Advances the drains, and starts a round of retries after backoffs that double up to a limit.
     fn tick(&mut self) {
+        for ticks in self.draining.values_mut() {
+            *ticks = ticks.saturating_sub(1);
+            self.is_outdated |= *ticks == 0;
+        }
         let retries = &mut self.retries;
         retries.ticks += 1;
         let is_due =
@@ -422,13 +458,32 @@ impl Subscription {
         }
     }
 
+    /// Returns the resources to remove now, given the names of the current ones. The subscription
+    /// stays outdated if a removal waits for other kinds.
+    fn due_removals(&mut self, current: &BTreeSet<String>, removal: Removal) -> Vec<String> {
+        let earlier = std::mem::take(&mut self.draining);
+        self.is_outdated = false;
+        let mut due = Vec::new();
+        let present = self.known.iter().filter(|(_, version)| version.is_some());
+        for (name, _) in present.filter(|(name, _)| !current.contains(*name)) {
+            match (removal, earlier.get(name).copied()) {
+                (Removal::Now, _) | (_, Some(0)) => due.push(name.clone()),
+                (Removal::AfterOtherKinds, None) => self.is_outdated = true,
+                (_, ticks) => {
+                    self.draining.insert(name.clone(), ticks.unwrap_or(DRAIN_TICKS));
+                }
+            }
+        }
+        due
+    }
+
     /// Compares what the proxy has with the current resources. Returns the changed ones, each with
     /// whether the proxy had another version, and the names of removed ones.
     fn update(
         &mut self,
         kind: Kind,
         mut current: Vec<Resource>,
-        may_remove: bool,
+        removal: Removal,
     ) -> (Vec<(Resource, bool)>, Vec<String>) {
         self.withhold_placeholders(&mut current);
         let mut earlier = std::mem::take(&mut self.rejected);
@@ -472,19 +527,7 @@ impl Subscription {
                 changed.push((resource, before.is_some()));
             }
         }
-        let is_gone = |(name, version): (&String, &Option<Version>)| {
-            version.is_some() && !names.contains(name)
-        };
-        let mut removed: Vec<String> = self
-            .known
-            .iter()
-            .filter(|known| is_gone(*known))
-            .map(|(name, _)| name.clone())
-            .collect();
-        self.is_outdated = !removed.is_empty() && !may_remove;
-        if self.is_outdated {
-            removed.clear();
-        }
+        let mut removed = self.due_removals(&names, removal);
         self.is_outdated |= has_more;
         // Without an answer, Envoy would wait for a resource that does not exist.
         let unknown = self

@@ -118,6 +118,27 @@ fn clusters_are_added_before_and_removed_after_the_listeners_that_refer_to_them(
 }
 
 #[test]
+fn an_unused_cluster_stays_for_retries_unless_something_is_rejected() {
+    let mut stream = Stream::default();
+    stream.session.drains_clusters = true;
+    stream.set(Kind::Cluster, &[("a", ""), ("returns", "")]);
+    stream.subscribe(Kind::Cluster, &[]);
+    stream.acknowledge(Kind::Cluster, None);
+    stream.set(Kind::Cluster, &[]);
+    assert!(stream.respond().is_empty());
+    stream.set(Kind::Cluster, &[("returns", "")]);
+    for _ in 0..DRAIN_TICKS {
+        assert!(stream.respond().is_empty() && stream.session.needs_ticks());
+        stream.session.tick();
+    }
+    assert_eq!(stream.respond(), ["cluster -a"]);
+    assert!(stream.acknowledge(Kind::Cluster, None).is_empty() && !stream.session.needs_ticks());
+    stream.set(Kind::Cluster, &[("b", "")]);
+    assert_eq!(stream.respond(), ["cluster +b"]);
+    assert_eq!(stream.acknowledge(Kind::Cluster, Some("invalid")), ["cluster -returns"]);
+}
+
+#[test]
 fn endpoints_follow_a_changed_cluster() {
     let mut stream = Stream::default();
     stream.set(Kind::Cluster, &[("a", "1")]);
