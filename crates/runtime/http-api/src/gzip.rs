@@ -16,6 +16,8 @@ use super::unsent::Recipient;
 
 /// Memory of a cache entry without its body, in bytes.
 const ENTRY_BYTES: usize = 128;
+/// Size of the parts in which a body is fingerprinted. They fit into the CPU's first cache.
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// Returns whether the client accepts gzip. `gzip;q=0` means no.
 #[must_use]
@@ -81,15 +83,21 @@ impl Compressor {
         compressed.inspect(|compressed| self.cache.insert(fingerprint, compressed.clone()))
     }
 
-    /// Returns the GMAC of a body (NIST SP 800-38D).
+    /// Returns the last AES-GCM tag (NIST SP 800-38D) of a body's chunks. Each tag covers the one
+    /// before it.
     ///
     /// A collision would reveal the response of another caller, and SHA-256 takes about as long as
-    /// the compression. GMAC is a fast universal hash: nobody can construct a collision without the
-    /// key. Its fixed nonce is safe only because fingerprints never leave this module.
+    /// the compression. The tag is a fast universal hash: nobody can construct a collision without
+    /// the key. Its fixed nonce is safe only because no output leaves this module.
     fn fingerprint(&self, body: &[u8]) -> Option<Fingerprint> {
-        let nonce = Nonce::assume_unique_for_key([0; 12]);
-        let tag = self.key.seal_in_place_separate_tag(nonce, Aad::from(body), &mut []).ok()?;
-        tag.as_ref().try_into().ok()
+        // ring hashes associated data one block at a time, which is slower than encrypting a copy.
+        let mut copy = Vec::new();
+        body.chunks(CHUNK_BYTES).try_fold(Fingerprint::default(), |previous, chunk| {
+            chunk.clone_into(&mut copy);
+            let nonce = Nonce::assume_unique_for_key([0; 12]);
+            let tag = self.key.seal_in_place_separate_tag(nonce, Aad::from(previous), &mut copy);
+            tag.ok()?.as_ref().try_into().ok()
+        })
     }
 }
 

@@ -60,7 +60,6 @@ pub struct Ui {
     base: String,
     settings: String,
     dir: Option<PathBuf>,
-    compressor: gzip::Compressor,
 }
 
 impl Ui {
@@ -75,12 +74,7 @@ impl Ui {
             "metrics": settings.has_metrics,
             "version": model::version::CONCORD_VERSION,
         });
-        Self {
-            base: settings.base,
-            settings: page_settings.to_string(),
-            dir: settings.dir,
-            compressor: gzip::Compressor::default(),
-        }
+        Self { base: settings.base, settings: page_settings.to_string(), dir: settings.dir }
     }
 
     /// Returns the base path of the web UI.
@@ -96,6 +90,7 @@ impl Ui {
         method: &Method,
         path: &[u8],
         headers: &HeaderMap,
+        compressor: &gzip::Compressor,
         account: &budget::Account,
     ) -> Option<Response> {
         let tail =
@@ -114,7 +109,7 @@ impl Ui {
             Ok(content) => content,
             Err(error) => return Some(failed(&error)),
         };
-        Some(file(&name, content, headers, &self.compressor, account).await)
+        Some(file(&name, content, headers, compressor, account).await)
     }
 
     /// Returns the file with a name, or the main page. File names cannot contain directories.
@@ -242,7 +237,15 @@ mod tests {
     }
 
     async fn send_request(ui: &Ui, method: Method, path: &str) -> Option<(u16, HeaderMap, String)> {
-        let response = ui.handle(&method, path.as_bytes(), &HeaderMap::new(), &account()).await?;
+        let response = ui
+            .handle(
+                &method,
+                path.as_bytes(),
+                &HeaderMap::new(),
+                &gzip::Compressor::default(),
+                &account(),
+            )
+            .await?;
         let (head, body) = response.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.expect("a body in memory");
         Some((head.status.as_u16(), head.headers, String::from_utf8_lossy(&body).into_owned()))
@@ -282,7 +285,13 @@ mod tests {
             assert!(headers[CONTENT_TYPE].to_str().expect("text").starts_with(kind), "{name}");
             let known = HeaderMap::from_iter([(IF_NONE_MATCH, headers[ETAG].clone())]);
             let again = ui
-                .handle(&Method::GET, format!("/ui/{name}").as_bytes(), &known, &account())
+                .handle(
+                    &Method::GET,
+                    format!("/ui/{name}").as_bytes(),
+                    &known,
+                    &gzip::Compressor::default(),
+                    &account(),
+                )
                 .await
                 .expect("a file");
             assert_eq!(again.status(), StatusCode::NOT_MODIFIED);

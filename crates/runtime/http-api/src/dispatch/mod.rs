@@ -191,7 +191,9 @@ async fn serve_other(state: &HttpState, client: &Client, head: &Parts, path: &[u
         return redirect_to(format!("{}/", encode_path(path)), head);
     }
     match &state.ui {
-        Some(ui) if is_clean(path) => page(ui, head, path, &unverified(state, client)).await,
+        Some(ui) if is_clean(path) => {
+            page(ui, head, path, &state.compressor, &unverified(state, client)).await
+        }
         _ if path == b"/" => render_plain(Ok(Reply::text(StatusCode::OK, "Consul Agent"))).await,
         _ => render_plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
     }
@@ -368,13 +370,19 @@ fn series_of(endpoint: &'static Endpoint, pattern: &'static str) -> &'static Tim
 }
 
 /// Serves the web UI, and redirects `/` to it.
-async fn page(ui: &Ui, head: &Parts, path: &[u8], account: &Account) -> Response {
+async fn page(
+    ui: &Ui,
+    head: &Parts,
+    path: &[u8],
+    compressor: &gzip::Compressor,
+    account: &Account,
+) -> Response {
     let is_ui_root =
         path == b"/" || ui.base().strip_suffix('/').is_some_and(|base| base.as_bytes() == path);
     if is_ui_root && ui.base() != "/" {
         return redirect(&head.method, ui.base().to_owned(), "");
     }
-    match ui.handle(&head.method, path, &head.headers, account).await {
+    match ui.handle(&head.method, path, &head.headers, compressor, account).await {
         Some(response) => response,
         None => render_plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
     }
