@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::Client;
-use gateway_workload::{GatewayKind, Workload};
+use gateway_workload::{GatewayKind, RequestedMetadata, Workload};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource as _, ResourceExt as _};
 use kubernetes_catalog::identity::Identity;
@@ -120,7 +120,11 @@ impl Workloads {
                     &plan.identity,
                     settings,
                     plan.ports.clone(),
-                    (&plan.labels, &plan.annotations),
+                    RequestedMetadata {
+                        labels: &plan.labels,
+                        annotations: &plan.annotations,
+                        own_annotations: plan.gateway.annotations(),
+                    },
                 ));
             }
         }

@@ -187,6 +187,7 @@ impl GatewayFleet {
             let refusal =
                 refused.iter().find(|(id, _)| state.pods.iter().any(|it| *it.uid == **id));
             let problems = [
+                state.problem.take(),
                 attempt.outcome.problem.clone(),
                 memory.token_failures.as_ref().and_then(|all| all.get(key).cloned()),
                 refusal.map(|(_, error)| format!("cannot register a pod: {error}")),
@@ -273,6 +274,7 @@ fn observe(
     let service = service.filter(|it| is_owned(&**it, &workload.owner));
     let mut state = WorkloadState {
         addresses: service.map(|it| addresses(&it)).unwrap_or_default(),
+        problem: workload.refusal(),
         ignored: workload.ignored_keys().to_vec(),
         ..WorkloadState::default()
     };

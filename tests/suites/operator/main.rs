@@ -158,6 +158,7 @@ const CASES: &[Grouped<Test>] = &[
     ("a_catalog_that_lacks_a_pod_is_never_confirmed", mesh_catalog::incomplete, &[PODS]),
     ("the_gateway_api_can_be_installed_later", gateways::life_cycle::definitions, &[GATEWAYS]),
     ("a_gateway_reports_its_pods_and_rejections", gateways::life_cycle::status, &[GATEWAYS]),
+    ("a_private_gateway_gets_no_public_address", gateways::life_cycle::private, &[GATEWAYS]),
     ("a_gateway_has_a_key_only_while_it_is_granted", gateways::life_cycle::certificates, &[GATEWAYS]),
     ("a_gateway_outlasts_a_restart_and_a_restore", gateways::life_cycle::repairs, &[GATEWAYS]),
     ("a_gateway_gives_a_hostile_team_nothing", gateways::hostile::attacks, &[GATEWAYS]),

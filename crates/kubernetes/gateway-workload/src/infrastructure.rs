@@ -17,6 +17,34 @@ const RESERVED: [&str; 7] = [
     "pod-template-hash",
 ];
 
+/// Parts of the keys with which clouds and controllers configure load balancers.
+const LOAD_BALANCER_WORDS: [&str; 6] = [
+    "service.beta.kubernetes.io/",
+    "service.kubernetes.io/",
+    "balancer",
+    "/elb.",
+    "metallb",
+    "lbipam",
+];
+/// Parts of such keys that limit who can connect, unless their value is `false`.
+const RESTRICTING_KEYS: [&str; 13] = [
+    "internal",
+    "disable-public",
+    "source-range",
+    "allowlist",
+    "whitelist",
+    "allowed-cidr",
+    "allow-rules",
+    "deny-rules",
+    "-acl",
+    ".acl",
+    "firewall",
+    "security-group",
+    "address-pool",
+];
+/// Values that select a private network, with any such key.
+const PRIVATE_VALUES: [&str; 4] = ["internal", "intranet", "private", "inner"];
+
 /// Metadata that the author of a Gateway adds to its objects.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Infrastructure {
@@ -40,6 +68,15 @@ impl Infrastructure {
         ignored.extend(others);
         Self { labels, annotations, ignored: ignored.into_keys().collect() }
     }
+}
+
+/// Returns whether an annotation limits who can reach a load balancer. No standard defines these
+/// annotations, so it recognizes the words that the common providers use.
+pub(crate) fn restricts_access(key: &str, value: &str) -> bool {
+    let (key, value) = (key.to_lowercase(), value.to_lowercase());
+    let has_any = |words: &[&str]| words.iter().any(|word| key.contains(word));
+    has_any(&LOAD_BALANCER_WORDS)
+        && (PRIVATE_VALUES.contains(&&*value) || has_any(&RESTRICTING_KEYS) && value != "false")
 }
 
 fn matches(pattern: &str, key: &str) -> bool {

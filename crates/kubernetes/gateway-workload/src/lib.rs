@@ -19,4 +19,4 @@ pub use instances::registration;
 pub use names::{FLEET_LABEL, PROGRAM, certificate_secret, object_name, token_secret};
 pub use objects::addresses;
 pub use pod::{CERTIFICATE_DIRECTORY, PodSettings, RESERVED_PORTS};
-pub use workload::{GatewayKind, Workload};
+pub use workload::{GatewayKind, RequestedMetadata, Workload};

@@ -11,7 +11,12 @@ use super::*;
 fn workload(settings: &GatewayApi, port: u16, metadata: &[(&str, &str)]) -> Workload {
     let owner = OwnerReference { name: "edge".into(), ..Default::default() };
     let metadata = labels(metadata);
-    Workload::api("shop", owner, "edge", settings, [port].into(), (&metadata, &metadata))
+    let requested = RequestedMetadata {
+        labels: &metadata,
+        annotations: &metadata,
+        own_annotations: &labels(&[]),
+    };
+    Workload::api("shop", owner, "edge", settings, [port].into(), requested)
 }
 
 fn template(workload: &Workload, accessor: &str) -> Value {
@@ -41,6 +46,44 @@ fn the_author_of_a_gateway_sets_only_allowed_metadata() {
     assert_eq!(with(&["vault.example/*"]).ignored_keys(), &keys[..3]);
     assert_eq!(with(&["*"]).ignored_keys(), &keys[1..3]);
     assert!(!json!(with(&["*"]).token_secret(String::new())).to_string().contains("chosen"));
+}
+
+#[test]
+fn a_gateway_that_asks_for_a_private_load_balancer_never_gets_a_public_one() {
+    let is_balanced = |workload: Workload| {
+        let is_balanced = workload.service("f").expect("a port")["spec"]["type"] == "LoadBalancer";
+        assert_eq!(workload.refusal().is_none(), is_balanced);
+        is_balanced
+    };
+    for (key, value, is_private) in [
+        ("service.beta.kubernetes.io/aws-load-balancer-scheme", "internal", true),
+        ("service.beta.kubernetes.io/azure-load-balancer-internal", "true", true),
+        ("service.beta.kubernetes.io/load-balancer-source-ranges", "10.0.0.0/8", true),
+        ("networking.gke.io/load-balancer-type", "Internal", true),
+        ("metallb.io/address-pool", "office", true),
+        ("service.beta.kubernetes.io/aws-load-balancer-scheme", "internet-facing", false),
+        ("service.beta.kubernetes.io/azure-load-balancer-internal", "false", false),
+        ("load-balancer.hetzner.cloud/disable-public-network", "true", true),
+        ("load-balancer.hetzner.cloud/use-private-ip", "true", false),
+        ("metallb.io/allow-shared-ip", "edge", false),
+        ("cert-manager.io/cluster-issuer", "internal", false),
+    ] {
+        let (asked, none) = (labels(&[(key, value)]), labels(&[]));
+        let with = |settings: &GatewayApi, annotations, own_annotations| {
+            let requested = RequestedMetadata { labels: &none, annotations, own_annotations };
+            let owner = OwnerReference { name: "edge".into(), ..Default::default() };
+            is_balanced(Workload::api("shop", owner, "edge", settings, [80].into(), requested))
+        };
+        let mut settings = GatewayApi::default();
+        assert_eq!(with(&settings, &asked, &none), !is_private, "{key}");
+        settings.allowed_infrastructure_keys = strings(&[key]);
+        assert_eq!(with(&settings, &none, &asked), !is_private, "{key}");
+        assert!(with(&settings, &asked, &asked), "{key}");
+        settings.service_annotations = labels(&[(key, "other")]);
+        assert_eq!(with(&settings, &asked, &none), !is_private, "{key}");
+        settings.service_annotations.clone_from(&asked);
+        assert!(with(&settings, &none, &asked), "{key}");
+    }
 }
 
 #[test]

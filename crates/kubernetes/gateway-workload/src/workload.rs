@@ -12,7 +12,7 @@ use operator_api::objects::Labels;
 use operator_api::terminating_gateway::TerminatingGateway;
 use operator_api::{ConsulCluster, PodTemplate, Resources, ServiceType};
 
-use crate::infrastructure::Infrastructure;
+use crate::infrastructure::{Infrastructure, restricts_access};
 use crate::names::object_name;
 
 /// Kind of a gateway that the operator can run.
@@ -48,6 +48,19 @@ pub(crate) struct Exposure {
     pub annotations: Labels,
     pub ports: BTreeSet<u16>,
     pub trusted_hops: u8,
+    /// Key of an annotation that asks for a private load balancer, but that the Service lacks.
+    pub lost_restriction: Option<String>,
+}
+
+/// Unfiltered metadata from the author of a Gateway.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestedMetadata<'a> {
+    /// Labels in `spec.infrastructure`.
+    pub labels: &'a Labels,
+    /// Annotations in `spec.infrastructure`.
+    pub annotations: &'a Labels,
+    /// Annotations in `metadata`, which are never copied.
+    pub own_annotations: &'a Labels,
 }
 
 /// Gateway that the operator runs.
@@ -70,8 +83,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Describes the workload of the Gateway `owner`. `labels` and `annotations` are its unfiltered
-    /// `spec.infrastructure`.
+    /// Describes the workload of the Gateway `owner`.
     #[must_use]
     pub fn api(
         namespace: &str,
@@ -79,9 +91,17 @@ impl Workload {
         identity: &str,
         settings: &GatewayApi,
         ports: BTreeSet<u16>,
-        (labels, annotations): (&Labels, &Labels),
+        RequestedMetadata { labels, annotations, own_annotations }: RequestedMetadata<'_>,
     ) -> Self {
         let allowed = &settings.allowed_infrastructure_keys;
+        let infrastructure = Infrastructure::filter(labels, annotations, allowed);
+        let lost = annotations.iter().chain(own_annotations).find(|&(key, value)| {
+            let applied =
+                settings.service_annotations.get(key).or(infrastructure.annotations.get(key));
+            settings.service_type == ServiceType::LoadBalancer
+                && !applied.is_some_and(|applied| applied.eq_ignore_ascii_case(value))
+                && restricts_access(key, value)
+        });
         Self {
             namespace: namespace.to_owned(),
             name: object_name(&owner.name),
@@ -90,12 +110,13 @@ impl Workload {
             identity: identity.to_owned(),
             linked_services: BTreeSet::new(),
             exposure: Some(Exposure {
-                service_type: settings.service_type,
+                service_type: lost.map_or(settings.service_type, |_| ServiceType::ClusterIP),
+                lost_restriction: lost.map(|(key, _)| key.clone()),
                 annotations: settings.service_annotations.clone(),
                 ports,
                 trusted_hops: settings.trusted_hops,
             }),
-            infrastructure: Infrastructure::filter(labels, annotations, allowed),
+            infrastructure,
             replicas: settings.replicas,
             resources: settings.resources.clone(),
             pod_template: settings.pod_template.clone(),
@@ -135,6 +156,18 @@ impl Workload {
     #[must_use]
     pub fn identities(&self) -> BTreeSet<&str> {
         self.linked_services.iter().chain([&self.identity]).map(String::as_str).collect()
+    }
+
+    /// Returns why the gateway gets no load balancer although the settings ask for one.
+    #[must_use]
+    pub fn refusal(&self) -> Option<String> {
+        let key = self.exposure.as_ref()?.lost_restriction.as_ref()?;
+        Some(format!(
+            "the Gateway gets no load balancer, because its annotation {key} limits access and is \
+             not applied; set it in spec.infrastructure.annotations and allow it in \
+             spec.gatewayAPI.allowedInfrastructureKeys of the ConsulCluster, without another value \
+             in serviceAnnotations"
+        ))
     }
 
     /// Returns the keys in `spec.infrastructure` that have no effect.

@@ -87,6 +87,24 @@ pub fn status(world: &World) {
     world.wait_for(&gateway, "Programmed", "Programmed");
 }
 
+/// Asks for an internal load balancer with an annotation that the Service does not get.
+pub fn private(world: &World) {
+    const KEY: &str = "networking.gke.io/load-balancer-type";
+    let gateway = shop(world).path("gateways/edge");
+    let configure = |settings| world.patch(CLUSTER, &json!({"spec": {"gatewayAPI": settings}}));
+    let service = shop(world).core_path("services/edge-concord");
+    let wait_for_type = |name| wait_until(world, &service, |it| it["spec"]["type"] == name);
+    configure(json!({"serviceType": "LoadBalancer"}));
+    wait_for_type("LoadBalancer");
+    world.patch(&gateway, &json!({"metadata": {"annotations": {KEY: "Internal"}}}));
+    wait_for_type("ClusterIP");
+    wait_for_status(world, &gateway, KEY);
+    configure(json!({"serviceAnnotations": {KEY: "Internal"}}));
+    assert_eq!(wait_for_type("LoadBalancer")["metadata"]["annotations"][KEY], "Internal");
+    configure(json!({"serviceType": "ClusterIP", "serviceAnnotations": null}));
+    wait_for_type("ClusterIP");
+}
+
 /// Grants, renews and withdraws the certificate of another namespace.
 pub fn certificates(world: &World) {
     let (shop, vault) = (shop(world), Namespace { world, name: "vault" });

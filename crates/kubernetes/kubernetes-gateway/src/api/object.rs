@@ -39,7 +39,11 @@ where
 {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
         let Document { mut metadata, mut spec, status } = Document::deserialize(input)?;
-        (metadata.managed_fields, metadata.annotations) = (None, None);
+        metadata.managed_fields = None;
+        if let Some(annotations) = &mut metadata.annotations {
+            // This copy of the whole object would double the memory of the cache.
+            annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+        }
         let (spec, defect) = match Spec::deserialize(&spec) {
             Ok(spec) => (spec, None),
             Err(error) => {
