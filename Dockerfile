@@ -7,8 +7,6 @@
 #
 # The default image also has a shell, curl, wget, jq, ping, nc, ip and pgrep. `--target minimal` builds one with only the two programs, for production.
 ARG BASE_IMAGE=docker.io/library/debian:trixie-slim
-# The default image takes its programs from this stage, or from a minimal image that was built before.
-ARG MINIMAL_IMAGE=minimal
 ARG RUST_IMAGE=docker.io/library/rust:1.95-slim-trixie
 FROM ${RUST_IMAGE} AS build
 WORKDIR /concord
@@ -57,8 +55,7 @@ EXPOSE 8300 8301 8301/udp 8302 8302/udp 8500 8502 8600 8600/udp
 ENTRYPOINT ["/bin/consul", "docker-entrypoint"]
 CMD ["agent", "-dev", "-client", "0.0.0.0"]
 
-FROM ${MINIMAL_IMAGE} AS programs
-
+# `--build-context minimal=docker-image://NAME` takes the programs from a minimal image that was built before.
 FROM ${BASE_IMAGE}
 # Health checks, script checks and set-up scripts for Consul's image use these tools, its user and the name of its entry point.
 # Its /bin/sh is BusyBox, which has `[[`, `&>` and `source`. Debian's dash lacks them, so Bash takes its place.
@@ -73,8 +70,8 @@ RUN set -eu; \
     printf '#!/bin/sh\nexec tini -s -- /bin/consul docker-entrypoint "$@"\n' > /usr/local/bin/docker-entrypoint.sh; \
     chmod 755 /usr/local/bin/docker-entrypoint.sh
 # /bin is a link to /usr/bin, so the programs have the same paths in both images.
-COPY --from=programs /bin/consul /bin/consul-operator /usr/bin/
-COPY --from=programs /licenses/ /licenses/
+COPY --from=minimal /bin/consul /bin/consul-operator /usr/bin/
+COPY --from=minimal /licenses/ /licenses/
 VOLUME /consul/data
 EXPOSE 8300 8301 8301/udp 8302 8302/udp 8500 8502 8600 8600/udp
 # Starts the entry point of the minimal image under tini, an init process that reaps the orphans of scripts.

@@ -29,7 +29,7 @@ if [ $# -gt 0 ]; then
     touch "$work/programs/bin/consul-operator"
     mkdir "$work/programs/licenses"
     import programs
-    set -- --build-arg MINIMAL_IMAGE=localhost/programs
+    set -- --build-context minimal=docker-image://localhost/programs
 else
     # A stand-in for the official image of Rust, with the compiler and the trusted certificates of this machine.
     "$project/packaging/debian-root.sh" "$work/rust" --include=ca-certificates,gcc,libc6-dev

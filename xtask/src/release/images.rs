@@ -75,9 +75,10 @@ impl<'a> Images<'a> {
 
     /// Builds the default image around the minimal one. `base` replaces the Dockerfile's Debian.
     pub fn build_default(&self, architecture: Architecture, base: Option<&str>) -> Result<()> {
+        let minimal = Variant::Minimal.image(architecture);
         run(self
             .build(Variant::Default, architecture)
-            .arg(format!("--build-arg=MINIMAL_IMAGE={}", Variant::Minimal.image(architecture)))
+            .arg(format!("--build-context=minimal=docker-image://{minimal}"))
             .args(base.map(|base| format!("--build-arg=BASE_IMAGE={base}")))
             .arg(tools::root()))
         .map(drop)
