@@ -2,9 +2,11 @@
 //! run.
 
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use raft::lock::DataDirLock;
 use raft::recover::{Recovery, RecoveryPeer, recover};
 use uuid::Uuid;
@@ -50,11 +52,29 @@ fn run(parsed: &Parsed) -> Outcome {
         ));
     }
     let own = node_id(data_dir).context(failed)?;
-    let _lock = DataDirLock::take(data_dir).context(failed)?;
+    let _lock = lock_as_owner(data_dir).context(failed)?;
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().context(failed)?;
     let recovery = runtime.block_on(recover(data_dir, own, &peers, is_dry)).context(failed)?;
     Ok(Report::lines(lines(own, &recovery, is_dry)))
+}
+
+/// Locks a data directory. As root, it first starts the command again as the owner of the Raft
+/// files, because the agent could not read the private files of root.
+pub(super) fn lock_as_owner(data_dir: &Path) -> Result<DataDirLock> {
+    if crate::sources::effective_user() == Some(0)
+        && let Ok(files) = std::fs::metadata(data_dir.join("raft"))
+        && files.uid() != 0
+    {
+        let mut again = std::process::Command::new("/proc/self/exe");
+        again.arg0("consul").args(std::env::args_os().skip(1));
+        let error = again.uid(files.uid()).gid(files.gid()).exec();
+        bail!(
+            "cannot become user {}, who owns the data: {error}; run the command as that user",
+            files.uid()
+        );
+    }
+    Ok(DataDirLock::take(data_dir)?)
 }
 
 /// Returns the node ID in a data directory.

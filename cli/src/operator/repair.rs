@@ -4,10 +4,9 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use raft::lock::DataDirLock;
 use raft::storage::repair::{Repair, repair};
 
-use super::recover::node_id;
+use super::recover::{lock_as_owner, node_id};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -36,7 +35,7 @@ fn run(parsed: &Parsed) -> Outcome {
     };
     let is_dry = !parsed.is_set(YES);
     let own = node_id(data_dir).context(failed)?;
-    let _lock = DataDirLock::take(data_dir).context(failed)?;
+    let _lock = lock_as_owner(data_dir).context(failed)?;
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().context(failed)?;
     let found = runtime.block_on(repair(data_dir, own, is_dry)).context(failed)?;
