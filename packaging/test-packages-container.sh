@@ -2,7 +2,7 @@
 # The part of test-packages.sh that runs in its container.
 set -eEu
 [ "$(systemd-detect-virt --container)" = systemd-nspawn ]
-trap 'echo "FAILED in line $LINENO: $BASH_COMMAND"; cat output; journalctl -n 15 -u consul' ERR
+trap 'echo "FAILED in line $LINENO: $BASH_COMMAND"; cat /test/output; journalctl -n 15 -u consul' ERR
 cd /test
 unit=/usr/lib/systemd/system/consul.service
 files=(/etc/consul.d/consul.hcl /etc/consul.d/consul.env)
@@ -32,6 +32,14 @@ build_stand_ins() {
             'Maintainer: none' 'Description: stand-in' > old/DEBIAN/control
         dpkg-deb -Znone --build old "${version#*:}.deb" > output
     done
+    # Debian's own package has another path for the unit, and a file with flags.
+    rm "old$unit" old/etc/consul.d/*
+    printf '%s\n' '[Service]' User=consul EnvironmentFile=-/etc/default/%p 'ExecStart=/usr/bin/consul agent $DAEMON_ARGS' \
+        '[Install]' WantedBy=multi-user.target | install -D -m 644 /dev/stdin "old${unit#/usr}"
+    echo 'DAEMON_ARGS="-data-dir=/opt/consul -config-dir=/etc/consul.d -node=from-a-flag"' |
+        install -D -m 644 /dev/stdin old/etc/default/consul
+    echo /etc/default/consul > old/DEBIAN/conffiles
+    dpkg-deb -Znone --build old debian.deb > output
 }
 
 # The database of rpm does not know Debian's programs, so it cannot check dependencies.
@@ -115,6 +123,8 @@ the_data_of_a_server_stays_untouched() {
     data | diff before -
     go_back
     eventually 'consul kv get key | grep value'
+    add concord
+    grep -q 'consul migrate plan' output
 }
 
 a_stopped_agent_keeps_its_user_and_its_edited_files() {
@@ -148,17 +158,77 @@ a_new_installation_gets_the_example_and_runs_in_a_sandbox() {
     state 2> /dev/null | diff before -
 }
 
-build_stand_ins
-for format in deb rpm; do
-    for case in a_client_keeps_its_identity_and_services the_data_of_a_server_stays_untouched \
-        a_stopped_agent_keeps_its_user_and_its_edited_files a_data_directory_in_another_file_stays_in_use \
-        a_new_installation_gets_the_example_and_runs_in_a_sandbox; do
+the_flags_of_debians_package_outlast_its_purge() {
+    add debian
+    start_consul ''
+    add concord
+    apt-get purge -y consul &> output
+    systemctl daemon-reload
+    systemctl kill --signal=SIGKILL consul
+    systemctl stop consul
+    systemctl start multi-user.target
+    eventually 'curl -f 127.0.0.1:8500/v1/openapi.json && consul members | grep from-a-flag'
+    [ ! -e /var/lib/consul/node-id ]
+}
+
+# Prints the first code block of the operations page $1 that contains the text $2, without the output of commands.
+example() {
+    awk -v text="$2" '
+        /^```/ && index(block, text) { printf "%s", block; found = 1; exit }
+        /^```/ { kind = substr($0, 4); block = ""; next }
+        kind != "" && (kind != "console" || sub(/^\$ /, "")) { block = block $0 "\n" }
+        END { exit !found }' "/test/operations/$1.md"
+}
+
+# Runs such a block, for a cluster of one server.
+run() {
+    example "$@" > /test/example
+    sed -i 's/bootstrap_expect = 3/bootstrap_expect = 1/; s/, "10.0.0.[23]"//g' /test/example
+    . /test/example &> /test/output
+}
+
+the_examples_of_the_operations_pages_run_under_the_unit() (
+    export HOME=/root
+    ip address add 10.0.0.1/24 dev lo
+    add concord
+    example audit 'audit {' > /etc/consul.d/audit.hcl
+    example tls unix_sockets > /etc/consul.d/socket.hcl
+    run production consul-setup
+    run production 'cat > server.hcl'
+    eventually 'curl -f 127.0.0.1:8500/v1/status/leader | grep 8300'
+    for step in 'acl bootstrap' set-agent-token 'autopilot state' -name=snapshots -name=metrics; do run production "$step"; done
+    eventually 'ls /var/backups/consul/*.snap'
+    systemctl --quiet disable --now consul-snapshot
+    OLD=$(sed -n 's/^encrypt *= "\(.*\)"/\1/p' consul.hcl)
+    run gossip-encryption keygen
+    run history 'consul history key'
+    consul kv put key value > /test/output
+    run snapshots 'snapshot restore'
+    systemctl stop consul
+    run recovery 'raft recover'
+    run recovery 'raft repair'
+    systemctl start consul
+    eventually 'consul kv get -http-addr=unix:///run/consul/http.sock key | grep value'
+    consul audit verify /var/log/consul/audit*.json > /test/output
+)
+
+# Runs cases, each on a clean machine.
+try() {
+    for case; do
         echo "$format: $case"
         $case
         { dpkg --purge concord consul; rpm --erase concord; rpm --erase consul; userdel consul; } &> /dev/null || true
-        rm -rf /etc/consul.d /opt/consul /var/lib/consul /etc/systemd/system/consul.service* $unit*
+        rm -rf /etc/consul.d /opt/consul /var/{lib,log}/consul /etc/systemd/system/consul.service* $unit*
         systemctl daemon-reload
     done
+}
+
+build_stand_ins
+for format in rpm deb; do
+    try a_client_keeps_its_identity_and_services the_data_of_a_server_stays_untouched \
+        a_stopped_agent_keeps_its_user_and_its_edited_files a_data_directory_in_another_file_stays_in_use \
+        a_new_installation_gets_the_example_and_runs_in_a_sandbox
 done
+try the_flags_of_debians_package_outlast_its_purge the_examples_of_the_operations_pages_run_under_the_unit
 touch passed
 echo "the packages work"

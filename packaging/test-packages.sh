@@ -6,11 +6,12 @@ set -eu
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 root=$work/root
-"$(dirname "$0")/debian-root.sh" "$root" --include=systemd,dbus,rpm,curl
+"$(dirname "$0")/debian-root.sh" "$root" --include=systemd,dbus,rpm,curl,iproute2,jq
 install -D "$1" "$root/test/concord.deb"
 install "$2" "$root/test/concord.rpm"
 install "$3" "$root/test/consul"
 install "$(dirname "$0")/test-packages-container.sh" "$root/test/run"
+cp -r "$(dirname "$0")/../docs/operations" "$root/test/"
 cat > "$root/etc/systemd/system/test.service" <<END
 [Unit]
 Wants=dbus.service
