@@ -20,6 +20,8 @@ jobs:
       IMAGE_REPOSITORY: ${{ vars.IMAGE_REPOSITORY }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - name: Check the tag and the settings
         run: |
           version=$(cargo pkgid --package agent | sed 's/.*[#@]//')
@@ -30,14 +32,17 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y buildah qemu-user-static binfmt-support rpm gcc-aarch64-linux-gnu libc6-dev-arm64-cross
       - uses: mamba-org/setup-micromamba@v2
+      # The build scripts of dependencies run before the login.
+      - name: Build the release
+        run: sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" cargo xtask release "--repository=$IMAGE_REPOSITORY"
       # `cargo xtask release --rehearse` runs the same code with a registry on loopback. Buildah and Helm share Docker's login.
-      - name: Build the release, start each image, and push the images and the chart
+      - name: Start each image, and push the images and the chart
         env:
           REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
         run: |
           printf %s "$REGISTRY_PASSWORD" | sudo docker login --username "$REGISTRY_USER" --password-stdin "${IMAGE_REPOSITORY%%/*}"
-          sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" cargo xtask release --publish "--repository=$IMAGE_REPOSITORY"
+          sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" cargo xtask release --publish --programs=target/release-programs "--repository=$IMAGE_REPOSITORY"
       - uses: actions/attest-build-provenance@v2
         with:
           subject-path: target/release-files/*
@@ -58,6 +63,8 @@ jobs:
       url: ${{ steps.deployment.outputs.page_url }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
       - run: cargo xtask site
       - uses: actions/upload-pages-artifact@v3

@@ -131,6 +131,14 @@ pub fn run_command(options: Options) -> Result<()> {
         for program in image::PROGRAMS.into_iter().chain([PLUGIN]) {
             ensure!(dir.join(program).is_file(), "{} is missing", dir.join(program).display());
         }
+        for program in image::PROGRAMS.map(|program| dir.join(program)) {
+            let headers = run(command("readelf", ["--program-headers"]).arg(&program))?;
+            ensure!(
+                !headers.contains("INTERP"),
+                "the image needs static programs, but {} is linked dynamically",
+                program.display()
+            );
+        }
     }
     let images = package(&release)?;
     if publishes {

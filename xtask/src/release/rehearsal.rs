@@ -123,7 +123,7 @@ fn try_installation(
     name: &str,
     install: impl FnOnce(&Cluster) -> Result<String>,
 ) -> Result<()> {
-    on_new_cluster(|cluster| {
+    let attempt = |cluster: &Cluster| {
         registry.serve_on_nodes(cluster)?;
         // Kubernetes refuses pods until it has created the default service account.
         wait_until("a pod for lookups", WAIT_MAX, || {
@@ -151,6 +151,12 @@ fn try_installation(
         })?;
         println!("  The first DNS answer came {} after {name}.", seconds(start.elapsed()));
         step("the cluster is ready", || wait_for(cluster, "Ready", "consulcluster/consul"))
+    };
+    on_new_cluster(|cluster| {
+        attempt(cluster).inspect_err(|_| {
+            let state = run(cluster.kubectl().args(["get", "pods,events", "--all-namespaces"]));
+            eprintln!("{}", state.unwrap_or_default());
+        })
     })
 }
 
