@@ -15,8 +15,8 @@ const LIMIT_BYTES_MIN: usize = 8 << 20;
 
 /// Interval of the background tasks in this module.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Number of measurements in each [`INTERVAL`] while requests hold a notable part of the memory.
-const SAMPLES: u32 = 10;
+/// Interval of the measurements while requests hold a notable part of the memory.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Interval at which freed memory returns to the system while enough is left.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(30);
@@ -27,18 +27,12 @@ const RELEASE_BACKOFF: u32 = 500;
 /// has covered. `memory` is the limit in bytes.
 async fn monitor(controller: AdmissionController, memory: u64) {
     loop {
-        for sample in 1..=SAMPLES {
-            tokio::time::sleep(INTERVAL / SAMPLES).await;
-            if sample == SAMPLES || controller.usage().total() as u64 > memory / 32 {
-                let process = ProcessMemory::measure().unwrap_or_default();
-                let counts_data = process.data_limit == Some(memory);
-                controller.observe_memory(if counts_data {
-                    process.data
-                } else {
-                    process.resident
-                });
-            }
+        if tokio::time::timeout(INTERVAL, controller.until_busy()).await.is_ok() {
+            tokio::time::sleep(BUSY_INTERVAL).await;
         }
+        let process = ProcessMemory::measure().unwrap_or_default();
+        let counts_data = process.data_limit == Some(memory);
+        controller.observe_memory(if counts_data { process.data } else { process.resident });
         controller.flush_warning();
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::flow::{Class, Flow};
 use crate::ledger::Ledger;
 use crate::limits::{
-    AGENT_CONNECTION_BYTES, AGENT_CONNECTIONS_PART, CAPPED_PART, LIMIT_PER_WAITER,
+    AGENT_CONNECTION_BYTES, AGENT_CONNECTIONS_PART, BUSY_PART, CAPPED_PART, LIMIT_PER_WAITER,
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MEMORY_RETRY, MEMORY_RETRY_MAX, MEMORY_WAIT,
     QUEUE_WAIT, WARNING_INTERVAL, WORKING_PART,
 };
@@ -107,6 +107,8 @@ pub(crate) struct Shared {
     /// Number of [`AgentConnection`] guards.
     agent_connections: AtomicUsize,
     ledger: Mutex<Ledger<Signal>>,
+    /// Notified when the reservations rise above [`BUSY_PART`].
+    became_busy: Notify,
     /// Bounds the requests that wait for memory, because they already use some.
     waiters: Semaphore,
     queues: [FairQueue; Queue::ALL.len()],
@@ -131,6 +133,7 @@ impl AdmissionController {
             measured_limit: AtomicUsize::new(usize::MAX),
             agent_connections: AtomicUsize::new(0),
             ledger: Mutex::default(),
+            became_busy: Notify::new(),
             waiters: Semaphore::new(limit / LIMIT_PER_WAITER),
             queues: Queue::ALL.map(|queue| queue.build(memory, settings.cores)),
             unlogged: Mutex::default(),
@@ -199,6 +202,19 @@ impl AdmissionController {
             (reserved / 3 * 4 + self.0.settings.memory_bytes / 8 * 7).saturating_sub(process_bytes);
         let limit = usize::try_from(limit).unwrap_or(usize::MAX).max(self.0.limit / 8);
         self.0.measured_limit.store(limit, Ordering::Relaxed);
+    }
+
+    /// Waits until requests hold a notable part of the memory, so that the process should be
+    /// measured often.
+    pub async fn until_busy(&self) {
+        let became_busy = self.0.became_busy.notified();
+        if !self.is_busy(&self.0.ledger.lock()) {
+            became_busy.await;
+        }
+    }
+
+    fn is_busy(&self, ledger: &Ledger<Signal>) -> bool {
+        ledger.by_class.iter().sum::<usize>() as u64 > self.0.settings.memory_bytes / BUSY_PART
     }
 
     /// Returns the handle with which a flow reserves memory and waits in queues.
@@ -313,7 +329,11 @@ impl AdmissionController {
         let limit = self.limit();
         let mut ledger = self.0.ledger.lock();
         ledger.limit = limit;
+        let was_busy = self.is_busy(&ledger);
         let result = change(&mut ledger);
+        if !was_busy && self.is_busy(&ledger) {
+            self.0.became_busy.notify_waiters();
+        }
         let shed = std::mem::take(&mut ledger.shed);
         drop(ledger);
         for entry in shed {

@@ -18,6 +18,9 @@ pub const GRPC_PENDING: PendingLimits =
 /// Memory of the process for each of these connections, in bytes. One can hold a sixteenth of that.
 pub const MEMORY_PER_GRPC_PENDING: usize = 1 << 20;
 
+/// Divisor of the process's memory above which reservations make an agent busy.
+pub const BUSY_PART: u64 = 32;
+
 /// Divisor of one core's time that the expensive requests of all unauthenticated callers share.
 pub const EXPENSIVE_CORE_PART: u32 = 4;
 

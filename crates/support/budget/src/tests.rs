@@ -214,6 +214,21 @@ fn a_full_process_lowers_the_limit_until_it_recovers() {
     assert_eq!(all.usage().limit, LIMIT * ITEM);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_notable_reservation_ends_the_wait_for_a_busy_agent() {
+    let all = AdmissionController::for_tests();
+    let is_busy =
+        || async { tokio::time::timeout(limits::MEMORY_WAIT, all.until_busy()).await.is_ok() };
+    let reserve = |bytes| all.account(flow("a", 1)).try_reserve(Class::Request, bytes).unwrap();
+    let _quiet =
+        reserve(usize::try_from(limits::MEMORY_BYTES_DEFAULT / limits::BUSY_PART).unwrap());
+    assert!(!is_busy().await);
+    let (is_woken, more) = tokio::join!(biased; is_busy(), async { reserve(1) });
+    assert!(is_woken && is_busy().await);
+    drop(more);
+    assert!(!is_busy().await);
+}
+
 #[test]
 fn caches_shrink_before_the_measured_memory_lowers_the_limit() {
     let all = controller();
