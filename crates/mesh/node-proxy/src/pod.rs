@@ -206,18 +206,18 @@ impl PodProxy {
         );
     }
 
-    /// Returns the address in the pod that a caller asks for with a server name.
-    fn target(&self, caller: IpAddr, server_name: &str) -> Result<SocketAddr, &'static str> {
+    /// Returns the address in the pod that a caller asks for with a server name. `dialed` is the
+    /// local address of the caller's connection.
+    fn target(&self, dialed: IpAddr, server_name: &str) -> Result<SocketAddr, &'static str> {
         let pod = self.pod.read();
         let port =
             port_of(server_name).or(pod.port).ok_or("the service of the pod has no valid port")?;
         if pod.is_envoys(port) {
             return Err("calls to this port must go through Envoy");
         }
-        Ok(SocketAddr::new(
-            pod.address_like(caller).ok_or("the address of the pod is not known yet")?,
-            port,
-        ))
+        // A gateway can learn the address of a new pod before this node does.
+        let address = pod.address_like(dialed).or((!dialed.is_loopback()).then_some(dialed));
+        Ok(SocketAddr::new(address.ok_or("the address of the pod is not known yet")?, port))
     }
 
     /// Connects to an address as the pod, or to the pod as a `caller`.
@@ -383,9 +383,9 @@ impl PodProxy {
     async fn handle_incoming(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
         tunnel::reset_on_close(&stream, true);
         let monitor = self.monitor(Purpose::Public).with_version(self.pod.read().version.clone());
-        let served = &self;
+        let (served, dialed) = (&self, stream.local_addr());
         let connect = |server_name: String| async move {
-            let target = served.target(address.ip(), &server_name).map_err(io::Error::other)?;
+            let target = served.target(dialed?.ip(), &server_name).map_err(io::Error::other)?;
             let connected = served.connect(Some(address.ip()), target).await;
             let connected = connected.map_err(|error| {
                 io::Error::other(format!("cannot connect to the pod at {target}: {error}"))

@@ -111,6 +111,17 @@ fn a_split_moves_the_calls_to_a_service_without_a_failure() {
 }
 
 #[test]
+fn a_new_pod_takes_calls_before_its_node_knows_its_address() {
+    with_node(|node, [web, api, ..]| {
+        serve(api, "v1");
+        node.intention("api", "allow");
+        node.add_starting(api, "api");
+        node.add(web, "web", "v1");
+        until(web, &node.virtual_address("api"), "v1");
+    });
+}
+
+#[test]
 fn a_caller_that_cannot_reach_a_pod_makes_no_other_service_fail_over() {
     with_node(|node, [web, isolated, v1, v2]| {
         start_api(&node, [v1, v2]);

@@ -117,6 +117,18 @@ impl Node {
         self.join(pod, &proxy);
     }
 
+    /// Registers a pod without its IPv6 address, which callers only learn from another instance.
+    pub(super) fn add_starting(&self, pod: &Pod, service: &str) {
+        let mut proxy = registration(pod, service, "v1");
+        let mut endpoint = proxy.clone();
+        (endpoint["ID"], endpoint["Meta"]) = ("endpoint".into(), Value::Null);
+        endpoint["Address"] = ipv6(pod).into();
+        proxy["Meta"] = json!({"concord-pod-uid": pod.uid, "external-k8s-ns": "shop", "concord-k8s-node": "node"});
+        self.join(pod, &proxy);
+        let body = json!({"Node": "other", "Address": "10.88.0.1", "Service": endpoint});
+        self.agent.put("/v1/catalog/register", &body.to_string());
+    }
+
     /// Registers a pod with Envoy, and waits until Envoy is ready.
     pub(super) fn add_with_envoy(&self, pod: &Pod, service: &str, upstreams: &Value) -> Running {
         let mut proxy = registration(pod, service, "v1");
