@@ -184,6 +184,8 @@ pub fn upgrade_order(world: &World) {
         "metadata": {"name": "c", "namespace": "order"},
         "spec": {"paused": true, "version": "1.0.0", "mesh": {"enabled": true}},
     }));
+    // The pause only keeps the running operator away. A paused cluster would get no node proxies.
+    cluster["spec"]["paused"] = false.into();
     let known = Applied::default();
     applied(world, &known, &cluster);
     cluster["spec"]["version"] = "1.1.0".into();
