@@ -4,6 +4,8 @@
 //! with a prefix can inject containers and configure load balancers. So the administrator must
 //! allow them.
 
+use std::net::Ipv4Addr;
+
 use operator_api::objects::Labels;
 
 /// Keys that a Gateway can never set, because they configure the mesh or identify its objects.
@@ -26,14 +28,14 @@ const LOAD_BALANCER_WORDS: [&str; 6] = [
     "metallb",
     "lbipam",
 ];
-/// Parts of such keys that limit who can connect, unless their value is `false`.
+/// Parts of such keys that limit who can connect, unless they have one of the [`OPEN_VALUES`].
 const RESTRICTING_KEYS: [&str; 13] = [
     "internal",
     "disable-public",
     "source-range",
     "allowlist",
     "whitelist",
-    "allowed-cidr",
+    "allowed-",
     "allow-rules",
     "deny-rules",
     "-acl",
@@ -42,6 +44,8 @@ const RESTRICTING_KEYS: [&str; 13] = [
     "security-group",
     "address-pool",
 ];
+/// Values that limit nothing.
+const OPEN_VALUES: [&str; 4] = ["", "false", "public", "0.0.0.0/0"];
 /// Values that select a private network, with any such key.
 const PRIVATE_VALUES: [&str; 4] = ["internal", "intranet", "private", "inner"];
 
@@ -75,8 +79,12 @@ impl Infrastructure {
 pub(crate) fn restricts_access(key: &str, value: &str) -> bool {
     let (key, value) = (key.to_lowercase(), value.to_lowercase());
     let has_any = |words: &[&str]| words.iter().any(|word| key.contains(word));
+    let is_private = |part: &str| {
+        PRIVATE_VALUES.contains(&part) || part.parse::<Ipv4Addr>().is_ok_and(|it| it.is_private())
+    };
     has_any(&LOAD_BALANCER_WORDS)
-        && (PRIVATE_VALUES.contains(&&*value) || has_any(&RESTRICTING_KEYS) && value != "false")
+        && !OPEN_VALUES.contains(&&*value)
+        && (has_any(&RESTRICTING_KEYS) || value.split(',').any(is_private))
 }
 
 fn matches(pattern: &str, key: &str) -> bool {

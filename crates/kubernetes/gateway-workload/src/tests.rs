@@ -66,6 +66,8 @@ fn a_gateway_that_asks_for_a_private_load_balancer_never_gets_a_public_one() {
         ("load-balancer.hetzner.cloud/disable-public-network", "true", true),
         ("load-balancer.hetzner.cloud/use-private-ip", "true", false),
         ("metallb.io/allow-shared-ip", "edge", false),
+        ("metallb.io/loadBalancerIPs", "10.0.0.7", true),
+        ("metallb.io/address-pool", "public", false),
         ("cert-manager.io/cluster-issuer", "internal", false),
     ] {
         let (asked, none) = (labels(&[(key, value)]), labels(&[]));
