@@ -66,6 +66,10 @@ pub(super) fn lock_as_owner(data_dir: &Path) -> Result<DataDirLock> {
         && let Ok(files) = std::fs::metadata(data_dir.join("raft"))
         && files.uid() != 0
     {
+        eprintln!(
+            "==> Running as user {}, who owns the data and needs access to all of it",
+            files.uid()
+        );
         let mut again = std::process::Command::new("/proc/self/exe");
         again.arg0("consul").args(std::env::args_os().skip(1));
         let error = again.uid(files.uid()).gid(files.gid()).exec();
