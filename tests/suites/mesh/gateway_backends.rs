@@ -241,6 +241,40 @@ fn open_websocket(edge: &Edge) -> TcpStream {
 }
 
 #[test]
+fn open_connections_follow_a_renamed_listener_and_lose_a_removed_one() {
+    let edge = Edge::start_pod(&[to_backend("load", "mesh", "api")]);
+    let other = |name, port: u16| with(plain(name, ""), "Port", port.into());
+    set_entry(&edge.agent, &gateway(&[plain("a", "")]));
+    edge.until("http://x:8080/load", &[], "api /load 200");
+    let status = |mut stream: &TcpStream, path: &str| {
+        // Envoy may have closed the connection.
+        let _ = write!(stream, "HEAD {path} HTTP/1.1\r\nhost: x\r\n\r\n");
+        read_head(stream)
+    };
+    // While Envoy drains, it closes a connection after a random response. Each serves one attempt.
+    let mut open = Vec::from_iter((0..50).map(|_| {
+        let stream = TcpStream::connect(edge.agent.address().port(8080)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        assert!(status(&stream, "/missing").contains("404"));
+        stream
+    }));
+    let mut until = |wanted: &str| {
+        eventually(wanted, TIMEOUT, || {
+            let found = status(&open.pop().expect("an open connection"), "/missing");
+            if found.contains(wanted) { Ok(()) } else { Err(found) }
+        });
+    };
+    set_entry(&edge.agent, &gateway(&[plain("renamed", ""), other("b", 8081)]));
+    edge.until("http://x:8081/load", &[], "api /load 200");
+    set_entry(&edge.agent, &to_backend("missing", "catalog", "missing"));
+    edge.until("http://x:8081/missing", &["--output", "/dev/null"], " 503");
+    until("503");
+    set_entry(&edge.agent, &gateway(&[other("c", 8082)]));
+    edge.until("http://x:8082/load", &[], "api /load 200");
+    until("421");
+}
+
+#[test]
 fn no_request_fails_while_routes_backends_and_certificates_change() {
     let edge = Edge::start_pod(&[to_backend("load", "mesh", "api")]);
     renew(&edge);

@@ -15,13 +15,13 @@ use crate::envoy::{CONNECT_TIMEOUT, ServerTls};
 use crate::inputs::InputKey;
 use crate::routes;
 use crate::settings::{BindAddress, milliseconds};
-use crate::snapshot::Snapshot;
+use crate::snapshot::{Role, Snapshot};
 use crate::targets::{Endpoint, TargetCluster};
 
 /// A listener for callers outside of the mesh.
 #[derive(Debug)]
 pub(crate) struct GatewayListener {
-    /// Name of its routes, also in metrics.
+    /// Name in metrics.
     pub name: String,
     pub port: i64,
     /// Host names for which callers use it, if other listeners have the same port.
@@ -33,6 +33,21 @@ pub(crate) struct GatewayListener {
     pub headers_kb_max: Option<u64>,
     /// Setting that cannot be enforced, because of which it is not opened.
     pub blocked_by: Option<&'static str>,
+}
+
+/// Start of the names of an API gateway's route tables.
+pub(crate) const API_TABLE_PREFIX: &str = "port~";
+
+impl GatewayListener {
+    /// Returns the name of its route table. Open connections keep their table, so the name only
+    /// depends on how they were accepted.
+    pub(crate) fn table_name(&self, role: Role) -> String {
+        if role != Role::ApiGateway {
+            return self.name.clone();
+        }
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        format!("{API_TABLE_PREFIX}{}~{scheme}~{}", self.port, self.host_names.join(","))
+    }
 }
 
 /// Destination of the connections or requests of a listener.

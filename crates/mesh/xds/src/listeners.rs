@@ -180,7 +180,7 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
             let mut manager = filters::outbound_requests(
                 snapshot,
                 &listener.name,
-                &listener.name,
+                &listener.table_name(snapshot.role),
                 guards.clone(),
             );
             trust_load_balancers(snapshot, &mut manager);

@@ -94,6 +94,15 @@ impl Snapshot<'_> {
         (resources, errors)
     }
 
+    /// Returns the replacement of a resource that no longer exists, if Envoy would otherwise keep
+    /// granting access with its last version.
+    #[must_use]
+    pub fn tombstone(&self, kind: Kind, name: &str) -> Option<Resource> {
+        let table =
+            (kind == Kind::Routes).then(|| route_tables::of_removed_listener(self.role, name));
+        Resource::new(kind, name, &table??).ok()
+    }
+
     fn encode(&self, kind: Kind, name: &str, document: &Json) -> Result<Resource, EncodeError> {
         let last = self.on_rejection(kind, document);
         let resource = Resource::new(kind, name, document)?;

@@ -19,7 +19,7 @@ pub(crate) fn routes<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
     if snapshot.role != Role::Sidecar {
         let own = edge::listeners(snapshot, Detail::WithRoutes)
             .into_iter()
-            .filter_map(of_gateway)
+            .filter_map(|it| of_gateway(&it.table_name(snapshot.role), it.traffic))
             .collect();
         return Plan { own, parts: Vec::new() };
     }
@@ -40,8 +40,18 @@ pub(crate) fn routes<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
     Plan { own: Vec::new(), parts: parts.chain(of_pod).collect() }
 }
 
-fn of_gateway(listener: gateway::GatewayListener) -> Option<Json> {
-    let Traffic::Requests { mut hosts, guards: _ } = listener.traffic else { return None };
+/// Returns the table for the open connections of a removed listener of a gateway. Status 421 lets
+/// clients retry on a new connection (RFC 9110, section 15.5.20).
+pub(crate) fn of_removed_listener(role: Role, name: &str) -> Option<Json> {
+    // Older agents gave other names to the tables of listeners that still exist.
+    let is_removed = role == Role::IngressGateway
+        || role == Role::ApiGateway && name.starts_with(gateway::API_TABLE_PREFIX);
+    let refusal = crate::routes::response(&HttpMatch::default(), 421, "this listener was removed");
+    is_removed.then(|| configuration(name, &[refusal]))
+}
+
+fn of_gateway(name: &str, traffic: Traffic) -> Option<Json> {
+    let Traffic::Requests { mut hosts, guards: _ } = traffic else { return None };
     remove_ports(&mut hosts);
     // Envoy rejects all routes for a domain that is repeated or has a line break.
     let mut taken = BTreeSet::new();
@@ -66,7 +76,7 @@ fn of_gateway(listener: gateway::GatewayListener) -> Option<Json> {
         hosts.iter_mut().for_each(refuse_ambiguous_hosts);
     }
     // A `Host` header has the port, unless it is the default port of the protocol.
-    let routes = json!({"name": listener.name, "ignore_port_in_host_matching": true});
+    let routes = json!({"name": name, "ignore_port_in_host_matching": true});
     Some(with(routes, "virtual_hosts", hosts))
 }
 

@@ -483,12 +483,14 @@ impl Stream {
             let computed = log.run((proxy, Topic::Resources(kind)), limit, compute);
             is_done = computed.is_ok();
             let (mut resources, errors) = computed.ok()?.flatten().unwrap_or_default();
-            if snapshot.is_none() || log.has(Topic::Resources(kind)) {
-                let present: BTreeSet<&str> = resources.iter().map(|it| it.name.as_str()).collect();
-                let omitted = subscribed.iter().filter(|name| !present.contains(name.as_str()));
-                let empty = Vec::from_iter(omitted.filter_map(|name| Resource::empty(kind, name)));
-                resources.extend(empty);
-            }
+            let complete = snapshot.as_ref().filter(|_| !log.has(Topic::Resources(kind)));
+            let present: BTreeSet<&str> = resources.iter().map(|it| it.name.as_str()).collect();
+            let missing = subscribed.iter().filter(|name| !present.contains(name.as_str()));
+            let replacements = Vec::from_iter(missing.filter_map(|name| match complete {
+                Some(snapshot) => snapshot.tombstone(kind, name),
+                None => Resource::empty(kind, name),
+            }));
+            resources.extend(replacements);
             for (name, error) in errors.into_iter().take(REPORTS_MAX) {
                 tracing::error!(target: "agent::xds", %proxy, name, %error, "a part of a proxy's configuration cannot be used");
             }
