@@ -147,7 +147,8 @@ endpoints:
   permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
   example: |
     $ curl -X PUT localhost:8500/v1/agent/check/register -d '{"Name": "disk", "TTL": "1h", "Status": "critical"}'
-    $ curl localhost:8500/v1/internal/ui/overview | jq '.FailingServices[0].Service.Name'
+    $ curl localhost:8500/v1/internal/ui/overview | jq '.FailingServices[].Service.Name' | sort
+    "consul"
     "web"
 
 - name: GET /v1/internal/ui/search
