@@ -15,6 +15,7 @@ ARG OPTIMIZE=true
 # The caches keep the downloaded and compiled dependencies. Cargo compares the times of files, and the cache may come from
 # another checkout, so `touch` makes it compile Concord's own crates again.
 # With --target, the static linking applies to the programs and not to build scripts and macros, which cannot be static.
+# On arm64, position-independent code would overflow the small global offset table of the C library.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/concord-target,sharing=locked \
     set -eu; \
@@ -23,6 +24,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     built=/concord-target/$target; \
     export CARGO_TARGET_DIR=/concord-target CARGO_INCREMENTAL=0; \
     export RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=$CARGO_HOME=/cargo"; \
+    case $target in aarch64-*) RUSTFLAGS="$RUSTFLAGS -C relocation-model=static" ;; esac; \
     mkdir -p /dist/folders/data /dist/folders/config /dist/licenses; \
     cp LICENSE-* /dist/licenses/; \
     cat /usr/share/ca-certificates/mozilla/*.crt > /dist/ca-certificates.crt; \

@@ -67,7 +67,7 @@ impl Architecture {
         // which cannot be static.
         cargo
             .args(["build", "--locked", "--profile", profile, "--target", &target])
-            .env("RUSTFLAGS", flags()?);
+            .env("RUSTFLAGS", flags(self)?);
         if self != Self::host()? {
             let linker = self.install_cross_compiler(&target)?;
             cargo.env(
@@ -100,12 +100,16 @@ impl Architecture {
 
 /// Returns the compiler flags for static linking. They remove local paths, so that builds are
 /// reproducible.
-fn flags() -> Result<String> {
+fn flags(architecture: Architecture) -> Result<String> {
     let home = std::env::var("CARGO_HOME")
         .or_else(|_| std::env::var("HOME").map(|home| format!("{home}/.cargo")))?;
     let root = tools::root();
+    // On arm64, static programs have a fixed address anyway, and position-independent code can
+    // overflow the small global offset table of the C library.
+    let model =
+        if architecture == Architecture::Arm64 { " -C relocation-model=static" } else { "" };
     Ok(format!(
-        "-C target-feature=+crt-static --remap-path-prefix={}=/concord --remap-path-prefix={home}=/cargo",
+        "-C target-feature=+crt-static{model} --remap-path-prefix={}=/concord --remap-path-prefix={home}=/cargo",
         root.display()
     ))
 }
