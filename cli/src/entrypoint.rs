@@ -12,6 +12,7 @@ use config::{Format, Interface, Source};
 use super::agent::{CONFIG_DIR, flags};
 use super::command::{self, StartAgent};
 use super::flags::parse;
+use super::user::{effective_user, restart_as};
 use super::{COMMANDS, sources};
 
 /// First argument that selects the entry point.
@@ -80,7 +81,7 @@ fn run_agent(words: &[String], start: StartAgent) -> Result<ExitCode> {
 
 /// Reports whether the effective user is root or unknown.
 fn may_be_root() -> bool {
-    sources::effective_user().is_none_or(|user| user == 0)
+    effective_user().is_none_or(|user| user == 0)
 }
 
 /// Variables of the official image. An empty variable counts as unset.
@@ -188,9 +189,8 @@ impl Environment {
                  give the container the capability NET_BIND_SERVICE"
             );
         }
-        let mut command = Command::new("/proc/self/exe");
-        let error =
-            command.arg0("consul").args([NAME, "agent"]).args(words).uid(user).gid(group).exec();
+        let arguments = [NAME, "agent"].into_iter().chain(words.iter().map(String::as_str));
+        let error = restart_as(user, group, arguments);
         bail!(
             "cannot run the agent as user {user}: {error}; start the container as that user, or set \
              CONSUL_DISABLE_PERM_MGMT to stay root"

@@ -54,6 +54,7 @@ mod services;
 mod snapshot;
 pub mod sources;
 mod tls;
+mod user;
 mod validate;
 mod version;
 mod watch;

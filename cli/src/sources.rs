@@ -1,12 +1,13 @@
 //! Configuration files from disk, and the facts about this host that they may refer to.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::{fs, io};
 
 use anyhow::{Result, anyhow, bail};
 use config::{Format, Host, Interface, Source};
 use nix::net::if_::InterfaceFlags;
+
+use crate::user::effective_user;
 
 /// Largest configuration file that is read, bytes.
 const FILE_SIZE_MAX: u64 = 16 << 20;
@@ -88,11 +89,6 @@ pub fn access_advice(error: &io::Error) -> String {
         ),
         _ => String::new(),
     }
-}
-
-/// Returns the ID of the effective user, who owns `/proc/self`; `None` without that directory.
-pub(crate) fn effective_user() -> Option<u32> {
-    fs::metadata("/proc/self").ok().map(|dir| dir.uid())
 }
 
 /// Checks that a data directory is, or can become, one.

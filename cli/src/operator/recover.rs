@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
@@ -13,6 +12,7 @@ use uuid::Uuid;
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::flags::{Flag, Parsed, ValueKind};
+use crate::user::{effective_user, restart_as};
 
 const DATA_DIR: Flag =
     Flag::new("data-dir", ValueKind::Text("path"), "Data directory of the server.");
@@ -62,7 +62,7 @@ fn run(parsed: &Parsed) -> Outcome {
 /// Locks a data directory. As root, it first starts the command again as the owner of the Raft
 /// files, because the agent could not read the private files of root.
 pub(super) fn lock_as_owner(data_dir: &Path) -> Result<DataDirLock> {
-    if crate::sources::effective_user() == Some(0)
+    if effective_user() == Some(0)
         && let Ok(files) = std::fs::metadata(data_dir.join("raft"))
         && files.uid() != 0
     {
@@ -70,9 +70,7 @@ pub(super) fn lock_as_owner(data_dir: &Path) -> Result<DataDirLock> {
             "==> Running as user {}, who owns the data and needs access to all of it",
             files.uid()
         );
-        let mut again = std::process::Command::new("/proc/self/exe");
-        again.arg0("consul").args(std::env::args_os().skip(1));
-        let error = again.uid(files.uid()).gid(files.gid()).exec();
+        let error = restart_as(files.uid(), files.gid(), std::env::args_os().skip(1));
         bail!(
             "cannot become user {}, who owns the data: {error}; run the command as that user",
             files.uid()
