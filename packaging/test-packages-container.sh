@@ -89,6 +89,13 @@ replace() {
     md5sum --quiet --check ours
 }
 
+# Restarts the agent as the guide says, and waits until the command in $is_same passes with Concord.
+restart_as_concord() {
+    systemctl kill --signal=SIGKILL consul
+    systemctl restart consul
+    eventually "$is_same && curl -f 127.0.0.1:8500/v1/openapi.json"
+}
+
 go_back() {
     remove concord
     add consul --reinstall -o Dpkg::Options::=--force-confold -o Dpkg::Options::=--force-confmiss
@@ -102,9 +109,7 @@ a_client_keeps_its_identity_and_services() {
     curl -fs -X PUT -d '{"Name": "web"}' 127.0.0.1:8500/v1/agent/service/register
     local is_same="curl 127.0.0.1:8500/v1/agent/self | grep $(cat /opt/consul/node-id) && curl -f 127.0.0.1:8500/v1/agent/service/web"
     replace with-upgrade
-    systemctl kill --signal=SIGKILL consul
-    systemctl restart consul
-    eventually "$is_same && curl -f 127.0.0.1:8500/v1/openapi.json"
+    restart_as_concord
     systemctl reload consul
     go_back
     eventually "$is_same"
@@ -142,6 +147,45 @@ a_data_directory_in_another_file_stays_in_use() {
     mv /etc/consul.d/consul.hcl /etc/consul.d/agent.hcl
     add concord
     [ "$(grep -rh ^data_dir /etc/consul.d)" = 'data_dir = "/opt/consul"' ]
+}
+
+# Starts Consul as Ansible's role does: the file $1 runs the program $2 with a configuration outside of /etc/consul.d.
+start_managed_consul() {
+    echo '{"data_dir": "/opt/consul/data"}' | install -D -m 644 /dev/stdin /etc/consul/config.json
+    printf '%s\n' '[Service]' User=consul ExecStart= "ExecStart=$2 agent -config-file=/etc/consul/config.json -config-dir=/etc/consul.d" \
+        '[Install]' WantedBy=multi-user.target | install -D -m 644 /dev/stdin "$1"
+    systemctl daemon-reload
+    start_consul ''
+    is_same="curl 127.0.0.1:8500/v1/agent/self | grep $(cat /opt/consul/data/node-id)"
+}
+
+a_data_directory_from_a_drop_in_stays_in_use() {
+    add consul
+    rm /etc/consul.d/consul.hcl
+    start_managed_consul /etc/systemd/system/consul.service.d/override.conf /usr/bin/consul
+    add concord
+    restart_as_concord
+    go_back
+    eventually "$is_same"
+}
+
+a_unit_without_a_package_is_kept() {
+    useradd --system --user-group consul
+    install -d -o consul /opt/consul /etc/consul.d
+    install consul /usr/local/bin/
+    start_managed_consul $unit /usr/local/bin/consul
+    add concord
+    eval "$(grep -o 'ln -sf [a-z/ ]*' output)"
+    restart_as_concord
+    rm /usr/local/bin/consul
+}
+
+a_new_machine_accepts_the_configuration_of_an_old_one() {
+    add concord
+    rm /etc/consul.d/consul.hcl
+    if systemctl start consul 2> output; then false; fi
+    echo 'data_dir = "/opt/consul"' > /etc/consul.d/consul.hcl
+    start_consul ''
 }
 
 a_new_installation_gets_the_example_and_runs_in_a_sandbox() {
@@ -218,7 +262,7 @@ try() {
         echo "$format: $case"
         $case
         { dpkg --purge concord consul; rpm --erase concord; rpm --erase consul; userdel consul; } &> /dev/null || true
-        rm -rf /etc/consul.d /opt/consul /var/{lib,log}/consul /etc/systemd/system/consul.service* $unit*
+        rm -rf /etc/consul{,.d} /opt/consul /var/{lib,log}/consul /etc/systemd/system/consul.service* $unit*
         systemctl daemon-reload
     done
 }
@@ -227,7 +271,8 @@ build_stand_ins
 for format in rpm deb; do
     try a_client_keeps_its_identity_and_services the_data_of_a_server_stays_untouched \
         a_stopped_agent_keeps_its_user_and_its_edited_files a_data_directory_in_another_file_stays_in_use \
-        a_new_installation_gets_the_example_and_runs_in_a_sandbox
+        a_data_directory_from_a_drop_in_stays_in_use a_unit_without_a_package_is_kept \
+        a_new_machine_accepts_the_configuration_of_an_old_one a_new_installation_gets_the_example_and_runs_in_a_sandbox
 done
 try the_flags_of_debians_package_outlast_its_purge the_examples_of_the_operations_pages_run_under_the_unit
 touch passed

@@ -46,7 +46,8 @@ pub fn read(path: &str, format: Option<Format>) -> Result<ConfigFiles> {
         paths.clear();
         for entry in fs::read_dir(path).map_err(|error| cannot_open(path, &error))? {
             let entry = entry.map_err(|error| cannot_open(path, &error))?.path();
-            if !entry.is_dir() {
+            // The packages put the environment of the systemd unit beside the configuration.
+            if !entry.is_dir() && (format.is_some() || !entry.ends_with("consul.env")) {
                 paths.push(entry.display().to_string());
             }
         }

@@ -39,10 +39,16 @@ if [ "$1" = 1 ] && rpm --quiet --query consul; then
     getent group consul | cut -d: -f4 >%{replaced}/members
     id -G consul | tr ' ' , >%{replaced}/groups
     if [ "$(systemctl is-enabled consul.service 2>/dev/null)" = enabled ]; then touch %{replaced}/enabled; fi
-    unit=/usr/lib/systemd/system/consul.service
-    if [ ! -e /etc/systemd/system/consul.service ] && rpm --verify --nodeps --noscripts consul | grep -q "^..5.* $unit\$"; then
-        cp -p $unit /etc/systemd/system/
-        echo "Your edited unit is now /etc/systemd/system/consul.service."
+fi
+# An existing unit shows that Consul is installed, with or without a package. Later scripts read the marker.
+name=systemd/system/consul.service
+if [ "$1" = 1 ] && { [ -f /etc/$name ] || [ -f /usr/lib/$name ]; }; then
+    : >/run/concord-found-consul
+    # Keeps a unit that the administrator has written or edited. A unit in /etc takes precedence.
+    if [ ! -e /etc/$name ] && { ! rpm --query --list consul | grep -q "/$name\$" ||
+        rpm --verify --nodeps --noscripts consul | grep -q "^..5.*/$name\$"; }; then
+        cp -p /usr/lib/$name /etc/$name
+        echo "Your unit is now /etc/$name."
     fi
 fi
 
@@ -70,8 +76,8 @@ if [ -d %{replaced} ]; then
     if [ -e %{replaced}/enabled ]; then systemctl --quiet enable consul.service; fi
     if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
     rm -r %{replaced}
-    cat /usr/share/concord/next-step.txt
 fi
+sh /usr/share/concord/next-step.sh
 
 %preun
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now consul.service; fi

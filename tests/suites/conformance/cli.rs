@@ -457,6 +457,7 @@ fn validate_reads_files_and_dirs() {
     let validate = |path: &Path| ours(&["validate", path.to_str().unwrap()]);
     write("a.hcl", "data_dir = \"/nonexistent/data\"\nbind_addr = \"127.0.0.1\"\n");
     write("notes.txt", "not a configuration");
+    write("consul.env", "");
     let printed = validate(dir.path());
     let skipped = format!(
         "skipping file {}, extension must be .hcl or .json, or config format must be set\n",

@@ -182,8 +182,8 @@ fn package(release: &Release) -> Result<Images<'_>> {
     std::fs::write(release.output.join(licenses::FILE), licenses::collect()?)?;
     for &architecture in &release.architectures {
         step(&format!("archives ({architecture})"), || {
-            archive(release, architecture, "concord", "consul")?;
-            archive(release, architecture, PLUGIN, PLUGIN)
+            archive(release, architecture, "concord", "consul", &["consul.service"])?;
+            archive(release, architecture, PLUGIN, PLUGIN, &[])
         })?;
         step(&format!("deb ({architecture})"), || packages::deb(release, architecture))?;
         step(&format!("rpm ({architecture})"), || packages::rpm(release, architecture))?;
@@ -210,13 +210,26 @@ fn package(release: &Release) -> Result<Images<'_>> {
     Ok(images)
 }
 
-/// Writes an archive with the licenses and a program.
-fn archive(release: &Release, architecture: Architecture, name: &str, program: &str) -> Result<()> {
+/// Writes an archive with the licenses, a program and its systemd units.
+fn archive(
+    release: &Release,
+    architecture: Architecture,
+    name: &str,
+    program: &str,
+    units: &[&str],
+) -> Result<()> {
     let dir = tempfile::tempdir()?;
     install(&release.programs(architecture).join(program), &dir.path().join(program), "755")?;
     release.install_licenses(dir.path())?;
+    for unit in units {
+        install(
+            &tools::root().join("packaging/systemd").join(unit),
+            &dir.path().join(unit),
+            "644",
+        )?;
+    }
     let file = format!("{name}_{VERSION}_linux_{architecture}.tar.gz");
-    release.pack(&file, dir.path(), &[&[program, licenses::FILE][..], &LICENSES].concat())
+    release.pack(&file, dir.path(), &[&[program, licenses::FILE][..], &LICENSES, units].concat())
 }
 
 /// Copies a file with an octal mode, and creates its directories.

@@ -14,7 +14,7 @@ use crate::tools;
 const FILES: &[(&str, &str)] = &[
     ("packaging/consul.hcl", "usr/share/concord/consul.hcl"),
     ("packaging/create-configuration.sh", "usr/share/concord/create-configuration.sh"),
-    ("packaging/next-step.txt", "usr/share/concord/next-step.txt"),
+    ("packaging/next-step.sh", "usr/share/concord/next-step.sh"),
     ("docs/operations/migrating.md", "usr/share/doc/concord/migrating.md"),
     ("packaging/systemd/consul.service", "usr/lib/systemd/system/consul.service"),
     ("packaging/prometheus/alerts.yaml", "usr/share/concord/alerts.yaml"),
