@@ -14,6 +14,7 @@ umask 022
 if [ -e /run/concord-found-consul ] ||
     grep -Eqs '^[^#]*\bdata_dir"?[[:space:]]*[=:]' ./*.hcl || grep -qs '"data_dir"' ./*.json; then
     sed 's/^data_dir/# data_dir/' $example >consul.hcl
+    echo "The new /etc/consul.d/consul.hcl sets no data_dir, so that your own setting stays in effect."
 else
     cat $example >consul.hcl
 fi

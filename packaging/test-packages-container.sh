@@ -174,16 +174,25 @@ a_unit_without_a_package_is_kept() {
     install -d -o consul /opt/consul /etc/consul.d
     install consul /usr/local/bin/
     start_managed_consul $unit /usr/local/bin/consul
+    ln -s $unit /etc/systemd/system/
     add concord
-    eval "$(grep -o 'ln -sf [a-z/ ]*' output)"
+    [ "$(stat -c '%U %G %a' /etc/consul.d)" = 'consul root 755' ]
+    remove concord
+    systemctl --quiet is-active consul
+    add concord
+    eval "$(grep -o 'ln -sb .*consul' output)"
     restart_as_concord
+    remove concord
+    mv /usr/local/bin/consul{.before-concord,}
+    systemctl --quiet enable --now consul
+    eventually "$is_same && ! curl -f 127.0.0.1:8500/v1/openapi.json"
+    systemctl --quiet disable --now consul
     rm /usr/local/bin/consul
 }
 
 a_new_machine_accepts_the_configuration_of_an_old_one() {
     add concord
-    rm /etc/consul.d/consul.hcl
-    if systemctl start consul 2> output; then false; fi
+    [ "$(stat -c '%U %G %a' /etc/consul.d)" = 'root consul 750' ]
     echo 'data_dir = "/opt/consul"' > /etc/consul.d/consul.hcl
     start_consul ''
 }

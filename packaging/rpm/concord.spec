@@ -40,17 +40,22 @@ if [ "$1" = 1 ] && rpm --quiet --query consul; then
     id -G consul | tr ' ' , >%{replaced}/groups
     if [ "$(systemctl is-enabled consul.service 2>/dev/null)" = enabled ]; then touch %{replaced}/enabled; fi
 fi
-# An existing unit shows that Consul is installed, with or without a package. Later scripts read the marker.
+# These files show that Consul is installed, with or without a package. Later scripts read the marker.
 name=systemd/system/consul.service
-if [ "$1" = 1 ] && { [ -f /etc/$name ] || [ -f /usr/lib/$name ]; }; then
-    : >/run/concord-found-consul
-    # Keeps a unit that the administrator has written or edited. A unit in /etc takes precedence.
+for file in /etc/$name /lib/$name /usr/lib/$name /etc/init.d/consul /usr/bin/consul /usr/local/bin/consul /etc/consul/*; do
+    if [ "$1" = 1 ] && [ -f "$file" ]; then : >/run/concord-found-consul; fi
+done
+# Keeps a unit that the administrator has written or edited. A unit in /etc takes precedence, unless it is a link to ours.
+unit=/usr/lib/$name
+if [ "$1" = 1 ] && [ -f $unit ]; then
+    if [ -L /etc/$name ] && [ ! -L $unit ] && [ /etc/$name -ef $unit ]; then rm /etc/$name; fi
     if [ ! -e /etc/$name ] && { ! rpm --query --list consul | grep -q "/$name\$" ||
         rpm --verify --nodeps --noscripts consul | grep -q "^..5.*/$name\$"; }; then
-        cp -p /usr/lib/$name /etc/$name
+        cp -p $unit /etc/$name
         echo "Your unit is now /etc/$name."
     fi
 fi
+if [ ! -e /etc/consul.d ]; then install -d -m 750 -g consul /etc/consul.d; fi
 
 %post
 if [ "$1" = 1 ]; then sh /usr/share/concord/create-configuration.sh; fi
@@ -80,14 +85,19 @@ fi
 sh /usr/share/concord/next-step.sh
 
 %preun
-if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now consul.service; fi
+if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
+    # An agent that runs from another path does not belong to this package.
+    case $(readlink "/proc/$(systemctl show consul.service --property=MainPID | cut -d= -f2)/exe") in
+    '' | /usr/bin/consul*) systemctl disable --now consul.service ;;
+    esac
+fi
 
 %files
 /usr/bin/consul
 /usr/lib/systemd/system/consul.service
 /usr/share/concord
 %doc /usr/share/doc/concord
-%dir %attr(750, root, consul) /etc/consul.d
 # rpm neither writes these files nor removes them with the package consul.
+%ghost %dir %attr(750, root, consul) /etc/consul.d
 %ghost %config(noreplace) /etc/consul.d/consul.hcl
 %ghost %config(noreplace) /etc/consul.d/consul.env
