@@ -221,8 +221,7 @@ fn plaintext(parsed: &Parsed) -> Result<Option<Plaintext>> {
     }))
 }
 
-/// Returns the client for the time without an agent, if the environment names the servers. The
-/// operator uses no flags for this, because proxies of earlier versions would refuse them.
+/// Returns the client for the time without an agent, if the environment names the servers.
 fn servers(parsed: &Parsed) -> Result<Option<Client>> {
     let Ok(address) = std::env::var("CONCORD_FALLBACK_HTTP_ADDR") else { return Ok(None) };
     let name = std::env::var("CONCORD_FALLBACK_TLS_SERVER_NAME").ok();

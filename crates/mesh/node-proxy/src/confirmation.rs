@@ -12,7 +12,6 @@ use client::{InstanceChanges, InstanceName};
 use mesh_node::Revision;
 use model::{CheckServiceNode, mesh_pod, reserved, same_name};
 
-use crate::limits::UNCONFIRMED_MAX;
 use crate::pods::{Pods, Registration, is_excluded};
 
 /// A registration with the data that shows its age.
@@ -56,8 +55,6 @@ pub(crate) struct Confirmation {
     listed_revision: Option<Revision>,
     /// Raft index of the list of members in the catalog.
     listed_members: Option<u64>,
-    /// Time since which changes wait in a catalog of an operator that writes no revisions.
-    waiting_since: Option<SystemTime>,
 }
 
 impl Confirmation {
@@ -73,11 +70,9 @@ impl Confirmation {
             let differs = self.listed_revision != self.state.revision;
             (differs && self.listed_revision > self.floor, differs)
         } else {
+            // The operator writes the first revision after the first list of members.
             let indexes = self.listed_members.zip(self.members.as_ref());
-            (
-                self.waiting_since.is_some_and(|since| now > since + UNCONFIRMED_MAX),
-                indexes.is_some_and(|(listed, (_, accepted))| listed < *accepted),
-            )
+            (false, indexes.is_some_and(|(listed, (_, accepted))| listed < *accepted))
         };
         self.state.is_behind = is_older && !is_confirmed;
         if is_confirmed {
@@ -86,9 +81,6 @@ impl Confirmation {
         }
         let instances =
             if self.state.is_behind { BTreeMap::new() } else { self.release(pods, is_confirmed) };
-        let has_old_operator = self.listed_revision.is_none() && self.listed_members.is_some();
-        self.waiting_since =
-            (has_old_operator && !self.held.is_empty()).then(|| self.waiting_since.unwrap_or(now));
         InstanceChanges { is_reset: false, instances }
     }
 
@@ -214,12 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn pods_of_an_operator_without_revisions_leave_too() {
+    fn before_the_first_revision_a_removal_needs_other_evidence() {
         let filter = &mut Default::default();
         pods(filter, 0, &[pod("a", 1), pod("b", 2), members("shop", 5)]);
         assert_eq!(pods(filter, 0, &[members("other", 3)]), "ab");
         assert_eq!(pods(filter, 0, &[pod("c", 1), members("shop", 6)]), "bc");
-        assert_eq!(pods(filter, 9000, &[pod("c", 1), members("shop", 6)]), "c");
+        assert_eq!(pods(filter, 9000, &[pod("c", 1), members("shop", 6)]), "bc");
         assert_eq!(pods(filter, 9000, &[members("other", 7)]), "");
     }
 }

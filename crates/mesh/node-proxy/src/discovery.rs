@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, SocketAddr};
 
-use client::QueryOptions;
 use model::{ChainTarget, DiscoveryChain};
 use parking_lot::RwLock;
 use proxy::follow::{Resource, follow as follow_resource};
@@ -29,7 +28,7 @@ use crate::subsets::SubsetFilter;
 pub(crate) struct Discovery {
     pub chains: Chains,
     pub machines: RwLock<Machines>,
-    /// Services by their virtual address; `None` until the agent has been asked.
+    /// Services by their virtual address; `None` until the agent has responded.
     virtual_addresses: RwLock<Option<BTreeMap<IpAddr, String>>>,
     targets: Targets,
     /// Signals a change of machines, virtual addresses or routed Services.
@@ -98,15 +97,12 @@ pub(crate) async fn follow(node: &NodeProxy) {
 
 async fn follow_virtual_addresses(NodeProxy { client, discovery, .. }: &NodeProxy) {
     let path = "/v1/internal/service-virtual-ips";
-    let take = |all: Option<BTreeMap<String, IpAddr>>| {
-        let all = all.into_iter().flatten().map(|(service, address)| (address, service));
+    let take = |all: BTreeMap<String, IpAddr>| {
+        let all = all.into_iter().map(|(service, address)| (address, service));
         *discovery.virtual_addresses.write() = Some(all.collect());
         discovery.changed.notify_one();
     };
     discovery.has_pods.cancelled().await;
-    // An older agent lacks this list, which must not delay an upgrade.
-    let first = client.read_text(path, "", &[], &QueryOptions::default()).await;
-    take(first.ok().and_then(|it| serde_json::from_slice(&it.rows).ok()));
     follow_resource(client, Resource { path, name: "", parameters: &[], datacenter: "" }, take)
         .await;
 }

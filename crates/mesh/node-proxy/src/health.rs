@@ -90,6 +90,6 @@ fn has_envoy(node: &NodeProxy) -> bool {
 /// Counts the nodes with running pods in the catalog.
 fn count_nodes(node: &NodeProxy) -> usize {
     let pods = node.pods();
-    let running = pods.all.values().filter(|it| !it.addresses.is_empty() && !it.node.is_empty());
+    let running = pods.all.values().filter(|it| !it.addresses.is_empty());
     running.map(|pod| &pod.node).collect::<BTreeSet<_>>().len()
 }

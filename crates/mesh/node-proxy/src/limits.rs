@@ -47,9 +47,6 @@ pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval for checking that the old proxy still serves a pod that the new one cannot serve yet.
 pub const HANDOVER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time after which removals apply in the catalog of an older operator, which confirms none.
-pub(crate) const UNCONFIRMED_MAX: Duration = Duration::from_secs(600);
-
 /// Interval for checking that the proxy reaches the leader.
 pub(crate) const CONTACT_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -354,8 +354,7 @@ pub(crate) fn outgoing_port() -> io::Result<Option<u16>> {
 /// Returns the port at which connections of other proxies arrive in the namespace of this thread.
 pub(crate) fn incoming_port() -> io::Result<Option<u16>> {
     if !has_chain(Family::V4, INCOMING)? {
-        // Earlier versions listen without a translation.
-        return Ok(was_served()?.then_some(mesh_pod::PORT));
+        return Ok(None);
     }
     Ok(target_port(Family::V4, INCOMING)?.or(target_port(Family::V6, INCOMING)?))
 }

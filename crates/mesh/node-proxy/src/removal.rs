@@ -26,9 +26,9 @@ pub(crate) async fn is_removed() -> bool {
     is_token_refused().await && is_service_deleted().await
 }
 
-/// Returns whether the name of the Service stops resolving. Older operators do not create one.
+/// Returns whether the name of the Service stops resolving.
 async fn is_service_deleted() -> bool {
-    let Ok(service) = std::env::var(SERVICE_VARIABLE) else { return true };
+    let Ok(service) = std::env::var(SERVICE_VARIABLE) else { return false };
     let resolves = async |name: &str| lookup_host((name, 0)).await.is_ok();
     let end = Instant::now() + DNS_CACHE_MAX;
     while Instant::now() < end {

@@ -116,12 +116,8 @@ fn accept(listener: OwnedFd) -> mpsc::Receiver<Request> {
             .and_then(|()| receive(&connection));
             let Ok((text, mut networks)) = received else { continue };
             // The plugin also connects only to see whether a proxy runs.
-            if text.is_empty() {
-                continue;
-            }
+            let Some((uid, namespace)) = text.split_once(' ') else { continue };
             let network = networks.pop();
-            // The plugin of an older version only sends the UID.
-            let (uid, namespace) = text.split_once(' ').unwrap_or((&text, ""));
             let uid = uid.to_owned();
             let namespace = namespace.to_owned();
             if sender.blocking_send(Request { uid, namespace, network, connection }).is_err() {

@@ -50,8 +50,7 @@ impl Ports {
 /// A pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pod {
-    /// Kubernetes node whose proxy serves it; empty for a pod with Envoy that an older operator has
-    /// registered.
+    /// Kubernetes node whose proxy serves it.
     pub node: String,
     /// Kubernetes namespace.
     pub namespace: String,
@@ -95,12 +94,11 @@ impl Pod {
     fn instance(&self, dialed: IpAddr, port: u16) -> Option<Instance> {
         let service = &self.service;
         let datacenter = &self.datacenter;
-        let node_proxy = (!self.node.is_empty()).then_some(mesh_pod::PORT);
         let (address, proxy) = if self.is_envoys(port) {
             // Envoy only listens on the primary address.
             (self.addresses.first().copied(), self.ports.envoy)
         } else {
-            (self.address_like(dialed), node_proxy)
+            (self.address_like(dialed), Some(mesh_pod::PORT))
         };
         Some(Instance {
             address: SocketAddr::new(address?, proxy?).to_string(),
