@@ -92,7 +92,7 @@ pub fn parse_with(
 
 fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Result<Loaded> {
     let format = config_format(parsed.text(CONFIG_FORMAT))?;
-    let files = from_environment().chain(from_servers.iter().cloned()).collect();
+    let files = intro_token().into_iter().chain(from_servers.iter().cloned()).collect();
     let mut inputs = Inputs { dev: parsed.is_set(DEV), files, ..Inputs::default() };
     let mut skipped = Vec::new();
     for (flag, value) in &parsed.flags {
@@ -115,21 +115,12 @@ fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Resu
     Ok(Loaded { warnings: skipped, ..loaded })
 }
 
-/// Returns the settings in the environment, which have the lowest precedence.
-fn from_environment() -> impl Iterator<Item = Source> {
-    let variables = [
-        ("CONSUL_INTRO_TOKEN", "auto_config.intro_token"),
-        ("CONCORD_RESTART_GRACE", "restart_grace"),
-        ("CONCORD_TRACK_SERVICE_OWNERS", "track_service_owners"),
-        ("CONCORD_RESOLVE_HOST_NAMES", "dns_config.resolve_host_names"),
-    ];
-    variables.into_iter().filter_map(|(variable, key)| {
-        let value = std::env::var(variable).ok().filter(|value| !value.is_empty())?;
-        let settings = key
-            .rsplit('.')
-            .fold(serde_json::json!(value), |inner, name| serde_json::json!({name: inner}));
-        Some(Source { name: variable.to_owned(), format: Format::Json, text: settings.to_string() })
-    })
+/// Returns the JWT for `auto_config` from the environment, which has the lowest precedence.
+fn intro_token() -> Option<Source> {
+    const VARIABLE: &str = "CONSUL_INTRO_TOKEN";
+    let token = std::env::var(VARIABLE).ok().filter(|token| !token.is_empty())?;
+    let text = serde_json::json!({"auto_config": {"intro_token": token}}).to_string();
+    Some(Source { name: VARIABLE.to_owned(), format: Format::Json, text })
 }
 
 /// Returns the format that `-config-format` names.

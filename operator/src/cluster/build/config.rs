@@ -179,6 +179,8 @@ pub fn client_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     // A stopped client agent comes back with its services. The operator removes it from the cluster
     // when its node is gone.
     settings.insert("leave_on_terminate".to_owned(), false.into());
+    // Its services stay in DNS and keep their locks while its pod is replaced.
+    settings.insert("restart_grace".to_owned(), "30s".into());
     // Envoy gets its configuration there.
     let grpc = if spec.tls.http == HttpMode::Only { "grpc_tls" } else { "grpc" };
     settings["ports"][grpc] = spec.tls.http.grpc_port().into();
@@ -260,6 +262,8 @@ fn common(names: &Names, spec: &ConsulClusterSpec) -> Map<String, Value> {
         // The Secret contains the keys. An outdated keyring file would prevent an agent from
         // joining.
         "disable_keyring_file": true,
+        "track_service_owners": true,
+        "dns_config": {"resolve_host_names": true},
         "telemetry": {"disable_hostname": true, "prometheus_retention_time": "1m"},
     });
     let Value::Object(mut map) = settings else { return Map::new() };

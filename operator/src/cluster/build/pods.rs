@@ -12,9 +12,9 @@ use operator_api::names::{
     PORT_RPC, PORT_SERF_LAN, PORT_SERF_WAN,
 };
 use operator_api::objects::{
-    Labels, USER, container_port, empty_dir, env, env_from_field, host_dir, http_probe, labels,
-    mount, named_port, read_only_mount, root_with, selector, some, strings, unless_empty,
-    unprivileged, volume,
+    Labels, USER, container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount,
+    named_port, read_only_mount, root_with, selector, some, strings, unless_empty, unprivileged,
+    volume,
 };
 use operator_api::{
     ClientAgent, ClientData, ClientNetwork, ConsulClusterSpec, DeletionPolicy, HttpMode, Resources,
@@ -118,10 +118,6 @@ pub fn client(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
     };
     let resources = spec.client.resources.or(&ClientAgent::default_resources());
     let mut container = agent(input, resources, "spec.nodeName", data_mount);
-    // Its services stay in DNS and keep their locks while its pod is replaced. Agents of earlier
-    // versions would refuse this setting in their files.
-    let grace = env("CONCORD_RESTART_GRACE", "30s");
-    container.env.get_or_insert_default().push(grace);
     if spec.client.network == ClientNetwork::HostPort {
         for port in [spec.tls.http.simplest().1, PORT_DNS] {
             forward(&mut container, port, port);
@@ -284,9 +280,6 @@ fn agent(
         env: Some(vec![
             env_from_field("NODE_NAME", node_name_field),
             env_from_field("POD_IP", "status.podIP"),
-            // Agents of earlier versions would refuse these settings in their files.
-            env("CONCORD_TRACK_SERVICE_OWNERS", "true"),
-            env("CONCORD_RESOLVE_HOST_NAMES", "true"),
         ]),
         ports: Some(
             ports

@@ -61,8 +61,6 @@ impl Container {
         let mut command = Command::new("sh");
         command.args(["-c", r#"echo $$ > "$0" && exec "$@""#]).arg(cgroup.processes_file());
         command.arg(Program::ours().path()).args(arguments);
-        // The pods of agents have this variable.
-        command.env("CONCORD_TRACK_SERVICE_OWNERS", "true");
         Self { process: Running::start(&mut command, log), cgroup }
     }
 }

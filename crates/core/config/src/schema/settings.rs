@@ -114,8 +114,8 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("auto_reload_config", Bool, "false", "Reload the configuration when its files change.")
         .flag("auto-reload-config"),
     row("leave_on_terminate", Bool, "null", "Leave the cluster on SIGTERM; defaults to true on clients and false on servers."),
-    row("restart_grace", Duration, "\"0s\"", "Time for which this node stays healthy after the agent stops without leaving, at most 2m; can also be set as CONCORD_RESTART_GRACE."),
-    row("track_service_owners", Bool, "false", "Record the time of each registration, so that the operator can end an instance with its pod; can also be set as CONCORD_TRACK_SERVICE_OWNERS."),
+    row("restart_grace", Duration, "\"0s\"", "Time for which this node stays healthy after the agent stops without leaving, at most 2m."),
+    row("track_service_owners", Bool, "false", "Record the time of each registration, so that the operator can end an instance with its pod."),
     row(
         "skip_leave_on_interrupt",
         Bool,
@@ -194,7 +194,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         .reloadable(),
     row("dns_config.enable_truncate", Bool, "false", "Set the TC flag on truncated UDP responses.").reloadable(),
     row("dns_config.only_passing", Bool, "false", "Omit instances with warnings.").reloadable(),
-    row("dns_config.resolve_host_names", Bool, "false", "Without recursors, resolve the host names of instances and nodes with /etc/resolv.conf; can also be set as CONCORD_RESOLVE_HOST_NAMES.").reloadable(),
+    row("dns_config.resolve_host_names", Bool, "false", "Without recursors, resolve the host names of instances and nodes with /etc/resolv.conf.").reloadable(),
     row("dns_config.recursor_timeout", Duration, "\"2s\"", "Timeout for requests to recursors.").reloadable(),
     row(
         "dns_config.recursor_strategy",
