@@ -6,9 +6,6 @@
 //! Each pass translates all objects, and writes the differences. It needs complete lists from
 //! Kubernetes and from the servers, so that missing information deletes nothing. There are no
 //! finalizers: generated entries have a mark, and Kubernetes objects have an owner.
-//!
-//! No agent can misread an entry during an upgrade. The servers refuse new fields until all of them
-//! know these fields, and an older client agent serves no gateway pod, which then stays unready.
 
 mod batches;
 mod certificates;

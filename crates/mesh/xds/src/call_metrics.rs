@@ -1,7 +1,8 @@
 //! Counters of calls by caller, final destination and result, for the traffic map of the web UI.
 //!
 //! Envoy's usual metrics do not name the caller, and count failed gRPC calls as successes. Its
-//! stats logger does both. Older versions lack that logger, so a registration must ask for it.
+//! stats logger does both. Older versions of Envoy lack that logger, so a registration must ask
+//! for it.
 
 use model::Json;
 

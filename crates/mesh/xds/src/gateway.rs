@@ -35,9 +35,6 @@ pub(crate) struct GatewayListener {
     pub blocked_by: Option<&'static str>,
 }
 
-/// Start of the names of an API gateway's route tables.
-pub(crate) const API_TABLE_PREFIX: &str = "port~";
-
 impl GatewayListener {
     /// Returns the name of its route table. Open connections keep their table, so the name only
     /// depends on how they were accepted.
@@ -46,7 +43,7 @@ impl GatewayListener {
             return self.name.clone();
         }
         let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{API_TABLE_PREFIX}{}~{scheme}~{}", self.port, self.host_names.join(","))
+        format!("port~{}~{scheme}~{}", self.port, self.host_names.join(","))
     }
 }
 

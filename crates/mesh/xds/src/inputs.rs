@@ -472,7 +472,7 @@ impl Inputs {
         }
     }
 
-    /// Returns the routes of an API gateway. Older servers also send the routes of other gateways.
+    /// Returns the routes of an API gateway.
     pub(crate) fn routes(&self, kind: EntryKind) -> &[GatewayRoute] {
         match self.content(&InputKey::Routes { kind }) {
             Some(Content::Routes(routes)) => routes,

@@ -6,7 +6,7 @@ use model::Json;
 use model::entry::{HeaderMatch, HttpMatch};
 
 use crate::envoy::{list, text, with};
-use crate::gateway::{self, Detail, Traffic};
+use crate::gateway::{Detail, Traffic};
 use crate::limits::SUSPECT_GROUPS_MAX;
 use crate::meter::{self, Part, Plan};
 use crate::paths::{PathRule, start, traversal};
@@ -43,11 +43,9 @@ pub(crate) fn routes<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
 /// Returns the table for the open connections of a removed listener of a gateway. Status 421 lets
 /// clients retry on a new connection (RFC 9110, section 15.5.20).
 pub(crate) fn of_removed_listener(role: Role, name: &str) -> Option<Json> {
-    // Older agents gave other names to the tables of listeners that still exist.
-    let is_removed = role == Role::IngressGateway
-        || role == Role::ApiGateway && name.starts_with(gateway::API_TABLE_PREFIX);
+    let is_gateway = matches!(role, Role::IngressGateway | Role::ApiGateway);
     let refusal = crate::routes::response(&HttpMatch::default(), 421, "this listener was removed");
-    is_removed.then(|| configuration(name, &[refusal]))
+    is_gateway.then(|| configuration(name, &[refusal]))
 }
 
 fn of_gateway(name: &str, traffic: Traffic) -> Option<Json> {
