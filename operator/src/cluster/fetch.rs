@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod, Service}
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 use model::RaftConfiguration;
-use operator_api::Agentless;
 use operator_api::DatacenterStatus;
+use operator_api::ExternalChecksDefault;
 use operator_api::machines::node_endpoint;
 use operator_api::names::Names;
 use operator_api::resources::quantity;
@@ -36,8 +36,8 @@ pub struct Observed {
     pub revision: Option<String>,
     /// The server pods, by name.
     pub pods: Vec<ServerPod>,
-    /// Defaults that the cluster got at its creation; `None` if it is new.
-    pub agentless: Option<Agentless>,
+    /// Default that the cluster got at its creation; `None` if it is new.
+    pub external_checks: Option<ExternalChecksDefault>,
     /// Priority classes in the workloads.
     pub priorities: Priorities,
     /// Size of new volumes in the StatefulSet.
@@ -316,7 +316,7 @@ pub async fn fetch(
     }
     Ok(Observed {
         revision: statefulset.as_ref().and_then(|set| set.status.as_ref()?.update_revision.clone()),
-        agentless: Agentless::stored(statefulset.as_ref(), &claims.items),
+        external_checks: ExternalChecksDefault::stored(statefulset.as_ref(), &claims.items),
         priorities: Priorities::of(statefulset.as_ref(), daemonset.as_ref()),
         volume_size: statefulset.as_ref().and_then(volume_size),
         servers: statefulset.as_ref().map(servers).unwrap_or_default(),

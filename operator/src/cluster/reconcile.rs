@@ -215,8 +215,9 @@ async fn ensure_objects(
     outcome: &mut Outcome,
 ) -> kube::Result<()> {
     let names = Names::of(cluster);
-    let agentless =
-        observed.agentless.unwrap_or_else(|| operator_api::Agentless::for_new(&cluster.spec));
+    let external_checks = observed
+        .external_checks
+        .unwrap_or_else(|| operator_api::ExternalChecksDefault::for_new(&cluster.spec));
     let feasible = feasible(cluster, observed, outcome);
     let mut secret_values = stored.secret_values.clone();
     if handover::keeps_dns_token(cluster, &outcome.anonymous) {
@@ -232,7 +233,7 @@ async fn ensure_objects(
         has_monitors: context.has_monitors,
         allows_host_path: true,
         priorities: Priorities::default(),
-        agentless,
+        external_checks,
         namespace_created: &observed.namespace_created,
     };
     outcome.client_data = client_data(context, &input).await;

@@ -86,7 +86,7 @@ fn build_of(cluster: &ConsulCluster, dns_address: Option<&str>) -> Objects {
         has_monitors: cluster.spec.acl.enabled,
         allows_host_path: true,
         priorities: Priorities { servers: true, clients: true },
-        agentless: operator_api::Agentless::for_new(&cluster.spec),
+        external_checks: operator_api::ExternalChecksDefault::for_new(&cluster.spec),
         namespace_created: "2026-12-21T08:00:00Z",
     })
 }

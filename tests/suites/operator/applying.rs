@@ -111,7 +111,7 @@ fn applied_during(world: &World, applied: &Applied, object: &Value, updating: &[
         dns_address: Some("10.96.0.53"),
         has_monitors: false,
         allows_host_path: true,
-        agentless: operator_api::Agentless::default(),
+        external_checks: operator_api::ExternalChecksDefault(false),
         namespace_created: "2026-12-21T08:00:00Z",
     });
     let owner = kube::Resource::controller_owner_ref(&cluster, &()).expect("a UID");

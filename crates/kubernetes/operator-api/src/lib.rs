@@ -53,7 +53,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use acl::{ConsulACLPolicy, ConsulACLRole, ConsulACLToken, NodeIdentity, ServiceIdentity};
-pub use agentless::Agentless;
+pub use agentless::{Agentless, ExternalChecksDefault};
 pub use backup::{ConsulBackup, ConsulBackupSchedule, ConsulRestore};
 pub use bootstrap::{BackupSource, Bootstrap, Seeding, SeedingStage};
 pub use catalog_sync::ConsulCatalogSync;

@@ -4,7 +4,7 @@ use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
 use k8s_openapi::api::core::v1::{LocalObjectReference, PodSecurityContext, PodSpec};
 use operator_api::names::Names;
 use operator_api::objects::{USER, linux_nodes, non_root_pod, unless_empty};
-use operator_api::{ConsulCluster, ConsulClusterSpec};
+use operator_api::{ConsulCluster, ConsulClusterSpec, ExternalChecksDefault};
 
 use crate::cluster::plan::PlanState;
 use crate::secrets::SecretValues;
@@ -106,8 +106,8 @@ pub struct Input<'a> {
     pub allows_host_path: bool,
     /// Agents that outrank applications.
     pub priorities: Priorities,
-    /// Defaults for `spec.agentless`.
-    pub agentless: operator_api::Agentless,
+    /// Default for `spec.agentless.externalChecks`.
+    pub external_checks: ExternalChecksDefault,
     /// Creation time of the namespace.
     pub namespace_created: &'a str,
 }
@@ -121,7 +121,7 @@ impl Input<'_> {
     /// Returns the spec with the defaults that the cluster got at its creation.
     pub fn spec_with_defaults(&self) -> ConsulClusterSpec {
         ConsulClusterSpec {
-            agentless: self.spec().agentless.or(self.agentless),
+            agentless: self.spec().agentless.or(self.external_checks),
             ..self.spec().clone()
         }
     }

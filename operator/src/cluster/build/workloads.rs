@@ -50,7 +50,7 @@ pub fn servers(input: &Input<'_>) -> Value {
     }
     let metadata = metadata(names.server(), names.labels("server"));
     let mut set = StatefulSet { metadata, spec: Some(set), status: None };
-    input.agentless.store(&mut set);
+    input.external_checks.store(&mut set);
     with_changes(&set, &spec.server.pod_template)
 }
 
