@@ -71,7 +71,7 @@ impl Request {
         let Some(text) = cluster.annotations().get(ANNOTATION) else { return Ok(None) };
         let malformed = |error: serde_json::Error| RequestError::Malformed(error.to_string());
         let request: serde_json::Value = serde_json::from_str(text).map_err(malformed)?;
-        // The annotation stays after its end, and may have a type that only older versions know.
+        // The annotation stays after its end. After a rollback, its type may be unknown.
         let last = cluster.status.as_ref().and_then(|status| status.last_request.as_ref());
         if last.is_some_and(|last| request["id"] == last.id) {
             return Ok(None);
@@ -105,8 +105,8 @@ mod tests {
         cluster.status =
             Some(ConsulClusterStatus { last_request, ..ConsulClusterStatus::default() });
         assert_eq!(Request::of(&cluster), Ok(None));
-        let of_older_version = r#"{"id": "7", "type": "Restart"}"#;
-        cluster.annotations_mut().insert(ANNOTATION.to_owned(), of_older_version.to_owned());
+        let of_later_version = r#"{"id": "7", "type": "Unknown"}"#;
+        cluster.annotations_mut().insert(ANNOTATION.to_owned(), of_later_version.to_owned());
         assert_eq!(Request::of(&cluster), Ok(None));
     }
 

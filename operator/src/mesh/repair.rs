@@ -1,7 +1,7 @@
 //! Removal of catalog entries that pose as the operator's data for the node proxies.
 //!
-//! With ACLs, writing them needs `mesh:write`. They can still come from a cluster without ACLs, an
-//! older version, a snapshot or a migration.
+//! With ACLs, writing them needs `mesh:write`. They can still come from a cluster without ACLs, a
+//! snapshot or a migration.
 
 use std::collections::BTreeSet;
 

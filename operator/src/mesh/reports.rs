@@ -100,7 +100,6 @@ pub(super) async fn collect(proxies: Vec<Arc<Pod>>) -> BTreeMap<String, Observed
     responses.sort_by_key(|(proxy, _)| std::cmp::Reverse(proxy.creation_timestamp()));
     for (proxy, body) in responses {
         let Some(node) = node_of(&proxy) else { continue };
-        // Older proxies respond with their metrics.
         let report = body.and_then(|body| serde_json::from_str(&body).ok());
         nodes.entry(node.to_owned()).or_default().reports.push(report);
     }

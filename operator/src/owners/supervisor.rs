@@ -23,7 +23,7 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum delay before a removal or the stream of the catalog is tried again.
 const RETRY_MAX: Duration = Duration::from_secs(8);
-/// Maximum delay before a binding is tried again. Agents of earlier versions refuse all of them.
+/// Maximum delay before a binding is tried again. An agent that tracks no owners refuses all.
 const BIND_RETRY_MAX: Duration = Duration::from_secs(60);
 /// Number of the attempt whose failure is published as an event.
 const REPORTED_ATTEMPT: u32 = 7;

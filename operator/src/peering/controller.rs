@@ -142,14 +142,7 @@ impl Pass<'_> {
         let Some(live) = own else { return Ok(None) };
         let path = ["internal", "peering-link", &live.name];
         let options = QueryOptions::default();
-        let link = match consul.document::<Option<PeeringLink>>(&path, &[], &options).await {
-            // Older servers refuse the request, and only report the state.
-            Err(error) if error.status().is_some() => {
-                tracing::debug!(name = live.name, "cannot read the link of a peering: {error}");
-                None
-            }
-            other => other?,
-        };
+        let link: Option<PeeringLink> = consul.document(&path, &[], &options).await?;
         Ok(Some(Observation { live, link: link.unwrap_or_default() }))
     }
 

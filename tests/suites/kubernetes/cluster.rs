@@ -91,7 +91,7 @@ pub fn api(environment: &Environment, pod: Option<&str>) -> Result<String> {
     ))
 }
 
-/// Creates a cluster without ACLs and HTTPS, as resources of earlier versions have it.
+/// Creates a cluster without ACLs and HTTPS.
 pub fn without_acls(environment: &Environment) -> Result<()> {
     environment.kubectl.apply("apiVersion: concord.dev/v1alpha1\nkind: ConsulCluster\nmetadata: {name: consul}\nspec: {dns: {coreDNS: {mode: Patch}}}")?;
     ready_without(environment, &BTreeSet::new(), Instant::now()).map(drop)

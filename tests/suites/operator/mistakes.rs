@@ -83,7 +83,7 @@ pub fn issuer(world: &World) {
     let (namespace, old, new) = (world.namespace("issuer"), authority(), authority());
     let secret = |name: &str| format!("/api/v1/namespaces/{namespace}/secrets/{name}");
     let good = certificate(&old, SERVER_NAME, 2100);
-    // Earlier versions let cert-manager write the mounted Secret.
+    // Another program has created the mounted Secret, with a type that cannot change.
     for name in ["c-server-tls", "c-server-issued"] {
         let metadata = json!({"name": name, "namespace": namespace});
         world.create(&json!({"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls", "metadata": metadata, "stringData": good}));

@@ -121,8 +121,8 @@ pub fn mesh(names: &Names) -> Service {
 fn http_ports(spec: &ConsulClusterSpec) -> Vec<ServicePort> {
     let of = |&(name, number): &(&str, u16)| {
         let mut port = port(name, number, "TCP");
-        // During a change, a name leaves out the pods that lack the port. Pods of earlier versions
-        // serve both ports, but have no name for HTTPS.
+        // During a change, a name leaves out the pods that lack the port. Servers with
+        // certificates already serve HTTPS before their pods have a name for that port.
         if name == "http" || spec.tls.http == HttpMode::Only {
             port.target_port = Some(named_port(name));
         }

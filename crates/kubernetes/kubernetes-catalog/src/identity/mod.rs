@@ -130,16 +130,12 @@ pub fn assign_claims(
     roster: &Roster,
     owners: &mut Owners,
 ) -> Vec<Identity> {
-    // Older versions have stored names as they were spelled. Those in lower case come last, and
-    // remain.
-    let stored = std::mem::take(owners)
-        .into_iter()
-        .filter(|(_, owner)| {
-            namespaces.contains(namespace_of(owner)) || gateways::is_gateway(owner)
-        })
-        // Another namespace may have taken a qualified name before the cluster had teams.
-        .filter(|(name, owner)| roster.claim(namespace_of(owner), name).is_some());
-    owners.extend(stored.map(|(name, owner)| (name.to_ascii_lowercase(), owner)));
+    owners.retain(|name, owner| {
+        let namespace = namespace_of(owner);
+        (namespaces.contains(namespace) || gateways::is_gateway(owner))
+            // Another namespace may have taken a qualified name before the cluster had teams.
+            && roster.claim(namespace, name).is_some()
+    });
     let full_name = |claim: &Claim| {
         roster.claim(&claim.namespace, claim.requested.as_deref().filter(|name| is_valid(name))?)
     };
@@ -360,12 +356,12 @@ mod tests {
     #[test]
     fn another_spelling_is_the_same_name() {
         let reserved = [MeshService { name: "Db".to_owned(), service_accounts: Vec::new() }];
-        let mut owners = Owners::from([("Web".to_owned(), "shop/web".to_owned())]);
-        let pods = ["api", "API", "dB", "web", "a-Sidecar-Proxy"].into_iter().zip(0..);
+        let mut owners = Owners::from([("web".to_owned(), "shop/web".to_owned())]);
+        let pods = ["api", "API", "dB", "Web", "a-Sidecar-Proxy"].into_iter().zip(0..);
         let pods: Vec<_> = pods
             .map(|(name, at)| pod(at, if at == 0 { "shop/a" } else { "other/a" }, Some(name)))
             .collect();
-        let expected = ["api", "API__a__other", "dB__a__other", "web__a__other", "a__other"];
+        let expected = ["api", "API__a__other", "dB__a__other", "Web__a__other", "a__other"];
         assert_eq!(services(&pods, &reserved, &mut owners), expected);
     }
 

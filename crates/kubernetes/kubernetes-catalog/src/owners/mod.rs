@@ -69,7 +69,7 @@ pub struct Registered {
     pub ownership: Ownership,
     /// Time at which the operator saw the registration arrive, if it was watching.
     pub arrived: Option<i64>,
-    /// Time of the registration; `None` if it is older than the tracking of owners.
+    /// Time of the registration; `None` if no agent has stamped it, as after a migration.
     time: Option<i64>,
     /// True if the request came from the address of the instance.
     is_self_registered: bool,

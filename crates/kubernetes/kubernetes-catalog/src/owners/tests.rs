@@ -88,8 +88,8 @@ fn an_instance_ends_with_its_pod_and_with_nothing_else() {
         ("machine after a pod", registered(160), vec![failed()], "keep"),
         ("failed before the binding", registered(110), vec![failed()], "ended orders-100"),
         ("reused before the binding", registered(110), vec![pod("billing", 200)], "superseded"),
-        ("from an older agent", unstamped(), vec![orders()], "bind orders-100"),
-        ("from an older agent, no pod", unstamped(), vec![failed()], "keep"),
+        ("without a stamp", unstamped(), vec![orders()], "bind orders-100"),
+        ("without a stamp, no pod", unstamped(), vec![failed()], "keep"),
     ] {
         assert_eq!(verdict(owners(&index(&pods)), &service), wanted, "{case}");
     }
