@@ -279,7 +279,10 @@ fn unread_replies_keep_no_memory_that_others_wait_for() {
         let writes = scope.spawn(|| [(); 5].map(|()| write().map(|it| it.status)));
         // A connection that makes progress stays open.
         while !writes.is_finished() {
-            streams.iter_mut().for_each(|stream| drop(stream.read(&mut [0; 600])));
+            for stream in &mut streams {
+                drop(stream.write_all(&wire::acknowledgment()));
+                drop(stream.read(&mut [0; 600]));
+            }
             std::thread::sleep(Duration::from_millis(150));
         }
         assert_eq!(writes.join().expect("no panic"), [const { Ok(200) }; 5]);

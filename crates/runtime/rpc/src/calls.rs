@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use budget::limits::{MESSAGE_FREE_BYTES, REQUEST_BYTES_MAX};
 use budget::{Account, Class, Overloaded, RequestContext, Reservation, Source};
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use server::request::RequestError;
 use tokio::sync::{Semaphore, mpsc};
@@ -21,8 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::frame::{ALL_CALLS, ConnectionKind, Frame, FrameError, HEADER_BYTES, Kind, PING_CALL};
 use super::mux::{
-    FrameReader, Framing, Mux, Outbox, PartialMessage, ReadError, SERVED_CALL, ServedCall,
-    queue_capacity,
+    FrameReader, Mux, Outbox, PartialMessage, ReadError, SERVED_CALL, ServedCall, queue_capacity,
 };
 use super::wire::Wire;
 use super::{decoded_size, limits, message};
@@ -139,22 +138,15 @@ struct Incoming<'a, H> {
 impl<H: Handler> Incoming<'_, H> {
     /// Reads the next frame; `None` at the end of the connection.
     async fn next(&mut self) -> Result<Option<Received>, ReadError> {
-        let read = self.reader.next(self.unchecked_length_max());
+        let read = self.reader.next();
         let read = match self.partial.values().map(|it| it.deadline).min() {
             Some(end) => Box::pin(timeout_at(end, read)).await.map_err(|_| ReadError::Slow)?,
             None => read.await,
         };
-        let frame = match read {
-            Ok(Some(frame)) => frame,
-            Ok(None) => return Ok(None),
-            Err(ReadError::Frame(FrameError::Length(length))) => {
-                return Box::pin(self.next_large(length)).await;
-            }
-            Err(error) => return Err(error),
-        };
+        let Some(frame) = read? else { return Ok(None) };
         Ok(Some(match frame.kind {
             Kind::Call if frame.call == PING_CALL => {
-                self.mux.update(|it| (it.framing, it.owes_ack) = (Framing::Chunks, true));
+                self.mux.update(|outbox| outbox.owes_ack = true);
                 Received::Consumed
             }
             Kind::Call => self.admit(frame).await,
@@ -173,7 +165,7 @@ impl<H: Handler> Incoming<'_, H> {
         }))
     }
 
-    /// Returns the length up to which a frame is stored before its credentials are checked.
+    /// Returns the length up to which a call is stored before its credentials are checked.
     fn unchecked_length_max(&self) -> usize {
         if self.client.kind.is_of_raft() {
             limits::FRAME_TO_SERVER_MAX
@@ -182,7 +174,7 @@ impl<H: Handler> Incoming<'_, H> {
         }
     }
 
-    /// Checks the length of a frame that exceeds [`Self::unchecked_length_max`].
+    /// Checks the length of a call that exceeds [`Self::unchecked_length_max`].
     fn check_large(&self, length: usize) -> Result<(), FrameError> {
         let is_valid = (HEADER_BYTES..=limits::FRAME_TO_SERVER_MAX).contains(&length)
             && self.client.kind == ConnectionKind::Requests;
@@ -295,36 +287,6 @@ impl<H: Handler> Incoming<'_, H> {
             return Err(response);
         }
         self.reserve(head, bytes)
-    }
-
-    /// Reads a large frame of an earlier version if it has valid credentials, and skips it otherwise.
-    /// The connection stays open, because a client agent shares it between many callers.
-    async fn next_large(&mut self, length: usize) -> Result<Option<Received>, ReadError> {
-        self.check_large(length)?;
-        self.reader.fill(4 + HEADER_BYTES + limits::HEAD_BYTES).await?;
-        let mut start = &self.reader.buffer[4..];
-        if start.get_u8() != Kind::Call as u8 {
-            return Err(FrameError::Length(length).into());
-        }
-        let head = Frame {
-            kind: Kind::Call,
-            method: start.get_u8(),
-            call: start.get_u64_le(),
-            payload: start.copy_to_bytes(limits::HEAD_BYTES),
-        };
-        // With this capacity, the reader never doubles the buffer.
-        let capacity = length + length.min(limits::READ_BYTES_MAX);
-        match self.admit_large(&head, capacity).await {
-            Ok(memory) => {
-                self.reader.buffer.reserve(capacity);
-                let frame = self.reader.next(limits::FRAME_TO_SERVER_MAX).await?;
-                Ok(frame.map(|frame| admit_with(frame, memory)))
-            }
-            Err(response) => {
-                self.reader.skip(length).await?;
-                Ok(Some(Received::Rejected(response)))
-            }
-        }
     }
 }
 
@@ -495,7 +457,7 @@ pub(crate) async fn serve_until_drained<H: Handler>(
     let closed = closed.child_token();
     let draining = draining.child_token();
     let _close = closed.clone().drop_guard();
-    let mux = Mux::new(Outbox::new(Framing::Whole, false), closed.clone());
+    let mux = Mux::new(Outbox::new(false), closed.clone());
     let writing = mux.clone();
     tokio::spawn(async move {
         let on_progress = |calls: Vec<u64>| writing.update(|it| it.owed_progress.extend(calls));
@@ -531,9 +493,7 @@ async fn until_stuck(mux: &Mux) {
         {
             return;
         }
-        // Earlier versions do not ping.
-        let is_silent =
-            mux.bytes_read() == before && mux.inspect(|it| it.framing == Framing::Chunks);
+        let is_silent = mux.bytes_read() == before;
         silence = if is_silent { silence + limits::CLIENT_CHECK_INTERVAL } else { Duration::ZERO };
     }
 }
@@ -631,7 +591,7 @@ mod tests {
             };
             assert_eq!(client.context(&payload), context(expected));
             assert_eq!(
-                client.context(b"earlier version").source,
+                client.context(b"without a context").source,
                 Source { agent: Some(peer), address: None }
             );
         }

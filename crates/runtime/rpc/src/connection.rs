@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use budget::limits::MESSAGE_FREE_BYTES;
 use budget::{Account, AdmissionController, Class, Permit, Principal, Queue, SizeLimits};
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
@@ -22,12 +22,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{
-    ALL_CALLS, Frame, FrameError, HANDSHAKE_RESPONSE_BYTES, HEADER_BYTES, HandshakeRequest,
-    HandshakeResponse, Kind, PING_CALL,
+    ALL_CALLS, Frame, HANDSHAKE_RESPONSE_BYTES, HandshakeRequest, HandshakeResponse, Kind,
 };
 use super::mux::{
-    FrameReader, Framing, Mux, Outbox, PartialMessage, ReadError, SERVED_CALL, ServedCall,
-    queue_capacity,
+    FrameReader, Mux, Outbox, PartialMessage, ReadError, SERVED_CALL, ServedCall, queue_capacity,
 };
 use super::wire::Wire;
 use super::{decoded_size, limits};
@@ -367,8 +365,7 @@ impl Connection {
         is_ordered: bool,
     ) -> Self {
         let (frames, queue) = mpsc::channel(capacity);
-        let mux = Mux::new(Outbox::new(Framing::Unknown, is_ordered), CancellationToken::new());
-        mux.update(|outbox| outbox.owes_ping = true);
+        let mux = Mux::new(Outbox::new(is_ordered), CancellationToken::new());
         let reader = FrameReader::new(wire.reader, mux.clone());
         let calls = Mutex::new(Calls {
             pending: HashMap::new(),
@@ -523,24 +520,14 @@ impl Replies {
         shared: &Shared,
     ) -> Result<CallError, ReadError> {
         loop {
-            let (call, arrival) = match reader.next(self.length_max).await {
-                Ok(None) => {
-                    return Ok(CallError::Lost("the server closed the connection".to_owned()));
-                }
-                Ok(Some(Frame { kind: Kind::Refused, call: ALL_CALLS, .. })) => {
-                    return Ok(CallError::Stopping);
-                }
-                Ok(Some(frame)) => (frame.call, self.accept(frame, shared)?),
-                Err(ReadError::Frame(FrameError::Length(length))) if length >= HEADER_BYTES => {
-                    reader.fill(4 + HEADER_BYTES).await?;
-                    // The length, the kind and the method precede the number.
-                    let call = (&reader.buffer[6..]).get_u64_le();
-                    Box::pin(reader.skip(length)).await?;
-                    (call, Some(Err(UnreadReply::TooLarge.into())))
-                }
-                Err(error) => return Err(error),
+            let Some(frame) = reader.next().await? else {
+                return Ok(CallError::Lost("the server closed the connection".to_owned()));
             };
-            let Some(arrival) = arrival else { continue };
+            let call = frame.call;
+            if frame.kind == Kind::Refused && call == ALL_CALLS {
+                return Ok(CallError::Stopping);
+            }
+            let Some(arrival) = self.accept(frame, shared)? else { continue };
             let pending = {
                 let mut calls = shared.calls.lock();
                 if call > calls.answered_call {
@@ -560,10 +547,6 @@ impl Replies {
     fn accept(&self, mut frame: Frame, shared: &Shared) -> Result<Option<Arrival>, ReadError> {
         let call = frame.call;
         match frame.kind {
-            Kind::Reply | Kind::Refused if call == PING_CALL => {
-                shared.mux.update(|outbox| outbox.framing = Framing::Whole);
-                shared.calls.lock().note_round_trip();
-            }
             Kind::Ack => {
                 shared.mux.update(|outbox| outbox.note_ack(frame, Instant::now()))?;
                 shared.calls.lock().note_round_trip();

@@ -28,8 +28,7 @@ pub const HEADER_BYTES: usize = 10;
 /// call without a response has changed anything, and none will.
 pub(crate) const ALL_CALLS: u64 = 0;
 
-/// Call number of a ping of the connection. A server answers with [`Kind::Ack`], and an earlier
-/// version as it does to any call of an unknown method.
+/// Call number of a ping of the connection. A server answers with [`Kind::Ack`].
 pub(crate) const PING_CALL: u64 = u64::MAX;
 
 /// Purpose of a connection.
@@ -88,7 +87,7 @@ pub struct HandshakeRequest {
     /// ID of the expected server, because its address may have been reassigned. `None` accepts any
     /// server.
     pub server: Option<Uuid>,
-    /// True if the client claims to be a server. Earlier versions neither set nor read it.
+    /// True if the client claims to be a server.
     pub is_from_server: bool,
 }
 

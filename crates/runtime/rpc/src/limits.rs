@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use budget::PendingLimits;
 
-/// Maximum size of a frame that a server accepts, in bytes. A transaction with 64 values of 512 KiB
+/// Maximum size of a call that a server accepts, in bytes. A transaction with 64 values of 512 KiB
 /// does not fit, but Consul's Raft has the same practical limit.
 pub const FRAME_TO_SERVER_MAX: usize = 32 * 1024 * 1024;
 
@@ -118,6 +118,9 @@ pub const WRITE_BATCH_BYTES: usize = 32 * 1024;
 /// Size of a chunk, in bytes. Larger messages are sent in chunks. Both sides must agree on it.
 pub const CHUNK_BYTES: usize = 16 * 1024;
 
+/// Maximum length of a frame, in bytes: its header, the length of a message, and the first chunk.
+pub const FRAME_BYTES_MAX: usize = crate::frame::HEADER_BYTES + size_of::<u32>() + CHUNK_BYTES;
+
 /// Number of size classes, and so the maximum number of partial messages in one direction.
 pub const SIZE_CLASSES: usize = 8;
 
@@ -159,9 +162,6 @@ pub const CLIENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Capacity that each buffer of an idle connection keeps, in bytes.
 pub const IDLE_BUFFER_BYTES: usize = 4 * 1024;
-
-/// Maximum spare capacity that one read of a frame asks for, in bytes.
-pub const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Connect timeout.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -11,8 +11,6 @@
 //!   forwarded the call reports such progress to its own client.
 //! - TCP only shows that the next relay is alive. A client therefore pings on each connection that
 //!   has had no round trip for a while, and closes the connection without an answer.
-//! - The first frame of a client is a ping, which is an ordinary call for earlier versions. If the
-//!   answer is an acknowledgment and not a reply, both sides use chunks.
 
 mod outbox;
 mod reader;
@@ -24,8 +22,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bytes::{Bytes, BytesMut};
-pub(crate) use outbox::{Framing, Outbox};
+use bytes::BytesMut;
+pub(crate) use outbox::Outbox;
 use parking_lot::Mutex;
 pub(crate) use reader::{FrameReader, PartialMessage, ReadError};
 use tokio::io::AsyncWriteExt as _;
@@ -129,27 +127,31 @@ impl Mux {
                 }
             }
             let now = Instant::now();
-            let (progressing, whole) = {
+            let progressing = {
                 let mut outbox = self.outbox.lock();
                 outbox.push_control_frames(&mut batch);
                 if let Some(frame) = first {
                     outbox.push(frame, &mut batch);
                 }
-                while outbox.accepts_frames()
-                    && batch.len() < limits::WRITE_BATCH_BYTES
+                while batch.len() < limits::WRITE_BATCH_BYTES
                     && let Ok(frame) = queue.try_recv()
                 {
                     outbox.push(frame, &mut batch);
                 }
-                let taken = (outbox.advance(now), outbox.fill(&mut batch, now));
+                let progressing = outbox.advance(now);
+                outbox.fill(&mut batch, now);
                 has_backlog = outbox.can_fill()
                     || (batch.len() >= limits::WRITE_BATCH_BYTES && !queue.is_empty());
-                taken
+                progressing
             };
             if !progressing.is_empty() {
                 on_progress(progressing);
             }
-            let written = timeout(limits::FRAME_TIMEOUT, self.write(writer, &batch, whole)).await;
+            let write = async {
+                writer.write_all(&batch).await?;
+                writer.flush().await
+            };
+            let written = timeout(limits::FRAME_TIMEOUT, write).await;
             if !matches!(written, Ok(Ok(()))) {
                 return;
             }
@@ -158,19 +160,6 @@ impl Mux {
                 batch = BytesMut::new();
             }
         }
-    }
-
-    async fn write(
-        &self,
-        writer: &mut Writer,
-        batch: &[u8],
-        whole: Option<Bytes>,
-    ) -> std::io::Result<()> {
-        writer.write_all(batch).await?;
-        if let Some(payload) = whole {
-            self.delaying_pings(writer.write_all(&payload)).await?;
-        }
-        writer.flush().await
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut as _, BytesMut};
 use tokio::time::Instant;
 
 use super::window::Window;
@@ -12,18 +12,6 @@ use crate::frame::{ALL_CALLS, Frame, FrameError, Kind, PING_CALL};
 use crate::limits::{
     CHUNK_BYTES, PROGRESS_INTERVAL, PROGRESS_REPORTS_MAX, SIZE_CLASSES, WRITE_BATCH_BYTES,
 };
-
-/// Form in which the peer accepts large messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Framing {
-    /// The server has not answered the first ping. Large messages wait for that answer.
-    #[default]
-    Unknown,
-    /// One frame for each message, as in earlier versions.
-    Whole,
-    /// Chunks with acknowledgments.
-    Chunks,
-}
 
 /// Messages of similar size, which are sent one after the other.
 #[derive(Default)]
@@ -43,7 +31,6 @@ impl SizeClass {
 /// Unsent large messages and control frames of a connection.
 #[derive(Default)]
 pub(crate) struct Outbox {
-    pub framing: Framing,
     /// True if no call may overtake another one.
     is_ordered: bool,
     /// Size classes that have a message.
@@ -68,14 +55,8 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    pub fn new(framing: Framing, is_ordered: bool) -> Self {
-        Self { framing, is_ordered, ..Self::default() }
-    }
-
-    /// Returns whether [`Self::push`] may be called. A whole frame delays all later ones, which then
-    /// wait in a bounded queue.
-    pub fn accepts_frames(&self) -> bool {
-        self.framing != Framing::Whole || self.classes.is_empty()
+    pub fn new(is_ordered: bool) -> Self {
+        Self { is_ordered, ..Self::default() }
     }
 
     /// Adds a small frame to the batch, or keeps a large one for [`Self::fill`].
@@ -118,10 +99,9 @@ impl Outbox {
         self.owes_ack = true;
     }
 
-    /// Applies a frame of the kind [`Kind::Ack`], which also shows that the peer accepts chunks.
+    /// Applies a frame of the kind [`Kind::Ack`].
     pub fn note_ack(&mut self, mut ack: Frame, now: Instant) -> Result<(), FrameError> {
         let micros = ack.payload.try_get_u64_le().map_err(|it| FrameError::Length(it.available))?;
-        self.framing = Framing::Chunks;
         self.has_advanced |= self.window.acknowledge(ack.call, Duration::from_micros(micros), now);
         Ok(())
     }
@@ -155,9 +135,7 @@ impl Outbox {
             batch.put_u64_le(self.last_arrival.as_micros() as u64);
         }
         for call in std::mem::take(&mut self.owed_progress) {
-            if self.framing == Framing::Chunks {
-                Frame::empty(Kind::Progress, call).encode(batch);
-            }
+            Frame::empty(Kind::Progress, call).encode(batch);
         }
     }
 
@@ -166,47 +144,41 @@ impl Outbox {
         if self.classes.is_empty() {
             return self.last_frame.is_some();
         }
-        self.framing != Framing::Unknown && self.window.is_open()
+        self.window.is_open()
     }
 
     /// Adds chunks to the batch, round robin between the size classes. Even a full batch gets one.
-    /// The payload of a whole frame is not copied but returned, and must follow the batch.
-    pub fn fill(&mut self, batch: &mut BytesMut, now: Instant) -> Option<Bytes> {
+    pub fn fill(&mut self, batch: &mut BytesMut, now: Instant) {
         while self.can_fill() {
             let later = self.classes.range((Excluded(self.last_class), Unbounded)).next();
-            let Some((&number, _)) = later.or_else(|| self.classes.first_key_value()) else {
-                self.last_frame.take()?.encode(batch);
-                break;
+            let next = later.or_else(|| self.classes.first_key_value()).map(|(number, _)| *number);
+            let Some((number, mut class)) = next.and_then(|it| self.classes.remove_entry(&it))
+            else {
+                if let Some(frame) = self.last_frame.take() {
+                    frame.encode(batch);
+                }
+                return;
             };
             self.last_class = number;
-            let mut class = self.classes.remove(&number)?;
-            let whole = self.send_next(&mut class, batch, now);
+            self.send_next(&mut class, batch, now);
             if !class.is_empty() {
                 self.classes.insert(number, class);
             }
-            if whole.is_some() || batch.len() >= WRITE_BATCH_BYTES {
-                return whole;
+            if batch.len() >= WRITE_BATCH_BYTES {
+                return;
             }
         }
-        None
     }
 
-    fn send_next(
-        &mut self,
-        class: &mut SizeClass,
-        batch: &mut BytesMut,
-        now: Instant,
-    ) -> Option<Bytes> {
-        let mut frame = class.active.take().or_else(|| Some(class.waiting.pop_first()?.1))?;
+    fn send_next(&mut self, class: &mut SizeClass, batch: &mut BytesMut, now: Instant) {
+        let next = class.active.take().or_else(|| Some(class.waiting.pop_first()?.1));
+        let Some(mut frame) = next else { return };
         let length = frame.payload.len();
         if frame.kind == Kind::Chunk {
             frame.encode_header(length.min(CHUNK_BYTES), batch);
         } else if length <= CHUNK_BYTES {
             frame.encode(batch);
-            return None;
-        } else if self.framing == Framing::Whole {
-            frame.encode_header(length, batch);
-            return Some(frame.payload);
+            return;
         } else {
             frame.kind = Kind::Begin;
             frame.encode_header(size_of::<u32>() + CHUNK_BYTES, batch);
@@ -215,6 +187,5 @@ impl Outbox {
         batch.put(frame.payload.split_to(length.min(CHUNK_BYTES)));
         self.window.send(now);
         class.active = (length > CHUNK_BYTES).then_some(Frame { kind: Kind::Chunk, ..frame });
-        None
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use budget::Reservation;
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
@@ -32,7 +32,7 @@ pub(crate) enum ReadError {
 pub(crate) struct FrameReader {
     reader: Reader,
     /// Received bytes, from the start of the next frame.
-    pub buffer: BytesMut,
+    buffer: BytesMut,
     /// True if the last frame was a full chunk, which further ones usually follow.
     expects_chunks: bool,
     mux: Arc<Mux>,
@@ -44,9 +44,9 @@ impl FrameReader {
     }
 
     /// Reads the next frame. Returns `Ok(None)` at the end of the connection.
-    pub async fn next(&mut self, max: usize) -> Result<Option<Frame>, ReadError> {
+    pub async fn next(&mut self) -> Result<Option<Frame>, ReadError> {
         loop {
-            if let Some(frame) = Frame::decode(&mut self.buffer, max)? {
+            if let Some(frame) = Frame::decode(&mut self.buffer, limits::FRAME_BYTES_MAX)? {
                 self.shrink_after(&frame);
                 return Ok(Some(frame));
             }
@@ -57,7 +57,7 @@ impl FrameReader {
             } else {
                 limits::IDLE_BUFFER_BYTES
             };
-            self.buffer.reserve(self.buffer.len().clamp(least, limits::READ_BYTES_MAX));
+            self.buffer.reserve(self.buffer.len().max(least));
             if !self.buffer.is_empty() {
                 self.read_rest().await?;
                 continue;
@@ -77,12 +77,8 @@ impl FrameReader {
     fn shrink_after(&mut self, frame: &Frame) {
         let is_full_chunk = frame.kind == Kind::Chunk && frame.payload.len() == limits::CHUNK_BYTES;
         let had_chunks = std::mem::replace(&mut self.expects_chunks, is_full_chunk);
-        let kept_max = if self.buffer.is_empty() {
-            limits::IDLE_BUFFER_BYTES
-        } else {
-            limits::WRITE_BATCH_BYTES
-        };
-        if !is_full_chunk && (had_chunks || frame.payload.len() > kept_max) {
+        let was_large = self.buffer.is_empty() && frame.payload.len() > limits::IDLE_BUFFER_BYTES;
+        if !is_full_chunk && (had_chunks || was_large) {
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
     }
@@ -98,31 +94,6 @@ impl FrameReader {
         let count =
             timeout(limits::FRAME_TIMEOUT, self.read()).await.map_err(|_| ReadError::Slow)??;
         if count == 0 { Err(ReadError::Cut) } else { Ok(()) }
-    }
-
-    /// Reads at least `count` bytes into the buffer.
-    pub async fn fill(&mut self, count: usize) -> Result<(), ReadError> {
-        while self.buffer.len() < count {
-            self.buffer.reserve(count);
-            self.read_rest().await?;
-        }
-        Ok(())
-    }
-
-    /// Discards the frame with this length that starts the buffer.
-    pub async fn skip(&mut self, length: usize) -> Result<(), ReadError> {
-        let mut rest = 4 + length;
-        let skip = async {
-            while self.buffer.len() < rest {
-                rest -= self.buffer.len();
-                self.buffer.clear();
-                self.buffer.reserve(2 * limits::IDLE_BUFFER_BYTES);
-                self.read_rest().await?;
-            }
-            self.buffer.advance(rest);
-            Ok(())
-        };
-        timeout(limits::FRAME_TIMEOUT, skip).await.map_err(|_| ReadError::Slow)?
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{FrameReader, Mux, Outbox};
+use super::Outbox;
 use crate::calls::{Client, Handler, ResponseFuture, Verdict, serve_calls};
 use crate::connection::{CallError, Connection, ReceivedReply, UnreadReply};
 use crate::frame::{ConnectionKind, Frame, HandshakeRequest, Kind};
@@ -333,10 +333,6 @@ async fn a_check_or_a_timeout_of_raft_closes_a_stuck_connection_early() {
     }
 }
 
-fn frames_of(reader: Reader) -> FrameReader {
-    FrameReader::new(reader, Mux::new(Outbox::default(), CancellationToken::new()))
-}
-
 async fn send(writer: &mut Writer, kind: Kind, call: u64, payload: Bytes) {
     let mut bytes = BytesMut::new();
     Frame { kind, method: ECHO, call, payload }.encode(&mut bytes);
@@ -346,19 +342,21 @@ async fn send(writer: &mut Writer, kind: Kind, call: u64, payload: Bytes) {
 #[tokio::test(start_paused = true)]
 async fn a_client_cannot_keep_partial_calls_or_unacknowledged_replies() {
     let first_chunk = Bytes::from([&(1u32 << 20).to_le_bytes()[..], &[0; CHUNK_BYTES]].concat());
-    for (kind, count, limit) in [
-        (Kind::Begin, 1, FRAME_TIMEOUT + SECOND),
-        (Kind::Begin, SIZE_CLASSES as u64 + 1, SECOND),
-        (Kind::Call, 1, FRAME_TIMEOUT * 3 / 2),
+    // The last call is complete, so its reply waits for acknowledgments.
+    for (calls, chunks, limit) in [
+        (1, 1, FRAME_TIMEOUT + SECOND),
+        (SIZE_CLASSES as u64 + 1, 1, SECOND),
+        (1, (1 << 20) / CHUNK_BYTES, FRAME_TIMEOUT * 3 / 2),
     ] {
         let (Wire { mut reader, mut writer }, server) = pipe();
         let service = Service::default();
         let server = serve(server, ConnectionKind::Requests, &service);
         tokio::spawn(async move { tokio::io::copy(&mut reader, &mut tokio::io::sink()).await });
-        send(&mut writer, Kind::Call, crate::frame::PING_CALL, Bytes::new()).await;
-        for call in 1..=count {
-            let payload = if kind == Kind::Call { message(1 << 20) } else { first_chunk.clone() };
-            send(&mut writer, kind, call, payload).await;
+        for call in 1..=calls {
+            send(&mut writer, Kind::Begin, call, first_chunk.clone()).await;
+            for _ in 1..chunks {
+                send(&mut writer, Kind::Chunk, call, message(CHUNK_BYTES)).await;
+            }
         }
         timeout(limit, server).await.unwrap().unwrap();
         sleep(SECOND).await;
@@ -367,36 +365,18 @@ async fn a_client_cannot_keep_partial_calls_or_unacknowledged_replies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_earlier_server_only_gets_whole_calls() {
-    let (client, Wire { reader, mut writer }) = pipe();
-    tokio::spawn(async move {
-        let mut frames = frames_of(reader);
-        while let Some(frame) = frames.next(usize::MAX).await.unwrap() {
-            assert_eq!(frame.kind, Kind::Call);
-            send(&mut writer, Kind::Reply, frame.call, frame.payload).await;
-        }
-    });
-    let connection = connect(client, ConnectionKind::Requests, &AdmissionController::for_tests());
-    for _ in 0..2 {
-        join_all([1 << 20, 1, 1 << 18].map(|length| echo(&connection, length))).await;
-        sleep(2 * CLIENT_SILENCE_MAX).await;
+async fn a_client_must_ping_and_must_send_a_large_call_in_chunks() {
+    for (length, limit) in [(1, 2 * CLIENT_SILENCE_MAX), (2 * CHUNK_BYTES, SECOND)] {
+        let (mut client, server) = pipe();
+        let server = serve(server, ConnectionKind::Requests, &Service::default());
+        send(&mut client.writer, Kind::Call, 1, message(length)).await;
+        timeout(limit, server).await.unwrap().unwrap();
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_earlier_client_only_gets_whole_replies_and_need_not_ping() {
-    let (Wire { reader, mut writer }, server) = pipe();
-    let forwarder = Service { next_hop: Some(Link::new(MBIT).connection), ..Service::default() };
-    serve(server, ConnectionKind::Requests, &forwarder);
-    sleep(2 * CLIENT_SILENCE_MAX).await;
-    send(&mut writer, Kind::Call, 1, message(1 << 20)).await;
-    let reply = frames_of(reader).next(usize::MAX).await.unwrap().unwrap();
-    assert!(reply.kind == Kind::Reply && reply.payload == message(1 << 20));
 }
 
 #[test]
 fn the_refusal_of_all_calls_follows_the_last_chunk() {
-    let mut outbox = Outbox::new(super::Framing::Chunks, false);
+    let mut outbox = Outbox::new(false);
     let mut batch = BytesMut::new();
     outbox.push(
         Frame { payload: message(CHUNK_BYTES + 1), ..Frame::empty(Kind::Reply, 1) },
