@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
+use tests::attacks::wire;
 use tests::pki::TestCa;
 use tests::{Agent, Program, dns, eventually};
 
@@ -60,9 +61,7 @@ fn other_clients_are_served(agent: &Agent) {
         let mut stream =
             TcpStream::connect(agent.address().port(8300)).map_err(|error| error.to_string())?;
         stream.set_read_timeout(Some(Duration::from_secs(5))).map_err(|error| error.to_string())?;
-        stream
-            .write_all(&[&[0xC0, 1, 0, 0][..], &[0; 16]].concat())
-            .map_err(|error| error.to_string())?;
+        stream.write_all(&wire::greeting(wire::REQUESTS)).map_err(|error| error.to_string())?;
         let mut response = [0; 4];
         stream.read_exact(&mut response).map_err(|error| error.to_string())?;
         if response == [0xC0, 0, 0, 0] { Ok(()) } else { Err(format!("{response:?}")) }

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use tests::attacks::wire;
 use tests::pki::TestCa;
 use tests::{Agent, LoopbackAddress, Program, eventually};
 
@@ -66,7 +67,7 @@ fn a_cluster_is_switched_to_tls_while_it_runs() {
     }
     let server = agents[0].1.address().port(8300);
     let mut stream = std::net::TcpStream::connect(server).expect("it listens");
-    stream.write_all(&[&[0xC0, 1, 0, 0][..], &[0; 16]].concat()).expect("sent");
+    stream.write_all(&wire::greeting(wire::REQUESTS)).expect("sent");
     let mut response = Vec::new();
     stream.read_to_end(&mut response).expect("an answer");
     assert_eq!(response, [0xC0, 5, 0, 0], "plain text is not taken any more");

@@ -301,7 +301,8 @@ impl Connection {
                 Err(not_sent("another server has this address now".to_owned()))
             }
             Ok(HandshakeResponse::WrongVersion) => {
-                Err(not_sent("it uses another version of the protocol".to_owned()))
+                let text = "it uses another version of the protocol; run the same version of Concord on both";
+                Err(not_sent(text.to_owned()))
             }
             Ok(HandshakeResponse::Full) => Err(not_sent(Refusal::Overloaded.to_string())),
             Ok(HandshakeResponse::WantsTls) => {

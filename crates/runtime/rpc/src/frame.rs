@@ -12,8 +12,8 @@ use uuid::Uuid;
 /// First byte of an RPC connection. Consul uses 0 to 8 and, for TLS, 0x16.
 pub const PROTOCOL_BYTE: u8 = 0xC0;
 
-/// Version of the frame format and the methods.
-pub const VERSION: u8 = 1;
+/// Version of the frame format and the methods. A server refuses agents with another version.
+pub const VERSION: u8 = 2;
 
 /// Length of the client's handshake, in bytes.
 pub const HANDSHAKE_REQUEST_BYTES: usize = 20;

@@ -74,7 +74,7 @@ pub(crate) fn check_stored_entry(
 /// Authorizes the names in a change.
 pub(super) fn check_write(caller: &Caller, write: &MeshWrite) -> Result<(), RequestError> {
     match write {
-        MeshWrite::PutEntry { entry, .. } | MeshWrite::PutExtendedEntry { entry, .. } => {
+        MeshWrite::PutEntry { entry, .. } => {
             // The errors of the validation reveal settings of the entry's targets.
             let mut written = WriteSet::default();
             written.put_config_entry(entry);

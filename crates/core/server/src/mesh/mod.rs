@@ -16,7 +16,6 @@ mod gateway_rules;
 mod graph;
 mod intentions;
 mod merge;
-mod older_agents;
 mod policy_rules;
 mod route_rules;
 pub(crate) mod sameness;
@@ -102,15 +101,12 @@ pub(crate) fn evaluate(
         MeshQuery::ConfigEntries { kind, scope: EntryScope::RoutesOf(gateway) } => {
             return Document::list(bytes_max, routes_of(view, *kind, gateway));
         }
-        MeshQuery::ConfigEntries { kind: Some(kind), scope } => {
+        MeshQuery::ConfigEntries { kind: Some(kind), scope: EntryScope::All } => {
             let all = view.config_entries_of(*kind);
-            return Document::list(bytes_max, entries(view, all, caller, filter, scope));
+            return Document::list(bytes_max, entries(view, all, caller, filter));
         }
-        MeshQuery::ConfigEntries { kind: None, scope } => {
-            return Document::list(
-                bytes_max,
-                entries(view, view.config_entries(), caller, filter, scope),
-            );
+        MeshQuery::ConfigEntries { kind: None, scope: EntryScope::All } => {
+            return Document::list(bytes_max, entries(view, view.config_entries(), caller, filter));
         }
         MeshQuery::Intentions => {
             let all = intentions::visible(view, caller, filter, bytes_max)?;
@@ -269,14 +265,10 @@ fn entries<'a>(
     all: impl Iterator<Item = &'a std::sync::Arc<model::ConfigEntry>>,
     caller: &Caller,
     filter: Option<&Filter>,
-    scope: &EntryScope,
 ) -> impl Iterator<Item = Json> {
     let readable = all.filter(move |it| permissions::can_read_entry(caller, it.kind(), &it.name));
     let statuses = Statuses::new(view);
-    let documents = readable.map(move |it| match scope {
-        EntryScope::OlderAgent => with_status(&statuses, &older_agents::safe_form(it)),
-        EntryScope::All | EntryScope::RoutesOf(_) => with_status(&statuses, it),
-    });
+    let documents = readable.map(move |it| with_status(&statuses, it));
     documents.filter(move |value| {
         filter
             .is_none_or(|it| it.matches(&filter::JsonRow { value, schema: &filter::CONFIG_ENTRY }))
@@ -376,7 +368,7 @@ pub(crate) fn prepare(
     now: Timestamp,
 ) -> Result<Command, RequestError> {
     Ok(match write {
-        MeshWrite::PutEntry { entry, cas } | MeshWrite::PutExtendedEntry { entry, cas } => {
+        MeshWrite::PutEntry { entry, cas } => {
             let mut entry = checked_entry(entry)?;
             if entry.kind() == EntryKind::ServiceIntentions {
                 entry = intentions::checked_entry(view, &entry)?;

@@ -282,7 +282,7 @@ fn acl_priority(write: &AclWrite) -> Priority {
 /// can revoke access, so only those with regular expressions wait.
 fn mesh_expense(write: &MeshWrite) -> Expense {
     let compiles = match write {
-        MeshWrite::PutEntry { entry, .. } | MeshWrite::PutExtendedEntry { entry, .. } => {
+        MeshWrite::PutEntry { entry, .. } => {
             entry.kind() != EntryKind::ServiceIntentions
                 || entry.sources().iter().any(|source| has_regex(&source.permissions))
         }

@@ -14,11 +14,7 @@ pub enum MeshQuery {
     /// Config entry.
     ConfigEntry { kind: EntryKind, name: String },
     /// Config entries of a kind, or all of them.
-    ConfigEntries {
-        kind: Option<EntryKind>,
-        #[serde(default)]
-        scope: EntryScope,
-    },
+    ConfigEntries { kind: Option<EntryKind>, scope: EntryScope },
     /// All intentions, sorted by precedence.
     Intentions,
     /// Intention by ID.
@@ -51,12 +47,9 @@ pub enum MeshQuery {
     VirtualIps,
 }
 
-/// Selection and form of the config entries in a list. Older servers ignore it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// Selection of the config entries in a list.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EntryScope {
-    /// All entries, for an older agent, which sends no scope and knows no route extensions.
-    #[default]
-    OlderAgent,
     /// All entries.
     All,
     /// The routes of an API gateway, without their status.
@@ -103,21 +96,6 @@ pub enum MeshWrite {
     AssignVirtualIps(VirtualIpChange),
     /// Change the configuration of the Connect CA.
     SetCa(CaChange),
-    /// Like [`Self::PutEntry`], for an entry with route extensions. Older servers refuse this
-    /// request, and would drop these fields from the other one.
-    PutExtendedEntry { entry: ConfigEntry, cas: Option<u64> },
-}
-
-impl MeshWrite {
-    /// Returns the request that writes all fields of a config entry, or fails.
-    #[must_use]
-    pub fn put_entry(entry: ConfigEntry, cas: Option<u64>) -> Self {
-        if entry.body.has_route_extensions() {
-            Self::PutExtendedEntry { entry, cas }
-        } else {
-            Self::PutEntry { entry, cas }
-        }
-    }
 }
 
 /// Overrides for values from config entries.

@@ -22,7 +22,7 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
     if let Some(warning) = parsed.warning() {
         tracing::warn!("{warning}");
     }
-    let write = MeshWrite::put_entry(parsed.entry, cas_of(call)?);
+    let write = MeshWrite::PutEntry { entry: parsed.entry, cas: cas_of(call)? };
     Ok(Reply::boolean(call.write_in(call.query.text("dc"), write.into()).await?))
 }
 

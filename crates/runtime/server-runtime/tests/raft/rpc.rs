@@ -124,6 +124,24 @@ async fn unknown_protocols_are_closed_immediately() {
     put(&server.backend, "alive", "1").await.unwrap();
 }
 
+/// Such an agent could ignore a protection, such as the match of a route.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_with_another_version_of_the_protocol_is_refused() {
+    let server = one_server().await;
+    for version in [rpc::frame::VERSION - 1, rpc::frame::VERSION + 1] {
+        let connection_kind = ConnectionKind::Requests;
+        let mut handshake =
+            HandshakeRequest { connection_kind, server: None, is_from_server: false }.encode();
+        handshake[1] = version;
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        stream.write_all(&handshake).await.unwrap();
+        let mut response = [0; HANDSHAKE_RESPONSE_BYTES];
+        stream.read_exact(&mut response).await.unwrap();
+        assert_eq!(HandshakeResponse::decode(response), Ok(HandshakeResponse::WrongVersion));
+        closes(&mut stream).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_incomplete_greeting_times_out() {
     let server = one_server().await;
