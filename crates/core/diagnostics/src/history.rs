@@ -94,7 +94,6 @@ pub async fn with_older_pages<E>(
     read: impl AsyncFn(HistoryQuery) -> Result<HistoryPage, E>,
 ) -> Result<HistoryPage, E> {
     let is_plain = query.fold && query.limit == PAGE_ENTRIES_DEFAULT && query.search.is_empty();
-    all.refine(query);
     for pages in 1.. {
         let is_enough = is_plain && pages >= FOLDED_PAGES_MAX && !all.entries.is_empty();
         if all.next.is_none() || all.entries.len() >= query.limit || is_enough {
@@ -107,7 +106,7 @@ pub async fn with_older_pages<E>(
         // Another server may have answered.
         let gaps = new_gaps(page.gaps, &all.gaps);
         all.gaps.extend(gaps);
-        all.refine(query);
+        all.fold_again(query);
     }
     all.entries.reverse();
     Ok(all)

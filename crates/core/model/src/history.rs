@@ -383,10 +383,9 @@ pub struct HistoryPage {
 }
 
 impl HistoryPage {
-    /// Applies `until`, `search` and `fold` of a query to entries that are listed newest first.
-    /// Agents of earlier versions ignore these parameters, and joined pages need to be folded again.
-    pub fn refine(&mut self, query: &HistoryQuery) {
-        self.entries.retain(|entry| query.matches_time_and_text(entry));
+    /// Folds entries again after pages were joined, if the query asks for folding. They must be listed
+    /// newest first.
+    pub fn fold_again(&mut self, query: &HistoryQuery) {
         if query.fold {
             let mut folded = FoldedEntries::default();
             for entry in self.entries.drain(..) {

@@ -54,7 +54,7 @@ impl<'a> Origin<'a> {
         Some(bytes)
     }
 
-    /// Returns the origin of an encoded command; `None` if an earlier version has proposed it.
+    /// Returns the origin of an encoded command; `None` if it has none.
     pub(crate) fn of(command: &'a [u8]) -> Option<Self> {
         rmp_serde::from_slice(after_authorization(command)?.strip_prefix(FIELD)?).ok()
     }

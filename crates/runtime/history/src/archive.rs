@@ -12,7 +12,6 @@ use crate::checked_file::CheckedFile;
 use crate::eviction::Census;
 use crate::gaps::{Gap, Gaps, Reason};
 use crate::group::ThinnedGroups;
-use crate::legacy;
 use crate::limits::{
     CACHE_BYTES, EVICTED_PART, REWRITE_BLOCKS_MIN, REWRITE_STEPS_MAX, UNSAVED_BLOCKS_MAX,
 };
@@ -53,8 +52,6 @@ pub struct Archive {
     oldest: Option<Timestamp>,
     /// ID of the newest entry.
     last: EntryId,
-    /// True while the file has the tables of an earlier version.
-    is_legacy: bool,
 }
 
 impl Archive {
@@ -72,11 +69,9 @@ impl Archive {
         let summary = transaction.open_table(SUMMARY)?.get(())?.map(|it| decode(it.value()));
         let thinned = transaction.open_table(THINNED)?.get(())?.map(|it| decode(it.value()));
         transaction.commit()?;
-        let legacy = legacy::summary(&database)?;
         let mut archive = Self {
             database,
-            is_legacy: legacy.is_some(),
-            summary: legacy.or(summary.transpose()?).unwrap_or_default(),
+            summary: summary.transpose()?.unwrap_or_default(),
             thinned: thinned.transpose()?.unwrap_or_default(),
             recent: Vec::new(),
             bytes: 0,
@@ -85,28 +80,6 @@ impl Archive {
         };
         archive.reload()?;
         Ok(archive)
-    }
-
-    /// Moves the entries of an earlier version into blocks. It continues after an interruption.
-    pub fn upgrade(&mut self, retention: Retention) -> Result<()> {
-        if !std::mem::take(&mut self.is_legacy) {
-            return Ok(());
-        }
-        // The blocks take the space of the index.
-        let transaction = self.database.begin_write()?;
-        transaction.delete_table(legacy::INDEX)?;
-        self.commit(transaction)?;
-        loop {
-            let entries = legacy::entries_after(&self.database, self.last)?;
-            if entries.is_empty() {
-                break;
-            }
-            self.append(entries, retention)?;
-        }
-        self.save()?;
-        let transaction = self.database.begin_write()?;
-        transaction.delete_table(legacy::ENTRIES)?;
-        self.commit(transaction)
     }
 
     /// Adds entries. They may stay in memory until [`Self::save`].

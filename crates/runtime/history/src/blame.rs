@@ -31,7 +31,7 @@ pub fn attribute(entry: &mut HistoryEntry, origin: &Origin<'_>) {
 }
 
 /// Turns the caller into the writer if an agent has made the change without a request.
-pub fn excuse_agent(entry: &mut HistoryEntry) {
+fn excuse_agent(entry: &mut HistoryEntry) {
     if AGENT_CAUSES.contains(&entry.cause.as_str()) {
         entry.writer =
             entry.caller.take_if(|it| it.address.is_none() && it.reported_accessor_id.is_empty());

@@ -135,7 +135,7 @@ impl Buffer {
             }
             position.time = position.time.max(origin.time);
         } else if !step.effects.is_empty() {
-            position.open_gap.get_or_insert(Reason::EarlierVersion);
+            position.open_gap.get_or_insert(Reason::Missed);
         }
         true
     }

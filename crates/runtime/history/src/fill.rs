@@ -16,8 +16,7 @@ pub fn is_local_gap(gap: &HistoryGap) -> bool {
 
 /// Adds the entries of another server's page that lie in local gaps. Only the periods that both
 /// servers lack remain gaps. The other server must be up to date.
-pub fn fill_gaps(query: &HistoryQuery, page: &mut HistoryPage, mut other: HistoryPage) {
-    other.refine(query);
+pub fn fill_gaps(query: &HistoryQuery, page: &mut HistoryPage, other: HistoryPage) {
     let local: Vec<_> = page.gaps.extract_if(.., |gap| is_local_gap(gap)).collect();
     for ours in &local {
         let overlaps = other.gaps.iter().map(|theirs| HistoryGap {

@@ -11,10 +11,7 @@ use crate::topic::Partition;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
     Missed,
-    EarlierVersion,
     Overload,
-    /// Eviction from whole partitions, by an earlier version.
-    Evicted,
     /// Eviction from the groups that the file lists.
     Thinned,
     Expired,
@@ -29,9 +26,8 @@ impl Reason {
     pub fn text(self) -> &'static str {
         match self {
             Self::Missed => "the server was absent or not recording",
-            Self::EarlierVersion => "the leader ran a version without a history",
             Self::Overload => "too many changes at once, so only some were recorded",
-            Self::Evicted | Self::Thinned => {
+            Self::Thinned => {
                 "the history reached history.max_bytes, so the busiest parts were shortened"
             }
             Self::Expired => "older than history.retention",

@@ -30,7 +30,6 @@ mod eviction;
 mod fill;
 mod gaps;
 mod group;
-mod legacy;
 mod limits;
 mod reader;
 mod record;

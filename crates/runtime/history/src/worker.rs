@@ -223,7 +223,6 @@ impl Worker {
         }
         let (retention, is_paused) = (self.retention(), self.is_paused);
         self.with_archive(|archive| {
-            archive.upgrade(retention)?;
             batch.gaps.0.into_iter().for_each(|gap| archive.summary.gaps.add(gap));
             if !batch.entries.is_empty() {
                 RECORDED.add(batch.entries.len() as u64);

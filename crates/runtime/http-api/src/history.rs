@@ -14,7 +14,8 @@ pub async fn list(call: &mut Call<'_>) -> HttpResult {
     let query = parse(call).map_err(Failure::bad_request)?;
     let read = operation::history(query.clone());
     let (meta, mut page) = call.read(call.read_options_of_all()?, read).await?;
-    page.refine(&query);
+    // The leader may have filled its gaps from the pages of other servers.
+    page.fold_again(&query);
     Ok(Reply::json_of(&page)?.with_read(&meta))
 }
 

@@ -1,39 +1,9 @@
-//! Tests of blocks, and of the files of earlier versions.
+//! Tests of blocks.
 
 use super::*;
 use crate::archive::{Archive, Retention};
-use crate::legacy;
 use crate::limits::{BLOCK_BYTES_MAX, SCANNED_BLOCKS_MAX};
 use crate::record::Encoded;
-
-#[test]
-fn the_file_of_an_earlier_version_is_converted() {
-    let dir = tempfile::tempdir().unwrap();
-    fs::create_dir(dir.path().join("history")).unwrap();
-    let database = redb::Database::create(dir.path().join(FILE)).unwrap();
-    let transaction = database.begin_write().unwrap();
-    transaction.open_table(legacy::INDEX).unwrap().insert((1, 1, 0), 0).unwrap();
-    let mut table = transaction.open_table(legacy::ENTRIES).unwrap();
-    for index in 1..=1200 {
-        let texts = ["c", "a", "web", "web", "critical", "passing", "refused", "check result"];
-        let row = (day(99), "check", "status", 2, texts, (["app", ""], [(), ()]));
-        table.insert((index, 0), rmp_serde::to_vec(&row).unwrap().as_slice()).unwrap();
-    }
-    let gaps = [(day(0), day(98), "Evicted", "check", u64::MAX)];
-    let summary = rmp_serde::to_vec(&((1200, day(99), ()), gaps, ())).unwrap();
-    table.insert((u64::MAX, u32::MAX), summary.as_slice()).unwrap();
-    drop(table);
-    transaction.commit().unwrap();
-    drop(database);
-
-    let mut server = Server::open(dir, DEFAULT_BYTES);
-    let all = server.read_all(query("service", "web"));
-    assert_eq!((all.len(), all[0].omitted, &*all[0].detail), (1200, 2, "refused"));
-    assert!(all[0].caller.is_none() && all[0].writer.is_some());
-    let mut restarted = server.after_crash(|_| ());
-    assert_eq!(restarted.read_all(query("", "")), all);
-    assert_eq!(reasons(&restarted.read("service", "web")), [Reason::Evicted.text()]);
-}
 
 #[test]
 fn pages_continue_across_saved_and_unsaved_blocks() {

@@ -341,7 +341,7 @@ fn the_size_limit_shortens_the_busiest_folder() {
         }
     }
     assert!(server.worker.status().disk_bytes <= 1 << 20, "{:?}", server.worker.status());
-    assert_eq!(reasons(&server.read("key", "jobs/")), [Reason::Evicted.text()]);
+    assert_eq!(reasons(&server.read("key", "jobs/")), [Reason::Thinned.text()]);
     for page in [server.read("key", "app/quiet"), server.read("service", "web")] {
         assert!(!page.entries.is_empty() && page.gaps.is_empty(), "{page:?}");
     }
@@ -429,14 +429,14 @@ fn another_server_fills_a_gap_page_by_page() {
 }
 
 #[test]
-fn the_commands_of_an_earlier_version_are_a_gap() {
+fn a_command_without_an_origin_is_a_gap() {
     let mut server = Server::new();
     server
         .replay(&[Command::KvChange(KvChange { key: "a".into(), ..KvChange::default() }).encode()]);
     server.kv(KvVerb::Set, "b");
     let page = server.read("", "");
     assert_eq!(changes(&page), ["key b created"]);
-    assert_eq!(reasons(&page), [Reason::EarlierVersion.text()]);
+    assert_eq!(reasons(&page), [Reason::Missed.text()]);
 }
 
 #[test]

@@ -44,17 +44,15 @@ fn keys_that_are_written_every_ten_seconds_do_not_hide_an_earlier_change() {
     assert!(newest.first_time.unwrap() < guilty_at.plus(Duration::from_secs(21)));
 
     let entries = server.read_all(query("", ""));
+    let mut joined = HistoryPage { entries, ..HistoryPage::default() };
+    joined.fold_again(&overview());
+    assert_eq!(joined.entries, server.read_as(&Caller::everything(), &overview()).entries);
     for query in [
-        overview(),
         HistoryQuery { until: Some(guilty_at), ..query("", "") },
         HistoryQuery { search: "DENY intentions".to_owned(), ..query("", "") },
     ] {
         let found = server.read_as(&Caller::everything(), &query).entries;
-        assert!(query.fold || found == page.entries[6..]);
-        // An agent gets the same result from a server that ignores the parameter.
-        let mut unrefined = HistoryPage { entries: entries.clone(), ..HistoryPage::default() };
-        unrefined.refine(&query);
-        assert_eq!(unrefined.entries, found);
+        assert_eq!(found, page.entries[6..]);
     }
 }
 
