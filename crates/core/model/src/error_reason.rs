@@ -73,9 +73,9 @@ impl ErrorReason {
 
     /// Classifies an error that arrives without a reason, by its HTTP status and its message.
     ///
-    /// The texts are those of Consul and of Concord's builds before reasons, so they must not follow
-    /// changes of our messages. [`Self::UnknownToken`] can also mean the token that a request names,
-    /// because Consul has the same text for both.
+    /// The texts are those of Consul, so they must not follow changes of our messages.
+    /// [`Self::UnknownToken`] can also mean the token that a request names, because Consul has the
+    /// same text for both.
     #[must_use]
     pub fn of_foreign_error(status: u16, message: &str) -> Self {
         let text = message.trim_start_matches(RPC_HOP_PREFIX);
@@ -87,15 +87,11 @@ impl ErrorReason {
             ("rpc error getting client", Self::Unreachable),
             ("No cluster leader", Self::NoLeader),
             ("No path to datacenter", Self::NoPath),
-            ("invalid request: unknown variant `", Self::Unsupported),
-            ("without its last intention, the destination", Self::InUse),
-            ("waiting for the first copy", Self::AwaitingCopy),
         ];
         if let Some((_, reason)) = starts.into_iter().find(|(start, _)| text.starts_with(start)) {
             return reason;
         }
         match status {
-            400 if text.contains("read pages with ?limit") => Self::ResponseTooLarge,
             403 if text.contains("ACL not found") => Self::UnknownToken,
             403 => Self::PermissionDenied,
             404 | 500 if text.contains("ACL not found") => Self::UnknownAclObject,
@@ -159,9 +155,7 @@ mod tests {
             (404, "Requested policy does not exist: ACL not found", "unknown-acl-object"),
             (500, "No cluster leader in datacenter dc2", "no-leader"),
             (500, "rpc error getting client: failed to get conn: refused", "unreachable"),
-            (400, "invalid request: unknown variant `New`", "unsupported"),
-            (400, "Invalid check \"invalid request: unknown variant `New`\"", "other"),
-            (400, "select fewer rows, read pages with ?limit, or add memory", "response-too-large"),
+            (400, "Invalid check \"No cluster leader\"", "other"),
         ] {
             for hops in 0..3 {
                 let message = "rpc error making call: ".repeat(hops) + text;

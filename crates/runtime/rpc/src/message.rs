@@ -210,7 +210,7 @@ const IS_BACKGROUND: u8 = 1;
 /// Flag for a cause and a reported accessor ID before the addresses, each followed by its length.
 const HAS_TEXTS: u8 = 2;
 
-/// Encodes a request, followed by its contexts. Decoders of earlier versions ignore the trailing bytes.
+/// Encodes a request, followed by its contexts. The decoder ignores the trailing bytes.
 #[must_use]
 pub fn encode_request(request: &Request) -> Bytes {
     with_context(&encode(request))
@@ -242,7 +242,7 @@ pub fn with_context(payload: &[u8]) -> Bytes {
     [payload, &texts, &agent, &address, &[flags], &CONTEXT, &trace].concat().into()
 }
 
-/// Returns the request context that the sender of a payload claims; `None` for earlier versions.
+/// Returns the request context that the sender of a payload claims; `None` if it has none.
 pub(crate) fn claimed_context(payload: &[u8]) -> Option<RequestContext> {
     let untraced = match payload.strip_suffix(&TRACED) {
         Some(rest) => rest.split_last_chunk::<24>()?.0,
@@ -379,13 +379,6 @@ pub fn is_read(request: &Request) -> bool {
 mod tests {
     use super::*;
 
-    /// An error as agents of earlier versions define it.
-    #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
-    struct EarlierError {
-        kind: String,
-        message: String,
-    }
-
     #[test]
     fn a_write_is_not_repeated_whichever_way_it_arrives() {
         let action = Action::Write(server::request::Write::Txn(Vec::new()));
@@ -413,17 +406,6 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_compatible_with_earlier_versions() {
-        let earlier =
-            EarlierError { kind: "Failed".to_owned(), message: "Unknown service 'web'".to_owned() };
-        let sent = encode(&RequestError::not_registered("service", "web"));
-        assert_eq!(decode::<EarlierError>(&sent).unwrap(), earlier);
-        assert!(decode::<RequestError>(&sent).unwrap().is_not_registered);
-        let received: RequestError = decode(&encode(&earlier)).unwrap();
-        assert_eq!(received, RequestError::failed(earlier.message));
-    }
-
-    #[test]
     fn an_error_keeps_its_reason_whatever_its_message_is() {
         let reworded =
             RequestError { message: "other words".to_owned(), ..server::acl::not_found() };
@@ -431,23 +413,25 @@ mod tests {
             reworded,
             RequestError::new(ErrorKind::Denied, "ACL not found"),
             RequestError::failed("No cluster leader"),
+            RequestError::not_registered("service", "web"),
         ] {
             assert_eq!(decode::<RequestError>(&encode(&error)).unwrap(), error);
         }
     }
 
     #[test]
-    fn an_error_without_a_reason_is_classified_and_a_newer_reason_is_accepted() {
-        let receive = |message: &str, reason: Option<&str>| {
-            let fields = [("kind", "Denied"), ("message", message)].into_iter();
-            let fields = BTreeMap::from_iter(fields.chain(reason.map(|it| ("reason", it))));
-            decode::<RequestError>(&encode(&fields)).unwrap()
-        };
-        assert_eq!(receive("ACL not found", None).reason, model::ErrorReason::UnknownToken);
-        assert_eq!(receive("ACL not found", Some("new")).reason, model::ErrorReason::Other);
+    fn a_newer_reason_is_accepted() {
+        let fields =
+            BTreeMap::from([("kind", "Denied"), ("message", "ACL not found"), ("reason", "new")]);
+        let error: RequestError = decode(&encode(&fields)).unwrap();
+        assert_eq!(error.reason, model::ErrorReason::Other);
+    }
+
+    #[test]
+    fn a_denial_of_consul_keeps_its_missing_permission() {
         let text = "Permission denied: token with AccessorID 'a' lacks permission 'key:read'";
-        let denial = receive(&format!("rpc error making call: {text} on \"k\""), None);
-        assert_eq!(decode::<EarlierError>(&encode(&denial)).unwrap().message, denial.message);
+        let message = format!("rpc error making call: {text} on \"k\"");
+        let denial = RequestError::foreign(ErrorKind::Denied, message);
         let missing = decode::<RequestError>(&encode(&denial)).unwrap().missing_permission.unwrap();
         assert_eq!([missing.accessor, missing.permission], ["a", "key:read"]);
     }

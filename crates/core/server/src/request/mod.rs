@@ -696,9 +696,8 @@ struct WireError {
     is_not_registered: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_for_source: bool,
-    /// Name of the reason; `None` if a build without reasons has created or forwarded the error.
-    #[serde(default)]
-    reason: Option<String>,
+    /// Name of the reason.
+    reason: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     missing_permission: Option<Box<MissingPermission>>,
 }
@@ -713,7 +712,7 @@ impl From<RequestError> for WireError {
             is_not_registered,
             is_for_source,
         } = error;
-        let reason = Some(reason.name().to_owned());
+        let reason = reason.name().to_owned();
         Self { kind, message, is_not_registered, is_for_source, reason, missing_permission }
     }
 }
@@ -728,12 +727,8 @@ impl From<WireError> for RequestError {
             reason,
             missing_permission,
         } = error;
-        match reason.as_deref().map(ErrorReason::from_name) {
-            Some(reason) => {
-                Self { kind, reason, message, missing_permission, is_not_registered, is_for_source }
-            }
-            None => Self { is_not_registered, is_for_source, ..Self::foreign(kind, message) },
-        }
+        let reason = ErrorReason::from_name(&reason);
+        Self { kind, reason, message, missing_permission, is_not_registered, is_for_source }
     }
 }
 
@@ -851,7 +846,7 @@ impl RequestError {
         Self { reason, ..self }
     }
 
-    /// Classifies an error of Consul, or of a build that sends no reason.
+    /// Classifies an error of Consul.
     #[must_use]
     pub fn foreign(kind: ErrorKind, message: String) -> Self {
         Self {
