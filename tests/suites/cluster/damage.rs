@@ -103,8 +103,7 @@ fn random_damage_of_a_single_server_is_harmless_or_refused() {
     agent.wait_for_leader();
     write_keys(&agent, KEYS * 3 / 4..KEYS - 10);
     copy(&data.join("raft"), &older.path().join("raft"));
-    // The program without durability markers has none.
-    let _ = fs::copy(data.join("raft.receipt"), older.path().join("raft.receipt"));
+    fs::copy(data.join("raft.receipt"), older.path().join("raft.receipt")).unwrap();
     write_keys(&agent, KEYS - 10..KEYS);
     let written = eventually("the keys", TIMEOUT, || keys(&agent, "consistent"));
     agent.kill();

@@ -21,7 +21,7 @@ const MARKER: [u8; 4] = [0xc1; 4];
 /// Maximum number of servers whose subsets [`ClusterId::continues`] tries.
 const CANDIDATES_MAX: usize = 10;
 
-/// Identity of a cluster. Clusters that were bootstrapped before version 0.1 have the default.
+/// Identity of a cluster. The default stands for no cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterId(Uuid);
@@ -60,14 +60,10 @@ impl ClusterId {
 
     /// Returns a request with this ID in front of it.
     pub(crate) fn attach(self, request: Bytes) -> Bytes {
-        if self == Self::default() {
-            request
-        } else {
-            [&MARKER, &self.0.as_bytes()[..], &request].concat().into()
-        }
+        [&MARKER, &self.0.as_bytes()[..], &request].concat().into()
     }
 
-    /// Removes the ID from a request and returns it.
+    /// Removes the ID from a request and returns it. A status poll has none.
     pub(crate) fn detach(request: &mut Bytes) -> Self {
         let Some(id) = request.strip_prefix(&MARKER).and_then(<[u8]>::first_chunk).copied() else {
             return Self::default();

@@ -89,7 +89,6 @@ struct Envelope {
     vote: Vote,
     prev_log_id: Option<LogId>,
     leader_commit: Option<LogId>,
-    #[serde(default)]
     overdue_ms: u32,
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct Reach {
 /// Contact of a server with the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Link {
-    /// It receives nothing from a leader, or its version does not say.
+    /// It receives nothing from a leader.
     #[default]
     None,
     /// It receives the log, but has no route for requests.

@@ -126,8 +126,6 @@ pub struct TrustInfo {
     pub trust_domain: String,
     /// ID of the signing root.
     pub root: String,
-    /// Unused and empty. Earlier versions require the field.
-    pub authorities: Vec<Vec<u8>>,
 }
 
 /// The only settings that a server can give an agent, with their names in configuration files.
@@ -154,7 +152,7 @@ pub struct SharedSettings {
 pub struct SharedAcl {
     pub enabled: bool,
     pub default_policy: String,
-    /// Omitted if it is the default, which earlier versions assume.
+    /// Omitted if it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub down_policy: Option<String>,
     pub token_ttl: String,

@@ -20,7 +20,7 @@ const PEERS_ADDRESS_TAG: &str = "grpc_tls_addr";
 /// Tag that replaces `role` on the servers of a migration.
 const ROLE_TAG: &str = "concord_role";
 
-/// Tag with the ID of a server's Raft cluster. Servers without data and older versions lack it.
+/// Tag with the ID of a server's Raft cluster. Servers without data lack it.
 pub const CLUSTER_TAG: &str = "concord_cluster";
 
 /// Kind of agent in a pool.

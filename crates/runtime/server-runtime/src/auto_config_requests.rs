@@ -44,7 +44,6 @@ impl Server {
                 Ok(AutoConfigResponse::TrustInfo(TrustInfo {
                     trust_domain: ca.trust_domain(),
                     root,
-                    authorities: Vec::new(),
                 }))
             }
             AutoConfigRequest::Settings if auto_config.authorizer.is_none() => {

@@ -34,13 +34,10 @@ pub struct OfferResponse {
     /// The server accepts the offer, and rejects other ones for [`OFFER_BINDS`].
     pub accepts: bool,
     /// Cluster whose data was removed from the server.
-    #[serde(default)]
     pub former: Option<FormerCluster>,
     /// Servers that the server knows from gossip, once it has reached all its join addresses.
-    #[serde(default)]
     pub discovered: Option<BTreeSet<ServerId>>,
     /// A running cluster expects one of its members at the address of the server.
-    #[serde(default)]
     pub replaces_member: bool,
 }
 

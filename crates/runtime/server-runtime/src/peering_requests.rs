@@ -234,7 +234,7 @@ impl Server {
                     self.peer_contacts.keep_session(&peering.id, session);
                 }
                 let server_addresses = self.peer_addresses();
-                let exports = Exports { server_addresses, knows_deltas: true, ..exports };
+                let exports = Exports { server_addresses, ..exports };
                 return PeerReply::Exports(Box::new(exports));
             }
         }

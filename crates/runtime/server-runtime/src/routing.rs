@@ -217,9 +217,6 @@ impl Server {
     /// See [`Server::call`]. Returns [`ErrorKind::NoLeader`] immediately if this server is not the
     /// leader.
     pub async fn call_forwarded(&self, mut request: Request) -> Result<Response, RequestError> {
-        if let Action::Read(options, _) = &mut request.action {
-            options.view.take_if(|view| !view.can_forward);
-        }
         request.token = server_secret::accept_forwarded(&self.raft.reader().load(), request.token);
         metrics::received(&request);
         self.check_datacenter(&request)?;
@@ -240,13 +237,7 @@ impl Server {
 
     /// Executes a request of a server that cannot reach the leader. It is only passed on directly,
     /// and only once, so that it cannot circle.
-    pub(super) async fn call_relayed(
-        &self,
-        mut request: Request,
-    ) -> Result<Response, RequestError> {
-        if let Action::Read(options, _) = &mut request.action {
-            options.view.take_if(|view| !view.can_forward);
-        }
+    pub(super) async fn call_relayed(&self, request: Request) -> Result<Response, RequestError> {
         let leader = self.raft.leadership().current();
         if leader.is_local || !leader.is_connected() {
             return self.call_forwarded(request).await;
@@ -354,8 +345,10 @@ impl Server {
         let limit = message::time_limit(request);
         let may_repeat = message::is_read(request);
         let span = Span::part("rpc", Kind::Client);
-        let payload =
-            span.run(async { message::with_context(&encode_for_leader(request, encoded)) }).await;
+        let encode = async {
+            message::with_context(&encoded.cloned().unwrap_or_else(|| message::encode(request)))
+        };
+        let payload = span.run(encode).await;
         let mut sent = SentCall::default();
         let reply = tokio::select! {
             biased;
@@ -399,20 +392,6 @@ impl Server {
     ) -> impl Future<Output = Result<T, RequestError>> {
         self.send("", self.own_token(), operation)
     }
-}
-
-/// Returns the payload with which this server forwards a request.
-fn encode_for_leader(request: &Request, encoded: Option<&Bytes>) -> Bytes {
-    if !matches!(&request.action, Action::Read(options, _) if options.view.is_some()) {
-        return encoded.cloned().unwrap_or_else(|| message::encode(request));
-    }
-    let mut request = request.clone();
-    if let Action::Read(options, _) = &mut request.action
-        && let Some(view) = &mut options.view
-    {
-        view.can_forward = true;
-    }
-    message::encode(&request)
 }
 
 /// Waits for a new leader. If there is one, it may not be ready yet, so the wait is short.

@@ -149,14 +149,11 @@ pub struct Exports {
     /// Changed services of which the peer has the previous version.
     #[serde(rename = "differences", skip_serializing_if = "Vec::is_empty")]
     pub deltas: Vec<ServiceDelta>,
-    /// True in each response. Peers of earlier builds only use deltas after they have seen it.
-    #[serde(rename = "knows_differences", skip_serializing_if = "model::is_default")]
-    pub knows_deltas: bool,
     /// Services that are no longer exported.
     pub removed: Vec<ServiceName>,
     /// Root certificates of the exporting cluster, in PEM format.
     pub roots: Vec<String>,
-    /// Current addresses of the servers of the accepting cluster. Older versions send none.
+    /// Current addresses of the servers of the accepting cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub server_addresses: Vec<String>,
     /// More changes follow immediately.

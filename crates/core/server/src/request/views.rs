@@ -37,11 +37,7 @@ pub struct HeldView {
     pub summary: Option<Bytes>,
     /// Memory that the agent has for the view, in bytes.
     pub bytes_max: usize,
-    /// True if the server that forwards the read to the leader can decode a [`Delta`]. Older
-    /// ones pass the request on unchanged.
-    pub can_forward: bool,
     /// Hash of the policies with which the rows were read. If they have changed, a read does not wait.
-    #[serde(default)]
     pub permissions: Option<u64>,
 }
 

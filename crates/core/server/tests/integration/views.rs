@@ -152,13 +152,7 @@ impl Subscriber {
 
     fn ask(&self, server: &Server, with_summary: bool) -> Result<Reading, RequestError> {
         let (version, summary) = (self.view.version(), with_summary.then(|| self.view.summary()));
-        let held = HeldView {
-            version,
-            summary,
-            bytes_max: usize::MAX,
-            can_forward: false,
-            permissions: None,
-        };
+        let held = HeldView { version, summary, bytes_max: usize::MAX, permissions: None };
         server
             .read(&ReadOptions { view: Some(Box::new(held)), ..self.options.clone() }, &self.query)
     }
@@ -456,7 +450,7 @@ fn a_read_does_not_wait_if_the_permissions_have_changed_since_its_view() {
     let first = subscriber.ask(&cluster.servers[0], false).expect("a reply");
     cluster.permit(RULES[1]);
     let (version, permissions) = (subscriber.view.version(), first.permissions);
-    let held = HeldView { version, summary: None, bytes_max: 0, can_forward: false, permissions };
+    let held = HeldView { version, summary: None, bytes_max: 0, permissions };
     let options =
         ReadOptions { min_index: u64::MAX, view: Some(Box::new(held)), ..ReadOptions::default() };
     // The follower still has the old permissions.

@@ -47,10 +47,8 @@ pub struct Forgotten {
     /// Name of the folder with the damaged files.
     pub folder: String,
     /// Server and cluster that the files belonged to, if known.
-    #[serde(default)]
     pub owner: Option<Owner>,
     /// True if there is nothing to repair: the files were removed, or never had data.
-    #[serde(default)]
     pub is_disposable: bool,
 }
 

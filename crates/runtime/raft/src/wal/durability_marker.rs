@@ -53,11 +53,9 @@ pub struct Owner {
     pub id: Uuid,
     /// True if its cluster has other voters.
     pub has_peers: bool,
-    /// Its cluster; `None` in the markers of earlier versions.
-    #[serde(default)]
+    /// Its cluster; `None` if the configuration has no members.
     pub cluster: Option<ClusterId>,
     /// Number of voters of that cluster.
-    #[serde(default)]
     pub voters: usize,
 }
 

@@ -223,7 +223,6 @@ impl Contents {
             version: self.rows.version(),
             summary: with_summary.then(|| self.rows.summary()),
             bytes_max: self.total.max.saturating_sub(others + self.own_bytes),
-            can_forward: false,
             permissions: self.meta.and_then(|(meta, _)| meta.permissions),
         }
     }
