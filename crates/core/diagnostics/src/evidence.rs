@@ -114,11 +114,11 @@ pub struct ServerReport {
     pub leader: Option<String>,
     /// Node names of the voters; empty if it belongs to no cluster.
     pub voters: Vec<String>,
-    /// IDs of the voters, in the same order; empty in the reports of older versions.
+    /// IDs of the voters, in the same order.
     pub voter_ids: Vec<String>,
-    /// Its own ID; empty in the reports of older versions.
+    /// Its own ID.
     pub id: String,
-    /// ID of its cluster; `None` without a cluster, and in the reports of older versions.
+    /// ID of its cluster; `None` without a cluster.
     pub cluster: Option<String>,
     /// Its `bootstrap_expect`; 0 if that is not set.
     pub expected_servers: usize,

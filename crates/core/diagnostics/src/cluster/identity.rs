@@ -11,14 +11,7 @@ use crate::text::list;
 
 /// Returns whether two servers are known to belong to different clusters.
 pub(super) fn are_separate(a: &ServerReport, b: &ServerReport) -> bool {
-    let is_stranger = |of: &ServerReport, to: &ServerReport| {
-        !to.voters.is_empty() && of.leader.as_ref().is_some_and(|it| !to.voters.contains(it))
-    };
-    match (&a.cluster, &b.cluster) {
-        (Some(first), Some(second)) => first != second,
-        // Older servers do not report their cluster.
-        _ => a.leader.is_some() && b.leader.is_some() && (is_stranger(a, b) || is_stranger(b, a)),
-    }
+    a.cluster.is_some() && b.cluster.is_some() && a.cluster != b.cluster
 }
 
 /// Returns why the server with the name of a voter of `cluster` cannot vote there.
@@ -30,9 +23,7 @@ pub(super) fn mismatch(
     let (_, server) = reports(evidence).find(|(node, _)| *node == cluster.voters[position])?;
     if are_separate(cluster, server) {
         Some("belongs to another cluster")
-    } else if !server.id.is_empty()
-        && cluster.voter_ids.get(position).is_some_and(|id| *id != server.id)
-    {
+    } else if cluster.voter_ids.get(position).is_some_and(|id| *id != server.id) {
         Some("has a new node ID")
     } else {
         server.voters.is_empty().then_some("has no data")

@@ -71,12 +71,17 @@ fn one_fault_gives_one_finding_with_a_remedy() {
             server(it, 0).voters.truncate(1);
             server(it, 2).voters = vec!["c".into()];
             server(it, 2).leader = Some("c".into());
+            for (index, cluster) in ["1", "1", "2"].into_iter().enumerate() {
+                server(it, index).cluster = Some(cluster.into());
+            }
         }),
         ("c follows no leader", |it| server(it, 2).leader = None),
         ("only 2 of 3 voters", |it| server(it, 2).voters.clear()),
         ("only 2 of 3 voters", |it| {
             server(it, 0).voter_ids = ["1", "2", "3"].map(str::to_owned).into();
-            server(it, 2).id = "new".into();
+            for (index, id) in ["1", "2", "new"].into_iter().enumerate() {
+                server(it, index).id = id.into();
+            }
         }),
         ("failure of one server stops", |it| server(it, 0).voters.truncate(2)),
         ("If b becomes the leader, it uses 100%", |it| {
@@ -144,32 +149,30 @@ fn a_single_server_only_passes_if_it_is_deliberate() {
 
 #[test]
 fn a_wiped_server_whose_name_is_in_two_clusters_only_votes_in_one() {
-    for reports_cluster in [true, false] {
-        let sides = [("a", "abc"), ("b", "abc"), ("c", "cde"), ("d", "cde"), ("e", "cde")];
-        let reports = sides.map(|(node, voters)| {
-            let server = ServerReport {
-                leader: Some(voters[..1].to_owned()),
-                voters: voters.chars().map(String::from).collect(),
-                cluster: reports_cluster.then(|| voters.to_owned()),
-                ..ServerReport::default()
-            };
-            AgentReport { node: node.into(), server: Some(server), ..AgentReport::default() }
-        });
-        for collector in ["a", "e"] {
-            let evidence = Evidence {
-                collector: collector.into(),
-                reports: reports.to_vec(),
-                ..Evidence::default()
-            };
-            let diagnosis = diagnose(&evidence);
-            let text = diagnosis.to_string();
-            assert_eq!(diagnosis.status, Severity::Critical);
-            assert!(
-                text.contains("separate clusters: a, b; c, d, e.") && !text.contains("3 of 3"),
-                "{text}"
-            );
-            assert_eq!(text.contains("only 2 of 3"), collector == "a", "{text}");
-            assert!(text.lines().all(|line| line.len() <= crate::text::COLUMNS), "{text}");
-        }
+    let sides = [("a", "abc"), ("b", "abc"), ("c", "cde"), ("d", "cde"), ("e", "cde")];
+    let reports = sides.map(|(node, voters)| {
+        let server = ServerReport {
+            leader: Some(voters[..1].to_owned()),
+            voters: voters.chars().map(String::from).collect(),
+            cluster: Some(voters.to_owned()),
+            ..ServerReport::default()
+        };
+        AgentReport { node: node.into(), server: Some(server), ..AgentReport::default() }
+    });
+    for collector in ["a", "e"] {
+        let evidence = Evidence {
+            collector: collector.into(),
+            reports: reports.to_vec(),
+            ..Evidence::default()
+        };
+        let diagnosis = diagnose(&evidence);
+        let text = diagnosis.to_string();
+        assert_eq!(diagnosis.status, Severity::Critical);
+        assert!(
+            text.contains("separate clusters: a, b; c, d, e.") && !text.contains("3 of 3"),
+            "{text}"
+        );
+        assert_eq!(text.contains("only 2 of 3"), collector == "a", "{text}");
+        assert!(text.lines().all(|line| line.len() <= crate::text::COLUMNS), "{text}");
     }
 }
