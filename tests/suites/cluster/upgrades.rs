@@ -1,8 +1,7 @@
 //! Tests with the data directories and snapshots of releases, which all later versions must read.
 //!
 //! `NEW_FIXTURE=0.2` adds the data directory and snapshot of the current program to
-//! `tests/data/fixtures`. Existing ones never change. Those named `level-N` are from builds before the
-//! first release, with the feature level N.
+//! `tests/data/fixtures`. Existing ones never change.
 
 use std::fs;
 use std::path::{Path, PathBuf};

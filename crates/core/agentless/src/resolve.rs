@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use model::agentless::{
-    CALLER_ADDRESS_TAG, List, Origin, ProbedCheck, SESSION_NODE, SharedChange, SharedRegistration,
-    caller_of, is_other_host, node_for,
+    CALLER_ADDRESS_TAG, List, Origin, ProbedCheck, SharedChange, SharedRegistration, caller_of,
+    is_other_host, node_for,
 };
 use model::owner::{self, OwnerChange};
 use model::valid::shown;
@@ -21,9 +21,7 @@ use server::acl::Caller;
 use server::acl::registration::{self, Registered};
 use server::acl::rows::can_read;
 use server::request::{ErrorKind, RequestError};
-use state::{
-    CONSUL_SERVICE, Instance, Level, Object, SERVICE_MAINTENANCE_PREFIX, Share, View, WriteSet,
-};
+use state::{CONSUL_SERVICE, Instance, Object, SERVICE_MAINTENANCE_PREFIX, Share, View, WriteSet};
 
 use crate::definition::validate;
 use crate::entry::TTL_EXPIRED;
@@ -543,16 +541,6 @@ impl<'a> Resolver<'a> {
         Ok(checks.iter().map(ProbedCheck::from).collect())
     }
 
-    /// Returns the node for a session without checks. Older servers would remove other nodes than
-    /// the common one when they have no instances.
-    fn session_node(&self) -> &str {
-        if self.view.level() >= Level::LIFETIMES {
-            self.caller.session_node()
-        } else {
-            SESSION_NODE
-        }
-    }
-
     /// Moves a session away from the server that has received it, unless it needs that server.
     fn session(&self, given: &'a Session) -> Result<Option<Action>, RequestError> {
         let is_of_gossip = |id: &model::CheckId| id.as_str() == SERF_CHECK_ID;
@@ -576,7 +564,7 @@ impl<'a> Resolver<'a> {
             // Without a TTL, only the failure of the server would end it.
             None => parse_nanos(&given.ttl)
                 .is_ok_and(|ttl| ttl > 0 && self.settings.shares_services)
-                .then(|| self.session_node().into()),
+                .then(|| self.caller.session_node().into()),
         };
         Ok(node.map(|node| {
             let mut session = Session { node, ..given.clone() };

@@ -7,10 +7,9 @@
 //! | level | meaning |
 //! |---|---|
 //! | 1 | a new cluster, until its leader has raised the level |
-//! | 2 to 9 | unused; commands with these bytes exist in logs, and are accepted |
+//! | 2 to 9 | unused |
 //! | 10 | the baseline, which every supported program has |
-//! | 11 | new ACL objects can use the reserve of the quota |
-//! | 12 | a restore keeps shared registrations; config entries keep virtual addresses; a locked key that expires starts its lock-delay |
+//! | 11 and 12 | unused |
 //! | 13 | API gateways and their routes have settings that Consul does not have |
 //!
 //! A few commands have another effect at level 1: for example, revoked management tokens are not
@@ -42,10 +41,6 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// Level of the oldest supported program.
     pub const BASELINE: Self = Self(10);
-    /// Level from which new tokens and other ACL objects can use the reserve of the quota.
-    pub const ACL_RESERVE: Self = Self(11);
-    /// Level from which registrations, virtual addresses and locks last as long as their subjects.
-    pub const LIFETIMES: Self = Self(12);
     /// Level from which routes of API gateways can have redirects, mirrors and other backends.
     pub const ROUTE_EXTENSIONS: Self = Self(13);
     /// Highest level of this program.

@@ -650,7 +650,7 @@ fn the_secret_of_the_servers_is_replaced_after_an_upgrade_and_when_it_is_old() {
     };
     let archived = Token::new(ROOT);
     fixture.apply(&Command::Acl(state::AclCommand::ServerSecret(archived.clone())).encode());
-    assert_eq!(secret_at(&mut fixture, NOW), archived, "older servers would keep it");
+    assert_eq!(secret_at(&mut fixture, NOW), archived, "it is only replaced from the baseline on");
     assert!(is_misused(&fixture.reader.view(), &archived));
     fixture.apply(&Command::Checkpoint(state::Level::BASELINE).encode());
     let first = secret_at(&mut fixture, NOW);

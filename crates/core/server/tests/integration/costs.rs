@@ -166,8 +166,6 @@ fn new_tokens_use_the_reserve_and_leave_a_part_for_changes_of_permissions() {
             server::cost::admit(&fixture.reader.load(), &Caller::everything(), &command, Quota(1));
         admitted.is_ok_and(|command| fixture.apply(&command) == Outcome::Bool(true))
     };
-    assert!(!put(&mut fixture, 0, ""), "older servers would not apply it");
-    fixture.apply(&Command::Checkpoint(Level::ACL_RESERVE).encode());
     let created = (0..1000).take_while(|number| put(&mut fixture, *number, "")).count();
     assert!((100..1000).contains(&created), "{created}");
     assert!(put(&mut fixture, 0, &"x".repeat(10_000)));

@@ -60,16 +60,15 @@ pub(crate) fn apply_restore(
             let known = known.filter(|_| draft.tables.level > Level::FIRST);
             tables.data_ids =
                 Arc::new(known.map(|(datacenter, id)| (datacenter.clone(), *id)).collect());
-            // Keep the secret that the servers share. Only the restores in old logs contain one.
-            tables.acl.server_secret =
-                tables.acl.server_secret.take().or(draft.tables.acl.server_secret.take());
+            // Keep the secret that the servers share.
+            tables.acl.server_secret = draft.tables.acl.server_secret.take();
             // The limits of the key history are settings of this cluster.
             let limits = draft.tables.history.limits;
             restored.keep_revocations(&draft.tables);
             let live = draft.tables.clone();
             draft.replace(restored);
             draft.limit_history(next, limits);
-            if live.level >= Level::LIFETIMES {
+            if live.level >= Level::BASELINE {
                 draft.keep_shared(next, &live, &outdated);
             }
             draft.allocate_configured_virtual_ips(next);

@@ -377,7 +377,7 @@ impl Cost {
             // A longer policy can be the one that takes access away.
             Some(Need::Permissions)
         } else {
-            (tables.level >= Level::ACL_RESERVE).then_some(Need::NewAclObject)
+            (tables.level >= Level::BASELINE).then_some(Need::NewAclObject)
         };
         self.put_object((id, DOCUMENT), new, old, need)
     }

@@ -122,7 +122,7 @@ impl Draft {
         let due: Vec<Arc<KvEntry>> = self.tables.due(until, max).cloned().collect();
         for entry in &due {
             self.delete_key(index, &entry.key);
-            if self.tables.level >= Level::LIFETIMES
+            if self.tables.level >= Level::BASELINE
                 && let Some(holder) = self.tables.session(&entry.session).cloned()
             {
                 self.start_lock_delay(index, &entry.key, &holder);

@@ -29,7 +29,7 @@ const ADDRESSED_KINDS: [EntryKind; 5] = [
 impl Tables {
     /// Returns whether a config entry gives a service a virtual address.
     fn is_configured(&self, service: &str) -> bool {
-        self.level >= Level::LIFETIMES
+        self.level >= Level::BASELINE
             && service != WILDCARD
             && ADDRESSED_KINDS.iter().any(|kind| self.config_entry(*kind, service).is_some())
     }
@@ -84,7 +84,7 @@ impl Draft {
 
     /// Allocates or releases the address of a service after a change of one of its config entries.
     pub(super) fn update_virtual_ip(&mut self, index: u64, kind: EntryKind, service: &str) {
-        if self.tables.level < Level::LIFETIMES || !ADDRESSED_KINDS.contains(&kind) {
+        if self.tables.level < Level::BASELINE || !ADDRESSED_KINDS.contains(&kind) {
             return;
         }
         if self.tables.is_configured(service) {

@@ -214,11 +214,11 @@ fn config_entries_of_a_lower_level_get_virtual_addresses_in_an_upgrade_and_in_a_
     let entry =
         model::ConfigEntry::from_fields(model::EntryKind::ServiceResolver, "api", &fields).unwrap();
     let mut store = Store::new();
-    store.apply(1, &Command::Checkpoint(Level::ACL_RESERVE).encode());
+    store.apply(1, &Command::Checkpoint(Level::FIRST).encode());
     store.apply(2, &Command::PutConfigEntry(state::PutConfigEntry { entry, cas: None }).encode());
-    assert!(!has_address(&mut store), "older servers must have the same state");
+    assert!(!has_address(&mut store), "a replay must produce the same state");
     let snapshot = written(&store);
-    store.apply(3, &Command::Checkpoint(Level::LIFETIMES).encode());
+    store.apply(3, &Command::Checkpoint(Level::BASELINE).encode());
     assert!(has_address(&mut store));
     for (index, next) in (4..).zip([RestoreStep::Begin, chunk(0, &snapshot), RestoreStep::Finish]) {
         assert_eq!(step(&mut store, index, 1, next), Outcome::Bool(true));
