@@ -86,8 +86,8 @@ pub struct FailingSidecar<'a> {
     /// Instance of the service.
     #[serde(flatten)]
     pub instance: InstanceKey<'a>,
-    /// Instance of the sidecar; absent in the responses of older servers.
-    pub sidecar: Option<InstanceKey<'a>>,
+    /// Instance of the sidecar.
+    pub sidecar: InstanceKey<'a>,
 }
 
 /// Instance for which, or for whose sidecar, an agent cannot deliver the status.

@@ -136,7 +136,7 @@ impl<'a> Details<'a> {
             let mut failing_checks = self.failing_checks(row, Owner::Instance);
             let mut status = outdated.map_or(Severity::Passing, |_| Severity::Warning);
             if let Some(sidecar) = sidecars.get(&key) {
-                match sidecar.as_ref().and_then(|it| self.by_key.get(it)) {
+                match self.by_key.get(*sidecar) {
                     Some(proxy) => {
                         failing_checks.extend(self.failing_checks(proxy, Owner::Sidecar));
                     }

@@ -109,7 +109,7 @@ impl<'a> HealthEvaluator<'a> {
             let proxy = serving.filter(|(it, _)| *it != Health::Unknown).map(|(_, proxy)| proxy);
             let parts = || std::iter::once(instance).chain(proxy);
             let with_sidecar =
-                || FailingSidecar { instance: key(instance), sidecar: proxy.map(key) };
+                || proxy.map(|it| FailingSidecar { instance: key(instance), sidecar: key(it) });
             total.kind = instance.service.kind.as_str().into();
             total.tags.extend(instance.service.tags.iter().map(Cow::from));
             total.instances += 1;
@@ -118,11 +118,11 @@ impl<'a> HealthEvaluator<'a> {
             if health.receives_traffic() {
                 total.healthy += 1;
                 total.health = total.health.max(health);
-                total
-                    .warning_sidecars
-                    .extend((health == Health::Warning && own < health).then(with_sidecar));
+                if health == Health::Warning && own < health {
+                    total.warning_sidecars.extend(with_sidecar());
+                }
             } else if own.receives_traffic() {
-                total.failing_sidecars.push(with_sidecar());
+                total.failing_sidecars.extend(with_sidecar());
             }
             if health == Health::Critical && has_meta(instance, TERMINATING) {
                 total.terminating.push(key(instance));
