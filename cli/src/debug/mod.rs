@@ -97,7 +97,7 @@ impl Job {
         let interval = time(INTERVAL, INTERVAL_DEFAULT, INTERVAL_MIN)?;
         let stamp =
             SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-        // Older versions called the members so.
+        // Older versions of Consul use this name for the members.
         let target = |name| if name == "cluster" { "members" } else { name };
         let mut targets: Vec<String> =
             parsed.values(CAPTURE).map(|name| target(name).to_owned()).collect();

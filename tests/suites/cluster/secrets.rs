@@ -49,7 +49,7 @@ fn only_the_owner_can_read_the_data_directory_and_snapshots() {
     ]);
     assert!(!is_open(&snapshot) && !is_open(&data));
     agent.kill();
-    // The modes of an earlier version, and files that are not the agent's.
+    // The modes of Consul or of a copy, and files that are not the agent's.
     let foreign = [data.join("notes.txt"), outside.path().join("linked")];
     foreign.iter().for_each(|path| fs::write(path, "").expect("a file"));
     symlink(&foreign[1], data.join("serf/link")).expect("a link");

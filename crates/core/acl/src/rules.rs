@@ -128,8 +128,8 @@ impl Rules {
         }
     }
 
-    /// Parses a stored policy, which Consul or an older version may have accepted. Unknown parts
-    /// are ignored unless they deny access or are Sentinel code.
+    /// Parses a stored policy, which may come from Consul. Unknown parts are
+    /// ignored unless they deny access or are Sentinel code.
     ///
     /// # Errors
     /// As [`Rules::parse`].

@@ -236,8 +236,7 @@ pub struct HealthCheck {
 }
 
 impl Serialize for HealthCheck {
-    /// JSON always contains the exposed port. The binary format omits 0 for compatibility with
-    /// older servers.
+    /// JSON always contains the exposed port. The binary format omits 0.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let shows_port = serializer.is_human_readable() || self.exposed_port != 0;
         let optional = [&self.interval, &self.timeout, &self.peer_name];

@@ -30,7 +30,7 @@ pub struct RestartDeadline {
 
 impl RestartDeadline {
     /// Opens the deadline in a data directory, and returns whether this start has met it. Without a
-    /// file it has, so that an upgrade from a program without this file changes no status.
+    /// file it has, so that a switch from Consul, which has no such file, changes no status.
     pub fn open(data_dir: &Path, now: SystemTime) -> (Self, bool) {
         let deadline = Self { path: data_dir.join(FILE), grace: Mutex::default() };
         let path = &deadline.path;
@@ -69,7 +69,7 @@ mod tests {
         let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
         let is_short = |seconds| RestartDeadline::open(dir.path(), at(seconds)).1;
         let (deadline, is_met) = RestartDeadline::open(dir.path(), at(0));
-        assert!(is_met, "an upgrade");
+        assert!(is_met, "a switch from Consul");
         deadline.extend(at(1000), Duration::ZERO);
         assert_eq!([0, 1002, 1020].map(is_short), [false, true, false]);
         deadline.extend(at(1000), Duration::from_secs(30));

@@ -124,7 +124,8 @@ impl Server {
         origin: &Origin,
         change: &SharedChange,
     ) -> Result<Reply, ProposeError> {
-        // During a migration, Consul has the data. During an upgrade, the agents work as before.
+        // During a migration, Consul has the data. Until a new cluster has raised its level, the
+        // agents keep the registrations.
         let has_level = self.raft.level() >= Level::BASELINE
             || self.schedule.settings.shares_services && self.raft.supports(Level::BASELINE).await;
         if !self.owns_data() || !has_level {

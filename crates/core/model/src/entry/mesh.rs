@@ -132,7 +132,7 @@ pub struct ExportedServices {
 
 impl ExportedServices {
     /// Prefix of the names of further entries, in which operators list the exports of their cluster
-    /// sets. These names sort after `default`, because older servers read only the first entry.
+    /// sets.
     pub const CLUSTER_SET_PREFIX: &str = "kubernetes-";
 }
 

@@ -4,7 +4,7 @@
 //! at the first exceeded limit. The leader computes it before any trial or proposal, and each
 //! server does so again before it applies a command that has a [`crate::Quota`].
 //!
-//! Rows from Consul or from earlier versions can exceed the limits. They cannot grow, but they can be
+//! Rows from Consul can exceed the limits. They cannot grow, but they can be
 //! written again or deleted, and their health can change.
 //!
 //! # Design: costs and the quota
@@ -19,7 +19,7 @@
 //! - The command carries the leader's quota into the log. Each server computes the cost again, and
 //!   skips the command if it no longer fits; the leader then returns the error. So the settings of
 //!   a server never affect a replay, and a restore brings no foreign quota. Commands without a
-//!   quota, which come from old logs and from the leader's tasks, are always applied. The leader
+//!   quota, which come from the leader's tasks, are always applied. The leader
 //!   checks restores, migrated data and replicated keys before it proposes them.
 
 mod catalog;

@@ -35,8 +35,7 @@ impl Draft {
         index: u64,
         intention: &Intention,
     ) -> Result<bool, Rejection> {
-        // Logs of older versions may contain intentions of other namespaces. They are not
-        // supported, so these intentions match nothing.
+        // Other namespaces are not supported, so their intentions must match nothing.
         if !intention.is_in_default_namespace() {
             return Ok(true);
         }

@@ -132,8 +132,7 @@ fn snapshots_contain_times_and_expirations() {
     assert_eq!(other.expire(3, 11, 9), "stays");
 }
 
-/// Entries from versions without timestamps can be read, and entries without timestamps are still
-/// written in that format.
+/// Missing timestamps take no space.
 #[test]
 fn entries_without_times_have_their_golden_bytes() {
     let golden =

@@ -161,7 +161,7 @@ async fn lead(context: &LeaderContext) {
     }
 }
 
-/// Logs the invalid rows that came from an older version, a snapshot or Consul.
+/// Logs the invalid rows that came from a snapshot or from Consul.
 fn report_invalid_rows(context: &LeaderContext) {
     let view = context.raft.reader().view();
     for InvalidRow { kind, names, cause } in invalid_rows(&view).take(REPORTED_ROWS_MAX) {
