@@ -136,11 +136,11 @@ impl Attacker<'_> {
         Ok(stream)
     }
 
-    /// Sends all but the end of a frame of the maximum size.
+    /// Sends all but the end of a call of nearly the maximum size.
     fn send_incomplete_frame(&self, stream: &mut impl Write) -> io::Result<()> {
-        self.send(stream, &[&(32_u32 << 20).to_le_bytes()[..], &[0, 1]].concat())?;
-        let chunk = vec![0; 65_536];
-        (0..511).try_for_each(|_| self.send(stream, &chunk))
+        static CALL: std::sync::LazyLock<Vec<u8>> =
+            std::sync::LazyLock::new(|| wire::call(1, &vec![0; 31 << 20]));
+        self.send(stream, &CALL[..CALL.len() - 1])
     }
 }
 

@@ -1,6 +1,6 @@
 //! Bytes of the agent's protocols, written without the agent's code.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,15 @@ pub const REFUSED: u8 = 3;
 /// Protocol of peers (ALPN).
 pub const PEERING: &[u8] = b"concord-peering/1";
 
+const CALL: u8 = 0;
+const REPLY: u8 = 1;
+const BEGIN: u8 = 4;
+const CHUNK: u8 = 5;
+const ACK: u8 = 6;
+const PROGRESS: u8 = 7;
+/// Size of the chunks of a large message.
+const CHUNK_BYTES: usize = 16 * 1024;
+
 /// Connects from a given address.
 ///
 /// # Errors
@@ -37,7 +46,7 @@ pub fn connect_from(from: Ipv4Addr, to: SocketAddr, limit: Duration) -> io::Resu
 /// Returns the handshake of an RPC connection.
 #[must_use]
 pub fn greeting(kind: u8) -> Vec<u8> {
-    [&[0xC0, 1, kind, 0][..], &[0; 16]].concat()
+    [&[0xC0, 2, kind, 0][..], &[0; 16]].concat()
 }
 
 /// Encodes an RPC request.
@@ -50,29 +59,66 @@ pub fn request(token: &str, action: &Value) -> Vec<u8> {
         .expect("JSON fits")
 }
 
-/// Returns the frame of a call.
+/// Returns the frames of a call.
 #[must_use]
 pub fn call(number: u64, payload: &[u8]) -> Vec<u8> {
     call_of(1, number, payload)
 }
 
-/// Returns the frame of a call of any method.
+/// Returns the frames of a call of any method.
 #[must_use]
 pub fn call_of(method: u8, number: u64, payload: &[u8]) -> Vec<u8> {
-    [&(payload.len() as u32 + 10).to_le_bytes()[..], &[0, method], &number.to_le_bytes(), payload]
-        .concat()
+    if payload.len() <= CHUNK_BYTES {
+        return rpc_frame(CALL, method, number, payload);
+    }
+    let (first, rest) = payload.split_at(CHUNK_BYTES);
+    let begin = [&(payload.len() as u32).to_le_bytes()[..], first].concat();
+    let mut frames = rpc_frame(BEGIN, method, number, &begin);
+    for chunk in rest.chunks(CHUNK_BYTES) {
+        frames.append(&mut rpc_frame(CHUNK, method, number, chunk));
+    }
+    frames
 }
 
-/// Reads a frame. Returns its kind and its payload as text.
+/// Returns the frame that acknowledges all chunks that the server has sent.
+#[must_use]
+pub fn acknowledgment() -> Vec<u8> {
+    rpc_frame(ACK, 0, u64::MAX, &[0; 8])
+}
+
+fn rpc_frame(kind: u8, method: u8, number: u64, payload: &[u8]) -> Vec<u8> {
+    let length = payload.len() as u32 + 10;
+    [&length.to_le_bytes()[..], &[kind, method], &number.to_le_bytes(), payload].concat()
+}
+
+/// Reads a response. Returns its kind and its payload as text. While a large one arrives, no other
+/// call may be in flight.
 ///
 /// # Errors
 /// Fails when the connection ends first.
-pub fn response(stream: &mut impl Read) -> io::Result<(u8, String)> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let mut frame = vec![0; u32::from_le_bytes(length) as usize];
-    stream.read_exact(&mut frame)?;
-    Ok((frame[0], String::from_utf8_lossy(&frame[10..]).into_owned()))
+pub fn response(stream: &mut (impl Read + Write)) -> io::Result<(u8, String)> {
+    let (mut message, mut message_length) = (Vec::new(), 0);
+    loop {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length)?;
+        let mut frame = vec![0; u32::from_le_bytes(length) as usize];
+        stream.read_exact(&mut frame)?;
+        let mut payload = &frame[10..];
+        match frame[0] {
+            ACK | PROGRESS => continue,
+            BEGIN => {
+                payload.read_exact(&mut length)?;
+                message_length = u32::from_le_bytes(length) as usize;
+            }
+            CHUNK => {}
+            kind => return Ok((kind, String::from_utf8_lossy(payload).into_owned())),
+        }
+        message.extend_from_slice(payload);
+        stream.write_all(&acknowledgment())?;
+        if message.len() == message_length {
+            return Ok((REPLY, String::from_utf8_lossy(&message).into_owned()));
+        }
+    }
 }
 
 /// Returns the start of an HTTP/2 connection with discovery streams that send no request.
