@@ -59,8 +59,8 @@ impl ClusterId {
     }
 
     /// Returns a request with this ID in front of it.
-    pub(crate) fn attach(self, request: Bytes) -> Bytes {
-        [&MARKER, &self.0.as_bytes()[..], &request].concat().into()
+    pub(crate) fn attach(self, request: &[u8]) -> Bytes {
+        [&MARKER, &self.0.as_bytes()[..], request].concat().into()
     }
 
     /// Removes the ID from a request and returns it. A status poll has none.
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn requests_carry_the_id_of_their_cluster() {
         for id in [ClusterId::default(), ClusterId::random()] {
-            let mut request = id.attach(Bytes::from_static(b"request"));
+            let mut request = id.attach(b"request");
             assert_eq!((ClusterId::detach(&mut request), &request[..]), (id, &b"request"[..]));
         }
         assert_eq!(ClusterId::detach(&mut Bytes::from_static(&MARKER)), ClusterId::default());

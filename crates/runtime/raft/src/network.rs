@@ -142,7 +142,7 @@ impl Client {
         payload: Bytes,
         limit: Duration,
     ) -> RpcResult<T> {
-        let payload = self.network.cluster.wait().await.attach(payload);
+        let payload = self.network.cluster.wait().await.attach(&payload);
         let address =
             self.network.directory.address(&self.target.to_server_id()).unwrap_or(self.configured);
         let target = Target { address, server: Some(self.target.0), connection_kind };
