@@ -572,7 +572,6 @@ fn bind_xds(config: &mut Arc<Config>) -> Result<Vec<StdListener>> {
 
 /// Returns the parts of the agent that the configuration of proxies needs.
 fn shared_with_proxies(config: &Config, state: &HttpState) -> Arc<xds_server::XdsContext> {
-    let by_acls = !config.acl.enabled || config.acl.default_allow;
     Arc::new(xds_server::XdsContext {
         backend: state.backend.clone(),
         acl_resolver: state.acl_resolver.clone(),
@@ -582,7 +581,7 @@ fn shared_with_proxies(config: &Config, state: &HttpState) -> Arc<xds_server::Xd
         leaf_certificates: Arc::clone(&state.leaf_certificates),
         datacenter: config.datacenter.clone(),
         dns_domain: config.domain.clone(),
-        allows_by_default: config.default_intention_allow.unwrap_or(by_acls),
+        allows_by_default: config.default_intention_allow.unwrap_or(config.acl.default_allow),
         proxies: Arc::clone(&state.proxies),
     })
 }

@@ -16,7 +16,12 @@ const CONNECTIONS: usize = 100;
 
 /// An agent, the service `db` with its proxy, and what `web` and `other` reach it by.
 fn mesh() -> (Agent, Vec<RunningProxy>) {
-    let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    mesh_with(&[])
+}
+
+/// Like [`mesh`], with more arguments for the agent.
+fn mesh_with(arguments: &[&str]) -> (Agent, Vec<RunningProxy>) {
+    let agent = Agent::server(&Program::ours(), &[&["-node=n1"], arguments].concat());
     echo_at(agent.address().port(5000));
     register(&agent, "db", 5000, 21000, &[]);
     register(&agent, "web", 81, 21001, &[("db", 9001)]);
@@ -107,6 +112,21 @@ fn protections_are_enforced_or_their_connections_refused() {
         );
     }
     until_connected();
+}
+
+/// Node proxies ask the agent for the default in the same way as the built-in proxy.
+#[test]
+fn the_default_policy_of_acls_denies_although_acls_are_off() {
+    let (agent, _proxies) = mesh_with(&[r#"-hcl=acl { default_policy = "deny" }"#]);
+    set_intention(&agent, "allow");
+    eventually("web reaches db", TIMEOUT, || connect(agent.address().port(9001)));
+    eventually("other listens", TIMEOUT, || {
+        TcpStream::connect(agent.address().port(9002)).map_err(|error| error.to_string())
+    });
+    assert!(connect(agent.address().port(9002)).is_err(), "other has no intention");
+    let check = agent.get_json("/v1/connect/intentions/check?source=other&destination=db");
+    assert_eq!(check, json!({"Allowed": false}));
+    assert!(agent.log().contains("protects no API requests"), "{}", agent.log());
 }
 
 #[test]

@@ -161,3 +161,13 @@ fn a_list_of_denials_allows_nothing_if_the_default_denies() {
     mesh.until("/admin", "403");
     assert_eq!(status(&mesh, "/", &[]), 403);
 }
+
+#[test]
+fn the_default_policy_of_acls_denies_although_acls_are_off() {
+    let mesh = Mesh::start_with(&[r#"-hcl=acl { default_policy = "deny" }"#]);
+    mesh.until("/", "403");
+    let public = json!({"Action": "allow", "HTTP": {"PathPrefix": "/public"}});
+    set_sources(&mesh, &[web_may(&[public])]);
+    mesh.until("/public", "200 api /public");
+    assert_eq!(["/public", "/admin"].map(|path| status(&mesh, path, &[])), [200, 403]);
+}

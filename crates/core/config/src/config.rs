@@ -69,8 +69,8 @@ pub struct Config {
     pub tls: Tls,
     /// Settings of `auto_encrypt` and `auto_config`.
     pub auto_config: AutoConfigSettings,
-    /// Default for connections without a matching intention; `None` if the ACL default policy
-    /// decides.
+    /// Default for connections without a matching intention; `None` if the permissions of the
+    /// caller decide, which allow everything while ACLs are off.
     pub default_intention_allow: Option<bool>,
     /// Cluster peering.
     pub peering: Peering,

@@ -60,6 +60,13 @@ pub(crate) fn validate(
                 .to_owned(),
         );
     }
+    if !config.acl.enabled && !config.acl.default_allow {
+        warnings.push(
+            "acl.default_policy = \"deny\" protects no API requests, because acl.enabled is not \
+             set; it only serves as the default for intentions"
+                .to_owned(),
+        );
+    }
     let provider = reader.text("ui_config.metrics_provider");
     if !matches!(provider.as_str(), "" | PROMETHEUS) {
         warnings.push(format!(
@@ -102,6 +109,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
     let advertise_addr = advertise_address(reader, bind_addr, host);
     let bind_addr = reachable_at(bind_addr, advertise_addr);
     let ports = ports(reader);
+    let acl = acl(reader);
     // Other agents in `start_join` already have a cluster, unlike those in `retry_join`.
     let start_join = reader.expanded_list("start_join");
     let own = SocketAddr::new(advertise_addr, ports.serf_lan);
@@ -144,7 +152,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         unix_sockets: unix_sockets(reader),
         tls: crate::tls::tls(reader),
         auto_config: crate::auto_config::auto_config(reader),
-        default_intention_allow: default_intention_allow(reader),
+        default_intention_allow: default_intention_allow(reader, &acl),
         peering,
         xds,
         ports,
@@ -227,7 +235,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
             allow_write_http_from: reader.text_list("http_config.allow_write_http_from"),
         },
         ui: ui(reader, dev),
-        acl: acl(reader),
+        acl,
     }
 }
 
@@ -373,10 +381,12 @@ fn dns(reader: &mut Reader<'_>) -> Dns {
     }
 }
 
-fn default_intention_allow(reader: &mut Reader<'_>) -> Option<bool> {
+fn default_intention_allow(reader: &mut Reader<'_>, acl: &Acl) -> Option<bool> {
     const KEY: &str = "default_intention_policy";
     match reader.text(KEY).as_str() {
-        "" => None,
+        // As in Consul, `acl.default_policy` applies to the mesh even while ACLs are off. No token
+        // carries that policy then, so it must become the default for intentions here.
+        "" => (!acl.enabled && !acl.default_allow).then_some(false),
         "allow" => Some(true),
         "deny" => Some(false),
         other => {

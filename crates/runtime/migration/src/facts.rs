@@ -54,15 +54,12 @@ impl Protection {
     /// Returns the settings of a configuration.
     #[must_use]
     pub fn of(config: &Config) -> Self {
-        let denies_by_default = config.acl.enabled && !config.acl.default_allow;
         Self {
             datacenter: config.datacenter.clone(),
             has_acls: config.acl.enabled,
-            denies_by_default,
+            denies_by_default: config.acl.enabled && !config.acl.default_allow,
             has_key_list_policy: config.acl.enabled && config.acl.key_list_policy,
-            denies_connections: config
-                .default_intention_allow
-                .map_or(denies_by_default, |allows| !allows),
+            denies_connections: !config.default_intention_allow.unwrap_or(config.acl.default_allow),
         }
     }
 
@@ -160,14 +157,15 @@ impl AgentSelf {
         } = &self.debug_config;
         let policy =
             resolver.as_ref().map(|it| it.default_policy.as_str()).or(default_policy.as_deref());
-        let denies_by_default = *has_acls && policy != Some("allow");
+        let denies = policy != Some("allow");
         Protection {
             datacenter: self.config.datacenter.clone(),
             has_acls: *has_acls,
-            denies_by_default,
+            denies_by_default: *has_acls && denies,
             has_key_list_policy: *has_acls && *has_key_list_policy,
+            // Consul's Envoys follow the default policy even while ACLs are off.
             denies_connections: if intention_policy.is_empty() {
-                denies_by_default
+                denies
             } else {
                 intention_policy != "allow"
             },
@@ -187,7 +185,12 @@ mod tests {
 
     #[test]
     fn servers_with_weaker_settings_do_not_get_the_data() {
-        let open = protection(r#"{"ACLsEnabled":false,"ACLDefaultPolicy":"deny"}"#);
+        let open = protection(r#"{"ACLsEnabled":false,"ACLDefaultPolicy":"allow"}"#);
+        let closed_mesh = protection(r#"{"ACLsEnabled":false,"ACLDefaultPolicy":"deny"}"#);
+        assert_eq!(
+            open.lacks(&closed_mesh).as_deref(),
+            Some("default_intention_policy = \"deny\"")
+        );
         let allowing = protection(r#"{"ACLsEnabled":true,"ACLDefaultPolicy":"allow"}"#);
         let denying =
             protection(r#"{"ACLsEnabled":true,"ACLResolverSettings":{"ACLDefaultPolicy":"deny"}}"#);

@@ -253,7 +253,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "default_intention_policy",
         Text,
         "\"\"",
-        "Policy for connections without a matching intention: allow or deny; defaults to acl.default_policy.",
+        "Policy for connections without a matching intention: allow or deny; defaults to acl.default_policy, even if ACLs are off.",
     ),
     row("config_entries.bootstrap", Any, "[]", "Config entries that the leader creates once, unless they exist.").reloadable(),
     row("kv_replication.source_datacenter", Text, "\"\"", "Datacenter from which keys are replicated."),
