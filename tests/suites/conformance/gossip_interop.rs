@@ -4,33 +4,19 @@
 //! program does not work, the test fails.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::Value;
 use serf::{Admission, Pool, PoolConfig, PoolEvent, Status, Timing};
+use tests::{Agent, LoopbackAddress, Program};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const SERF: &str = "serf";
-
-/// Returns a loopback port that is currently free for TCP and UDP.
-fn free_port() -> u16 {
-    loop {
-        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let addr = tcp.local_addr().unwrap();
-        if UdpSocket::bind(addr).is_ok() {
-            return addr.port();
-        }
-    }
-}
-
-fn loopback(port: u16) -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::LOCALHOST, port))
-}
 
 fn start(program: &str, arguments: &[String]) -> Child {
     let mut command = Command::new(program);
@@ -55,7 +41,7 @@ async fn until<F: Future<Output = Option<T>>, T>(what: &str, mut look: impl FnMu
 }
 
 async fn pool(name: &str, tags: &[(&str, &str)], timing: Timing) -> Pool {
-    pool_at(name, loopback(0), tags, timing).await
+    pool_at(name, LoopbackAddress::free().port(8301), tags, timing).await
 }
 
 async fn pool_at(name: &str, bind: SocketAddr, tags: &[(&str, &str)], timing: Timing) -> Pool {
@@ -110,8 +96,8 @@ struct Serf {
 
 impl Serf {
     fn start(name: &str, more: &[String]) -> Serf {
-        let gossip = loopback(free_port());
-        let rpc = loopback(free_port()).to_string();
+        let address = LoopbackAddress::free();
+        let (gossip, rpc) = (address.port(8301), address.port(8300).to_string());
         let mut arguments = vec![
             "agent".to_owned(),
             format!("-node={name}"),
@@ -253,37 +239,17 @@ async fn serf_detects_a_failure_and_a_return_at_another_address() {
 
 /// A Consul agent.
 struct Consul {
-    program: String,
-    _child: Child,
+    program: Program,
+    _agent: Agent,
     lan: SocketAddr,
     http: SocketAddr,
-    _data: tempfile::TempDir,
 }
 
 impl Consul {
-    fn start(program: &str, name: &str, more: &[String]) -> Consul {
-        let (lan, http, rpc) = (loopback(free_port()), loopback(free_port()), free_port());
-        let data = tempfile::tempdir().unwrap();
-        let mut arguments = vec![
-            "agent".to_owned(),
-            format!("-node={name}"),
-            "-bind=127.0.0.1".to_owned(),
-            format!("-serf-lan-port={}", lan.port()),
-            format!("-http-port={}", http.port()),
-            format!("-server-port={rpc}"),
-            format!("-data-dir={}", data.path().display()),
-            "-dns-port=-1".to_owned(),
-            "-grpc-port=-1".to_owned(),
-            "-serf-wan-port=-1".to_owned(),
-        ];
-        arguments.extend_from_slice(more);
-        Consul {
-            program: program.to_owned(),
-            _child: start(program, &arguments),
-            lan,
-            http,
-            _data: data,
-        }
+    fn start(program: &Program, arguments: &[&str]) -> Consul {
+        let agent = Agent::start(program, arguments);
+        let (lan, http) = (agent.address().port(8301), agent.address().port(8500));
+        Consul { program: program.clone(), _agent: agent, lan, http }
     }
 
     async fn get(&self, path: &str) -> Option<Value> {
@@ -298,8 +264,13 @@ impl Consul {
     async fn command(&self, arguments: &[&str]) -> String {
         let http = format!("-http-addr={}", self.http);
         let (command, rest) = arguments.split_first().unwrap();
-        let output =
-            Command::new(&self.program).arg(command).arg(http).args(rest).output().await.unwrap();
+        let output = Command::new(self.program.path())
+            .arg(command)
+            .arg(http)
+            .args(rest)
+            .output()
+            .await
+            .unwrap();
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -334,8 +305,8 @@ fn consul_tags(id: &str) -> [(&str, &str); 8] {
 #[tokio::test]
 #[ignore = "needs Consul in CONCORD_ORACLE"]
 async fn consul_keeps_our_health_in_its_catalog() {
-    let program = tests::Program::required_oracle().path().display().to_string();
-    let server = Consul::start(&program, "server", &["-dev".to_owned()]);
+    let program = Program::required_oracle();
+    let server = Consul::start(&program, &["-node=server", "-dev"]);
     let tags = consul_tags("5c8b4a3e-0000-4000-8000-000000000002");
     let ours = pool("ours", &tags, Timing::local()).await;
     let mut events = ours.events();
@@ -347,7 +318,8 @@ async fn consul_keeps_our_health_in_its_catalog() {
     let line = members.lines().find(|line| line.starts_with("ours ")).unwrap();
     assert!(line.contains("alive") && line.contains("client"), "{line}");
 
-    let client = Consul::start(&program, "client", &[format!("-retry-join={}", ours.local().addr)]);
+    let client =
+        Consul::start(&program, &["-node=client", &format!("-retry-join={}", ours.local().addr)]);
     we_see(&ours, "client", Status::Alive).await;
     server.health("client", "passing").await;
     server.command(&["event", "-name=deploy", "payload"]).await;
@@ -359,10 +331,12 @@ async fn consul_keeps_our_health_in_its_catalog() {
     ours.shutdown().await;
     let moved = pool("ours", &tags, Timing::local()).await;
     assert_eq!(moved.join(&[server.lan]).await.0, 1);
-    let port = moved.local().addr.port();
+    let address = moved.local().addr;
     until("Consul sees our new address", || async {
         let members = server.get("/v1/agent/members").await?;
-        let fits = |m: &&Value| m["Name"] == "ours" && m["Port"] == port && m["Status"] == 1;
+        let fits = |m: &&Value| {
+            m["Name"] == "ours" && m["Addr"] == address.ip().to_string() && m["Status"] == 1
+        };
         members.as_array()?.iter().find(fits).map(|_| ())
     })
     .await;
@@ -370,7 +344,7 @@ async fn consul_keeps_our_health_in_its_catalog() {
 
     moved.shutdown().await;
     server.health("ours", "critical").await;
-    let back = pool_at("ours", loopback(port), &tags, Timing::local()).await;
+    let back = pool_at("ours", address, &tags, Timing::local()).await;
     assert_eq!(back.join(&[server.lan]).await.0, 1);
     server.health("ours", "passing").await;
     back.leave(TIMEOUT).await;
