@@ -98,6 +98,10 @@ fn create(dir: &Path) {
         fs::metadata(agent.data_dir().join("raft/snapshots/current.snap"))
             .map_err(|error| error.to_string())
     });
+    // A regular stop saves the history.
+    agent.terminate();
+    agent.restart();
+    agent.wait_for_leader();
     agent.put_with_retry("/v1/kv/only-in-the-log", "x");
     let reads = REPLICATED
         .iter()
@@ -155,6 +159,9 @@ fn the_data_of_each_release_can_be_read() {
         let data_dir = format!("-data-dir={}", data.path().display());
         let agent = Agent::server(&Program::ours(), &[&SETTINGS[..], &[&data_dir]].concat());
         assert_reads(&agent, &recorded, &[&REPLICATED[..], &[LOCAL]].concat());
+        // This change is older than the Raft snapshot, so only the file of the history has it.
+        let history = agent.get_json("/v1/history?kind=key&name=app/color");
+        assert_eq!(history["Entries"][0]["Name"], "app/color", "{history}");
         agent.put_with_retry("/v1/kv/after", "x");
         assert!(!agent.log().contains("damaged"), "{}", agent.log());
 
