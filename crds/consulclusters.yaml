@@ -98,7 +98,8 @@ spec:
               services:
                 http:
                   type: ClusterIP
-              agentless: {}
+              agentless:
+                sharedServices: true
               dns:
                 service:
                   enabled: true
@@ -250,20 +251,21 @@ spec:
                 - message: 'tokens and anonymous: Applications need spec.acl.enabled'
                   rule: self.enabled || !(has(self.managementToken) || has(self.agentToken) || has(self.dnsToken) || self.anonymous == 'Applications')
               agentless:
-                default: {}
+                default:
+                  sharedServices: true
                 description: Services without an agent.
                 properties:
                   externalChecks:
                     description: |-
                       Lets the servers run the checks of external nodes, such as nodes of `ConsulExternalService`.
-                      Unset, it is on unless an earlier operator has created the cluster, or it began with a migration.
+                      If unset, it is on unless the cluster began with a migration.
                     nullable: true
                     type: boolean
                   sharedServices:
+                    default: true
                     description: |-
                       Stores the registrations that reach a server in the cluster, so that applications can use the
-                      Service. Unset, it is on unless an earlier operator has created the cluster.
-                    nullable: true
+                      Service.
                     type: boolean
                 type: object
               bootstrap:

@@ -42,6 +42,10 @@ data:
       "retry_interval": "500ms",
       "auto_reload_config": true,
       "disable_keyring_file": true,
+      "track_service_owners": true,
+      "dns_config": {
+        "resolve_host_names": true
+      },
       "telemetry": {
         "disable_hostname": true,
         "prometheus_retention_time": "1m"
@@ -298,6 +302,10 @@ data:
       "retry_interval": "500ms",
       "auto_reload_config": true,
       "disable_keyring_file": true,
+      "track_service_owners": true,
+      "dns_config": {
+        "resolve_host_names": true
+      },
       "telemetry": {
         "disable_hostname": true,
         "prometheus_retention_time": "1m"
@@ -316,6 +324,7 @@ data:
       },
       "server": false,
       "leave_on_terminate": false,
+      "restart_grace": "30s",
       "node_id_from_name": true,
       "node_meta": {
         "concord-cluster": "prod/consul"
@@ -404,7 +413,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
+    concord.dev/external-checks-default: 'true'
   labels:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: consul
@@ -433,7 +442,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 3e8ca593d0992321
+        concord.dev/config-hash: 47b196e5d829ff1f
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul
@@ -467,10 +476,6 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        - name: CONCORD_TRACK_SERVICE_OWNERS
-          value: 'true'
-        - name: CONCORD_RESOLVE_HOST_NAMES
-          value: 'true'
         image: concord:0.1.0
         imagePullPolicy: IfNotPresent
         lifecycle:
@@ -591,7 +596,7 @@ spec:
     kind: PersistentVolumeClaim
     metadata:
       annotations:
-        concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
+        concord.dev/external-checks-default: 'true'
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul
@@ -629,7 +634,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 2b93efd4f34bf4f8
+        concord.dev/config-hash: 06380cb62102e360
       labels:
         app.kubernetes.io/component: client
         app.kubernetes.io/instance: consul
@@ -652,12 +657,6 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        - name: CONCORD_TRACK_SERVICE_OWNERS
-          value: 'true'
-        - name: CONCORD_RESOLVE_HOST_NAMES
-          value: 'true'
-        - name: CONCORD_RESTART_GRACE
-          value: 30s
         image: concord:0.1.0
         imagePullPolicy: IfNotPresent
         livenessProbe:

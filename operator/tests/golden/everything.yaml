@@ -46,6 +46,10 @@ data:
       "retry_interval": "500ms",
       "auto_reload_config": true,
       "disable_keyring_file": true,
+      "track_service_owners": true,
+      "dns_config": {
+        "resolve_host_names": true
+      },
       "telemetry": {
         "disable_hostname": true,
         "prometheus_retention_time": "1m"
@@ -531,6 +535,10 @@ data:
       "retry_interval": "500ms",
       "auto_reload_config": true,
       "disable_keyring_file": true,
+      "track_service_owners": true,
+      "dns_config": {
+        "resolve_host_names": true
+      },
       "telemetry": {
         "disable_hostname": true,
         "prometheus_retention_time": "1m"
@@ -558,6 +566,7 @@ data:
       },
       "server": false,
       "leave_on_terminate": false,
+      "restart_grace": "30s",
       "node_id_from_name": true,
       "node_meta": {
         "rack": "a",
@@ -758,7 +767,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
+    concord.dev/external-checks-default: 'true'
     example.test/owner: b
   labels:
     app.kubernetes.io/component: server
@@ -789,7 +798,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: bb327e03ea9fe394
+        concord.dev/config-hash: 0d87335818796b52
         example.test/owner: b
       labels:
         app.kubernetes.io/component: server
@@ -825,10 +834,6 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        - name: CONCORD_TRACK_SERVICE_OWNERS
-          value: 'true'
-        - name: CONCORD_RESOLVE_HOST_NAMES
-          value: 'true'
         - name: SSL_CERT_DIR
           value: /etc/ssl/certs:/consul/authorities
         - name: CONSUL_HTTP_ADDR
@@ -981,7 +986,7 @@ spec:
     kind: PersistentVolumeClaim
     metadata:
       annotations:
-        concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
+        concord.dev/external-checks-default: 'true'
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul
@@ -1023,7 +1028,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: c35956c7d383cd53
+        concord.dev/config-hash: 49f1b43a0b06d82b
         example.test/owner: b
       labels:
         app.kubernetes.io/component: client
@@ -1048,12 +1053,6 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        - name: CONCORD_TRACK_SERVICE_OWNERS
-          value: 'true'
-        - name: CONCORD_RESOLVE_HOST_NAMES
-          value: 'true'
-        - name: CONCORD_RESTART_GRACE
-          value: 30s
         - name: SSL_CERT_DIR
           value: /etc/ssl/certs:/consul/authorities
         - name: CONSUL_HTTP_ADDR

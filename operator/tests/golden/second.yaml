@@ -42,6 +42,10 @@ data:
       "retry_interval": "500ms",
       "auto_reload_config": true,
       "disable_keyring_file": true,
+      "track_service_owners": true,
+      "dns_config": {
+        "resolve_host_names": true
+      },
       "telemetry": {
         "disable_hostname": true,
         "prometheus_retention_time": "1m"
@@ -270,7 +274,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
+    concord.dev/external-checks-default: 'true'
   labels:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: consul
@@ -299,7 +303,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: bc42c4e2b6108c1c
+        concord.dev/config-hash: 5d6e5eb20ccd3f3a
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul
@@ -333,10 +337,6 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        - name: CONCORD_TRACK_SERVICE_OWNERS
-          value: 'true'
-        - name: CONCORD_RESOLVE_HOST_NAMES
-          value: 'true'
         image: concord:0.1.0
         imagePullPolicy: IfNotPresent
         lifecycle:
@@ -457,7 +457,7 @@ spec:
     kind: PersistentVolumeClaim
     metadata:
       annotations:
-        concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
+        concord.dev/external-checks-default: 'true'
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul

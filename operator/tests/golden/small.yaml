@@ -41,6 +41,10 @@ data:
       "retry_interval": "500ms",
       "auto_reload_config": true,
       "disable_keyring_file": true,
+      "track_service_owners": true,
+      "dns_config": {
+        "resolve_host_names": true
+      },
       "telemetry": {
         "disable_hostname": true,
         "prometheus_retention_time": "1m"
@@ -175,7 +179,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
+    concord.dev/external-checks-default: 'true'
   labels:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: consul
@@ -201,7 +205,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 4a160f74608a516a
+        concord.dev/config-hash: 867a725af63d8a88
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul
@@ -224,10 +228,6 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        - name: CONCORD_TRACK_SERVICE_OWNERS
-          value: 'true'
-        - name: CONCORD_RESOLVE_HOST_NAMES
-          value: 'true'
         image: concord:0.1.0
         imagePullPolicy: IfNotPresent
         lifecycle:
