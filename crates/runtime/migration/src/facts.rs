@@ -42,7 +42,8 @@ pub struct Protection {
     pub datacenter: String,
     /// True if ACLs are enabled.
     pub has_acls: bool,
-    /// True if requests without a matching rule are denied.
+    /// True if `acl.default_policy` is `deny`. That also matters while ACLs are off: it is the default
+    /// for intentions, and `auto_config` passes it on to client agents.
     pub denies_by_default: bool,
     /// True if listing keys needs its own permission.
     pub has_key_list_policy: bool,
@@ -57,7 +58,7 @@ impl Protection {
         Self {
             datacenter: config.datacenter.clone(),
             has_acls: config.acl.enabled,
-            denies_by_default: config.acl.enabled && !config.acl.default_allow,
+            denies_by_default: !config.acl.default_allow,
             has_key_list_policy: config.acl.enabled && config.acl.key_list_policy,
             denies_connections: !config.default_intention_allow.unwrap_or(config.acl.default_allow),
         }
@@ -157,15 +158,14 @@ impl AgentSelf {
         } = &self.debug_config;
         let policy =
             resolver.as_ref().map(|it| it.default_policy.as_str()).or(default_policy.as_deref());
-        let denies = policy != Some("allow");
+        let denies_by_default = policy != Some("allow");
         Protection {
             datacenter: self.config.datacenter.clone(),
             has_acls: *has_acls,
-            denies_by_default: *has_acls && denies,
+            denies_by_default,
             has_key_list_policy: *has_acls && *has_key_list_policy,
-            // Consul's Envoys follow the default policy even while ACLs are off.
             denies_connections: if intention_policy.is_empty() {
-                denies
+                denies_by_default
             } else {
                 intention_policy != "allow"
             },
@@ -187,10 +187,7 @@ mod tests {
     fn servers_with_weaker_settings_do_not_get_the_data() {
         let open = protection(r#"{"ACLsEnabled":false,"ACLDefaultPolicy":"allow"}"#);
         let closed_mesh = protection(r#"{"ACLsEnabled":false,"ACLDefaultPolicy":"deny"}"#);
-        assert_eq!(
-            open.lacks(&closed_mesh).as_deref(),
-            Some("default_intention_policy = \"deny\"")
-        );
+        assert_eq!(open.lacks(&closed_mesh).as_deref(), Some("acl.default_policy = \"deny\""));
         let allowing = protection(r#"{"ACLsEnabled":true,"ACLDefaultPolicy":"allow"}"#);
         let denying =
             protection(r#"{"ACLsEnabled":true,"ACLResolverSettings":{"ACLDefaultPolicy":"deny"}}"#);
@@ -201,7 +198,7 @@ mod tests {
             "an unknown policy denies"
         );
         assert!(
-            open.lacks(&protection(r#"{"ACLsEnabled":false,"DefaultIntentionPolicy":"deny"}"#))
+            open.lacks(&protection(r#"{"ACLsEnabled":false,"ACLDefaultPolicy":"allow","DefaultIntentionPolicy":"deny"}"#))
                 .is_some()
         );
         assert_eq!((denying.lacks(&allowing), open.lacks(&open)), (None, None));
