@@ -49,6 +49,10 @@ fn a_reload_applies_what_it_can_and_names_the_rest() {
         }),
     );
     agent.signal(Signal::SIGHUP);
+    eventually("the end of the reload", TIMEOUT, || match agent.log() {
+        log if log.contains("Configuration reloaded") => Ok(()),
+        log => Err(log),
+    });
     eventually("the new metadata in the catalog", TIMEOUT, || match meta_of_the_catalog() {
         rack if rack == "2" => Ok(()),
         rack => Err(rack),
