@@ -24,6 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
+      - run: cargo xtask lint
       - run: cargo xtask test
   macos:
     name: Development agent and command line on macOS
@@ -79,5 +80,4 @@ jobs:
       - run: cargo xtask audit
       - run: cargo xtask sbom
       - run: cargo xtask site
-      - run: sudo apt-get update
-      - run: cargo xtask alerts
+      - run: sudo --preserve-env env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" cargo xtask alerts

@@ -51,7 +51,8 @@ where
         Trial::test(name, || {
             let start = Instant::now();
             let result = test();
-            print!("({:.1} s) ", start.elapsed().as_secs_f64());
+            // `cargo xtask test` reads this format, which libtest also uses.
+            print!("<{:.3}s> ", start.elapsed().as_secs_f64());
             if let Err(error) = &result {
                 // The summary is lost if the run is interrupted.
                 println!("{error:#}");

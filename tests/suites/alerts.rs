@@ -57,7 +57,7 @@ impl Prometheus {
         std::fs::write(dir.path().join("prometheus.yml"), config.to_string()).unwrap();
         let mut prometheus =
             Command::new(std::env::var_os("CONCORD_PROMETHEUS").expect("run `cargo xtask alerts`"));
-        prometheus.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
+        prometheus.args(tests::PROMETHEUS_FILES);
         prometheus.arg(format!("--web.listen-address={address}")).current_dir(dir.path());
         let rules: Vec<String> = (RULES.lines())
             .map(|line| match line.split_once(" for: ") {

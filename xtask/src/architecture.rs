@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 
 use crate::shell::{command, run};
-use crate::{debian, tools};
+use crate::{cargo, debian, tools};
 
 /// Processor architecture. It is displayed with its name in Debian and in container images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,12 +62,10 @@ impl Architecture {
     /// Runs `cargo build` with static linking. Returns the directory of the programs.
     pub fn build_static(self, profile: &str, arguments: &[&str]) -> Result<PathBuf> {
         let target = self.rust_target();
-        let mut cargo = tools::cargo();
+        let mut cargo = cargo::command(["build", "--locked", "--profile", profile]);
         // With `--target`, the flags apply to the programs but not to build scripts and macros,
         // which cannot be static.
-        cargo
-            .args(["build", "--locked", "--profile", profile, "--target", &target])
-            .env("RUSTFLAGS", flags(self)?);
+        cargo.args(["--target", &target]).env("RUSTFLAGS", flags(self)?);
         if self != Self::host()? {
             let linker = self.install_cross_compiler(&target)?;
             cargo.env(
@@ -75,7 +73,7 @@ impl Architecture {
                 linker,
             );
         }
-        run(cargo.args(arguments))?;
+        cargo::compile(cargo.args(arguments))?;
         Ok(tools::target_dir().join(target).join(profile))
     }
 

@@ -3,13 +3,11 @@
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::stage::Log;
-use crate::tools;
+use crate::cargo;
 
 /// Attacks the ports in a list such as `8300,8500`, or all if it is empty. Prints one line per attack.
 pub fn run_command(ports: &str) -> Result<()> {
-    Log::create("attacks")?.run(&mut tools::build_agent())?;
-    let mut command = tools::test_programs(&["attacks"]);
+    let mut command = cargo::suite("attacks")?;
     let status = command.args(["-q", "--", "--nocapture"]).env("ATTACKS", ports).status();
     ensure!(status.context("cannot start the test")?.success(), "an attack exceeded its budget");
     Ok(())

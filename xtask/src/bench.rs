@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 
 use crate::architecture::Architecture;
 use crate::stage::Log;
-use crate::{debian, go, image, mesh, standalone, tools};
+use crate::{cargo, debian, go, image, mesh, shell, standalone, tools};
 
 /// Debian packages that the benchmarks need, by program.
 const PROGRAMS: &[(&str, &str)] = &[("taskset", "util-linux"), ("ss", "iproute2")];
@@ -19,8 +19,7 @@ const PROGRAMS: &[(&str, &str)] = &[("taskset", "util-linux"), ("ss", "iproute2"
 /// Fails when a program cannot be built or fetched, or when the benchmarks fail.
 pub fn run(arguments: &[String]) -> Result<()> {
     let has = |name: &str| arguments.iter().any(|it| it.split('=').next() == Some(name));
-    let mut suite = tools::cargo();
-    suite.args(["run", "--quiet", "--bin=bench", "--"]);
+    let mut suite = cargo::command(["run", "--quiet", "--bin=bench", "--"]);
     let wants_help = has("--help") || has("-h");
     if let [command, options @ ..] = arguments
         && command == "counts"
@@ -58,8 +57,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
 /// Fails when a program cannot be built, or when a check of the benchmark fails.
 pub fn fleet(arguments: &[String]) -> Result<()> {
     let has = |name: &str| arguments.iter().any(|it| it.split('=').next() == Some(name));
-    let mut fleet = tools::cargo();
-    fleet.args(["run", "--bin=fleet"]);
+    let mut fleet = cargo::command(["run", "--bin=fleet"]);
     if has("--help") || has("-h") {
         fleet.args(["--quiet", "--"]);
     } else {
@@ -79,15 +77,14 @@ pub fn fleet(arguments: &[String]) -> Result<()> {
 
 /// Builds the agent with the release profile, and returns its path.
 fn build_release() -> Result<PathBuf> {
-    let built = tools::cargo().args(["build", "--release", "--bin=consul"]).status()?;
-    ensure!(built.success(), "cannot build the agent");
+    cargo::compile(&mut cargo::command(["build", "--release", cargo::AGENT]))?;
     Ok(tools::target_dir().join("release/consul"))
 }
 
 /// Adds the path and the commit of the agent to the arguments of a benchmark.
 fn add_agent(suite: &mut Command, agent: &Path) -> Result<()> {
     let describe = ["describe", "--always", "--dirty", "--exclude=*"];
-    let commit = tools::run(Command::new("git").args(describe).current_dir(tools::root()))?;
+    let commit = shell::run(Command::new("git").args(describe).current_dir(tools::root()))?;
     suite.args(["--commit", commit.trim()]);
     suite.arg("--concord").arg(agent);
     Ok(())

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result};
 use crate::debian::{self, Server};
 use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::{go, runner, tools};
+use crate::{go, runner, shell, tools};
 
 /// Name of the cache directory, which contains the versions.
 const DIR: &str = "clients-prometheus-0.316.0-consul-template-0.41.1-versitygw-1.8.0-java-1.4.5";
@@ -45,25 +45,49 @@ const GO_PROGRAMS: &[(&str, &str, &[&str])] = &[
     ("versitygw", "github.com/versity/versitygw/cmd/versitygw", &[]),
 ];
 
-/// Programs of the stage.
+/// Debian's Prometheus, which saves the minutes that it takes to compile one.
+pub const PROMETHEUS: Server = Server {
+    package: "prometheus",
+    programs: &["prometheus", "promtool"],
+    version_flag: "--version",
+};
+
+/// Programs of [`run`].
 pub const NEEDS: Needs = Needs {
     tools: PROGRAMS,
-    servers: &[Server { package: "haproxy", programs: &["haproxy"], version_flag: "-v" }],
+    servers: &[
+        Server { package: "haproxy", programs: &["haproxy"], version_flag: "-v" },
+        PROMETHEUS,
+    ],
     downloads: &[
-        ("Prometheus", |_| program("prometheus").map(drop)),
         ("consul-template", |_| program("consul-template").map(drop)),
         ("versitygw", |_| program("versitygw").map(drop)),
         ("clients for Java, Node.js and Python (installs python3-venv if needed)", fetch_libraries),
     ],
 };
 
-/// Runs the stage.
+/// Programs that [`run_with_newest`] needs in addition.
+pub const NEWEST_NEEDS: Needs = Needs {
+    downloads: &[("the newest Prometheus", |_| program("prometheus").map(drop))],
+    ..Needs::NOTHING
+};
+
+/// Runs the tests with Debian's Prometheus.
 ///
 /// # Errors
 /// Fails when a test fails.
 pub fn run(log: &Log) -> Result<()> {
-    log.run(&mut tools::build_agent())?;
-    log.run(runner::tests("--test=clients", 2)?.env("CONCORD_CLIENTS", dir()?))
+    run_with(log, &PROMETHEUS.program("prometheus")?)
+}
+
+/// Like [`run`], with the newest Prometheus.
+pub fn run_with_newest(log: &Log) -> Result<()> {
+    run_with(log, &program("prometheus")?)
+}
+
+fn run_with(log: &Log, prometheus: &Path) -> Result<()> {
+    let mut tests = runner::tests("clients", 2)?;
+    log.run(tests.env("CONCORD_CLIENTS", dir()?).env("CONCORD_PROMETHEUS", prometheus))
 }
 
 fn dir() -> Result<PathBuf> {
@@ -105,7 +129,7 @@ fn fetch_python(log: &Log, target: &Path, package: &str) -> Result<()> {
     if done.exists() {
         return Ok(());
     }
-    if tools::run(Command::new("python3").args(["-c", "import ensurepip"])).is_err() {
+    if shell::run(Command::new("python3").args(["-c", "import ensurepip"])).is_err() {
         debian::install(&[("python3-has-venv", "python3-venv")])?;
     }
     log.run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(target))?;

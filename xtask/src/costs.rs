@@ -3,14 +3,12 @@
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::stage::Log;
-use crate::tools;
+use crate::cargo;
 
 /// Runs all tests, or those whose names contain an argument. Prints the worst requests.
 pub fn run_command(arguments: &[String]) -> Result<()> {
     crate::test::raise_open_files()?;
-    Log::create("costs")?.run(&mut tools::build_agent())?;
-    let mut command = tools::test_programs(&["costs"]);
+    let mut command = cargo::suite("costs")?;
     let status =
         command.args(["-q", "--", "--nocapture", "--test-threads=1"]).args(arguments).status();
     ensure!(status.context("cannot start the test")?.success(), "a cost exceeded its bound");

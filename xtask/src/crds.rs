@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 
 use crate::shell::{command, run};
-use crate::{fields, image, tools};
+use crate::{cargo, fields, image, tools};
 
 /// First line of each generated file.
 const NOTE: &str =
@@ -14,6 +14,7 @@ const NOTE: &str =
 
 /// Returns the paths and contents of the files.
 pub fn files() -> Result<Vec<(PathBuf, String)>> {
+    cargo::build([cargo::OPERATOR])?;
     let root = tools::root();
     let mut files = vec![
         (root.join("charts/concord/files/rules.yaml"), operator(&["rules"])?),
@@ -35,10 +36,8 @@ pub fn files() -> Result<Vec<(PathBuf, String)>> {
     Ok(files)
 }
 
-/// Returns the output of the operator. It selects the whole workspace, like the tests, because
-/// Cargo would otherwise build with different features.
+/// Returns the output of the operator.
 fn operator(arguments: &[&str]) -> Result<String> {
-    run(tools::cargo().args(["build", "--quiet", "--workspace", "--bin", "consul-operator"]))?;
     let program = tools::target_dir().join("debug/consul-operator");
     Ok(format!("{NOTE}{}", run(&mut command(program, arguments))?))
 }

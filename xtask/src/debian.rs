@@ -114,6 +114,15 @@ impl Server {
         Ok(())
     }
 
+    /// Returns the path of one of the programs. Unpacks the package if needed.
+    ///
+    /// # Errors
+    /// Fails like [`Self::unpack`].
+    pub fn program(&self, name: &str) -> Result<PathBuf> {
+        self.unpack()?;
+        server_program(name)
+    }
+
     /// Returns a script that runs a program with the unpacked libraries and helpers.
     fn script(&self, root: &Path, name: &str) -> Result<String> {
         let (package, libraries) = (self.package, format!("{}-linux-gnu", std::env::consts::ARCH));

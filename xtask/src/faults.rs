@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{debian, parallel, stage::Log, tools};
+use crate::{cargo, debian, parallel, tools};
 
 /// Test that executes one run.
 const TEST: &str = "what_is_promised_holds_in_a_network_that_fails";
@@ -74,8 +74,7 @@ pub fn run_command(plan: &Plan) -> Result<()> {
 /// test program.
 pub fn build(test: &str) -> Result<PathBuf> {
     debian::install(&[("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")])?;
-    Log::create(test)?.run(&mut tools::build_agent())?;
-    tools::test_program(tools::test_programs(&[test]).arg("--no-run"), test)
+    cargo::test_program(&mut cargo::suite(test)?, test)
 }
 
 /// Returns a command that runs a test of such a program, with its own directory for the servers'
@@ -87,7 +86,7 @@ pub fn command(program: &Path, test: &str, dir: &Path) -> Result<Command> {
         .args([test, "--exact", "--nocapture"])
         .env("TMPDIR", dir)
         .env("CONCORD_ORACLE", debian::oracle()?);
-    command.env("CONCORD_BIN", tools::agent());
+    command.env("CONCORD_BIN", cargo::agent());
     Ok(command)
 }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{debian, parallel, tools};
+use crate::{cargo, debian, parallel, shell, tools};
 
 const CARGO_FUZZ: &str = "0.13.2";
 /// Limits of time and memory for each input.
@@ -31,7 +31,7 @@ pub struct Plan {
 /// Fuzzes the decoders and prints one line for each.
 pub fn run_command(mut plan: Plan) -> Result<()> {
     let program = build()?;
-    let known = tools::run(&mut Command::new(&program))?;
+    let known = shell::run(&mut Command::new(&program))?;
     let known: Vec<String> = known.lines().map(str::to_owned).collect();
     if let Some(unknown) = plan.readers.iter().find(|reader| !known.contains(reader)) {
         bail!("unknown decoder {unknown:?}; the decoders are {}", known.join(", "));
@@ -56,7 +56,7 @@ pub fn run_command(mut plan: Plan) -> Result<()> {
 /// program.
 fn build() -> Result<PathBuf> {
     debian::install(&[("c++", "g++")])?;
-    let cargo_fuzz = tools::cargo_plugin("cargo-fuzz", CARGO_FUZZ)?;
+    let cargo_fuzz = cargo::plugin("cargo-fuzz", CARGO_FUZZ)?;
     let target = tools::target_dir().join("fuzz");
     let mut build = Command::new(cargo_fuzz);
     // Debug assertions stay enabled. Sanitizers require a nightly Rust and look for errors that

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::shell::{command, run};
+use crate::shell::{BuildLine, command, run, run_build};
 use crate::tools;
 
 /// Compiler flags that halve the build time: no inlining, no debug information, one thread per
@@ -59,7 +59,20 @@ fn compile(verb: &str, module: &Path, package: &str, flags: &[&str], target: &Pa
     let work = tempfile::tempdir_in(dir)?;
     let partial = work.path().join("program");
     let mut go = command("go", [verb, QUICK, "-ldflags=-s -w"]);
+    // `go build -v` lists the packages that it compiles; for `go test`, the flag is about the tests.
+    go.args((verb == "build").then_some("-v"));
     go.args(flags).arg("-o").arg(&partial).arg(package);
-    run(go.current_dir(module).env("CGO_ENABLED", "0").env("GOGC", HEAP_GROWTH))?;
+    go.current_dir(module).env("CGO_ENABLED", "0").env("GOGC", HEAP_GROWTH);
+    let (name, mut packages) = (target.file_name().unwrap_or_default().display(), 0);
+    run_build(&format!("go build of {name}"), &mut go, |line| {
+        if line.starts_with("go: downloading ") {
+            BuildLine::Progress("downloading modules".to_owned())
+        } else if line.contains(' ') {
+            BuildLine::Diagnostic
+        } else {
+            packages += 1;
+            BuildLine::Progress(format!("{packages} packages compiled"))
+        }
+    })?;
     Ok(std::fs::rename(partial, target)?)
 }

@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 
 use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::{go, tools};
+use crate::{cargo, go, shell, tools};
 
 /// A pinned version of the client.
 struct Client {
@@ -81,8 +81,8 @@ pub const NEEDS: Needs = Needs {
 /// Fails when a test fails that is not an exception, or when an exception names an unknown test.
 pub fn run(log: &Log) -> Result<()> {
     let programs: Vec<Vec<PathBuf>> = CLIENTS.iter().map(Client::build).collect::<Result<_>>()?;
-    log.run(&mut tools::build_agent())?;
-    let consul = tools::agent();
+    cargo::build([cargo::AGENT])?;
+    let consul = cargo::agent();
     let only = std::env::var(ONLY).ok().filter(|only| !only.is_empty());
     let verdicts: Vec<Result<Verdict>> = std::thread::scope(|scope| {
         let run = |client: &'static Client, programs| {
@@ -162,7 +162,7 @@ impl Client {
 }
 
 fn list_tests(program: &Path, only: &str) -> Result<Vec<String>> {
-    let text = tools::run(Command::new(program).arg(format!("-test.list={only}")))?;
+    let text = shell::run(Command::new(program).arg(format!("-test.list={only}")))?;
     Ok(text.lines().filter(|line| line.starts_with("Test")).map(str::to_owned).collect())
 }
 

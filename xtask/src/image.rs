@@ -1,7 +1,6 @@
 //! `cargo xtask image`: builds the minimal image with both programs, linked statically.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
@@ -9,8 +8,7 @@ use crate::architecture::Architecture;
 use crate::kubernetes::images::{build_image, image_from_programs, write_data};
 use crate::progress::{long_step, step};
 use crate::shell::{command, run};
-use crate::stage::Log;
-use crate::tools;
+use crate::{cargo, tools};
 
 /// Repository of the image; the tag is the version of the workspace.
 pub const REPOSITORY: &str = "concord";
@@ -74,33 +72,25 @@ pub fn build() -> Result<()> {
 
 /// Builds the image with debug builds, which is much faster. Returns the path of its archive.
 pub fn build_quickly() -> Result<PathBuf> {
-    long_step("compile consul and consul-operator, not optimized", 7, || run(&mut build_debug()))?;
+    long_step("compile consul and consul-operator, not optimized", 7, build_debug)?;
     step(&format!("image {}", name()), || image_from_profile("debug"))
 }
 
 /// Builds the same image for the tests, whose other stages have already built most of it.
-pub fn build_for_tests(log: &Log) -> Result<PathBuf> {
-    log.run(&mut build_debug())?;
+pub fn build_for_tests() -> Result<PathBuf> {
+    build_debug()?;
     image_from_profile("debug")
 }
 
 /// Builds the image with optimized programs, for measurements.
-pub fn build_for_measurements(log: &Log) -> Result<PathBuf> {
-    log.run(tools::cargo().args([
-        "build",
-        "--release",
-        "--package",
-        "agent",
-        "--package",
-        "operator",
-    ]))?;
+pub fn build_for_measurements() -> Result<PathBuf> {
+    let packages = ["--package=agent", "--package=operator"];
+    cargo::compile(cargo::command(["build", "--release"]).args(packages))?;
     image_from_profile("release")
 }
 
-fn build_debug() -> Command {
-    let mut cargo = tools::build_agent();
-    cargo.args(["--bin", "consul-operator"]);
-    cargo
+fn build_debug() -> Result<()> {
+    cargo::build([cargo::AGENT, cargo::OPERATOR])
 }
 
 /// Makes the image of the programs in a folder of the target directory.

@@ -13,10 +13,10 @@ use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
 
 use crate::progress::step;
-use crate::shell::{command, run};
+use crate::shell::command;
 use crate::stage::Log;
 use crate::wait::wait_until;
-use crate::{processes, tools};
+use crate::{cargo, processes, tools};
 
 /// Internal command of this program that runs the web service.
 pub const SERVICE_COMMAND: &str = "example-service";
@@ -37,7 +37,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(10);
 pub fn up(is_release: bool) -> Result<()> {
     let (profile, built) = if is_release { ("release", "release") } else { ("dev", "debug") };
     step("compile consul, several minutes at first", || {
-        run(tools::build_agent().args(["--profile", profile]))
+        cargo::build([cargo::AGENT, "--profile", profile])
     })?;
     down()?;
     let (dir, program) = (dir()?, tools::target_dir().join(built).join("consul"));
@@ -70,13 +70,13 @@ pub fn down() -> Result<()> {
 
 /// Runs the stage `local`, which tests this module with a cluster in the target directory.
 pub fn stage(log: &Log) -> Result<()> {
-    log.run(&mut tools::build_agent())?;
+    cargo::build([cargo::AGENT])?;
     stop_test_cluster()?;
     let dir = test_dir();
     if dir.exists() {
         std::fs::remove_dir_all(&dir)?;
     }
-    let result = start(&tools::agent(), &dir, [None; 2]).and_then(demonstrate);
+    let result = start(&cargo::agent(), &dir, [None; 2]).and_then(demonstrate);
     stop_test_cluster()?;
     log.note(&result.with_context(|| format!("the logs are in {}", dir.display()))?)?;
     ensure!(!processes::recorded(&dir).into_iter().any(processes::is_alive), "a process remains");

@@ -6,6 +6,7 @@ mod api_reference;
 mod architecture;
 mod attacks;
 mod bench;
+mod cargo;
 mod clients;
 mod conda;
 mod costs;
@@ -62,9 +63,11 @@ enum Command {
     Up(up::Options),
     /// Remove the cluster of `up` and the remains of an interrupted `test`.
     Down,
-    /// Run the checks and tests that need only Rust, or the named stages.
+    /// Run the tests that need only Rust, or the named stages.
     #[command(disable_help_flag = true)]
     Test(test::Options),
+    /// Check the format, Clippy's lints and the rules of `tidy`. `test --ci` includes this.
+    Lint,
     /// Check dependencies between crates, size limits, unused files and links.
     Tidy,
     /// Build the container image.
@@ -185,6 +188,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Up(options) => up::run_command(&options),
         Command::Down => down::run(),
         Command::Test(options) => return test::run(&options),
+        Command::Lint => return test::lint(),
         Command::Tidy => tidy::run(),
         Command::Image(options) => image::run_command(&options),
         Command::Release(options) => release::run_command(options),
@@ -232,6 +236,8 @@ mod tests {
             "test --all conformance",
             "test --help",
             "test help",
+            "test --all --again",
+            "lint",
             "up --release --no-kind",
             "up --kubeconfig config --image concord:1",
             "image --reproducible",

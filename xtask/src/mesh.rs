@@ -31,11 +31,8 @@ pub const NEEDS: Needs = Needs {
         ("nft", "nftables"),
         ("curl", "curl"),
     ],
-    servers: &[],
-    downloads: &[
-        ("Envoy", |log| envoy(log).map(drop)),
-        ("Prometheus", |_| clients::program("prometheus").map(drop)),
-    ],
+    servers: &[clients::PROMETHEUS],
+    downloads: &[("Envoy", |log| envoy(log).map(drop))],
 };
 
 /// Runs the stage.
@@ -44,10 +41,11 @@ pub const NEEDS: Needs = Needs {
 /// Fails when Envoy cannot be fetched or a test fails.
 pub fn run(log: &Log) -> Result<()> {
     let envoy = envoy(log).context("fetching Envoy")?;
-    log.run(&mut tools::build_agent())?;
-    let programs =
-        [("CONCORD_ENVOY", envoy), ("CONCORD_PROMETHEUS", clients::program("prometheus")?)];
-    log.run(runner::tests("--test=mesh", 4)?.envs(programs))
+    let programs = [
+        ("CONCORD_ENVOY", envoy),
+        ("CONCORD_PROMETHEUS", clients::PROMETHEUS.program("prometheus")?),
+    ];
+    log.run(runner::tests("mesh", 4)?.envs(programs))
 }
 
 /// Returns the path of Envoy, fetched if it is not in the cache.

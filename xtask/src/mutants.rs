@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 use clap::builder::PossibleValuesParser;
 
-use crate::tools;
+use crate::{cargo, shell, tools};
 
 const CARGO_MUTANTS: &str = "27.1.0";
 
@@ -104,7 +104,7 @@ fn copy_sources() -> Result<PathBuf> {
     let tree = tools::target_dir().join("xtask/mutants/sources");
     let mut git = Command::new("git");
     git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
-    let files = tools::run(git.current_dir(tools::root()))?;
+    let files = shell::run(git.current_dir(tools::root()))?;
     let list = tree.with_file_name("sources.txt");
     for file in std::fs::read_to_string(&list).unwrap_or_default().split_terminator('\0') {
         if !tools::root().join(file).exists() && tree.join(file).exists() {
@@ -132,15 +132,14 @@ fn cargo_in<'a>(tree: &Path, command: &'a mut Command) -> &'a mut Command {
 
 /// Tests the mutants of an area. Returns those that no test noticed, without line numbers.
 fn survivors(tree: &Path, area: &Area, options: &[String]) -> Result<Vec<String>> {
-    let program = tools::cargo_plugin("cargo-mutants", CARGO_MUTANTS)?;
+    let program = cargo::plugin("cargo-mutants", CARGO_MUTANTS)?;
     // Without this, a test that already fails would seem to notice every mutant.
-    let mut baseline = tools::cargo();
-    baseline.args(["test", "--package", area.package, area.target, "--"]).args(area.filters);
-    tools::run(cargo_in(tree, &mut baseline))?;
+    let mut baseline = cargo::command(["test", "--package", area.package, area.target]);
+    shell::run(cargo_in(tree, baseline.arg("--").args(area.filters)))?;
 
     let output = tree.with_file_name(area.name);
     std::fs::create_dir_all(&output)?;
-    let mut command = tools::like_cargo(program);
+    let mut command = cargo::like_cargo(program);
     cargo_in(tree, &mut command).args(["mutants", "--workspace"]).args(options);
     command.args(area.files.iter().flat_map(|files| ["--file", files]));
     command.args(["--in-place", "--baseline=skip", "--timeout=120"]);

@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::{clients, kubernetes, runner, tools};
+use crate::{cargo, clients, kubernetes, runner, tools};
 
 /// Programs of the stage.
 pub const NEEDS: Needs = Needs {
@@ -25,8 +25,8 @@ pub fn run(log: &Log, group: Option<&str>) -> Result<()> {
     let etcd = kubernetes::component("etcd")?;
     let api_server = kubernetes::component("kube-apiserver")?;
     let store = clients::program("versitygw")?;
-    log.run(tools::build_agent().args(["--bin=consul-operator", "--bin=kubectl-consul"]))?;
-    let mut command = tools::test_programs(&["operator"]);
+    cargo::build([cargo::OPERATOR, cargo::PLUGIN])?;
+    let mut command = cargo::suite("operator")?;
     command.env("CONCORD_OPERATOR", tools::target_dir().join("debug/consul-operator"));
     command.env("CONCORD_PLUGIN", tools::target_dir().join("debug/kubectl-consul"));
     command

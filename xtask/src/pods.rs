@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use clap::value_parser;
 use serde_json::json;
 
-use crate::{debian, kubernetes, tools};
+use crate::{cargo, debian, kubernetes, tools};
 
 /// Debian packages that the benchmark needs, by program.
 const PROGRAMS: &[(&str, &str)] =
@@ -60,9 +60,8 @@ pub fn run_command(options: &Options) -> Result<()> {
         if let Some(dir) = &options.programs {
             return Ok(std::path::absolute(dir.join(name))?);
         }
-        let built = tools::cargo().args(["build", "--profile", profile, "--bin", name]).status()?;
-        ensure!(built.success(), "cannot build {name}");
-        Ok(tools::target_dir().join(profile).join(name))
+        cargo::compile(&mut cargo::command(["build", "--profile", profile, "--bin", name]))?;
+        anyhow::Ok(tools::target_dir().join(profile).join(name))
     };
     let logs = tools::target_dir().join("pods");
     std::fs::create_dir_all(&logs)?;
@@ -71,7 +70,8 @@ pub fn run_command(options: &Options) -> Result<()> {
         "local_pods": options.local_pods, "changes": options.changes, "logs": logs,
         "server_memory": options.server_memory, "agent_memory": options.agent_memory,
     });
-    let status = tools::test_programs(&["operator"])
+    let status = cargo::test()
+        .arg("--test=operator")
         .env("CONCORD_BIN", program("consul", "release")?)
         .env("CONCORD_OPERATOR", program("consul-operator", "small")?)
         .env("CONCORD_ETCD", kubernetes::component("etcd")?)

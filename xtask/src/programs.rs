@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::stage::{self, Log};
-use crate::{conda, debian, go, mesh, tools};
+use crate::{cargo, conda, debian, go, mesh, tools};
 
 /// Name of the cache directory, which contains the versions.
 const DIR: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.13.0-go-kit-0.13.0";
@@ -19,6 +19,7 @@ const DIR: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.
 const PACKAGES: &[(&str, &str)] = &[
     ("javac", "default-jdk-headless"),
     ("mvn", "maven"),
+    ("ip", "iproute2"),
     ("iptables", "iptables"),
     ("curl", "curl"),
     ("dig", "bind9-dnsutils"),
@@ -69,8 +70,7 @@ fn run(log: &Log) -> Result<()> {
         conda::download(CONDA_PACKAGES, CONDA_FILES, &downloaded)?;
     }
     let envoy = mesh::envoy(log).context("fetching Envoy")?;
-    log.run(&mut tools::build_agent())?;
-    let mut command = tools::test_programs(&["programs"]);
+    let mut command = cargo::suite("programs")?;
     command
         .env("CONCORD_PROGRAMS", &dir)
         .env("CONCORD_DOWNLOADS", downloaded)

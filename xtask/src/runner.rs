@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use crate::{debian, tools};
+use crate::{cargo, debian, shell};
 
 /// Environment variable that selects tests: parts of their names, separated by commas.
 const FILTER: &str = "TEST_FILTER";
@@ -23,12 +23,20 @@ fn list_in(variable: &str) -> Vec<String> {
     words.split(',').filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
-/// Returns a command that runs the tests of Cargo's `targets`, such as `--test=cluster`, with
-/// `at_once` concurrent tests. Further arguments go to the test program.
-pub fn tests(targets: &str, at_once: usize) -> Result<Command> {
-    let mut command = tools::test_programs(&[]);
-    command.args([targets, "--", "--show-output", &format!("--test-threads={at_once}")]);
-    command.args(filter()).env("PATH", debian::search_path()?);
+/// Builds a test program of the `tests` crate. Returns a command that runs it with `at_once`
+/// concurrent tests. Further arguments go to the test program.
+pub fn tests(program: &str, at_once: usize) -> Result<Command> {
+    with_options(cargo::suite(program)?, at_once)
+}
+
+/// Adds the options of libtest to a `cargo test` command.
+pub fn with_options(mut command: Command, at_once: usize) -> Result<Command> {
+    // libtest only reports the time of each test with an unstable option, which this variable
+    // permits. The runner keeps it away from the compiler, which would build some crates again.
+    command.arg(r#"--config=target."cfg(all())".runner=["env", "RUSTC_BOOTSTRAP=1"]"#);
+    command.args(["--", "-Zunstable-options", "--report-time", "--show-output"]);
+    command.arg(format!("--test-threads={at_once}")).args(filter());
+    command.env("PATH", debian::search_path()?);
     Ok(command)
 }
 
@@ -37,26 +45,20 @@ pub fn selection(group: Option<&str>) -> Vec<String> {
     group.map(|name| format!("--group={name}")).into_iter().chain(filter()).collect()
 }
 
-/// Calls `run` for each group of a test program, or for the groups in [`GROUPS`]. With only a
-/// [`FILTER`], it calls `run` once without a group.
+/// Returns the groups of a test program, or those in [`GROUPS`]. With only a [`FILTER`], it
+/// returns none, because the selected tests can belong to several groups.
 ///
 /// # Errors
-/// Returns the errors of all failed groups, after the others have run too.
-pub fn for_each_group(program: &str, run: impl Fn(Option<&str>) -> Result<()>) -> Result<()> {
-    let mut wanted = list_in(GROUPS);
+/// Fails when the test program cannot be built, or a group is unknown.
+pub fn groups(program: &str) -> Result<Vec<String>> {
+    let wanted = list_in(GROUPS);
     if wanted.is_empty() && !filter().is_empty() {
-        return run(None);
+        return Ok(Vec::new());
     }
-    let listed = tools::run(tools::test_programs(&[program]).args(["--", "--list-groups"]))?;
+    let listed = shell::run(cargo::suite(program)?.args(["--", "--list-groups"]))?;
     let known: Vec<String> = listed.lines().map(str::to_owned).collect();
     for name in &wanted {
         ensure!(known.contains(name), "{program} has no group {name:?}; use {}", known.join(", "));
     }
-    if wanted.is_empty() {
-        wanted = known;
-    }
-    let failure = |name: &String| run(Some(name)).err().map(|it| format!("group {name}: {it:#}"));
-    let failures: Vec<String> = wanted.iter().filter_map(failure).collect();
-    ensure!(failures.is_empty(), "{}", failures.join("\n"));
-    Ok(())
+    Ok(if wanted.is_empty() { known } else { wanted })
 }

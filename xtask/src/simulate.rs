@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{parallel, tools};
+use crate::{cargo, parallel};
 
 /// The test that runs one seed.
 const TEST: &str = "simulation::run::one_seed";
@@ -79,9 +79,8 @@ pub fn run_command(plan: &Plan) -> Result<()> {
 
 /// Builds the agent's test program and returns its path.
 fn build() -> Result<PathBuf> {
-    let mut command = tools::cargo();
-    command.args(["test", "--profile", "simulation", "--package", "agent", "--lib", "--no-run"]);
-    tools::test_program(&mut command, "agent")
+    let mut command = cargo::command(["test", "--profile=simulation", "--package=agent", "--lib"]);
+    cargo::test_program(&mut command, "agent")
 }
 
 fn simulate(program: &Path, plan: &Plan, show: impl Fn(&str) + Sync) -> Result<Sum> {

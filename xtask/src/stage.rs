@@ -9,6 +9,8 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail};
 
+use crate::progress;
+
 /// Maximum number of log lines that are printed after a failure.
 const PRINTED_LINES: usize = 200;
 /// Maximum length of an error in the list of failed tests, in characters.
@@ -26,10 +28,17 @@ pub struct Count {
 }
 
 /// Result of a stage.
+#[derive(Default)]
 pub struct Outcome {
-    pub name: &'static str,
+    pub name: String,
     pub is_ok: bool,
+    /// True if an earlier run has produced this result.
+    pub is_earlier: bool,
     pub count: Count,
+    /// Duration of the stage, in seconds.
+    pub seconds: f64,
+    /// Name of each test, with its duration in seconds.
+    pub test_times: Vec<(String, f64)>,
     /// Part of the log with the failures, followed by the error. Empty after a success.
     failure: String,
     /// Names of the failed tests, each with the beginning of its error.
@@ -37,6 +46,29 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// Returns the outcome of a stage that has passed in an earlier run.
+    pub fn of_earlier_run(name: &str, count: Count, seconds: f64) -> Self {
+        Self {
+            name: name.to_owned(),
+            is_ok: true,
+            is_earlier: true,
+            count,
+            seconds,
+            ..Self::default()
+        }
+    }
+
+    /// Prints the result and the duration in one line.
+    pub fn print_line(&self) {
+        let Self { name, seconds, count: Count { passed, failed }, .. } = self;
+        let result = if self.is_ok { "ok" } else { "FAIL" };
+        print!("{result:<5} {name:<24} {seconds:7.1} s");
+        if passed + failed > 0 {
+            print!("  {passed} passed, {failed} failed");
+        }
+        println!("{}", if self.is_earlier { "  (earlier run)" } else { "" });
+    }
+
     /// Prints the reason if the stage failed.
     pub fn print_failure(&self) {
         if !self.is_ok {
@@ -63,7 +95,7 @@ impl Log {
     pub fn create(stage: &str) -> Result<Self> {
         let dir = crate::tools::target_dir().join("xtask");
         std::fs::create_dir_all(&dir)?;
-        let path = dir.join(format!("{stage}.log"));
+        let path = dir.join(format!("{}.log", stage.replace('/', "-")));
         File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(Self { path })
     }
@@ -109,20 +141,18 @@ fn count_retries(log: &str) -> (u64, u64) {
         .fold((0, 0), |(requests, sum), count| (requests + 1, sum + count))
 }
 
-/// Runs a stage and prints its result.
-pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<Outcome> {
+/// Runs a stage and prints its progress and its result.
+pub fn run(name: &str, body: impl FnOnce(&Log) -> Result<()>) -> Result<Outcome> {
     let started = Instant::now();
     let log = Log::create(name)?;
-    let result = body(&log);
+    let status = || match test_times(&log.text()).len() {
+        0 => None,
+        finished => Some(format!("{finished} tests finished")),
+    };
+    let result = progress::report_while(name, status, || body(&log));
     let seconds = started.elapsed().as_secs_f64();
     let text = log.text();
-    let count = count_tests(&text);
-    let note = if count.passed + count.failed > 0 {
-        format!("  {} passed, {} failed", count.passed, count.failed)
-    } else {
-        String::new()
-    };
-    let _output = crate::progress::lock_output();
+    let _output = progress::lock_output();
     let lines = text.lines().map(str::trim_start);
     for line in lines.filter(|line| PRINTED_NOTES.iter().any(|prefix| line.starts_with(prefix))) {
         println!("    {line}");
@@ -132,18 +162,25 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
             "    retried after elections or lost servers: {requests} requests, {retries} retries"
         );
     }
-    let is_ok = result.is_ok();
-    println!("{:<5} {name:<14} {seconds:7.1} s{note}", if is_ok { "ok" } else { "FAIL" });
-    let failure = result.err().map(|error| {
+    let outcome = Outcome {
+        name: name.to_owned(),
+        is_ok: result.is_ok(),
+        is_earlier: false,
+        count: count_tests(&text),
+        seconds,
+        test_times: test_times(&text),
+        failed_tests: if result.is_ok() { Vec::new() } else { failed_tests(&text) },
+        failure: result.err().map(|it| format!("{}\n{it:#}", excerpt(&text))).unwrap_or_default(),
+    };
+    outcome.print_line();
+    if !outcome.is_ok && !text.is_empty() {
         println!("      whole log: {}", log.path.display());
-        format!("{}\n{error:#}", excerpt(&text))
-    });
-    let failed_tests = if is_ok { Vec::new() } else { failed_tests(&text) };
-    Ok(Outcome { name, is_ok, count, failure: failure.unwrap_or_default(), failed_tests })
+    }
+    Ok(outcome)
 }
 
 /// Runs a stage as a separate command.
-pub fn run_alone(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<()> {
+pub fn run_alone(name: &str, body: impl FnOnce(&Log) -> Result<()>) -> Result<()> {
     let outcome = run(name, body)?;
     outcome.print_failure();
     if outcome.is_ok { Ok(()) } else { bail!("{name} failed") }
@@ -156,7 +193,7 @@ fn excerpt(log: &str) -> String {
     let concerns_failure = |line: &&str| {
         let ends_successes = *line == "failures:" || line.starts_with("test result: ");
         is_success = *line == "successes:" || is_success && !ends_successes;
-        !is_success && !line.ends_with(" ... ok")
+        !is_success && !line.ends_with(" ... ok") && !line.contains(" ... ok <")
     };
     let lines: Vec<&str> = log.lines().filter(concerns_failure).collect();
     let lines = without_passed_programs(&lines);
@@ -196,6 +233,33 @@ fn failed_tests(log: &str) -> Vec<String> {
     lists.flat_map(|list| list.split("\n---- ").skip(1)).filter_map(describe).collect()
 }
 
+/// Returns the name of each finished test in a log, with its duration in seconds. It reads the
+/// formats of libtest, Go and Node.js.
+fn test_times(log: &str) -> Vec<(String, f64)> {
+    let (mut times, mut running) = (Vec::new(), None);
+    for line in log.lines() {
+        // A test that does not capture its output prints it between its name and its time.
+        if let Some((name, _)) = line.strip_prefix("test ").and_then(|it| it.split_once(" ... ")) {
+            running = Some(name.trim_end());
+        }
+        let number = |start: char, end: &str| {
+            let (before, rest) = line.rsplit_once(start)?;
+            Some((before.trim_end(), rest.split_once(end)?.0.parse::<f64>().ok()?))
+        };
+        let rust = number('<', "s>").and_then(|(_, seconds)| Some((running.take()?, seconds)));
+        let go = || {
+            let (before, seconds) = number('(', "s)")?;
+            Some((before.strip_prefix("--- ")?.split_once(": ")?.1, seconds))
+        };
+        let node = || {
+            let (before, millis) = number('(', "ms)")?;
+            Some((before.trim_start().strip_prefix(['✔', '✖'])?.trim_start(), millis / 1000.0))
+        };
+        times.extend(rust.or_else(go).or_else(node).map(|(name, time)| (name.to_owned(), time)));
+    }
+    times
+}
+
 /// Adds up the summary lines of libtest and Node.js.
 fn count_tests(log: &str) -> Count {
     let mut count = Count::default();
@@ -227,6 +291,18 @@ mod tests {
     fn failed_tests_are_listed_with_their_errors() {
         let log = "test a ... FAILED\n\nfailures:\n\n---- a ----\nno leader:\n  timeout\n\n---- b ----\nlost\n";
         assert_eq!(failed_tests(log), ["a: no leader: timeout", "b: lost"]);
+    }
+
+    #[test]
+    fn the_times_of_all_test_runners_are_read() {
+        let log = "test a::b ... ok <0.500s>\ntest c ... ignored\ntest d    ... output\n<7.000s> ok\n\
+                   noise <9s>\n--- PASS: TestE (1.25s)\n    --- PASS: TestE/part (1.00s)\n\
+                   ✔ shows (all) keys (250ms)\ntest f ... FAILED <2.000s>\n";
+        let times = test_times(log);
+        let times = Vec::from_iter(times.iter().map(|(name, seconds)| (name.as_str(), *seconds)));
+        let all =
+            [("a::b", 0.5), ("d", 7.0), ("TestE", 1.25), ("shows (all) keys", 0.25), ("f", 2.0)];
+        assert_eq!(times, all);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use anyhow::Result;
 use crate::debian::Server;
 use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::{kubernetes, runner, tools};
+use crate::{kubernetes, runner};
 
 /// Unbound, which the benchmarks also use.
 pub const UNBOUND: Server =
@@ -28,6 +28,5 @@ pub const NEEDS: Needs = Needs {
 /// Fails when a program is not available or a test fails.
 pub fn run(log: &Log) -> Result<()> {
     let coredns = kubernetes::component("coredns")?;
-    log.run(&mut tools::build_agent())?;
-    log.run(runner::tests("--test=resolvers", 2)?.env("CONCORD_COREDNS", coredns))
+    log.run(runner::tests("resolvers", 2)?.env("CONCORD_COREDNS", coredns))
 }

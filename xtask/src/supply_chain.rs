@@ -10,7 +10,7 @@ use crate::fetch::Needs;
 use crate::progress::step;
 use crate::shell::{command, run};
 use crate::stage::Log;
-use crate::{conda, tools};
+use crate::{cargo, conda, tools};
 
 const CARGO_DENY: &str = "0.19.0";
 const CARGO_CYCLONEDX: &str = "0.5.10";
@@ -42,11 +42,11 @@ pub fn audit() -> Result<()> {
 /// Returns the path of `cargo-deny`, which is built if it cannot be downloaded.
 fn cargo_deny() -> Result<PathBuf> {
     conda::program("cargo-deny", &format!("cargo-deny={CARGO_DENY}"))
-        .or_else(|_| tools::cargo_plugin("cargo-deny", CARGO_DENY))
+        .or_else(|_| cargo::plugin("cargo-deny", CARGO_DENY))
 }
 
 fn deny_check() -> Result<Command> {
-    let mut command = tools::like_cargo(cargo_deny()?);
+    let mut command = cargo::like_cargo(cargo_deny()?);
     command.args(["--locked", "check"]);
     Ok(command)
 }
@@ -63,7 +63,7 @@ pub fn write_bills() -> Result<()> {
 /// no local paths, and its time is `time`, in seconds since 1970.
 pub fn write_bills_into(dir: &Path, time: &str) -> Result<()> {
     const STEM: &str = "generated.cdx";
-    let mut cyclonedx = tools::like_cargo(tools::cargo_plugin("cargo-cyclonedx", CARGO_CYCLONEDX)?);
+    let mut cyclonedx = cargo::like_cargo(cargo::plugin("cargo-cyclonedx", CARGO_CYCLONEDX)?);
     cyclonedx.args(["cyclonedx", "--format=json", "--spec-version=1.5"]);
     cyclonedx.args(["--target=x86_64-unknown-linux-gnu", "--override-filename", STEM]);
     run(cyclonedx.env("SOURCE_DATE_EPOCH", time))?;

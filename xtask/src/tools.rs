@@ -1,16 +1,13 @@
-//! Paths, child processes and commands of Cargo.
+//! Paths, and facts about this machine.
 
-use std::ffi::OsStr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
-/// Features of all builds of the tests. With different ones, Cargo would build the `tests` crate
-/// again.
-pub const TEST_FEATURES: &str =
-    "--features=tests/clients,tests/kubernetes,tests/mesh,tests/operator,tests/programs";
+use crate::cargo;
+use crate::shell::run;
 
 /// Returns the root directory of the source tree; the working directory if Cargo did not start this
 /// program.
@@ -39,98 +36,11 @@ pub fn cache() -> Result<PathBuf> {
     Ok(dir.canonicalize()?)
 }
 
-/// Returns a command for the Cargo that started this program.
-pub fn cargo() -> Command {
-    like_cargo(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-}
-
-/// Returns a command for Cargo or one of its plug-ins.
-///
-/// It removes Cargo's environment variables about this package. Some build scripts depend on them
-/// and would run again whenever Cargo is called directly.
-pub fn like_cargo(program: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new(program);
-    for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(|name| {
-            name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
-        }) {
-            command.env_remove(name);
-        }
-    }
-    command.current_dir(root());
-    command
-}
-
-/// Returns the path of a Cargo plug-in, which is built if it is not in the cache.
-pub fn cargo_plugin(name: &str, version: &str) -> Result<PathBuf> {
-    let dir = cache()?.join("bin").join(format!("{name}-{version}"));
-    let program = dir.join("bin").join(name);
-    if !program.is_file() {
-        println!("    fetching {name} {version}");
-        // The plug-ins only start Cargo, so they need no optimization.
-        run(cargo()
-            .args(["install", name, "--debug", "--locked", "--version", version, "--root"])
-            .arg(&dir))?;
-    }
-    Ok(program)
-}
-
-/// Returns a Cargo command that builds the agent for tests: `target/debug/consul`.
-///
-/// It selects the whole workspace, like all builds of the tests. Otherwise, Cargo would select
-/// fewer features for the dependencies and build them and the agent a second time.
-pub fn build_agent() -> Command {
-    let mut command = cargo();
-    command.args(["build", "--workspace", "--bin", "consul"]);
-    command
-}
-
-/// Returns the path of the program that [`build_agent`] builds.
-pub fn agent() -> PathBuf {
-    target_dir().join("debug/consul")
-}
-
-/// Returns a Cargo command that runs test programs of the `tests` crate. It selects the whole
-/// workspace for the same reason as [`build_agent`].
-pub fn test_programs(names: &[&str]) -> Command {
-    let mut command = cargo();
-    // The shell may have the token and the TLS settings of the developer's own cluster.
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("CONSUL_") {
-            command.env_remove(name);
-        }
-    }
-    command.env("CONCORD_BIN", agent());
-    command.args(["test", "--workspace", "--no-fail-fast", TEST_FEATURES]);
-    for name in names {
-        command.args(["--test", name]);
-    }
-    command
-}
-
-/// Builds a test program with a command that contains `--no-run`. Returns its path.
-pub fn test_program(command: &mut Command, name: &str) -> Result<PathBuf> {
-    let output =
-        command.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit()).output();
-    let output = output.context("cannot start cargo")?;
-    if !output.status.success() {
-        bail!("the test program {name} does not build");
-    }
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let messages =
-        text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
-    let programs = messages
-        .filter(|message| message["target"]["name"] == name && message["profile"]["test"] == true);
-    let path = programs
-        .filter_map(|message| message["executable"].as_str().map(PathBuf::from))
-        .next_back();
-    path.with_context(|| format!("cargo built no test program {name}"))
-}
-
 /// Returns Cargo's target directory, which its configuration or the environment can move.
 pub fn target_dir() -> PathBuf {
     static DIR: std::sync::LazyLock<Option<PathBuf>> = std::sync::LazyLock::new(|| {
-        let text = run(cargo().args(["metadata", "--no-deps", "--format-version=1"])).ok()?;
+        let text =
+            run(&mut cargo::command(["metadata", "--no-deps", "--format-version=1"])).ok()?;
         let metadata: serde_json::Value = serde_json::from_str(&text).ok()?;
         metadata["target_directory"].as_str().map(PathBuf::from)
     });
@@ -160,25 +70,6 @@ pub fn source_files(extension: &str) -> Result<Vec<String>> {
     }
     files.sort();
     Ok(files)
-}
-
-/// Runs a command and returns its stdout. If it fails, the error contains its stderr.
-pub fn run(command: &mut Command) -> Result<String> {
-    let rendered = format!("{command:?}");
-    let output = command
-        .stdin(Stdio::null())
-        .output()
-        .with_context(|| format!("cannot start {rendered}"))?;
-    if !output.status.success() {
-        let text = String::from_utf8_lossy(&output.stderr);
-        bail!(
-            "{rendered} failed with {}:\n{}{}",
-            output.status,
-            String::from_utf8_lossy(&output.stdout),
-            text
-        );
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Reports whether a program exists, as an absolute path or in `PATH`.

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::{debian, tools};
+use crate::{cargo, debian, tools};
 
 /// Debian packages that the stage needs, by program.
 const PROGRAMS: &[(&str, &str)] = &[
@@ -50,10 +50,10 @@ pub fn stage(log: &Log) -> Result<()> {
     check_types(log, &work)?;
     log.run(node(&work, "build.mjs").arg("dist"))?;
     compare(&work.join("dist"), &source().join("dist"))?;
-    log.run(&mut tools::build_agent())?;
+    cargo::build([cargo::AGENT])?;
     let mut test = Command::new("node");
     test.current_dir(&work)
-        .env("CONCORD_BIN", tools::agent())
+        .env("CONCORD_BIN", cargo::agent())
         .args(["--test", "--test-reporter=spec"]);
     log.run(test.args(tests(&work)?))
 }
@@ -68,12 +68,12 @@ pub fn build() -> Result<()> {
     let work = prepare(&log)?;
     check_types(&log, &work)?;
     log.run(node(&work, "build.mjs").arg(source().join("dist")))?;
-    log.run(&mut tools::build_agent())?;
+    cargo::build([cargo::AGENT])?;
     debian::install(FONT)?;
     let screenshots = tools::root().join("docs/ui");
     std::fs::create_dir_all(&screenshots)?;
     let mut test = Command::new("node");
-    test.current_dir(&work).env("CONCORD_BIN", tools::agent()).env("SCREENSHOTS", &screenshots);
+    test.current_dir(&work).env("CONCORD_BIN", cargo::agent()).env("SCREENSHOTS", &screenshots);
     log.run(test.args(["--test", "--test-reporter=spec"]).args(tests(&work)?))?;
     println!("the web UI is in ui/dist, the screenshots in docs/ui");
     Ok(())

@@ -18,9 +18,6 @@ use crate::{debian, kind, local, parallel, tools};
 /// delays.
 const DNS_MAX: Duration = Duration::from_secs(180);
 
-/// Program that builds the image for kind.
-const BUILDAH: &[debian::Tool] = &[("buildah", "buildah")];
-
 /// Target of the installation: the test cluster on this machine, a cluster of kind, or an existing
 /// cluster of the user.
 enum Target {
@@ -64,7 +61,7 @@ pub fn run_command(options: &Options) -> Result<()> {
     }
     let target = if let Some(target) = given(options)? {
         target
-    } else if !options.no_kind && kind::is_available() && debian::can_install(BUILDAH) {
+    } else if !options.no_kind && kind::is_available() && debian::can_install(images::BUILDAH) {
         start_kind(is_release)?
     } else if let Err(reason) = kubernetes::check_machine() {
         println!("Starting local processes instead of Kubernetes: {reason}.");
@@ -137,7 +134,7 @@ fn start_own(is_release: bool) -> Result<Target> {
 
 /// Creates a cluster with kind and builds the image at the same time.
 fn start_kind(is_release: bool) -> Result<Target> {
-    debian::install(BUILDAH)?;
+    debian::install(images::BUILDAH)?;
     let (built, kubeconfig) = parallel::join(|| build_image(is_release), kind::up);
     let (kubeconfig, (archive, image)) = (kubeconfig?, built?);
     step("load the image on every node", || kind::load_image(&archive, &image::name(), &image))?;

@@ -4,7 +4,7 @@
 //! store.
 //!
 //! `cargo xtask test clients` fetches and builds the programs and sets their directory in
-//! `CONCORD_CLIENTS`; `haproxy` and `java` must be in `PATH`.
+//! `CONCORD_CLIENTS`, and Prometheus in `CONCORD_PROMETHEUS`; `haproxy` and `java` must be in `PATH`.
 
 mod s3;
 
@@ -84,11 +84,9 @@ fn prometheus_discovers_a_service() {
     );
     fs::write(dir.path().join("prometheus.yml"), config).expect("a file");
     let log = dir.path().join("log");
-    let mut command = Command::new(programs().join("prometheus"));
-    command
-        .current_dir(dir.path())
-        .arg("--config.file=prometheus.yml")
-        .arg("--storage.tsdb.path=data");
+    let program = std::env::var_os("CONCORD_PROMETHEUS").expect("run `cargo xtask test clients`");
+    let mut command = Command::new(program);
+    command.current_dir(dir.path()).args(tests::PROMETHEUS_FILES);
     let _prometheus = Running::start(command.arg(format!("--web.listen-address={own}")), &log);
     let sees = |wanted: Option<&str>| {
         eventually(&format!("Prometheus sees {wanted:?}"), TIMEOUT, || {

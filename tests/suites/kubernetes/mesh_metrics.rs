@@ -68,6 +68,7 @@ pub fn one_setting(environment: &Environment) -> Result<()> {
     )?;
     let mut prometheus = on_node(environment)
         .args([&environment.prometheus, &format!("--web.listen-address={address}")])
+        .args(tests::PROMETHEUS_FILES)
         .current_dir(&dir)
         .stderr(Stdio::null())
         .spawn()?;

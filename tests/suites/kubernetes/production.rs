@@ -232,6 +232,7 @@ fn is_scraped(environment: &Environment) -> Result<()> {
     )?;
     let mut prometheus = on_node(environment)
         .args([&environment.prometheus, &format!("--web.listen-address={ADDRESS}")])
+        .args(tests::PROMETHEUS_FILES)
         .current_dir(&dir)
         .stderr(Stdio::null())
         .spawn()?;

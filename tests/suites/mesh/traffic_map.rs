@@ -34,7 +34,9 @@ fn prometheus(address: LoopbackAddress, agent: &Agent, dir: &Path) -> Prometheus
         .expect("a file");
     let program = std::env::var("CONCORD_PROMETHEUS").expect("run `cargo xtask test mesh`");
     let listen = format!("--web.listen-address={}", address.port(9090));
-    let child = Command::new(program).arg(listen).current_dir(dir).stderr(Stdio::null()).spawn();
+    let mut command = Command::new(program);
+    command.arg(listen).args(tests::PROMETHEUS_FILES);
+    let child = command.current_dir(dir).stderr(Stdio::null()).spawn();
     let running = Prometheus(child.expect("Prometheus starts"));
     eventually("all proxies are scraped", TIMEOUT, || {
         let text =

@@ -166,8 +166,14 @@ fn find(name: &str) -> (&'static Group, &'static str, Minutes) {
         .unwrap_or_else(|| panic!("{name} is not a component"))
 }
 
-/// Returns the path of a component in the cache.
-pub fn program(cache: &Path, name: &str) -> PathBuf {
+/// Reports whether a component can be used without a download or a build.
+pub fn is_cached(cache: &Path, name: &str) -> bool {
+    program(cache, name).exists()
+}
+
+/// Returns the path of a component in the cache. A download changes it, so other modules only get
+/// the path from [`ensure`].
+fn program(cache: &Path, name: &str) -> PathBuf {
     let downloaded = Packaged::of(name).map(|it| it.dir(cache).join(name));
     let built = || cache.join("bin").join(find(name).0.version).join(name);
     downloaded.filter(|path| path.exists()).unwrap_or_else(built)
@@ -177,7 +183,7 @@ pub fn program(cache: &Path, name: &str) -> PathBuf {
 /// is needed and not cached.
 pub fn of_cluster(layout: &Layout, name: &str) -> Result<PathBuf> {
     if !layout.is_adverse || !OLDEST.programs.contains(&name) {
-        return Ok(program(&layout.cache, name));
+        return ensure(&layout.cache, name);
     }
     let path = OLDEST.dir(&layout.cache).join(name);
     if !path.exists() {
@@ -200,7 +206,7 @@ pub fn build_all(cache: &Path) -> Result<()> {
 /// # Errors
 /// Fails when the component cannot be built.
 pub fn ensure(cache: &Path, name: &str) -> Result<PathBuf> {
-    if !program(cache, name).exists()
+    if !is_cached(cache, name)
         && let Some(packaged) = Packaged::of(name)
         && let Err(error) =
             step(&format!("download {}", packaged.version), || packaged.download(cache, name))

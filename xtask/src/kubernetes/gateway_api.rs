@@ -77,7 +77,7 @@ fn load_echo_server(cluster: &Cluster, image: &str) -> Result<()> {
 /// Runs `cargo xtask gateway-bench`.
 pub fn benchmark() -> Result<()> {
     stage::run_alone("gateway-bench", |log| {
-        let image = image::build_for_measurements(log)?;
+        let image = image::build_for_measurements()?;
         on_new_cluster(|cluster| {
             install(cluster)?;
             test(cluster, log, &image, &[&SETUP[..], &["a_new_route_among_many"]].concat())
@@ -94,7 +94,7 @@ pub fn conformance(options: &Options) -> Result<()> {
                 go::build_tests(&tools::root().join(PINS), SUITE_MODULE, &program)
             })?;
         }
-        let image = step("programs and their image", || image::build_for_tests(log))?;
+        let image = step("programs and their image", image::build_for_tests)?;
         on_new_cluster(|cluster| {
             step("definitions and images of the suite", || {
                 install(cluster)?;

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
-use super::components::program;
+use super::components;
+use crate::debian;
 use crate::progress::step;
 use crate::shell::{command, run};
 
@@ -17,6 +18,9 @@ pub const PAUSE: &str = "concord-test/pause:1";
 pub const COREDNS: &str = "concord-test/coredns:v1.15.0";
 /// Image with a shell, for helper and test pods.
 pub const BUSYBOX: &str = "concord-test/busybox:1";
+
+/// Program that builds the images.
+pub const BUILDAH: &[debian::Tool] = &[("buildah", "buildah")];
 
 /// Returns the path of the archive of one of the images above.
 pub fn archive(cache: &Path, image: &str) -> PathBuf {
@@ -42,7 +46,13 @@ pub fn build_all(cache: &Path) -> Result<()> {
 
 fn build(cache: &Path, image: &str, target: &Path) -> Result<()> {
     let last_line = match image {
-        COREDNS => return image_from_static_program(&program(cache, "coredns"), image, target),
+        COREDNS => {
+            return image_from_static_program(
+                &components::ensure(cache, "coredns")?,
+                image,
+                target,
+            );
+        }
         PAUSE => r#"ENTRYPOINT ["/bin/busybox", "sleep", "2147483647"]"#,
         _ => r#"CMD ["sh"]"#,
     };
@@ -127,6 +137,7 @@ fn copy_into(root: &Path, file: &Path, destination: &Path) -> Result<()> {
 
 /// Builds the Dockerfile in `context` with buildah and writes a Docker archive.
 pub fn build_image(context: &Path, image: &str, target: &Path) -> Result<()> {
+    debian::install(BUILDAH)?;
     let dir = target.parent().context("an archive has a folder")?;
     std::fs::create_dir_all(dir)?;
     // Fixed timestamps make the image reproducible.

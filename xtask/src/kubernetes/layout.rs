@@ -194,11 +194,6 @@ impl Layout {
         self.run.join("kubectl")
     }
 
-    /// Returns the path of a script that runs Helm inside the cluster's network.
-    pub fn helm(&self) -> PathBuf {
-        self.run.join("helm")
-    }
-
     /// Returns the directory with the output and the process IDs of all components.
     pub fn log(&self) -> PathBuf {
         self.run.join("log")

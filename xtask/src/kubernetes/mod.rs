@@ -22,7 +22,7 @@ pub mod stage;
 mod stop;
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -73,7 +73,7 @@ impl Cluster {
         }
         // The nodes have no resolver, because nothing outside the cluster is reachable.
         std::fs::write(layout.run.join("resolv.conf"), "nameserver 127.0.0.1\n")?;
-        self.write_scripts()?;
+        self.write_script("kubectl", &layout.kubectl())?;
         step("network and mount namespaces", || {
             network::create(layout)?;
             mounts::create(layout)
@@ -133,22 +133,27 @@ impl Cluster {
         for_each_node(self, |node| nodes::tag(node, from, to))
     }
 
-    fn write_scripts(&self) -> Result<()> {
-        let first = self.first().namespace();
-        for (name, path) in [("kubectl", self.layout.kubectl()), ("helm", self.layout.helm())] {
-            let program = components::program(&self.layout.cache, name);
-            let script = format!(
-                "#!/bin/sh\n# {name} for the test cluster: its network exists only inside the nodes' namespaces.\n\
-                 export KUBECONFIG={} HELM_CACHE_HOME={run}/helm-cache HELM_CONFIG_HOME={run}/helm-config\n\
-                 exec nsenter --net=/run/netns/{first} -- {} \"$@\"\n",
-                self.layout.kubeconfig().display(),
-                program.display(),
-                run = self.layout.run.display(),
-            );
-            std::fs::write(&path, script)?;
-            std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755))?;
-        }
-        Ok(())
+    /// Returns the path of a script that runs Helm for this cluster. Fetches Helm if it is not
+    /// cached.
+    pub fn helm(&self) -> Result<PathBuf> {
+        let script = self.layout.run.join("helm");
+        self.write_script("helm", &script)?;
+        Ok(script)
+    }
+
+    /// Writes a script that runs a component in the cluster's network, with its kubeconfig.
+    fn write_script(&self, name: &str, path: &Path) -> Result<()> {
+        let script = format!(
+            "#!/bin/sh\n# {name} for the test cluster: its network exists only inside the nodes' namespaces.\n\
+             export KUBECONFIG={} HELM_CACHE_HOME={run}/helm-cache HELM_CONFIG_HOME={run}/helm-config\n\
+             exec nsenter --net=/run/netns/{} -- {} \"$@\"\n",
+            self.layout.kubeconfig().display(),
+            self.first().namespace(),
+            component(name)?.display(),
+            run = self.layout.run.display(),
+        );
+        std::fs::write(path, script)?;
+        Ok(std::fs::set_permissions(path, PermissionsExt::from_mode(0o755))?)
     }
 }
 
@@ -163,7 +168,7 @@ pub fn check_machine() -> Result<()> {
     ensure!(tools::is_root(), "Kubernetes nodes on this machine need root");
     ensure!(debian::can_install(packages::NEEDED), "Kubernetes nodes need packages from apt");
     ensure!(
-        tools::has_program("go") || components::program(&tools::cache()?, "coredns").exists(),
+        tools::has_program("go") || components::is_cached(&tools::cache()?, "coredns"),
         "building the DNS server of Kubernetes needs Go"
     );
     run(&mut command("unshare", ["--net", "--mount", "true"]))
@@ -202,7 +207,7 @@ fn for_each_node(cluster: &Cluster, work: impl Fn(&Node) -> Result<()> + Sync) -
 ///
 /// # Errors
 /// Fails when the component cannot be built.
-pub fn component(name: &str) -> Result<std::path::PathBuf> {
+pub fn component(name: &str) -> Result<PathBuf> {
     components::ensure(&tools::cache()?, name)
 }
 

@@ -10,7 +10,7 @@ use super::stage::lock;
 use super::{addons, images, network, stop};
 use crate::progress::{long_step, step};
 use crate::stage::{self, Log};
-use crate::{debian, go, image, mesh, tools};
+use crate::{cargo, debian, go, image, mesh, tools};
 
 /// Part that runs the official suite of the Multi-Cluster Services API.
 const CONFORMANCE: &str = "conformance";
@@ -47,8 +47,7 @@ impl Options {
 pub fn run_command(options: &Options) -> Result<()> {
     stage::run_alone("multi-cluster", |log| {
         if options.selects(ENVOY) {
-            log.run(&mut tools::build_agent())?;
-            let mut cargo = tools::test_programs(&["mesh"]);
+            let mut cargo = cargo::suite("mesh")?;
             cargo.env("CONCORD_ENVOY", mesh::envoy(log)?);
             log.run(cargo.args(["--", "--show-output", "failover_passes"]))?;
         }
@@ -65,8 +64,8 @@ fn on_kubernetes(options: &Options, log: &Log) -> Result<()> {
     debian::install(&[("dig", "bind9-dnsutils"), ("jq", "jq")])?;
     let build =
         if options.release { image::build_for_measurements } else { image::build_for_tests };
-    let archive = step("programs and their image", || build(log))?;
-    log.run(tools::build_agent().arg("--bin=kubectl-consul"))?;
+    let archive = step("programs and their image", build)?;
+    cargo::build([cargo::PLUGIN, "--test=multi-cluster"])?;
     let clusters = layouts.map(|layout| Cluster { layout });
     let started = start(&clusters);
     let keep = options.keep && started.is_ok();
@@ -95,7 +94,7 @@ fn start(clusters: &[Cluster; 2]) -> Result<()> {
 fn test(clusters: &[Cluster; 2], archive: &Path, options: &Options, log: &Log) -> Result<()> {
     // With another name for other programs, running pods are replaced.
     let name = image::name_of_contents(archive)?;
-    let mut cargo = tools::test_programs(&["multi-cluster"]);
+    let mut cargo = cargo::suite("multi-cluster")?;
     for cluster in clusters {
         cluster.load_image(archive)?;
         cluster.tag_image(&image::name(), &name)?;

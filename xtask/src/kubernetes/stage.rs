@@ -3,7 +3,6 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result};
 
@@ -12,7 +11,7 @@ use super::layout::{Layout, Purpose};
 use super::{component, components, gateway_api, images, packages, stop};
 use crate::fetch::Needs;
 use crate::stage::{self, Log};
-use crate::{clients, conda, debian, image, mesh, runner, tools};
+use crate::{cargo, clients, conda, debian, image, mesh, runner, tools};
 
 /// Image of Envoy.
 const ENVOY_IMAGE: &str = "concord-test/envoy:1";
@@ -58,11 +57,10 @@ const MIGRATION: &[&str] =
 /// Programs of the stage.
 pub const NEEDS: Needs = Needs {
     tools: packages::NEEDED,
-    servers: &[packages::CONTAINERD],
+    servers: &[packages::CONTAINERD, clients::PROMETHEUS],
     downloads: &[
         ("Kubernetes", |_| components::build_all(&tools::cache()?)),
         ("Helm", |_| component("helm").map(drop)),
-        ("Prometheus", |_| clients::program("prometheus").map(drop)),
         ("base images", |_| images::build_all(&tools::cache()?)),
         ("versitygw", |_| clients::program("versitygw").map(drop)),
         ("Envoy", |log| envoy_image(log).map(drop)),
@@ -73,7 +71,7 @@ pub const NEEDS: Needs = Needs {
 pub fn run(log: &Log, group: Option<&str>) -> Result<()> {
     let selected = runner::selection(group);
     let cases: Vec<&str> = selected.iter().map(String::as_str).collect();
-    let image = image::build_for_tests(log)?;
+    let image = image::build_for_tests()?;
     let mut layout = Layout::new(Purpose::Test)?;
     layout.is_adverse = group == Some(ADVERSE_GROUP);
     layout.has_default_timing |= group.is_some_and(|name| SECRETS_GROUPS.contains(&name));
@@ -112,12 +110,12 @@ pub fn compare(subject: Option<Comparison>) -> Result<()> {
     };
     stage::run_alone("compare", |log| {
         if cases == MESH {
-            let image = image::build_for_measurements(log)?;
+            let image = image::build_for_measurements()?;
             return on_new_cluster(|cluster| test(cluster, log, &image, MESH));
         }
         on_new_cluster(|cluster| {
             cluster.load_image(&oracle_image()?)?;
-            test(cluster, log, &image::build_for_tests(log)?, cases)
+            test(cluster, log, &image::build_for_tests()?, cases)
         })
     })
 }
@@ -125,7 +123,7 @@ pub fn compare(subject: Option<Comparison>) -> Result<()> {
 /// Runs `cargo xtask disasters`: failures that need a decision of a user, and the advice for them.
 pub fn disasters() -> Result<()> {
     stage::run_alone("disasters", |log| {
-        let image = image::build_for_tests(log)?;
+        let image = image::build_for_tests()?;
         on_new_cluster(|cluster| test(cluster, log, &image, &["disaster_of"]))
     })
 }
@@ -164,7 +162,7 @@ pub fn campaign(
     let words: Vec<&str> =
         flags.iter().flatten().map(String::as_str).chain(["campaign_of_changes"]).collect();
     stage::run_alone("campaign", |log| {
-        let image = image::build_for_tests(log)?;
+        let image = image::build_for_tests()?;
         on_new_cluster(|cluster| test(cluster, log, &image, &words))
     })
 }
@@ -194,20 +192,19 @@ pub(super) fn lock(layout: &Layout) -> Result<File> {
 
 /// Runs the named tests with an image of the programs, or all tests.
 pub(super) fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()> {
-    component("helm")?;
     cluster.load_image(image)?;
     cluster.load_image(&envoy_image(log)?)?;
-    log.run(tools::build_agent().arg("--bin=kubectl-consul"))?;
-    let mut cargo: Command = tools::test_programs(&["kubernetes"]);
+    cargo::build([cargo::PLUGIN])?;
+    let mut cargo = cargo::suite("kubernetes")?;
     cargo.env("CONCORD_KUBECTL", cluster.layout.kubectl());
-    cargo.env("CONCORD_HELM", cluster.layout.helm());
+    cargo.env("CONCORD_HELM", cluster.helm()?);
     cargo.env("CONCORD_KUBECONFIG", cluster.layout.kubeconfig());
     cargo.env("CONCORD_OPERATOR", tools::target_dir().join("debug/consul-operator"));
     cargo.env("CONCORD_PLUGIN", tools::target_dir().join("debug/kubectl-consul"));
     cargo.env("CONCORD_NODE_NAMESPACE", cluster.first().namespace());
     cargo.env("CONCORD_BRIDGE_NAMESPACE", cluster.layout.fabric());
     cargo.env("CONCORD_JOIN_FILE", cluster.layout.join_file());
-    cargo.env("CONCORD_PROMETHEUS", clients::program("prometheus")?);
+    cargo.env("CONCORD_PROMETHEUS", clients::PROMETHEUS.program("prometheus")?);
     cargo.env("CONCORD_S3", clients::program("versitygw")?);
     cargo.env("CONCORD_IMAGE", image::name());
     cargo.env("CONCORD_SHELL_IMAGE", images::BUSYBOX);

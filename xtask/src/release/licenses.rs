@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use crate::architecture::Architecture;
 use crate::shell::run;
-use crate::tools;
+use crate::{cargo, tools};
 
 /// Name of the file with the texts.
 pub(super) const FILE: &str = "THIRD-PARTY-LICENSES.txt";
@@ -95,12 +95,11 @@ pub(super) fn collect() -> Result<String> {
 /// Returns the third-party crates that the released programs contain on any architecture.
 fn linked_crates() -> Result<Vec<Package>> {
     let targets = |flag: &str| Architecture::ALL.map(|it| format!("{flag}={}", it.rust_target()));
-    let tree = run(tools::cargo()
-        .args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none"])
-        .args(["--package=agent", "--package=operator", "--package=kubectl-plugin"])
-        .args(targets("--target")))?;
-    let metadata = run(tools::cargo()
-        .args(["metadata", "--locked", "--format-version=1"])
+    let tree =
+        run(cargo::command(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none"])
+            .args(["--package=agent", "--package=operator", "--package=kubectl-plugin"])
+            .args(targets("--target")))?;
+    let metadata = run(cargo::command(["metadata", "--locked", "--format-version=1"])
         .args(targets("--filter-platform")))?;
     let mut packages = serde_json::from_str::<Metadata>(&metadata)?.packages;
     // The lines of the project's own crates end with their paths, so they do not match.

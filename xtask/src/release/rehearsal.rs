@@ -102,11 +102,10 @@ pub(super) fn base_image(images: &Images, architecture: Architecture) -> Result<
 pub(super) fn install(release: &Release, registry: &Registry) -> Result<()> {
     let chart = format!("{}/concord", publish::charts(&release.repository)?);
     try_installation(registry, &format!("helm install {chart}"), |cluster| {
-        run(command(cluster.layout.helm(), ["install", "concord", &chart, "--version", VERSION])
-            .args([
-                "--plain-http",
-                "--set=cluster.create=true,cluster.spec.dns.coreDNS.mode=Patch",
-            ]))
+        run(command(cluster.helm()?, ["install", "concord", &chart, "--version", VERSION]).args([
+            "--plain-http",
+            "--set=cluster.create=true,cluster.spec.dns.coreDNS.mode=Patch",
+        ]))
     })?;
     try_installation(registry, "kubectl apply", |cluster| {
         let apply =

@@ -1,13 +1,15 @@
 //! Rules for dependencies between the project's crates and for the dependencies of pure crates,
 //! checked with `cargo metadata`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::violation::Violation;
-use crate::tools;
+use crate::shell::run;
+use crate::{cargo, tools};
 
 /// Dependencies that the layers allow but the design does not: the crates, what they must not use
 /// outside of their tests, and the reason.
@@ -83,13 +85,7 @@ fn forbidden(name: &str, used: &str) -> Option<&'static str> {
 }
 
 pub(super) fn check() -> Result<Vec<Violation>> {
-    let text = tools::run(tools::cargo().args([
-        "metadata",
-        "--no-deps",
-        "--format-version",
-        "1",
-        "--offline",
-    ]))?;
+    let text = run(&mut cargo::command(["metadata", "--no-deps", "--format-version=1"]))?;
     let metadata: Value = serde_json::from_str(&text).context("cargo metadata")?;
     let packages = metadata["packages"].as_array().context("cargo metadata has no packages")?;
     let ours: Vec<&str> = packages.iter().filter_map(|package| package["name"].as_str()).collect();
@@ -113,6 +109,22 @@ pub(super) fn check() -> Result<Vec<Violation>> {
         }
     }
     Ok(violations)
+}
+
+/// Checks that the tests enable no other features of a dependency than the programs do. Cargo
+/// would compile that dependency twice, and also each crate that uses it.
+pub(super) fn check_features() -> Result<Vec<Violation>> {
+    let crates = |selection: &[&str]| {
+        let tree = ["tree", "--workspace", "--prefix=none", "--format={p} with [{f}]"];
+        let text = run(cargo::command(tree).args(selection))?;
+        anyhow::Ok(BTreeSet::from_iter(text.lines().map(|line| line.replace(" (*)", ""))))
+    };
+    let of_programs = crates(&["--edges=no-dev"])?;
+    let of_tests = crates(&["--edges=normal,build,dev", cargo::TEST_FEATURES])?;
+    let twice = of_programs.difference(&of_tests).filter(|line| !line.starts_with("tests "));
+    let describe =
+        |line| format!("{line}: the tests need more features; enable them for xtask too");
+    Ok(twice.map(describe).collect())
 }
 
 #[cfg(test)]

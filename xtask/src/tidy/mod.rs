@@ -13,6 +13,7 @@ pub use links::anchor;
 /// Runs all checks.
 pub fn run() -> Result<()> {
     let mut violations = dependencies::check()?;
+    violations.extend(dependencies::check_features()?);
     violations.extend(sources::check()?);
     violations.extend(documents::check());
     violations.extend(links::check()?);
