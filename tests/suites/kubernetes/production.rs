@@ -223,9 +223,10 @@ fn is_scraped(environment: &Environment) -> Result<()> {
         "job_name": "servers", "scrape_interval": "2s", "static_configs": [{"targets": targets}],
         "scheme": endpoint["scheme"], "metrics_path": endpoint["path"], "params": endpoint["params"],
         "authorization": {"credentials": value(&endpoint["authorization"]["credentials"])?},
-        "tls_config": {"ca": value(&tls["ca"]["secret"])?, "server_name": tls["serverName"]},
+        "tls_config": {"ca_file": "ca.pem", "server_name": tls["serverName"]},
     });
     let dir = tempfile::tempdir()?;
+    std::fs::write(dir.path().join("ca.pem"), value(&tls["ca"]["secret"])?)?;
     std::fs::write(
         dir.path().join("prometheus.yml"),
         json!({"scrape_configs": [job]}).to_string(),
