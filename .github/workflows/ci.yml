@@ -59,7 +59,7 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
-      # Without micromamba, Kubernetes, Helm and cargo-deny are compiled, and Traefik is missing.
+      # Without micromamba, Kubernetes, Helm, Prometheus and cargo-deny are compiled, and Traefik is missing.
       - uses: mamba-org/setup-micromamba@v2
       # Ubuntu has no package of Debian's headless Chromium, so the runner's Chrome takes its place.
       - run: sudo ln -s /usr/bin/google-chrome /usr/bin/chromium-headless-shell

@@ -51,7 +51,7 @@ pub use running::{Running, text_of};
 pub use wait::eventually;
 pub use wan::Wan;
 
-/// Flags that make Prometheus use `prometheus.yml` and `data` in its working directory. Debian's
-/// build would use the files of the machine.
+/// Flags that make Prometheus use `prometheus.yml` and `data` in its working directory. Packaged
+/// builds can have other defaults.
 pub const PROMETHEUS_FILES: [&str; 2] =
     ["--config.file=prometheus.yml", "--storage.tsdb.path=data"];

@@ -3,10 +3,17 @@
 
 use anyhow::{Result, ensure};
 
-use crate::clients::PROMETHEUS;
+use crate::debian::Server;
 use crate::progress::step;
 use crate::shell::{command, run};
 use crate::{cargo, tools};
+
+/// Debian's Prometheus. Since Debian 13, `promtool` is in a package on which it depends.
+const PROMETHEUS: Server = Server {
+    package: "prometheus",
+    programs: &["prometheus", "promtool"],
+    version_flag: "--version",
+};
 
 /// Runs the command.
 pub fn run_command() -> Result<()> {

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result};
 use crate::debian::{self, Server};
 use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::{go, runner, shell, tools};
+use crate::{conda, go, runner, shell, tools};
 
 /// Name of the cache directory, which contains the versions.
 const DIR: &str = "clients-prometheus-0.316.0-consul-template-0.41.1-versitygw-1.8.0-java-1.4.5";
@@ -45,21 +45,15 @@ const GO_PROGRAMS: &[(&str, &str, &[&str])] = &[
     ("versitygw", "github.com/versity/versitygw/cmd/versitygw", &[]),
 ];
 
-/// Debian's Prometheus, which saves the minutes that it takes to compile one.
-pub const PROMETHEUS: Server = Server {
-    package: "prometheus",
-    programs: &["prometheus", "promtool"],
-    version_flag: "--version",
-};
+/// Version of Prometheus on conda-forge. Debian's build has no service discovery for Consul.
+const PACKAGED_PROMETHEUS: &str = "2.34.0";
 
 /// Programs of [`run`].
 pub const NEEDS: Needs = Needs {
     tools: PROGRAMS,
-    servers: &[
-        Server { package: "haproxy", programs: &["haproxy"], version_flag: "-v" },
-        PROMETHEUS,
-    ],
+    servers: &[Server { package: "haproxy", programs: &["haproxy"], version_flag: "-v" }],
     downloads: &[
+        ("Prometheus", |_| prometheus().map(drop)),
         ("consul-template", |_| program("consul-template").map(drop)),
         ("versitygw", |_| program("versitygw").map(drop)),
         ("clients for Java, Node.js and Python (installs python3-venv if needed)", fetch_libraries),
@@ -72,12 +66,12 @@ pub const NEWEST_NEEDS: Needs = Needs {
     ..Needs::NOTHING
 };
 
-/// Runs the tests with Debian's Prometheus.
+/// Runs the tests with [`prometheus`].
 ///
 /// # Errors
 /// Fails when a test fails.
 pub fn run(log: &Log) -> Result<()> {
-    run_with(log, &PROMETHEUS.program("prometheus")?)
+    run_with(log, &prometheus()?)
 }
 
 /// Like [`run`], with the newest Prometheus.
@@ -103,6 +97,26 @@ fn fetch_libraries(log: &Log) -> Result<()> {
     }
     fetch_node(log, &dir).context("fetching the Node.js client")?;
     fetch_java(log, &dir).context("fetching the Java client")
+}
+
+/// Returns the path of Prometheus. A download saves the minutes that it takes to compile the newest
+/// version, which is only used if the download is not possible.
+///
+/// # Errors
+/// Fails when it can be neither downloaded nor built.
+pub fn prometheus() -> Result<PathBuf> {
+    let dir = tools::cache()?.join("bin").join(format!("prometheus-{PACKAGED_PROMETHEUS}"));
+    let package = format!("prometheus={PACKAGED_PROMETHEUS}");
+    if conda::is_enabled()
+        && !dir.exists()
+        && let Err(error) = conda::download(&[&package], &["prometheus"], &dir)
+    {
+        println!("  {error:#}\n  Prometheus is built from source instead.");
+    }
+    if conda::is_enabled() && dir.exists() {
+        return Ok(dir.join("prometheus"));
+    }
+    program("prometheus")
 }
 
 /// Returns the path of a Go program. Builds it if it is not cached.

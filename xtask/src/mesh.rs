@@ -31,8 +31,11 @@ pub const NEEDS: Needs = Needs {
         ("nft", "nftables"),
         ("curl", "curl"),
     ],
-    servers: &[clients::PROMETHEUS],
-    downloads: &[("Envoy", |log| envoy(log).map(drop))],
+    servers: &[],
+    downloads: &[
+        ("Envoy", |log| envoy(log).map(drop)),
+        ("Prometheus", |_| clients::prometheus().map(drop)),
+    ],
 };
 
 /// Runs the stage.
@@ -41,10 +44,7 @@ pub const NEEDS: Needs = Needs {
 /// Fails when Envoy cannot be fetched or a test fails.
 pub fn run(log: &Log) -> Result<()> {
     let envoy = envoy(log).context("fetching Envoy")?;
-    let programs = [
-        ("CONCORD_ENVOY", envoy),
-        ("CONCORD_PROMETHEUS", clients::PROMETHEUS.program("prometheus")?),
-    ];
+    let programs = [("CONCORD_ENVOY", envoy), ("CONCORD_PROMETHEUS", clients::prometheus()?)];
     log.run(runner::tests("mesh", 4)?.envs(programs))
 }
 

@@ -57,10 +57,11 @@ const MIGRATION: &[&str] =
 /// Programs of the stage.
 pub const NEEDS: Needs = Needs {
     tools: packages::NEEDED,
-    servers: &[packages::CONTAINERD, clients::PROMETHEUS],
+    servers: &[packages::CONTAINERD],
     downloads: &[
         ("Kubernetes", |_| components::build_all(&tools::cache()?)),
         ("Helm", |_| component("helm").map(drop)),
+        ("Prometheus", |_| clients::prometheus().map(drop)),
         ("base images", |_| images::build_all(&tools::cache()?)),
         ("versitygw", |_| clients::program("versitygw").map(drop)),
         ("Envoy", |log| envoy_image(log).map(drop)),
@@ -204,7 +205,7 @@ pub(super) fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -
     cargo.env("CONCORD_NODE_NAMESPACE", cluster.first().namespace());
     cargo.env("CONCORD_BRIDGE_NAMESPACE", cluster.layout.fabric());
     cargo.env("CONCORD_JOIN_FILE", cluster.layout.join_file());
-    cargo.env("CONCORD_PROMETHEUS", clients::PROMETHEUS.program("prometheus")?);
+    cargo.env("CONCORD_PROMETHEUS", clients::prometheus()?);
     cargo.env("CONCORD_S3", clients::program("versitygw")?);
     cargo.env("CONCORD_IMAGE", image::name());
     cargo.env("CONCORD_SHELL_IMAGE", images::BUSYBOX);

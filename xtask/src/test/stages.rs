@@ -166,16 +166,11 @@ pub const STAGES: &[Stage] = &[
             suite(log, "cluster", Ignored::Run)
         }),
     ]),
-    stage("mesh", Phase::Shared, &[AGENT, "--test=mesh"], &[
-        Form::ci("Envoy", mesh::run).needs(&mesh::NEEDS),
-    ]),
-    stage("operator", Phase::Shared, &[AGENT, OPERATOR, PLUGIN, "--test=operator"], &[
-        Form::ci("the operator with an API server", |log| operator::run(log, Some(MAIN_GROUP)))
-            .needs(&operator::NEEDS),
-        Form::all_groups(operator::run),
-    ]),
     stage("ui", Phase::Shared, &[AGENT], &[
         Form::ci("the web UI in a browser", ui::stage).needs(&ui::NEEDS),
+    ]),
+    stage("mesh", Phase::Shared, &[AGENT, "--test=mesh"], &[
+        Form::ci("Envoy", mesh::run).needs(&mesh::NEEDS),
     ]),
     stage("conformance", Phase::Shared, &[AGENT, "--test=conformance"], &[
         Form::short(|log| suite(log, "conformance", Ignored::Skip)),
@@ -186,9 +181,14 @@ pub const STAGES: &[Stage] = &[
             suite(log, "conformance", Ignored::Run)
         }),
     ]),
+    stage("operator", Phase::Shared, &[AGENT, OPERATOR, PLUGIN, "--test=operator"], &[
+        Form::ci("the operator with an API server", |log| operator::run(log, Some(MAIN_GROUP)))
+            .needs(&operator::NEEDS),
+        Form::all_groups(operator::run),
+    ]),
     stage("clients", Phase::Shared, &[AGENT, "--test=clients"], &[
         Form::ci("third-party programs and libraries", clients::run).needs(&clients::NEEDS),
-        Form::all("the newest Prometheus instead of Debian's", clients::run_with_newest)
+        Form::all("the newest Prometheus instead of a packaged one", clients::run_with_newest)
             .needs(&clients::NEWEST_NEEDS),
     ]),
     stage("tools", Phase::Shared, &[AGENT, "--test=resolvers"], &[
