@@ -87,7 +87,7 @@ impl Record {
         self.change(|parts| parts.remove(part))
     }
 
-    /// Adds a part if it has passed, and if the files are still those of the commit.
+    /// Adds a part if it has passed, and if no file has changed since the commit.
     pub fn add(&self, outcome: &Outcome) -> Result<()> {
         let commit = clean_commit(&self.repository).ok();
         if !outcome.is_ok || commit.as_ref() != Some(&self.passed.lock().commit) {

@@ -90,7 +90,7 @@ pub struct Form {
     pub set: Set,
     /// Description of the tests that the smaller forms lack.
     pub adds: &'static str,
-    /// Third-party programs that it needs besides those of the smaller forms.
+    /// Third-party programs that it needs and the smaller forms do not.
     pub needs: Option<&'static Needs>,
     pub body: Body,
 }
@@ -146,7 +146,7 @@ pub const STAGES: &[Stage] = &[
     ]),
     stage("unit", Phase::Alone, &["--tests"], &[
         Form::short(|log| log.run(select(&mut unit_tests(&[])?, &skip(&[SIMULATIONS])))),
-        Form::all("openraft's checks of its own state", validated_unit_tests),
+        Form::all("the same tests with openraft's validation", validated_unit_tests),
     ]),
     stage("local", Phase::Alone, &[AGENT], &[Form::short(local::stage)]),
     stage("go-client", Phase::Alone, &[AGENT], &[
@@ -301,7 +301,7 @@ fn suite(log: &Log, program: &str, ignored: Ignored) -> Result<()> {
     others.and(run(1, &EXCLUSIVE_TESTS))
 }
 
-/// Runs a test program, with those of its ignored tests whose names contain one of the words.
+/// Runs a test program, and also its ignored tests whose names contain one of the words.
 fn suite_with_some_ignored(log: &Log, program: &str, words: &[&str]) -> Result<()> {
     if !runner::filter().is_empty() {
         return suite(log, program, Ignored::Run);
