@@ -114,9 +114,6 @@ pub const SERVER_SECRET_AGE_MAX: Duration = Duration::from_secs(30 * 86_400);
 /// Minimum TTL of a token.
 pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(60);
 
-/// Maximum TTL of a token.
-pub const TOKEN_TTL_MAX: Duration = Duration::from_secs(24 * 3600);
-
 /// Maximum number of expired tokens deleted at once.
 pub const REAPED_TOKENS_MAX: usize = 1024;
 /// Maximum number of pending coordinates on the leader.

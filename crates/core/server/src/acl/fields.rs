@@ -23,6 +23,18 @@ pub(super) fn is_name(text: &str, longest: usize) -> bool {
     !text.is_empty() && text.len() <= longest && text.chars().all(fits)
 }
 
+/// Validates the name of a policy that is not built in. It can have one slash, as in `team/read`.
+pub(super) fn check_policy_name(name: &str) -> Result<(), RequestError> {
+    let cause = if name.starts_with("builtin/") {
+        "The prefix 'builtin/' is reserved"
+    } else if name.starts_with('/') || !is_name(&name.replacen('/', "-", 1), 128) {
+        "Use at most 128 letters, digits, '-' and '_', and at most one '/' after the first of them"
+    } else {
+        return Ok(());
+    };
+    Err(RequestError::failed(format!("Invalid Policy: invalid Name. {cause}")))
+}
+
 /// Returns whether a text is a valid name of a service or node identity: lower case, starting and
 /// ending with a letter or digit.
 pub(super) fn is_identity(text: &str) -> bool {

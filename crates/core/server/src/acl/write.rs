@@ -10,11 +10,11 @@ use model::{
 };
 use state::{AclCommand, View};
 
-use super::fields::{check_id, fingerprint, is_identity, is_name};
+use super::fields::{check_id, check_policy_name, fingerprint, is_identity, is_name};
 use super::guard::Caller;
 use super::query::{self, own_token};
 use super::{denied, links, login, nothing_to_delete, object_not_found, templates};
-use crate::limits::{TOKEN_TTL_MAX, TOKEN_TTL_MIN};
+use crate::limits::TOKEN_TTL_MIN;
 use crate::request::acl::{AclQuery, AclResponse, AclWrite};
 use crate::request::{ErrorKind, RequestError};
 
@@ -290,20 +290,14 @@ fn expiration(
     let Some(life) = time.0.checked_sub(now.0) else {
         return Err(RequestError::failed("ExpirationTime cannot be before CreateTime"));
     };
-    let rendered = |duration| format_duration(duration);
-    match nanos(life) {
-        life if life > TOKEN_TTL_MAX => Err(RequestError::failed(format!(
-            "ExpirationTime cannot be more than {} in the future (was {})",
-            rendered(TOKEN_TTL_MAX),
-            rendered(life)
-        ))),
-        life if life < TOKEN_TTL_MIN => Err(RequestError::failed(format!(
+    if nanos(life) < TOKEN_TTL_MIN {
+        return Err(RequestError::failed(format!(
             "ExpirationTime cannot be less than {} in the future (was {})",
-            rendered(TOKEN_TTL_MIN),
-            rendered(life)
-        ))),
-        _ => Ok(Some(time)),
+            format_duration(TOKEN_TTL_MIN),
+            format_duration(nanos(life))
+        )));
     }
+    Ok(Some(time))
 }
 
 fn nanos(count: u64) -> Duration {
@@ -429,12 +423,8 @@ fn put_policy(
         return Err(RequestError::failed("Invalid Policy: no Name is set"));
     }
     let builtin = builtin_policy(&given.id);
-    if !is_name(&given.name, 128)
-        && builtin.as_ref().is_none_or(|builtin| builtin.name != given.name)
-    {
-        let text =
-            "Invalid Policy: invalid Name. Only alphanumeric characters, '-' and '_' are allowed";
-        return Err(RequestError::failed(text));
+    if builtin.as_ref().is_none_or(|builtin| builtin.name != given.name) {
+        check_policy_name(&given.name)?;
     }
     let mut policy = given.clone();
     let same_name = view.acl_policy_by_name(&given.name);

@@ -12,7 +12,7 @@ use super::super::nothing_to_delete;
 use super::super::write::{Context, Prepared, Subject};
 use super::bind_name::interpolate;
 use super::{Identity, Method};
-use crate::limits::{SELECTOR_STEPS_MAX, TOKEN_TTL_MAX, TOKEN_TTL_MIN};
+use crate::limits::{SELECTOR_STEPS_MAX, TOKEN_TTL_MIN};
 use crate::request::RequestError;
 
 /// Bind type for templated policies.
@@ -185,10 +185,6 @@ fn token_ttl(text: &str) -> Result<String, RequestError> {
         _ if nanos < 0 || ttl < TOKEN_TTL_MIN => Err(RequestError::failed(format!(
             "MaxTokenTTL {rendered} cannot be less than {}",
             format_duration(TOKEN_TTL_MIN)
-        ))),
-        _ if ttl > TOKEN_TTL_MAX => Err(RequestError::failed(format!(
-            "MaxTokenTTL {rendered} cannot be more than {}",
-            format_duration(TOKEN_TTL_MAX)
         ))),
         _ => Ok(rendered),
     }
