@@ -159,6 +159,8 @@ fn proxy_fields(path: &str, fields: &[Field]) -> Vec<(String, Option<Handling>)>
             (FieldKind::One(fields) | FieldKind::Many(fields), _) => {
                 proxy_fields(&format!("{path}."), fields)
             }
+            // Only files have such fields.
+            (FieldKind::NoEffect(_), _) => Vec::new(),
             (kind, _) => vec![(
                 path.clone(),
                 matches!(kind, FieldKind::Tenancy).then_some(Handling::Refused),

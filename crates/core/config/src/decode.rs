@@ -163,6 +163,13 @@ fn field_value(
                 return Err(given.error(reason));
             }
         },
+        FieldKind::Unsupported(fields) => {
+            definition(fields, given, notes)?;
+            Value::Null
+        }
+        FieldKind::Refused(reason) => {
+            return Err(given.error(format!("not supported: {reason}; remove it")));
+        }
         FieldKind::NoEffect(reason) => {
             notes.warnings.push(format!("{:?} will have no effect: {reason}", given.path()));
             Value::Null

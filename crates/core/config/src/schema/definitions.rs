@@ -50,11 +50,15 @@ pub enum FieldKind {
     Tenancy,
     /// Accepted with a warning that gives this reason.
     NoEffect(&'static str),
+    /// An error that gives this reason, because ignoring it would grant access.
+    Refused(&'static str),
+    /// A structure that the registration lacks. Its fields only cause warnings and errors.
+    Unsupported(&'static [Field]),
 }
 
 use FieldKind::{
-    Bool, ByName, Duration, Free, Int, Many, NoEffect, One, Opaque, Shell, Tenancy, Text, TextList,
-    TextListMap, TextMap, Weight,
+    Bool, ByName, Duration, Free, Int, Many, NoEffect, One, Opaque, Refused, Shell, Tenancy, Text,
+    TextList, TextListMap, TextMap, Unsupported, Weight,
 };
 
 const fn field(name: &'static str, json: &'static str, kind: FieldKind) -> Field {
@@ -62,6 +66,8 @@ const fn field(name: &'static str, json: &'static str, kind: FieldKind) -> Field
 }
 
 const MANAGED_PROXY: &str = "managed proxies were removed in Consul 1.6; use sidecar_service";
+const NO_AI: &str = "AI workloads are treated like any other service";
+const UNCHECKED_TOOLS: &str = "tool calls would be neither inspected nor held for approval";
 
 /// Field aliases with their canonical names.
 const ALIASES: [(&str, &str); 3] =
@@ -75,7 +81,7 @@ pub(crate) fn field_named<'a>(fields: &'a [Field], name: &str) -> Option<&'a Fie
 }
 
 /// Fields of a service definition.
-pub static SERVICE: [Field; 20] = [
+pub static SERVICE: [Field; 21] = [
     field("id", "ID", Text),
     field("name", "Name", Text),
     field("tags", "Tags", TextList),
@@ -94,6 +100,7 @@ pub static SERVICE: [Field; 20] = [
     field("connect", "Connect", One(&CONNECT)),
     field("socket_path", "SocketPath", Text),
     field("locality", "Locality", One(&LOCALITY)),
+    field("ai", "AI", Unsupported(&AI)),
     field("namespace", "Namespace", Tenancy),
     field("partition", "Partition", Tenancy),
 ];
@@ -139,6 +146,23 @@ static WEIGHTS: [Field; 2] =
     [field("passing", "Passing", Weight), field("warning", "Warning", Weight)];
 
 static LOCALITY: [Field; 2] = [field("region", "Region", Text), field("zone", "Zone", Text)];
+
+static AI: [Field; 4] = [
+    field("role", "Role", NoEffect(NO_AI)),
+    field("inference_model", "InferenceModel", NoEffect(NO_AI)),
+    field("mcp_server", "MCPServer", NoEffect(NO_AI)),
+    field("agent", "Agent", Unsupported(&AI_AGENT)),
+];
+
+static AI_AGENT: [Field; 4] = [
+    field("inference", "Inference", NoEffect(NO_AI)),
+    field("rate_limits", "RateLimits", NoEffect(NO_AI)),
+    field("mcp", "MCP", Unsupported(&AI_TOOLS)),
+    field("interceptor", "Interceptor", Refused(UNCHECKED_TOOLS)),
+];
+
+static AI_TOOLS: [Field; 2] =
+    [field("port", "Port", NoEffect(NO_AI)), field("hitl", "HITL", Refused(UNCHECKED_TOOLS))];
 
 static CONNECT: [Field; 3] = [
     field("native", "Native", Bool),
@@ -203,8 +227,11 @@ static UPSTREAM: [Field; 13] = [
 
 static MESH_GATEWAY: [Field; 1] = [field("mode", "Mode", Text)];
 
-static EXPOSE: [Field; 2] =
-    [field("checks", "Checks", Bool), field("paths", "Paths", Many(&EXPOSED_PATH))];
+static EXPOSE: [Field; 3] = [
+    field("checks", "Checks", Bool),
+    field("paths", "Paths", Many(&EXPOSED_PATH)),
+    field("port", "Port", NoEffect("each path has its own listener_port")),
+];
 
 static EXPOSED_PATH: [Field; 4] = [
     field("path", "Path", Text),

@@ -14,6 +14,7 @@ const MANAGED_PROXIES: &str =
     "managed proxies were removed in Consul 1.6; register sidecars with connect.sidecar_service";
 const ATLAS: &str = "the Atlas service no longer exists";
 const HCP: &str = "the HCP Consul Central service is not supported";
+const VIRTUAL_IPS: &str = "virtual addresses always come from 240.0.0.0/4";
 const BUILT_IN: &str = "this value is fixed";
 
 const fn no_op(key: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
@@ -57,7 +58,40 @@ pub(super) static FOREIGN: &[Setting] = &[
         "false",
         "All offered suites are safe; the client chooses.",
     ),
+    no_effect(
+        "token_dirs",
+        Text,
+        "\"\"",
+        "a server sends to Vault only the files that its own connect.ca_config names",
+    )
+    .flag("token-dirs"),
+    no_effect(
+        "audit.rpc_enabled",
+        Bool,
+        "false",
+        "the audit log has HTTP requests, but not the calls between agents",
+    ),
+    no_effect(
+        "limits.grpc_max_conns_per_client",
+        Int,
+        "null",
+        "an address can have 128 gRPC connections that have not authenticated; the others only share the limits of the agent",
+    ),
     // Service mesh and federation.
+    no_effect("connect.virtual_ip_cidr_v4", Text, "\"240.0.0.0/4\"", VIRTUAL_IPS),
+    no_effect("connect.virtual_ip_cidr_v6", Text, "\"\"", VIRTUAL_IPS),
+    no_op(
+        "federation_state_anti_entropy_sync_interval",
+        Duration,
+        "null",
+        "Only for federation through mesh gateways.",
+    ),
+    no_effect(
+        "performance.enable_xds_load_balancing",
+        Bool,
+        "false",
+        "a proxy stays with the agent to which it has connected",
+    ),
     no_effect("connect.enable_mesh_gateway_wan_federation", Bool, "false", GATEWAYS),
     no_op(
         "connect.enable_serverless_plugin",
@@ -113,6 +147,13 @@ pub(super) static FOREIGN: &[Setting] = &[
         "Only used by Consul's own tests.",
     ),
     // Servers.
+    no_effect("feature_gates.bootstrap", Any, "{}", "there are no feature gates"),
+    no_effect(
+        "raft_prevote_disabled",
+        Bool,
+        "false",
+        "an election after a timeout always begins with a pre-vote",
+    ),
     no_op("autopilot.disable_upgrade_migration", Bool, "false", "There are no upgrade migrations."),
     no_effect("autopilot.upgrade_version_tag", Text, "\"\"", ENTERPRISE),
     no_effect("segment", Text, "\"\"", ENTERPRISE).flag("segment"),
@@ -142,6 +183,12 @@ pub(super) static FOREIGN: &[Setting] = &[
     ),
     no_effect("snapshot_agent", Any, "null", SNAPSHOT_AGENT),
     // Log, telemetry, web UI.
+    no_effect(
+        "telemetry.certificate",
+        Any,
+        "null",
+        "the metrics for the expiry of certificates are always on; set thresholds in your alerts",
+    ),
     no_effect("telemetry.circonus_api_app", Any, "\"\"", CIRCONUS),
     no_effect("telemetry.circonus_api_token", Any, "\"\"", CIRCONUS),
     no_effect("telemetry.circonus_api_url", Any, "\"\"", CIRCONUS),

@@ -151,7 +151,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "telemetry.prometheus_retention_time",
         Duration,
         "\"0s\"",
-        "Time after which a metric without new values is no longer exported to Prometheus; 0s disables the format.",
+        "Time after which an idle series for a service or peer is no longer exported to Prometheus; 0s disables the format.",
     ),
     row("telemetry.filter_default", Bool, "true", "Record metrics that no rule in prefix_filter matches.")
         .reloadable(),
@@ -363,7 +363,8 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("acl.role_ttl", Duration, "\"30s\"", "Shortens acl.token_ttl if it is set, because they are cached together."),
     row("acl.enable_token_replication", Bool, "false", "Replicate tokens from the primary datacenter.")
         .alias("enable_acl_replication"),
-    row("acl.enable_key_list_policy", Bool, "false", "Require list permission on keys for recursive reads."),
+    row("acl.enable_key_list_policy", Bool, "false", "Require list permission on keys for recursive reads.")
+        .alias("acl_enable_key_list_policy"),
     row("acl.enable_token_persistence", Bool, "false", "Store tokens that are set over HTTP in the data directory."),
     row("acl.tokens.default", Text, "\"\"", "Token for requests without a token.").alias("acl_token").reloadable(),
     row("acl.tokens.agent", Text, "\"\"", "Token for the agent's own operations; defaults to acl.tokens.default.")

@@ -1,6 +1,7 @@
 //! Tests of the configuration, through the public interface.
 
 mod corpus;
+mod newer_consul;
 mod random;
 mod reference;
 mod render;

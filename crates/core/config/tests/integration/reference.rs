@@ -349,6 +349,14 @@ fn rows(page: &mut String, path: &str, fields: &[Field], schema: &Value, api: &V
             FieldKind::ByName(fields) => ("map of blocks", Some((fields, ".NAME."))),
             FieldKind::Free | FieldKind::Opaque => ("any", None),
             FieldKind::Shell => ("command line", None),
+            FieldKind::Unsupported(fields) => {
+                rows(page, &format!("{name}."), fields, &Value::Null, api);
+                continue;
+            }
+            FieldKind::Refused(reason) => {
+                let _ = writeln!(page, "| `{name}` | error | {} |", cell(reason));
+                continue;
+            }
             FieldKind::NoEffect(reason) => {
                 let _ = writeln!(page, "| `{name}` | no effect | {} |", cell(reason));
                 continue;
