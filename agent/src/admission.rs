@@ -77,8 +77,6 @@ pub(crate) fn start(config: &Config) -> AdmissionController {
         },
         record_wait: |class, time| telemetry::measure("admission.wait", &[("class", class)], time),
     });
-    // A dashboard can then tell an agent without refusals from one without metrics.
-    telemetry::add("admission.rejected", &[("class", "watch"), ("reason", "memory")], 0);
     tokio::spawn(monitor(controller.clone(), crate::memory::of_process()));
     tokio::spawn(release_memory(controller.clone()));
     let measured = controller.clone();

@@ -9,6 +9,7 @@ mod bootstrap;
 mod cluster_affinity;
 pub mod command;
 pub mod data_dir;
+mod fixed_metrics;
 mod memory;
 mod metrics;
 pub mod running_server;

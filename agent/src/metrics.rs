@@ -1,8 +1,9 @@
 //! Metrics of this agent: destinations, and gauges that are computed on request.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use config::Config;
 use gossip::{Member, Status};
@@ -13,8 +14,9 @@ use raft::state_machine::LAST_BATCH;
 use rpc::tls::AgentTls;
 use serf::Pool;
 use telemetry::traces::{self, Collector, Resource};
-use telemetry::{Gauge, Naming, PrefixFilter, Protocol, Sink};
+use telemetry::{Gauge, Kind, Naming, PrefixFilter, Protocol, Sink};
 
+use crate::fixed_metrics;
 use crate::tasks::Tasks;
 
 /// Interval for measuring the time since a leader last heard from a majority.
@@ -22,6 +24,12 @@ const CONTACT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval for measuring the gossip queues.
 const QUEUE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Interval for the metrics that are derived from the totals of others.
+const TOTALS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time within which the return of a failed member counts as a flap.
+const FLAP_TIME: Duration = Duration::from_secs(60);
 
 /// Starts recording metrics and sending them to the configured sinks.
 pub(crate) fn start(config: &Config, tasks: &Tasks, tls: &Arc<AgentTls>) {
@@ -31,6 +39,7 @@ pub(crate) fn start(config: &Config, tasks: &Tasks, tls: &Arc<AgentTls>) {
     let hostname = if settings.disable_hostname { String::new() } else { host_name() };
     let naming = Naming { prefix: settings.prefix.clone(), hostname, filter };
     let registry = telemetry::start(naming, settings.prometheus_retention_time);
+    fixed_metrics::declare(registry, config.server);
     let runtime = tokio::runtime::Handle::current();
     telemetry::collect(move |gauges| {
         // Sinks collect on their own threads.
@@ -74,6 +83,7 @@ pub(crate) fn trace(config: &Config, tasks: &Tasks) -> anyhow::Result<()> {
 pub(crate) fn refilter(config: &Config) {
     if let Some(registry) = telemetry::registry() {
         registry.set_filter(filter(config));
+        fixed_metrics::declare(registry, config.server);
     }
 }
 
@@ -114,12 +124,31 @@ fn collect_certificates(tls: Arc<AgentTls>) {
     });
 }
 
-/// Registers the gauges for the caches, and for the seconds until the leaf certificates of each
-/// service expire.
+/// Returns a gauge with its copy under Consul's older name, which repeats the prefix.
+pub(crate) fn with_old_name(gauge: Gauge) -> [Gauge; 2] {
+    [Gauge { name: format!("consul.{}", gauge.name), ..gauge.clone() }, gauge]
+}
+
+/// Adds the gauges of one replication from another datacenter.
+pub(crate) fn add_replication(gauges: &mut Vec<Gauge>, copy: model::ReplicationProgress) {
+    // A prefix of keys does not belong into the name of a metric.
+    if !copy.name.starts_with("kv/") {
+        let status = f64::from(copy.last_success > copy.last_error);
+        for (part, value) in [("status", status), ("index", copy.index as f64)] {
+            gauges.push(Gauge::new(format!("leader.replication.{}.{part}", copy.name), value));
+        }
+    }
+    let labels = vec![("name", copy.name), ("source", copy.source_datacenter)];
+    gauges.push(Gauge { labels, ..Gauge::new("replication.lag", copy.lag_ms as f64) });
+}
+
+/// Registers the gauges for the caches, the connected proxies, and the seconds until the leaf
+/// certificates of each service expire.
 pub(crate) fn collect_caches(state: Arc<http_api::HttpState>) {
     telemetry::collect(move |gauges| {
         let entries = state.cache.len() + state.leaf_certificates.len();
-        gauges.push(Gauge::new("consul.cache.entries_count", entries as f64));
+        gauges.extend(with_old_name(Gauge::new("cache.entries_count", entries as f64)));
+        gauges.push(Gauge::new("xds.server.streams", state.proxies.len() as f64));
         gauges.push(Gauge::new("leaf-certs.entries_count", state.leaf_certificates.len() as f64));
         for (service, ends) in state.leaf_certificates.expiries() {
             let left = ends.duration_since(std::time::SystemTime::now()).unwrap_or_default();
@@ -133,7 +162,7 @@ pub(crate) fn collect_caches(state: Arc<http_api::HttpState>) {
 }
 
 /// Registers the gauges for gossip and, on a server, for Raft and the catalog.
-pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
+pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>, datacenter: String) {
     let lan = lan.clone();
     telemetry::collect(move |gauges| {
         gauges.push(Gauge::new("memberlist.health.score", f64::from(lan.health_score())));
@@ -144,8 +173,10 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
             };
             members.iter().filter(wanted).count() as f64
         };
-        gauges.push(Gauge::new("members.servers", alive("consul")));
-        gauges.push(Gauge::new("members.clients", alive("node")));
+        for (name, role) in [("members.servers", "consul"), ("members.clients", "node")] {
+            let labels = vec![("datacenter", datacenter.clone())];
+            gauges.extend(with_old_name(Gauge { labels, ..Gauge::new(name, alive(role)) }));
+        }
     });
     let Some(raft) = raft.cloned() else { return };
     telemetry::collect(move |gauges| {
@@ -163,6 +194,8 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
             "raft.election.extra_timeout",
             raft_metrics::extra_election_timeout_ms() as f64,
         ));
+        let restore_ms = raft_metrics::last_restore_ms();
+        gauges.push(Gauge::new("raft.fsm.lastRestoreDuration", restore_ms as f64));
         gauges.push(Gauge::new("raft.storage.full", f64::from(u8::from(raft.is_disk_full()))));
         gauges.push(Gauge::new("raft.storage.rejoining", f64::from(u8::from(raft.is_rejoining()))));
         gauges.push(Gauge::new("rpc.queries_blocking", server_runtime::queries_blocking() as f64));
@@ -194,20 +227,54 @@ pub(crate) async fn follow_queues(lan: Pool) {
     }
 }
 
+/// Derives metrics of a server from the totals of others, so that requests pay nothing for them.
+pub(crate) async fn follow_totals() {
+    let total =
+        |kind: Kind, name: &str| Some(telemetry::registry()?.series(kind, name, &[])?.total());
+    let mut counted_hits = 0;
+    loop {
+        let started = Instant::now();
+        let before = total(Kind::Sample, "raft.fsm.apply");
+        tokio::time::sleep(TOTALS_INTERVAL).await;
+        if let Some((before, after)) = before.zip(total(Kind::Sample, "raft.fsm.apply")) {
+            let share = (after.sum - before.sum) / 1000.0 / started.elapsed().as_secs_f64();
+            telemetry::sample("raft.thread.fsm.saturation", share.min(1.0));
+        }
+        let resolved = total(Kind::Sample, "acl.ResolveToken");
+        let both = resolved.zip(total(Kind::Counter, "acl.token.cache_miss"));
+        let hits = both.map_or(0, |(all, misses)| all.count.saturating_sub(misses.count));
+        if hits > counted_hits {
+            telemetry::add("acl.token.cache_hit", &[], hits - counted_hits);
+            counted_hits = hits;
+        }
+    }
+}
+
 /// Counts the membership events.
 pub(crate) async fn follow_members(lan: Pool) {
     let mut changes = lan.changes();
     let mut known = Arc::default();
     let mut members = lan.members();
+    let mut failures = HashMap::<Arc<str>, Instant>::new();
     loop {
+        failures.retain(|_, failed| failed.elapsed() < FLAP_TIME);
         let before: Arc<Vec<_>> = std::mem::replace(&mut known, members);
         for (old, new) in serf::differences(&before, &known) {
-            let name = match new.map(|member| member.status) {
-                status if status == old.map(|member| member.status) => continue,
-                Some(Status::Alive) => "serf.member.join",
-                Some(Status::Failed) => "serf.member.failed",
-                Some(Status::Left) => "serf.member.left",
-                Some(Status::Leaving) | None => continue,
+            let Some(new) = new else { continue };
+            let name = match (old.filter(|old| old.status == new.status), new.status) {
+                (Some(old), _) if old.tags != new.tags => "serf.member.update",
+                (Some(_), _) | (None, Status::Leaving) => continue,
+                (None, Status::Alive) => {
+                    if failures.remove(&new.name).is_some() {
+                        telemetry::count("serf.member.flap", &[]);
+                    }
+                    "serf.member.join"
+                }
+                (None, Status::Failed) => {
+                    failures.insert(new.name.clone(), Instant::now());
+                    "serf.member.failed"
+                }
+                (None, Status::Left) => "serf.member.left",
             };
             telemetry::count(name, &[]);
             telemetry::count("serf.events", &[]);

@@ -150,8 +150,7 @@ impl RunningServer {
         let counted = local.clone();
         telemetry::collect(move |gauges| {
             for copy in counted.replicator().states() {
-                let labels = vec![("name", copy.name), ("source", copy.source_datacenter)];
-                gauges.push(Gauge { labels, ..Gauge::new("replication.lag", copy.lag_ms as f64) });
+                crate::metrics::add_replication(gauges, copy);
             }
             gauges.push(Gauge::new("state.bytes", counted.raft().reader().load().size() as f64));
             gauges.push(Gauge::new("state.quota_bytes", quota.0 as f64));

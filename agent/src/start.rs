@@ -262,11 +262,12 @@ fn start_coordinate_updates(
 
 /// Starts collecting the metrics of gossip and Raft.
 fn collect_metrics(tasks: &Tasks, lan: &Pool, raft: Option<&RaftNode>, datacenter: &str) {
-    metrics::collect(lan, raft);
+    metrics::collect(lan, raft, datacenter.to_owned());
     tasks.spawn(metrics::follow_members(lan.clone()));
     tasks.spawn(metrics::follow_queues(lan.clone()));
     if let Some(raft) = raft {
         tasks.spawn(metrics::follow_raft(raft.clone()));
+        tasks.spawn(metrics::follow_totals());
         tasks.spawn(crate::state_metrics::follow(raft.clone(), datacenter.to_owned()));
     }
 }

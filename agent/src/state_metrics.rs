@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use model::Keyword as _;
-use model::{EntryKind, Key};
+use model::{EntryKind, Key, PeeringState};
 use parking_lot::Mutex;
 use raft::node::RaftNode;
 use state::View;
 use telemetry::Gauge;
+
+use crate::metrics::with_old_name;
 
 /// Interval for counting, which visits all keys and instances.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -26,11 +28,12 @@ pub(crate) async fn follow(raft: RaftNode, datacenter: String) {
     loop {
         let reader = raft.reader().clone();
         let datacenter = datacenter.clone();
-        let counted =
-            tokio::task::spawn_blocking(move || of_view(&reader.load(), &datacenter)).await;
+        let is_leader = raft.is_leader();
+        let count = move || of_view(&reader.load(), &datacenter, is_leader);
+        let counted = tokio::task::spawn_blocking(count).await;
         let Ok(mut gauges) = counted else { return };
         let age = ages.oldest(raft.first_log_index(), raft.reader().load().index(), Instant::now());
-        if raft.is_leader() {
+        if is_leader {
             gauges.push(Gauge::new("raft.leader.oldestLogAge", age.as_millis() as f64));
         }
         *latest.lock() = gauges;
@@ -38,7 +41,7 @@ pub(crate) async fn follow(raft: RaftNode, datacenter: String) {
     }
 }
 
-fn of_view(view: &View, datacenter: &str) -> Vec<Gauge> {
+fn of_view(view: &View, datacenter: &str, is_leader: bool) -> Vec<Gauge> {
     let gauge = |name: &str, kind: Option<&str>, value: f64| {
         let labels = [("datacenter", Some(datacenter)), ("kind", kind)].into_iter();
         let labels = labels.filter_map(|(label, value)| Some((label, value?.to_owned()))).collect();
@@ -50,6 +53,7 @@ fn of_view(view: &View, datacenter: &str) -> Vec<Gauge> {
         gauge("state.services", None, usage.services as f64),
         gauge("state.service_instances", None, usage.service_instances as f64),
         gauge("state.billable_service_instances", None, usage.billable_service_instances as f64),
+        gauge("state.peerings", None, view.peerings().count() as f64),
         gauge("state.kv_entries", None, view.kv_under(&Key::default()).count() as f64),
     ];
     for (kind, count) in &usage.connect_service_instances {
@@ -62,6 +66,19 @@ fn of_view(view: &View, datacenter: &str) -> Vec<Gauge> {
             view.config_entries_of(kind).count() as f64,
         ));
     }
+    // As in Consul, only the leader reports them, so that a sum counts each peering once.
+    for peering in view.peerings().filter(|_| is_leader) {
+        let gauge = |name: &str, value: f64| {
+            let labels = vec![("peer_name", peering.name.clone()), ("peer_id", peering.id.clone())];
+            Gauge { labels, ..Gauge::new(name, value) }
+        };
+        let exported = server::peering::exported_services(view, &peering.name).len();
+        gauges.push(gauge("peering.exported_services", exported as f64));
+        if peering.state != PeeringState::Pending {
+            gauges.push(gauge("peering.healthy", f64::from(peering.state == PeeringState::Active)));
+        }
+    }
+    let mut gauges: Vec<Gauge> = gauges.into_iter().flat_map(with_old_name).collect();
     if let Some((ca, root)) = view.mesh_ca().and_then(|ca| Some((ca, &ca.active_root()?.root_cert)))
     {
         let signing = [&ca.vault_cert, &ca.intermediate_cert]

@@ -1,8 +1,8 @@
-//! Tests of metrics. A running cluster must provide all metrics of the chart's dashboard, and all
-//! metrics of the Consul in `CONCORD_ORACLE` after the same requests, except those listed in
-//! `tests/data/metrics/missing.txt`.
+//! Tests of metrics. A running cluster must provide all metrics of the chart's dashboard, the
+//! recorded names and labels of Consul 1.16.4, and all metrics of the Consul in `CONCORD_ORACLE`
+//! after the same requests, except those listed in `tests/data/metrics/missing.txt`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -53,13 +53,97 @@ fn walk(agent: &Agent) {
     }
 }
 
-/// Returns the names of all samples in a Prometheus scrape.
-fn scraped(agent: &Agent) -> BTreeSet<String> {
+/// Returns the values of a Prometheus scrape, by name with labels.
+fn samples(agent: &Agent) -> BTreeMap<String, f64> {
     let response = agent.request("GET", "/v1/agent/metrics?format=prometheus", b"").unwrap();
     assert_eq!(response.status, 200, "{}", response.text());
     let text = response.text();
     let samples = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    samples.filter_map(|line| Some(line.split(['{', ' ']).next()?.to_owned())).collect()
+    let pairs = samples.map(|line| line.rsplit_once(' ').expect("a value"));
+    pairs.map(|(series, value)| (series.to_owned(), value.parse().expect("a number"))).collect()
+}
+
+/// Returns the names of all samples in a Prometheus scrape, and their labels as `name{label}`.
+fn scraped(agent: &Agent) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for series in samples(agent).keys() {
+        let (name, labels) = series.split_once('{').unwrap_or((series.as_str(), ""));
+        let labels = labels.split(',').filter_map(|pair| pair.split_once('='));
+        found.extend(labels.map(|(label, _)| format!("{name}{{{label}}}")));
+        found.insert(name.to_owned());
+    }
+    found
+}
+
+/// Returns whether a name or a label is listed as missing.
+fn has_reason(name: &str) -> bool {
+    let lines = include_str!("../../data/metrics/missing.txt").lines();
+    let mut patterns = lines.filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace);
+    patterns.any(|pattern| match pattern.split_once('*') {
+        Some((head, tail)) => name.starts_with(head) && name.ends_with(tail),
+        None => name == pattern,
+    })
+}
+
+/// Waits until each of the names, without the prefix, is above zero on one of the agents.
+fn wait_for_values(agents: &[&Agent], names: &str) {
+    eventually("values above zero", TIMEOUT, || {
+        let all = agents.iter().copied().flat_map(samples);
+        let moved: BTreeMap<String, f64> = all.filter(|(_, value)| *value > 0.0).collect();
+        let idle = names.split_whitespace().find(|it| !moved.contains_key(&format!("consul_{it}")));
+        idle.map_or(Ok(()), |name| Err(format!("{name} has no value")))
+    });
+}
+
+#[test]
+fn the_recorded_names_and_labels_of_consul_exist_or_are_listed_as_missing() {
+    let mut wanted = Vec::new();
+    for line in include_str!("../../data/consul-1.16/metrics.jsonl").lines() {
+        let row: Value = serde_json::from_str(line).unwrap();
+        let name = row["name"].as_str().unwrap();
+        if !has_reason(name) {
+            let labels = row["labels"].as_array().unwrap().iter().filter_map(Value::as_str);
+            wanted.extend(labels.map(|label| format!("{name}{{{label}}}")));
+            wanted.push(name.to_owned());
+        }
+    }
+    wanted.retain(|name| !has_reason(name));
+    assert!(wanted.len() > 200, "too many exceptions: {wanted:?}");
+    let agent = Agent::server(&Program::ours(), &[TELEMETRY]);
+    walk(&agent);
+    eventually("the metrics of Consul", TIMEOUT, || {
+        // The first use of the mesh creates its authority.
+        agent.request("GET", "/v1/agent/connect/ca/leaf/web", b"")?;
+        let found = scraped(&agent);
+        // The recording omits this suffix, also from gauges.
+        let exists = |name: &str| found.contains(name) || found.contains(&format!("{name}_count"));
+        let missing: Vec<&String> = wanted.iter().filter(|name| !exists(name)).collect();
+        if missing.is_empty() { Ok(()) } else { Err(format!("missing: {missing:#?}")) }
+    });
+}
+
+#[test]
+fn counters_start_at_zero() {
+    let acl = r#"-hcl=acl { enabled = true tokens { master = "root" default = "root" } }"#;
+    let agent = Agent::server(&Program::ours(), &[TELEMETRY, acl]);
+    agent.put_with_retry("/v1/acl/policy", r#"{"Name":"p"}"#);
+    let before = samples(&agent);
+    let names = "kvs_apply_count txn_apply_count dns_ptr_query_count acl_role_upsert_count
+        config_entry_apply_count client_api_catalog_register client_rpc_error_catalog_register";
+    for name in names.split_whitespace() {
+        assert_eq!(before.get(&format!("consul_{name}")), Some(&0.0), "{name}");
+    }
+    walk(&agent);
+    agent.put_with_retry("/v1/acl/role", r#"{"Name":"r"}"#);
+    agent.put_with_retry("/v1/config", r#"{"Kind":"service-defaults","Name":"web"}"#);
+    agent.request("PUT", "/v1/catalog/register", b"{}").unwrap();
+    wait_for_values(&[&agent], names);
+    wait_for_values(&[&agent], "acl_apply_count acl_token_cache_hit acl_token_cache_miss");
+    let after = samples(&agent);
+    let kinds = kinds(&agent);
+    for name in after.keys().filter(|name| !name.contains('{') && !before.contains_key(*name)) {
+        assert!(kinds.contains(&format!("{name} gauge")), "add {name} to fixed_metrics.rs");
+    }
 }
 
 /// The metric names in a PromQL expression.
@@ -104,6 +188,15 @@ fn a_scrape_has_every_metric_of_the_dashboard() {
         let missing: Vec<&String> = wanted.iter().filter(|name| !found.contains(*name)).collect();
         if missing.is_empty() { Ok(()) } else { Err(format!("missing: {missing:?}")) }
     });
+    // These names are listed from the start, so only their values show that they are measured.
+    wait_for_values(
+        &[&first, &others[0], &others[1]],
+        "raft_apply raft_commitTime_count raft_leader_lastContact_count raft_state_leader
+        raft_thread_fsm_saturation_sum rpc_request rpc_query client_rpc dns_domain_query_count
+        catalog_register_count catalog_deregister_count fsm_kvs_count session_apply_count
+        leader_reconcile_count serf_member_join serf_msgs_sent_count serf_msgs_received_count
+        memberlist_pushPullNode_count",
+    );
 }
 
 /// Returns the metric names in the help lines of a scrape, without labels.
@@ -119,12 +212,6 @@ fn kinds(agent: &Agent) -> BTreeSet<String> {
 #[ignore = "needs Consul in CONCORD_ORACLE"]
 fn all_metrics_of_consul_exist_or_are_listed_as_missing() {
     let oracle = Program::required_oracle();
-    let text = std::fs::read_to_string("data/metrics/missing.txt").unwrap();
-    let exceptions: Vec<(&str, &str)> = text
-        .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#'))
-        .map(|line| line.split_once(' ').expect("a name and a reason"))
-        .collect();
     let (ours, theirs) =
         (Agent::server(&Program::ours(), &[TELEMETRY]), Agent::server(&oracle, &[TELEMETRY]));
     walk(&theirs);
@@ -132,12 +219,7 @@ fn all_metrics_of_consul_exist_or_are_listed_as_missing() {
     let theirs = kinds(&theirs);
     eventually("the metrics of Consul", TIMEOUT, || {
         let ours = kinds(&ours);
-        let is_exception = |row: &str| {
-            let name = row.split(' ').next().unwrap_or_default();
-            exceptions.iter().any(|(wanted, _)| {
-                wanted.strip_suffix('*').map_or(name == *wanted, |head| name.starts_with(head))
-            })
-        };
+        let is_exception = |row: &str| has_reason(row.split(' ').next().unwrap_or_default());
         let missing: Vec<&String> =
             theirs.iter().filter(|row| !ours.contains(*row) && !is_exception(row)).collect();
         if missing.is_empty() {

@@ -204,11 +204,13 @@ pub static ROUTES: &[Route] = routes! {
         GET Servers => catalog::service,
     }
     "/v1/catalog/connect/": DISCOVERY.suffix(Name) => { GET Servers => catalog::connect }
-    "/v1/catalog/gateway-services/": DISCOVERY.suffix(Name) => {
+    "/v1/catalog/gateway-services/": DISCOVERY.suffix(Name).counter("catalog_gateway_services") => {
         GET Servers => catalog::gateway_services,
     }
-    "/v1/catalog/node/": DISCOVERY.suffix(Name) => { GET Servers => catalog::node }
-    "/v1/catalog/node-services/": DISCOVERY.suffix(Name).counter("catalog_node_services") => {
+    "/v1/catalog/node/": DISCOVERY.suffix(Name).counter("catalog_node_services") => {
+        GET Servers => catalog::node,
+    }
+    "/v1/catalog/node-services/": DISCOVERY.suffix(Name).counter("catalog_node_service_list") => {
         GET Servers => catalog::node_services,
     }
 

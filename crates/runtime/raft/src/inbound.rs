@@ -370,12 +370,14 @@ impl Inbound {
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())?;
         let index = snapshot.meta.last_log_id.map(|id| id.index);
+        let started = Instant::now();
         let response = self
             .raft
             .install_full_snapshot(piece.vote, snapshot)
             .await
             .map_err(|error| error.to_string())?;
         if response.vote == piece.vote {
+            metrics::INSTALLED.since(started);
             tracing::info!(target: "agent::server::raft", index, bytes, "installed a snapshot from the leader");
         }
         Ok(Some(response))

@@ -20,6 +20,8 @@ pub(super) static HEARTBEAT: Timer = Timer::new("raft.rpc.processHeartbeat");
 pub(super) static VOTED: Timer = Timer::new("raft.rpc.requestVote");
 /// Created snapshots, including the time to write them.
 pub(super) static TAKEN: Timer = Timer::new("raft.snapshot.takeSnapshot");
+/// Snapshots of the leader that were installed.
+pub(super) static INSTALLED: Timer = Timer::new("raft.rpc.installSnapshot");
 /// Written snapshots.
 pub(super) static PERSISTED: Timer = Timer::new("raft.snapshot.persist");
 
@@ -50,6 +52,29 @@ pub(super) fn set_extra_election_timeout(extra: Duration) {
 #[must_use]
 pub fn extra_election_timeout_ms() -> u64 {
     EXTRA_ELECTION_TIMEOUT.load(Ordering::Relaxed)
+}
+
+/// Time that loading the last Raft snapshot took, in milliseconds.
+static LAST_RESTORE: AtomicU64 = AtomicU64::new(0);
+
+pub(super) fn restored(started: Instant) {
+    LAST_RESTORE.store(started.elapsed().as_millis() as u64, Ordering::Relaxed);
+}
+
+/// Returns the time that loading the last Raft snapshot took, in milliseconds; 0 before the first.
+#[must_use]
+pub fn last_restore_ms() -> u64 {
+    LAST_RESTORE.load(Ordering::Relaxed)
+}
+
+/// Records that a follower has answered the last chunk of a snapshot.
+pub(super) fn sent_snapshot(peer: PeerId, started: Instant) {
+    let peer = peer.to_string();
+    telemetry::measure(
+        "raft.replication.installSnapshot",
+        &[("peer_id", &peer)],
+        started.elapsed(),
+    );
 }
 
 /// Sets whether this server is the leader.

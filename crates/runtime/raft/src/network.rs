@@ -296,8 +296,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let started = Instant::now();
         tokio::select! {
-            sent = self.send_snapshot(vote, snapshot) => sent,
+            sent = self.send_snapshot(vote, snapshot) => {
+                sent.inspect(|_| metrics::sent_snapshot(self.target, started))
+            }
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }

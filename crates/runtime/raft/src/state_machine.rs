@@ -206,6 +206,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             .take()
             .ok_or_else(|| io::Error::other("another snapshot is already being restored"))?;
         let source = data.clone();
+        let started = Instant::now();
         let restored = blocking::run_blocking(move || {
             let result =
                 source.open().and_then(|(_, state)| store.restore(state).map_err(io::Error::other));
@@ -215,6 +216,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (store, result) = restored.await?;
         self.store = Some(store);
         result?;
+        metrics::restored(started);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.snapshots.adopt(meta, data)?;

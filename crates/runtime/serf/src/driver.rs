@@ -111,7 +111,11 @@ async fn put_out(
         Output::Connect { stream, to, bytes, deadline } => {
             let (shared, deadline) = (shared.clone(), shared.instant(deadline));
             tasks.spawn(async move {
+                let started = Instant::now();
                 let reply = streams::exchange(&shared, to, bytes, deadline).await;
+                if shared.read(|core| core.is_state_exchange(stream)) {
+                    metrics::EXCHANGE.took(started.elapsed());
+                }
                 shared.write(|inner, now| {
                     inner.core.observe_stream(
                         now,

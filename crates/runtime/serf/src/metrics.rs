@@ -15,9 +15,12 @@ pub(super) static TCP_SENT: Counter = Counter::new("memberlist.tcp.sent");
 pub(super) static TCP_CONNECT: Counter = Counter::new("memberlist.tcp.connect");
 /// Number of incoming streams.
 pub(super) static TCP_ACCEPT: Counter = Counter::new("memberlist.tcp.accept");
+/// Exchanges of the whole state that this agent started.
+pub(super) static EXCHANGE: Timer = Timer::new("memberlist.pushPullNode");
 
 static ROUND: Timer = Timer::new("memberlist.gossip");
 static PROBE: Timer = Timer::new("memberlist.probeNode");
+static DEGRADED: Counter = Counter::new("memberlist.degraded.probe");
 static ALIVE: Counter = Counter::new("memberlist.msg.alive");
 static SUSPECT: Counter = Counter::new("memberlist.msg.suspect");
 static DEAD: Counter = Counter::new("memberlist.msg.dead");
@@ -32,6 +35,13 @@ pub(super) fn record(tally: &Statistics) {
     ALIVE.add(tally.alive);
     SUSPECT.add(tally.suspect);
     DEAD.add(tally.dead);
+    DEGRADED.add(tally.degraded_probes);
+    for bytes in &tally.sent_sizes {
+        telemetry::sample("serf.msgs.sent", f64::from(*bytes));
+    }
+    for bytes in &tally.received_sizes {
+        telemetry::sample("serf.msgs.received", f64::from(*bytes));
+    }
     for took in &tally.probes {
         PROBE.took(*took);
     }

@@ -11,6 +11,7 @@ use state::{AclCommand, Command, Level, Outcome, Quota, View};
 use uuid::Uuid;
 
 use crate::login::LoginResult;
+use crate::metrics;
 use crate::server::{Attempt, Server};
 
 /// Validated request.
@@ -52,6 +53,7 @@ impl Server {
             // The leader is still creating the built-in objects, of which this token is the last.
             return Attempt::Retry;
         }
+        let started = std::time::Instant::now();
         let new_id = || Uuid::new_v4().to_string();
         let reset_index = self.reset_index(write);
         let datacenter = self.datacenter.as_str();
@@ -73,8 +75,12 @@ impl Server {
             Err(error) => return Attempt::Done(Err(error)),
         };
         if let Some((_, encoded)) = command {
+            let proposed_at = std::time::Instant::now();
             // No steps: a revocation must not wait behind the slow writes of its token.
-            let outcome = match self.propose_counted(token, encoded, 0, 0, false).await {
+            let proposed = self.propose_counted(token, encoded, 0, 0, false).await;
+            metrics::proposed(proposed_at);
+            metrics::acl_written(write, started);
+            let outcome = match proposed {
                 Ok(Outcome::Outdated) => return Attempt::Retry,
                 Ok(outcome) => outcome,
                 Err(propose_error) => return propose_error.into(),

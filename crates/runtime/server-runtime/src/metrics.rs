@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use server::acl::AclWrite;
 use server::mesh::MeshWrite;
 use server::request::{Action, Body, Consistency, Query, Request, Rows, Write};
 use telemetry::{Counter, Timer};
@@ -19,6 +20,8 @@ static DEREGISTERED: Timer = Timer::new("catalog.deregister");
 static SESSIONS: Timer = Timer::new("session.apply");
 static PREPARED: Timer = Timer::new("prepared-query.apply");
 static INTENTIONS: Timer = Timer::new("intention.apply");
+static ENTRIES: Timer = Timer::new("config_entry.apply");
+static ACL: Timer = Timer::new("acl.apply");
 static EXECUTED: Timer = Timer::new("prepared-query.execute");
 static TXN_READ: Timer = Timer::new("txn.read");
 
@@ -26,6 +29,10 @@ static TXN_READ: Timer = Timer::new("txn.read");
 pub(super) static RENEWED: Timer = Timer::new("session.renew");
 /// Token resolutions.
 pub(super) static RESOLVED: Timer = Timer::new("acl.ResolveToken");
+/// Token resolutions that the cache could not answer.
+pub(super) static MISSED: Counter = Counter::new("acl.token.cache_miss");
+/// Requests of other agents that ended with an error.
+pub(super) static FAILED: Counter = Counter::new("rpc.request_error");
 
 pub(super) static BLOCKING: AtomicU64 = AtomicU64::new(0);
 pub(super) static SUBSCRIPTIONS: AtomicU64 = AtomicU64::new(0);
@@ -134,10 +141,40 @@ pub(super) fn ready(consistency: Consistency, started: Instant) {
     }
 }
 
-/// Records a write after its proposal succeeded or failed.
-pub(super) fn written(write: &Write, started: Instant) {
+/// Records a proposal that succeeded or failed.
+pub(super) fn proposed(started: Instant) {
     APPLIED.count();
     COMMITTED.since(started);
+}
+
+/// Records an ACL write, including its validation.
+pub(super) fn acl_written(write: &AclWrite, started: Instant) {
+    let name = match write {
+        AclWrite::CreateToken { .. }
+        | AclWrite::UpdateToken { .. }
+        | AclWrite::Bootstrap { .. }
+        | AclWrite::LegacySet { .. } => "acl.token.upsert",
+        AclWrite::CloneToken { .. } | AclWrite::LegacyClone { .. } => "acl.token.clone",
+        AclWrite::DeleteToken { .. } | AclWrite::LegacyDestroy { .. } => "acl.token.delete",
+        AclWrite::Policy(_) => "acl.policy.upsert",
+        AclWrite::DeletePolicy { .. } => "acl.policy.delete",
+        AclWrite::Role(_) => "acl.role.upsert",
+        AclWrite::DeleteRole { .. } => "acl.role.delete",
+        AclWrite::BindingRule(_) => "acl.bindingrule.upsert",
+        AclWrite::DeleteBindingRule { .. } => "acl.bindingrule.delete",
+        AclWrite::AuthMethod(_) => "acl.authmethod.upsert",
+        AclWrite::DeleteAuthMethod { .. } => "acl.authmethod.delete",
+        AclWrite::Login(_) => "acl.login",
+        AclWrite::Logout => "acl.logout",
+        AclWrite::DryRun(_) => return,
+    };
+    telemetry::measure(name, &[], started.elapsed());
+    ACL.since(started);
+}
+
+/// Records a write after its proposal succeeded or failed.
+pub(super) fn written(write: &Write, started: Instant) {
+    proposed(started);
     match write {
         Write::Kv(_) | Write::KvCopy(_) => KEYS.since(started),
         Write::Txn(_) => TRANSACTIONS.since(started),
@@ -151,12 +188,13 @@ pub(super) fn written(write: &Write, started: Instant) {
             | MeshWrite::DeleteExactIntention { .. } => {
                 INTENTIONS.since(started);
             }
+            MeshWrite::PutEntry { .. } | MeshWrite::DeleteEntry { .. } => ENTRIES.since(started),
             // Consul measures these by type of command, without a separate metric that dashboards
             // use.
             _ => {}
         },
         Write::SessionCreate(_) | Write::SessionDestroy(_) => SESSIONS.since(started),
-        // ACL writes are measured elsewhere.
+        // See `acl_written`.
         Write::Acl(_) => {}
         Write::Autopilot(_) => {}
         Write::PreparedQuery(_) => PREPARED.since(started),

@@ -269,7 +269,7 @@ impl Server {
 
     pub(super) fn resolve(&self, view: &View, token: &Token) -> Result<Caller, RequestError> {
         let started = std::time::Instant::now();
-        let caller = self.guard.caller(view, token, now());
+        let caller = self.guard.caller_noting_miss(view, token, now(), || metrics::MISSED.count());
         if self.guard.settings().enabled {
             metrics::RESOLVED.since(started);
         }

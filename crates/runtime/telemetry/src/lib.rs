@@ -151,6 +151,7 @@ impl Named {
         if self.series.get().is_none()
             && let Some(series) = registry.series(self.kind, self.name, self.labels)
         {
+            series.make_permanent();
             // Another thread may have set the same series first.
             let _ = self.series.set(series);
         }

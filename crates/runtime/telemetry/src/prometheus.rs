@@ -14,14 +14,16 @@ use super::series::{Kind, interval_of};
 
 const QUANTILES: [(f64, &str); 3] = [(0.5, "0.5"), (0.9, "0.9"), (0.99, "0.99")];
 
-/// Returns the metrics as text. Series without new values during the retention time are omitted.
+/// Returns the metrics as text. Series without new values during the retention time are omitted,
+/// unless they are permanent.
 #[must_use]
 pub fn text(registry: &Registry, now: SystemTime) -> String {
     let mut out = MetricsText::default();
     let mut last = String::new();
     let oldest =
         interval_of(now).saturating_sub(registry.retention().as_secs() / INTERVAL.as_secs() + 1);
-    for series in registry.all_series().iter().filter(|series| series.last_interval() >= oldest) {
+    let all = registry.all_series();
+    for series in all.iter().filter(|it| it.is_permanent() || it.last_interval() >= oldest) {
         let name = metric_name(&registry.naming().full(&series.name, false));
         let total = series.total();
         let labels = &series.labels;
@@ -87,6 +89,20 @@ mod tests {
 
     use super::*;
     use crate::{Gauge, Naming};
+
+    #[test]
+    fn a_permanent_series_starts_at_zero_and_stays() {
+        let registry = Registry::new(Naming::default(), Duration::from_secs(60));
+        let now = UNIX_EPOCH + Duration::from_secs(1000);
+        for (kind, name, shown) in [(Kind::Counter, "a", "a"), (Kind::Sample, "b", "b_count")] {
+            let series = registry.series(kind, name, &[]).unwrap();
+            series.make_permanent();
+            assert!(text(&registry, now).contains(&format!("\nconsul_{shown} 0\n")));
+            series.record(1.0, now);
+            let later = text(&registry, now + Duration::from_secs(200));
+            assert!(later.contains(&format!("\nconsul_{shown} 1\n")), "{later}");
+        }
+    }
 
     #[test]
     fn the_text_is_as_prometheus_reads_it() {

@@ -28,6 +28,7 @@ pub struct Series {
     pub labels: Vec<(&'static str, String)>,
     values: Mutex<Values>,
     admitted: AtomicBool,
+    permanent: AtomicBool,
     sinks: Sender,
 }
 
@@ -116,6 +117,7 @@ impl Series {
             labels,
             values: Mutex::new(values),
             admitted: AtomicBool::new(true),
+            permanent: AtomicBool::new(false),
             sinks,
         }
     }
@@ -127,6 +129,16 @@ impl Series {
 
     pub(super) fn admit(&self, admitted: bool) {
         self.admitted.store(admitted, Ordering::Relaxed);
+    }
+
+    /// Exports this series to Prometheus even while it has no recent values. Only then can `rate()`
+    /// see the first event after the start or after a pause.
+    pub fn make_permanent(&self) {
+        self.permanent.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_permanent(&self) -> bool {
+        self.permanent.load(Ordering::Relaxed)
     }
 
     /// Records one value.

@@ -5,7 +5,7 @@ use super::{GossipCore, Queues, Timer};
 use crate::limits::{BACKLOG_MESSAGES, LAG_STEPS_SHORT};
 use crate::wire::packet::{COMPOUND_OVERHEAD, PART_OVERHEAD, PARTS_MAX, encode_compound};
 use crate::wire::serf::SerfMessage;
-use crate::wire::swim::Message;
+use crate::wire::swim::{Message, kind};
 use rand::Rng;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -84,6 +84,9 @@ impl GossipCore {
             queue.take(PART_OVERHEAD, free, limit, &mut parts);
         }
         parts.truncate(PARTS_MAX - 2);
+        for payload in parts.iter().filter_map(|part| part.strip_prefix(&[kind::USER])) {
+            self.tally.sent(payload.len());
+        }
         parts
     }
 

@@ -57,6 +57,7 @@ impl GossipCore {
                 from,
             }));
         }
+        self.tally.degraded_probes += u64::from(self.awareness.score() > 0);
         self.probe = Some(Probe {
             seq,
             name,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 impl GossipCore {
     pub(super) fn on_serf(&mut self, payload: &[u8]) {
+        self.tally.received(payload.len());
         match SerfMessage::decode(payload) {
             Ok(SerfMessage::Join(intent)) => self.on_join_intent(&intent),
             Ok(SerfMessage::Leave(intent)) => self.on_leave_intent(&intent),

@@ -73,6 +73,12 @@ impl GossipCore {
         self.out.push(Output::Connect { stream, to, bytes, deadline });
     }
 
+    /// Returns whether an open stream exchanges the whole state.
+    #[must_use]
+    pub fn is_state_exchange(&self, stream: StreamId) -> bool {
+        matches!(self.streams.get(&stream), Some(StreamPurpose::Join | StreamPurpose::PushPull))
+    }
+
     /// Handles the frame received for an [`Output::Connect`], or the error.
     pub fn on_reply(&mut self, now: Time, stream: StreamId, reply: Result<Frame, String>) {
         let reply = reply

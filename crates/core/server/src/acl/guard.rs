@@ -380,6 +380,20 @@ impl Guard {
         secret: &Token,
         now: Timestamp,
     ) -> Result<Caller, RequestError> {
+        self.caller_noting_miss(view, secret, now, || {})
+    }
+
+    /// Like [`Self::caller`]. Calls `on_miss` if the token is not in the cache.
+    ///
+    /// # Errors
+    /// See [`Self::caller`].
+    pub fn caller_noting_miss(
+        &self,
+        view: &View,
+        secret: &Token,
+        now: Timestamp,
+        on_miss: fn(),
+    ) -> Result<Caller, RequestError> {
         if !self.settings.enabled || secret.is_of_server() {
             return Ok(Caller::everything());
         }
@@ -393,7 +407,10 @@ impl Guard {
         };
         let known = match cached {
             Some(known) => known,
-            None => self.find(view, secret, index, remote_updates)?,
+            None => {
+                on_miss();
+                self.find(view, secret, index, remote_updates)?
+            }
         };
         if known.token.as_ref().is_some_and(|token| token.is_expired(now)) {
             return Err(not_found());

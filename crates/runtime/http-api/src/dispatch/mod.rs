@@ -354,9 +354,8 @@ fn trace(mut span: Span, method: &Method, route: &'static str, status: StatusCod
 /// Counts a request with the metric names of Consul.
 fn count(name: &str, ok: bool) {
     telemetry::count(&format!("client.api.{name}"), &[]);
-    if ok {
-        telemetry::count(&format!("client.api.success.{name}"), &[]);
-    }
+    let outcome = if ok { "api.success" } else { "rpc.error" };
+    telemetry::count(&format!("client.{outcome}.{name}"), &[]);
 }
 
 /// Returns the timer of an endpoint, `api.http` with its method and the path as `v1_kv_`. It is
