@@ -18,7 +18,7 @@ pub const JOIN: Command = Command {
     synopsis: "Tell Consul agent to join cluster",
     usage: "[options] address ...",
     about: "Joins the agent to a cluster through the address of any member.",
-    flags: &[WAN],
+    flags: &[crate::command::PARTITION, WAN],
     shared: SharedFlags::Http,
     run: Run::Once(join),
 };

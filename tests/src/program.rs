@@ -1,4 +1,4 @@
-//! The tested programs: Concord, and the real Consul 1.8.7 for comparison.
+//! The tested programs: Concord, and the real Consul for comparison.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -44,7 +44,7 @@ impl Program {
     /// Panics unless `CONCORD_ORACLE` is the path of a file.
     #[must_use]
     pub fn required_oracle() -> Self {
-        Self::oracle().expect("set CONCORD_ORACLE to the path of Consul 1.8.7")
+        Self::oracle().expect("set CONCORD_ORACLE to the path of a Consul binary")
     }
 
     /// Returns the real Consul in `CONCORD_ORACLE`. Prints a message and returns `None` if the

@@ -275,9 +275,12 @@ pub(super) async fn registration(
     if let Some(node) = parsed.text(NODE_NAME) {
         return catalog_proxy::find(client, node, id, parsed.text(WAIT)).await;
     }
-    read(client, "/v1/agent/service", id)
-        .await?
-        .with_context(|| format!("the agent has no service with the ID {id:?}"))
+    // `merged` adds the config entries, and can do without them during an outage.
+    let parameters = [("registered", "")];
+    let found = client.read("/v1/agent/service", id, &parameters, &QueryOptions::default()).await?;
+    let found =
+        found.rows.with_context(|| format!("the agent has no service with the ID {id:?}"))?;
+    Ok(decode(&found)?)
 }
 
 /// Returns the settings of a proxy with its config entries. The inner error means that no server

@@ -163,7 +163,13 @@ fn list(parsed: &Parsed) -> Outcome {
             all.context("Failed to retrieve the intentions list")?;
         let row = |it: &Document<Intention>| {
             let id = it.id.clone();
-            vec![id, end(it, Source), action(it), end(it, Destination), it.precedence.to_string()]
+            vec![
+                id,
+                end(it, Source),
+                it.action.to_string(),
+                end(it, Destination),
+                it.precedence.to_string(),
+            ]
         };
         let rows: Vec<Vec<String>> = all.iter().map(row).collect();
         if rows.is_empty() {
@@ -370,8 +376,10 @@ fn get(parsed: &Parsed) -> Outcome {
         let mut rows = vec![
             ("Source:".to_owned(), end(&found, Source)),
             ("Destination:".to_owned(), end(&found, Destination)),
-            ("Action:".to_owned(), action(&found)),
         ];
+        if found.permissions.is_empty() {
+            rows.push(("Action:".to_owned(), found.action.to_string()));
+        }
         if !found.id.is_empty() {
             rows.push(("ID:".to_owned(), found.id.clone()));
         }
@@ -383,7 +391,14 @@ fn get(parsed: &Parsed) -> Outcome {
             rows.push(("Created At:".to_owned(), long_date(&found.created_at)));
         }
         let width = rows.iter().map(|(label, _)| label.chars().count()).max().unwrap_or_default();
-        Ok(Report::lines(rows.iter().map(|(label, value)| format!("{label:width$}  {value}"))))
+        let mut lines =
+            Vec::from_iter(rows.iter().map(|(label, value)| format!("{label:width$}  {value}")));
+        if !found.permissions.is_empty() {
+            lines.push("Permissions:".to_owned());
+            let permissions = crate::output::pretty_json(&to_value(&found.permissions), b"  ");
+            lines.extend(permissions.lines().map(str::to_owned));
+        }
+        Ok(Report::lines(lines))
     })
 }
 
@@ -432,16 +447,15 @@ fn delete(parsed: &Parsed) -> Outcome {
             [id] => id.clone(),
             [source, destination] => {
                 // Before version 1.9, Consul only deletes by ID.
-                let found = between(&client, parsed, source, destination).await?;
-                if found.id.is_empty() {
-                    pairs.extend([
-                        ("source", source.as_str()),
-                        ("destination", destination.as_str()),
-                    ]);
-                    EXACT[2].to_owned()
-                } else {
-                    found.id.clone()
+                let found = find(&client, parsed, source, destination).await.context("Error")?;
+                if found.is_none() {
+                    // Scripts repeat deletions, but a mistyped name must not go unnoticed.
+                    eprintln!("warning: found no intention from {source:?} to {destination:?}");
                 }
+                found.map(|it| it.id.clone()).filter(|id| !id.is_empty()).unwrap_or_else(|| {
+                    pairs.extend([("source", &**source), ("destination", &**destination)]);
+                    EXACT[2].to_owned()
+                })
             }
             _ => bail!(WRONG_ARGUMENTS),
         };

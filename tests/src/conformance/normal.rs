@@ -31,6 +31,9 @@ const NEWER_FIELDS: &[(&str, &str)] = &[
     (r#","consul-version":""#, "\""),
     (r#","TransparentProxy":{}"#, ""),
     (r#","AccessLogs":{}"#, ""),
+    (r#""grpc_port":"#, ","),
+    (r#""grpc_tls_port":"#, ","),
+    (r#""read_replica":"#, ","),
 ];
 /// Prefix of the headers that Concord adds; separate tests check them.
 const ADDED: &str = "x-concord-";

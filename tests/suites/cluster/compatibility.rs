@@ -663,3 +663,67 @@ fn links_to_policies_and_roles_accept_prefixes_and_built_in_names() {
         assert_eq!(agent.output_of(&update).matches(id).count(), 1);
     }
 }
+
+#[test]
+fn acl_objects_have_the_limits_of_the_current_consul() {
+    let agent = server_with_acls();
+    let policy = create(&agent, "/v1/acl/policy", &json!({"Name": "team/read"}));
+    for name in ["team/read", "team%2Fread"] {
+        assert_eq!(agent.get_json(&format!("/v1/acl/policy/name/{name}"))["ID"], policy["ID"]);
+    }
+    assert!(agent.output_of(&["acl", "policy", "read", "-name=team/read"]).contains("team/read"));
+    for name in ["builtin/own", "a/b/c", "/a"] {
+        let body = json!({"Name": name}).to_string();
+        let response = agent.request("PUT", "/v1/acl/policy", body.as_bytes()).unwrap();
+        assert!(response.text().contains("invalid Name"), "{name}: {}", response.text());
+    }
+    for ttl in ["720h", "2000000h"] {
+        let token = json!({"Policies": [{"Name": "team/read"}], "ExpirationTTL": ttl});
+        let secret = create(&agent, "/v1/acl/token", &token)["SecretID"].take();
+        let own = agent.get_json(&format!("/v1/acl/token/self?token={}", secret.as_str().unwrap()));
+        assert!(own["ExpirationTime"].as_str() > own["CreateTime"].as_str(), "{own}");
+    }
+}
+
+#[test]
+fn a_proxy_is_returned_with_its_central_settings_also_during_an_outage() {
+    const PROXY: &str = "/v1/agent/service/web-sidecar-proxy";
+    let mut server = server_with_acls();
+    let acl = format!(r#"-hcl=acl {{ enabled = true tokens {{ default = "{ROOT}" }} }}"#);
+    let join = format!("-retry-join={}", server.address());
+    let client = Agent::start(&Program::ours(), &["-node=c1", &acl, &join]);
+    client.wait_for_leader();
+    let set_metrics = |address: &str| {
+        let config = json!({"envoy_prometheus_bind_addr": address});
+        create(&client, "/v1/config", &json!({"Kind": "proxy-defaults", "Config": config}));
+    };
+    let metrics = |proxy: &Value| proxy["Proxy"]["Config"]["envoy_prometheus_bind_addr"].clone();
+    set_metrics("127.0.0.1:9102");
+    let defaults = json!({"Kind": "service-defaults", "Name": "db", "Protocol": "grpc"});
+    create(&client, "/v1/config", &defaults);
+    let proxy = json!({"Upstreams": [{"DestinationName": "db", "LocalBindPort": 1}]});
+    let web = json!({"Name": "web", "Port": 80, "Connect": {"SidecarService": {"Proxy": proxy}}});
+    client.put("/v1/agent/service/register", &web.to_string());
+
+    let first = client.get_json(PROXY);
+    assert_eq!(metrics(&first), "127.0.0.1:9102");
+    assert_eq!(first["Proxy"]["Upstreams"][0]["Config"]["protocol"], "grpc");
+    assert_eq!(metrics(&client.get_json(&format!("{PROXY}?registered"))), Value::Null);
+
+    let rules = r#"service "db" { policy = "deny" }"#;
+    create(&client, "/v1/acl/policy", &json!({"Name": "no-db", "Rules": rules}));
+    let token = create(&client, "/v1/acl/token", &json!({"Policies": [{"Name": "no-db"}]}));
+    let limited =
+        client.get_json(&format!("{PROXY}?token={}", token["SecretID"].as_str().unwrap()));
+    assert_eq!(metrics(&limited), "127.0.0.1:9102");
+    assert_eq!(limited["Proxy"]["Upstreams"][0]["Config"], Value::Null);
+
+    let blocking = format!("{PROXY}?hash={}", first["ContentHash"].as_str().unwrap());
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| client.get_json(&blocking));
+        set_metrics("127.0.0.1:9103");
+        assert_eq!(metrics(&waiting.join().unwrap()), "127.0.0.1:9103");
+    });
+    server.kill();
+    assert_eq!(metrics(&client.get_json(PROXY)), "127.0.0.1:9103");
+}

@@ -371,6 +371,8 @@ fn is_deliberate(path: &str, token: &str) -> bool {
         "agent/service/deregister/w2" => token == "management",
         // Newer versions report which token does not exist.
         "acl/token/self" => matches!(token, "none" | "unknown"),
+        // Newer versions deny with status 403 instead of 500.
+        "operator/keyring" => token != "management",
         // Newer versions have a second built-in policy.
         "acl/policies" => token == "management",
         // Newer versions name the missing auth method.

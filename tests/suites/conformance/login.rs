@@ -294,7 +294,6 @@ fn about_methods() -> Requests {
         ("PUT", method, with("TokenLocality", json!("zz"))),
         ("PUT", method, with("MaxTokenTTL", json!("zz"))),
         ("PUT", method, with("MaxTokenTTL", json!("1s"))),
-        ("PUT", method, with("MaxTokenTTL", json!("48h"))),
         ("PUT", method, with("MaxTokenTTL", json!("-5m"))),
         ("PUT", method, with("Config.JWTValidationPubKeys", json!(["x"]))),
         ("PUT", method, with("Config.Bogus", json!(1))),

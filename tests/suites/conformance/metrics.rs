@@ -126,7 +126,10 @@ fn the_recorded_names_and_labels_of_consul_exist_or_are_listed_as_missing() {
 fn counters_start_at_zero() {
     let acl = r#"-hcl=acl { enabled = true tokens { master = "root" default = "root" } }"#;
     let agent = Agent::server(&Program::ours(), &[TELEMETRY, acl]);
-    agent.put_with_retry("/v1/acl/policy", r#"{"Name":"p"}"#);
+    eventually("the management token", TIMEOUT, || {
+        let response = agent.request("GET", "/v1/acl/token/self", b"")?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
     let before = samples(&agent);
     let names = "kvs_apply_count txn_apply_count dns_ptr_query_count acl_role_upsert_count
         config_entry_apply_count client_api_catalog_register client_rpc_error_catalog_register";

@@ -239,12 +239,9 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
     }
 }
 
-fn locality(reader: &mut Reader<'_>) -> Option<model::Locality> {
+fn locality(reader: &Reader<'_>) -> Option<model::Locality> {
     let region = reader.text("locality.region");
     let zone = reader.text("locality.zone");
-    if region.is_empty() && !zone.is_empty() {
-        reader.refuse("locality.zone", "locality.zone needs locality.region");
-    }
     (!region.is_empty()).then_some(model::Locality { region, zone })
 }
 
@@ -694,6 +691,9 @@ fn kv_replication(reader: &mut Reader<'_>, datacenter: &str) -> KvReplication {
 }
 
 fn check_identity(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<String>) {
+    if config.locality.is_none() && !reader.text("locality.zone").is_empty() {
+        warnings.push("locality.zone will have no effect without locality.region".to_owned());
+    }
     for (key, dc) in
         [("datacenter", &config.datacenter), ("primary_datacenter", &config.primary_datacenter)]
     {

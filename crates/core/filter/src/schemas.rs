@@ -7,11 +7,17 @@ use model::entry::ServiceDefaults;
 use model::{CheckServiceNode, ConnectSettings, HealthCheck, Node, NodeService, ProxySettings};
 
 use crate::derive::{fields_of, leak, schema_of};
-use crate::schema::Kind::{Int, Map, Struct, Text, Texts};
+use crate::schema::Kind::{Int, List, Map, Struct, Text, Texts};
 use crate::schema::Schema;
 
 /// Rows of `/v1/catalog/nodes`.
 pub static NODE: LazyLock<Schema> = LazyLock::new(schema_of::<Node>);
+
+/// Rows of `/v1/internal/ui/nodes`: nodes with their services and checks.
+pub static NODE_DUMP: LazyLock<Schema> = LazyLock::new(|| {
+    let lists = [("Services".into(), List(&NODE_SERVICE)), ("Checks".into(), List(&CHECK))];
+    leak(fields_of::<Node>().into_iter().chain(lists))
+});
 
 /// Rows of `/v1/catalog/node/:node` and `/v1/agent/services`.
 pub static NODE_SERVICE: LazyLock<Schema> = LazyLock::new(schema_of::<NodeService>);
@@ -47,7 +53,13 @@ pub static MEMBER: Schema =
 
 /// Rows of `/v1/config/KIND`: the fields of all kinds, and the fields of `service-defaults`.
 pub static CONFIG_ENTRY: LazyLock<Schema> = LazyLock::new(|| {
-    let common = [("Kind", Text), ("Name", Text), ("Meta", Map(&Text))];
+    static EXTENSION: LazyLock<Schema> = LazyLock::new(schema_of::<model::EnvoyExtension>);
+    let common = [
+        ("Kind", Text),
+        ("Name", Text),
+        ("Meta", Map(&Text)),
+        ("EnvoyExtensions", List(&EXTENSION)),
+    ];
     let common = common.map(|(name, kind)| (name.to_owned(), kind));
     leak(common.into_iter().chain(fields_of::<ServiceDefaults>()))
 });

@@ -70,6 +70,8 @@ pub fn merge_central_config(
     proxy.transparent_proxy =
         first_set([&own.transparent_proxy, transparent_proxy, &global.transparent_proxy]);
     proxy.access_logs = first_set([&own.access_logs, &global.access_logs]);
+    // A proxy that only chooses another format or destination keeps logging.
+    proxy.access_logs.enabled |= global.access_logs.enabled;
     // Extensions add up, so that a service cannot remove the extensions of the whole mesh.
     let mut extensions: Vec<EnvoyExtension> = Vec::new();
     for level in [&global.envoy_extensions, envoy_extensions, &own.envoy_extensions] {

@@ -10,7 +10,7 @@ use crate::entry::{
     FailoverPolicy, LoadBalancer, LocalityPreference, Protocol, Route, Subset, TrafficChanges,
 };
 use crate::field::is_default;
-use crate::{Decimal, MeshGatewayConfig, Open, TextMap};
+use crate::{Decimal, MeshGatewayConfig, Nanos, Open, TextMap};
 
 /// Response of `/v1/discovery-chain/:service`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -67,7 +67,7 @@ pub struct ChainNode {
     /// Target of a resolver.
     #[serde(skip_serializing_if = "is_default")]
     pub resolver: Option<ChainResolver>,
-    /// Load balancing policy of a resolver.
+    /// Load balancing policy of a resolver. A splitter has the first hash-based one of its splits.
     #[serde(skip_serializing_if = "is_default")]
     pub load_balancer: Option<LoadBalancer>,
 }
@@ -101,9 +101,9 @@ pub struct ChainSplit {
 pub struct ChainResolver {
     /// Time to connect to an instance.
     pub connect_timeout: String,
-    /// Time for a request; empty for the default.
+    /// Time for a request in nanoseconds; 0 for the default.
     #[serde(skip_serializing_if = "is_default")]
-    pub request_timeout: String,
+    pub request_timeout: Nanos,
     /// The service has no `service-resolver` entry.
     #[serde(skip_serializing_if = "is_default")]
     pub default: bool,

@@ -73,7 +73,7 @@ impl ErrorReason {
 
     /// Classifies an error that arrives without a reason, by its HTTP status and its message.
     ///
-    /// The texts are those of Consul, so they must not follow changes of our messages.
+    /// The texts are Consul's, so they must not follow changes of our messages.
     /// [`Self::UnknownToken`] can also mean the token that a request names, because Consul has the
     /// same text for both.
     #[must_use]

@@ -302,9 +302,11 @@ impl Intention {
 
     /// Returns the sort key of lists: highest precedence first, then by source and destination.
     #[must_use]
-    pub fn sort_key(&self) -> (i64, &str, &str, &str, &str) {
+    pub fn sort_key(&self) -> (i64, &str, &str, &str, &str, &str, &str) {
         (
             -self.precedence,
+            &self.source_sameness_group,
+            &self.source_peer,
             &self.source_ns,
             &self.source_name,
             &self.destination_ns,

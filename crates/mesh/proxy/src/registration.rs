@@ -278,8 +278,8 @@ async fn read(
     id: &str,
     hash: &str,
 ) -> Result<(Registration, Arc<ProxySettings>), ProxyError> {
-    let parameters = [("hash", hash), ("wait", "60s")];
-    let parameters = if hash.is_empty() { &[][..] } else { &parameters[..] };
+    let parameters = [("registered", ""), ("hash", hash), ("wait", "60s")];
+    let parameters = if hash.is_empty() { &parameters[..1] } else { &parameters[..] };
     // The agent answers within the wait.
     let client = client.clone().with_timeout(Duration::from_secs(90));
     let found =

@@ -146,9 +146,7 @@ fn action(chain: &DiscoveryChain, node: &ChainNode) -> Option<Json> {
     let of_splits =
         node.splits.iter().flatten().filter_map(|split| chain.nodes.get(&split.next_node));
     let resolvers = of_splits.chain([node]).filter_map(|node| node.resolver.as_ref());
-    let timeout = resolvers
-        .filter_map(|resolver| model::parse_duration(&resolver.request_timeout).ok())
-        .max();
+    let timeout = resolvers.map(|resolver| resolver.request_timeout.duration()).max();
     if let Some(timeout) = timeout.filter(|timeout| !timeout.is_zero()) {
         action["timeout"] = model::format_duration(timeout).into();
     }

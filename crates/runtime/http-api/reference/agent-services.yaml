@@ -51,7 +51,8 @@ endpoints:
 - name: GET /v1/agent/service/{id}
   permission: '`service:read`'
   about: Proxies use it to follow their own definition. It blocks on a `hash` instead of an index, because local data has no Raft index.
-    An unknown ID gets status 404.
+    For a proxy or gateway, the response includes the settings from `proxy-defaults` and `service-defaults`. The agent caches them;
+    if it has none and no server answers, the request fails. An unknown ID gets status 404.
   example: |
     $ curl localhost:8500/v1/agent/service/web-1 | jq '{Service, Port}'
     {

@@ -222,7 +222,7 @@ pub async fn legacy_destroy(call: &Call<'_>) -> HttpResult {
 
 /// Reads an object by name.
 pub async fn read_by_name(call: &Call<'_>, object: AclObject) -> HttpResult {
-    let name = suffix(call);
+    let name = call.name("Missing name")?.into_owned();
     let asked = match object {
         AclObject::Role => AclQuery::RoleByName { name },
         _ => AclQuery::PolicyByName { name },

@@ -53,14 +53,7 @@ pub async fn check(call: &Call<'_>, access: Access) -> Result<(), Failure> {
     }
     // Boxed, to keep the requests small that the servers authorize.
     let caller = Box::pin(call.caller()).await?;
-    if caller.allows(resource, acl_resolver.node().as_str(), level) {
-        return Ok(());
-    }
-    Err(match (resource, level) {
-        (Resource::Keyring, Level::Read) => Failure::internal("Reading keyring denied by ACLs"),
-        (Resource::Keyring, _) => Failure::internal("Modifying keyring denied due to ACLs"),
-        _ => Failure::from(caller.lacks(resource, acl_resolver.node().as_str(), level)),
-    })
+    Ok(caller.require(resource, acl_resolver.node().as_str(), level)?)
 }
 
 /// Error for requests that need ACLs.

@@ -81,5 +81,5 @@ pub async fn usage(call: &mut Call<'_>) -> HttpResult {
         "Backend": 0,
         "ResultsFilteredByACLs": false,
     });
-    Ok(Reply::json_of(&body)?.with_read(&meta))
+    Ok(Reply::json_of(&body)?.with_read(&meta).with_consistency(&meta))
 }

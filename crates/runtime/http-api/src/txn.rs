@@ -138,7 +138,11 @@ fn convert_service(operation: ServiceOperation) -> TxnOp {
     service.accept_from_client();
     match object_verb(&verb) {
         Some(verb) => TxnOp::Service { verb, node, service },
-        None if verb == "get" => TxnOp::Read(TxnRead::Service { node, id: service.id }),
+        None if verb == "get" => {
+            let id =
+                if service.id.is_empty() { service.service.as_str().into() } else { service.id };
+            TxnOp::Read(TxnRead::Service { node, id })
+        }
         None => refused("Service", &verb),
     }
 }

@@ -77,7 +77,7 @@ pub fn tags(config: &Config, node_id: &str) -> BTreeMap<String, String> {
     set("vsn_min", "2".to_owned());
     set("vsn_max", "3".to_owned());
     set("build", format!("{}:", version::CONSUL_API_VERSION));
-    set("acls", "0".to_owned());
+    set("acls", u8::from(config.acl.enabled).to_string());
     if config.server {
         set("role", "consul".to_owned());
         set("port", config.ports.server.to_string());
@@ -85,6 +85,9 @@ pub fn tags(config: &Config, node_id: &str) -> BTreeMap<String, String> {
         set("ft_fs", "1".to_owned());
         if let Some(port) = config.ports.serf_wan {
             set("wan_join_port", port.to_string());
+        }
+        if let Some(address) = config.xds.addrs.first() {
+            set("grpc_port", address.port().to_string());
         }
         if let Some(address) = config.peering.addrs.first() {
             set(PEERS_TAG, address.port().to_string());

@@ -134,7 +134,6 @@ impl Server {
     }
 
     async fn renew_session(&self, id: &SessionId) -> Result<Response, ProposeError> {
-        endpoint::check_session_id(id).map_err(ProposeError::Failed)?;
         self.raft.ready_to_read(Consistency::Default).await?;
         let started = std::time::Instant::now();
         let session = self.raft.reader().load().session(id).cloned();

@@ -23,11 +23,16 @@ pub(super) fn is_name(text: &str, longest: usize) -> bool {
     !text.is_empty() && text.len() <= longest && text.chars().all(fits)
 }
 
-/// Validates the name of a policy that is not built in. It can have one slash, as in `team/read`.
+/// Returns whether a text can name a policy. It can have one slash, as in `team/read`.
+pub(super) fn is_policy_name(text: &str) -> bool {
+    !text.starts_with('/') && is_name(&text.replacen('/', "-", 1), 128)
+}
+
+/// Validates the name of a policy that is not built in.
 pub(super) fn check_policy_name(name: &str) -> Result<(), RequestError> {
     let cause = if name.starts_with("builtin/") {
         "The prefix 'builtin/' is reserved"
-    } else if name.starts_with('/') || !is_name(&name.replacen('/', "-", 1), 128) {
+    } else if !is_policy_name(name) {
         "Use at most 128 letters, digits, '-' and '_', and at most one '/' after the first of them"
     } else {
         return Ok(());

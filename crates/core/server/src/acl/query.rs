@@ -248,7 +248,8 @@ fn visible_token(view: &View, caller: &Caller, token: &AclToken) -> AclToken {
     token
 }
 
-/// Returns a token with its policies and roles, without duplicates.
+/// Returns a token with its roles and policies, including the policies that its identities stand
+/// for, without duplicates.
 fn expanded_token(view: &View, token: &AclToken) -> Result<Json, RequestError> {
     let roles = token.roles.iter().filter_map(|link| view.acl_role(&link.id));
     let mut bytes = weight(token);
@@ -262,6 +263,19 @@ fn expanded_token(view: &View, token: &AclToken) -> Result<Json, RequestError> {
     let ids: BTreeSet<&str> = links.map(|link| link.id.as_str()).collect();
     let policies: Vec<_> = ids.into_iter().filter_map(|id| view.acl_policy(id)).collect();
     policies.iter().try_for_each(|policy| count(weight(&***policy)))?;
+    let own = (&token.service_identities, &token.node_identities, &token.templated_policies);
+    let of_roles = roles
+        .iter()
+        .map(|it| (&it.service_identities, &it.node_identities, &it.templated_policies));
+    let all = of_roles.chain([own]).flat_map(|(services, nodes, templated)| {
+        templates::of_identities(services, nodes).chain(templated.iter().cloned())
+    });
+    let mut synthetic = Vec::new();
+    for templated in BTreeSet::from_iter(all) {
+        let policy = templates::synthetic(&templated);
+        count(weight(&policy))?;
+        synthetic.push(policy);
+    }
     #[derive(serde::Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct Expanded<'a> {
@@ -272,7 +286,7 @@ fn expanded_token(view: &View, token: &AclToken) -> Result<Json, RequestError> {
     }
     show(&Expanded {
         token,
-        expanded_policies: policies.into_iter().map(AsRef::as_ref).collect(),
+        expanded_policies: policies.into_iter().map(AsRef::as_ref).chain(&synthetic).collect(),
         expanded_roles: &roles,
     })
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use acl::{NAME_VARIABLE, Template};
 use model::PolicyTemplate;
-use model::{AclPolicy, Json, TemplatedPolicy, hex};
+use model::{
+    AclPolicy, Json, NodeIdentity, ServiceIdentity, TemplateVariables, TemplatedPolicy, hex,
+};
 
 use super::fields::{fingerprint, is_identity};
 use crate::request::RequestError;
@@ -110,10 +112,30 @@ pub(super) fn read(name: &str) -> Option<Json> {
 pub(super) fn preview(policy: &TemplatedPolicy) -> Result<AclPolicy, RequestError> {
     let mut checked = vec![policy.clone()];
     check(&mut checked, false)?;
+    Ok(synthetic(policy))
+}
+
+/// Returns the templated policies that grant the same as service and node identities.
+pub(super) fn of_identities<'a>(
+    services: &'a [ServiceIdentity],
+    nodes: &'a [NodeIdentity],
+) -> impl Iterator<Item = TemplatedPolicy> {
+    let services =
+        services.iter().map(|it| (Template::Service, &it.service_name, it.datacenters.to_vec()));
+    let nodes = nodes.iter().map(|it| (Template::Node, &it.node_name, vec![it.datacenter.clone()]));
+    services.chain(nodes).map(|(template, name, datacenters)| TemplatedPolicy {
+        template_name: template.name().to_owned(),
+        template_variables: Some(TemplateVariables { name: name.clone() }),
+        datacenters,
+    })
+}
+
+/// Returns the policy that a valid templated policy stands for.
+pub(super) fn synthetic(policy: &TemplatedPolicy) -> AclPolicy {
     let rules = rules(policy).unwrap_or_default();
     let hash = fingerprint(&(&policy.template_name, &rules, &policy.datacenters));
     let short = hex(&hash.0[..16]);
-    Ok(AclPolicy {
+    AclPolicy {
         name: format!("synthetic-policy-{short}"),
         description: format!(
             "synthetic policy generated from templated policy: {}",
@@ -123,5 +145,5 @@ pub(super) fn preview(policy: &TemplatedPolicy) -> Result<AclPolicy, RequestErro
         datacenters: policy.datacenters.clone(),
         hash,
         ..AclPolicy::default()
-    })
+    }
 }

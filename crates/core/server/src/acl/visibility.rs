@@ -12,8 +12,9 @@ use model::{EntryKind, HealthCheck};
 use state::{Instance, View};
 
 use super::guard::Caller;
+use super::mesh::{can_read_entry, can_read_intention};
 use super::rows::{can_read, can_read_check, can_read_imports};
-use crate::request::{Query, Rows};
+use crate::request::{EntryScope, MeshQuery, Query, Rows, UiQuery};
 
 /// Returns the instances among which a query selects, including hidden ones.
 fn candidates<'a>(
@@ -113,6 +114,17 @@ pub(crate) fn hides_rows(
         (Query::NodesByAddress { .. } | Query::ServicesByAddress { .. }, _) => false,
         (Query::Coordinates { .. }, _) => {
             view.coordinates().any(|row| !caller.allows(Node, &*row.node, Read))
+        }
+        (Query::Mesh(MeshQuery::ConfigEntries { kind: Some(kind), scope: EntryScope::All }), _) => {
+            view.config_entries_of(*kind).any(|it| !can_read_entry(caller, *kind, &it.name))
+        }
+        (Query::Mesh(MeshQuery::Intentions), _) => {
+            view.intentions().any(|it| !can_read_intention(caller, &it))
+        }
+        (Query::Ui(UiQuery::Services), _) => view.instances().any(is_hidden),
+        (Query::Ui(UiQuery::Nodes), _) => {
+            view.nodes().any(|it| !can_read(caller, &it.node, ""))
+                || view.instances().any(is_hidden)
         }
         (Query::Imported { .. }, _) => !can_read_imports(caller),
         (_, Rows::Execution(found)) if !found.peer_name.is_empty() => !can_read_imports(caller),

@@ -21,8 +21,6 @@ use filter::{Filter, Schema};
 use model::{KvCopy, TextMap, Token};
 use state::{Command, Outcome, Source, Table, View};
 
-pub use session::check_id as check_session_id;
-
 use crate::acl::{self, Caller, visibility};
 use crate::cost::{self, Repetition};
 use crate::limits::{DECODED_LIST_BYTES_MAX, SEGMENTS};
@@ -170,7 +168,6 @@ pub fn check_query(query: &Query) -> Result<(), RequestError> {
     cost::check_query(query)?;
     match query {
         Query::Imported { query, .. } => imported::check(query),
-        Query::Session { id } => check_session_id(id),
         _ => Ok(()),
     }
 }
@@ -195,7 +192,7 @@ pub fn parse_filter(query: &Query, text: &str) -> Result<Option<Filter>, Request
         Query::Mesh(MeshQuery::ExportedServices) => &filter::EXPORTED_SERVICE,
         Query::Mesh(MeshQuery::ImportedServices) => &filter::IMPORTED_SERVICE,
         Query::Ui(UiQuery::Services) => &filter::HEALTH,
-        Query::Ui(UiQuery::Nodes) => &filter::NODE,
+        Query::Ui(UiQuery::Nodes) => &filter::NODE_DUMP,
         Query::Mesh(_) | Query::Ui(_) => return Ok(None),
         Query::NodeChecks { .. } | Query::ServiceChecks { .. } | Query::ChecksInState { .. } => {
             &filter::CHECK
@@ -371,7 +368,7 @@ pub fn evaluate_page(
     }
     Repetition::check(&response)?;
     if page.merges_config {
-        mesh::merge(view, caller, &mut response)?;
+        mesh::merge::rows(view, caller, &mut response)?;
     }
     Ok((response, is_filtered))
 }
@@ -394,7 +391,7 @@ fn document(
             (datacenter, &Observations::default()),
             bytes_max,
         )?,
-        Query::Mesh(query) => mesh::evaluate(view, caller, query, filter, datacenter, bytes_max)?,
+        Query::Mesh(query) => mesh::evaluate(view, caller, query, filter, bytes_max)?,
         Query::Peering(query) => Document::Value(peering::evaluate(view, query)),
         _ => return Ok(None),
     }))
@@ -425,7 +422,11 @@ pub(crate) fn render(
         _ => document(view, caller, query, filter, datacenter, max)?,
     };
     match document {
-        Some(Document::Encoded(json)) => return Ok(QueryResult::json(true, json)),
+        Some(Document::Encoded(json)) => {
+            let is_filtered = !caller.is_unrestricted()
+                && visibility::hides_rows(view, caller, query, &Rows::Document(None)) == Some(true);
+            return Ok(QueryResult { is_filtered, ..QueryResult::json(true, json) });
+        }
         Some(Document::Value(value)) => return encode(&Rows::Document(value), query, max),
         None => {}
     }
@@ -526,13 +527,7 @@ pub fn prepare_write(
         Write::SessionCreate(given) => {
             Command::SessionCreate(session::prepare_create(given, context.session_ttl_min)?)
         }
-        Write::SessionDestroy(id) => {
-            // A stored session can be destroyed whatever its ID is.
-            if view.session(id).is_none() {
-                check_session_id(id)?;
-            }
-            Command::SessionDestroy { id: id.clone() }
-        }
+        Write::SessionDestroy(id) => Command::SessionDestroy { id: id.clone() },
         Write::RegisterAll(registrations) => {
             let prepare = |registration| catalog::prepare_register(registration, datacenter);
             Command::RegisterAll(registrations.iter().map(prepare).collect::<Result<_, _>>()?)
@@ -541,6 +536,9 @@ pub fn prepare_write(
             copy.validate()
                 .map_err(|error| RequestError::new(ErrorKind::BadRequest, error.to_string()))?;
             Command::KvCopy(KvCopy { time: context.time.whole_milliseconds(), ..copy.clone() })
+        }
+        Write::Mesh(write) if mesh::is_already_deleted(view, write) => {
+            return Ok(Prepared::Respond(Response::Written(true)));
         }
         Write::Mesh(write) => mesh::prepare(view, write, context.time)?,
         Write::Txn(operations) => match txn::prepare(view, caller, operations, context) {

@@ -23,11 +23,8 @@ pub(super) fn on_node(view: &View, node: &NodeName) -> Rows {
     Rows::Sessions(view.sessions_on(node).map(Arc::clone).collect())
 }
 
-/// Validates a session ID.
-///
-/// # Errors
-/// Returns an error if the ID is invalid.
-pub fn check_id(id: &str) -> Result<(), RequestError> {
+/// Validates the session ID of a lock.
+pub(super) fn check_id(id: &str) -> Result<(), RequestError> {
     let wrong = |reason: String| {
         Err(RequestError::failed(format!("failed session lookup: index error: {reason}")))
     };

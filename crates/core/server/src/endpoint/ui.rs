@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use filter::Filter;
+use filter::{Filter, Leaf};
 use model::{GatewayLink, HealthCheck, Json, Node, NodeService, ServiceKind};
 use serde::Serialize;
 use state::{Instance, View};
@@ -11,7 +11,7 @@ use state::{Instance, View};
 use crate::acl::Caller;
 use crate::acl::mesh::can_read_service;
 use crate::acl::rows::can_read;
-use crate::filter_rows::{HealthRow, NodeRow};
+use crate::filter_rows::{CheckRow, HealthRow, NodeRow, NodeServiceRow};
 use crate::output::Document;
 use crate::request::{RequestError, UiQuery};
 use crate::verdicts::access::Evaluator;
@@ -211,13 +211,30 @@ impl<T: Serialize> Serialize for Row<'_, T> {
 
 /// Returns the nodes that the caller can read, with their services and checks.
 fn nodes<'a>(view: &'a View, caller: &Caller, filter: Option<&Filter>) -> Vec<Dump<'a>> {
-    let wanted =
-        |node: &&std::sync::Arc<Node>| filter.is_none_or(|filter| filter.matches(&NodeRow(node)));
-    view.nodes()
-        .filter(|node| can_read(caller, &node.node, ""))
-        .filter(wanted)
-        .filter_map(|node| dump(view, caller, node))
-        .collect()
+    let wanted = |node: &'a std::sync::Arc<Node>| {
+        let dump = dump(view, caller, node)?;
+        filter.is_none_or(|filter| filter.matches(&DumpRow(node, &dump))).then_some(dump)
+    };
+    view.nodes().filter_map(wanted).collect()
+}
+
+/// Node with its visible services and checks, for [`filter::NODE_DUMP`].
+struct DumpRow<'a>(&'a Node, &'a Dump<'a>);
+
+impl filter::Row for DumpRow<'_> {
+    fn any(&self, path: &[String], test: &mut dyn FnMut(Leaf<'_>) -> bool) -> bool {
+        let Self(node, Dump { services, checks, .. }) = self;
+        let list = |length| Leaf::Collection { length, has: &|_| false };
+        match path.split_first().map(|(step, rest)| (step.as_str(), rest)) {
+            Some(("Services", [])) => test(list(services.len())),
+            Some(("Checks", [])) => test(list(checks.len())),
+            Some(("Services", rest)) => {
+                services.iter().any(|it| NodeServiceRow(it.row).any(rest, test))
+            }
+            Some(("Checks", rest)) => checks.iter().any(|it| CheckRow(it.row).any(rest, test)),
+            _ => NodeRow(node).any(path, test),
+        }
+    }
 }
 
 fn dump<'a>(view: &'a View, caller: &Caller, node: &'a Node) -> Option<Dump<'a>> {

@@ -290,8 +290,10 @@ fn consul_service(member: &AgentMember) -> Option<NodeService> {
     if tag("role") != "consul" {
         return None;
     }
-    let meta: TextMap = [
-        ("non_voter", (member.tags.contains_key("nonvoter")).to_string()),
+    let is_replica = member.tags.contains_key("nonvoter");
+    let mut meta: TextMap = [
+        ("non_voter", is_replica.to_string()),
+        ("read_replica", is_replica.to_string()),
         ("raft_version", tag("raft_vsn").to_owned()),
         // Despite their names, these are the versions of the memberlist protocol below Serf.
         ("serf_protocol_current", member.protocol_cur.to_string()),
@@ -301,6 +303,8 @@ fn consul_service(member: &AgentMember) -> Option<NodeService> {
     ]
     .map(|(key, value)| (key.to_owned(), value))
     .into();
+    let ports = ["grpc_port", "grpc_tls_port"].into_iter().filter(|name| !tag(name).is_empty());
+    meta.extend(ports.map(|name| (name.to_owned(), tag(name).to_owned())));
     Some(NodeService {
         id: ServiceId::new(CONSUL_SERVICE),
         service: ServiceName::new(CONSUL_SERVICE),

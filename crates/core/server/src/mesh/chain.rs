@@ -4,13 +4,14 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::entry::BalancerPolicy::{Maglev, RingHash};
 use model::entry::{
     Failover, FailoverPolicy, FailoverTarget, HttpMatch, LoadBalancer, LocalityPreference,
     Protocol, ProxyDefaults, Redirect, Route, RouteDestination, RouteMatch, SamenessGroup,
     ServiceDefaults, ServiceResolver, ServiceRouter, ServiceSplitter, Split, Subset,
     TrafficChanges,
 };
-use model::{DEFAULT_NAMESPACE, Open, ServiceName, TextMap, WILDCARD};
+use model::{DEFAULT_NAMESPACE, Nanos, Open, ServiceName, TextMap, WILDCARD};
 
 use super::graph::Entries;
 use crate::cost::weight as size;
@@ -31,6 +32,8 @@ const DEFAULT_PARTITION: &str = "default";
 pub(super) struct Chain {
     pub(super) service: String,
     pub(super) datacenter: String,
+    /// True if no config entry routes, splits or resolves the calls.
+    pub(super) is_default: bool,
     /// Metadata from the service defaults.
     pub(super) meta: TextMap,
     pub(super) protocol: Open<Protocol>,
@@ -52,12 +55,27 @@ pub(super) enum Node {
     Resolver(Box<Resolver>),
 }
 
+impl Node {
+    /// Returns the first hash-based load balancer behind a splitter. Envoy hashes a request before
+    /// it chooses a split, so sessions would not stick without it.
+    pub(super) fn sticky_balancer<'a>(
+        &self,
+        nodes: &'a BTreeMap<String, Self>,
+    ) -> Option<&'a LoadBalancer> {
+        let Self::Splitter(splits) = self else { return None };
+        let mut balancers = splits.iter().filter_map(|(_, next, _)| match nodes.get(next)? {
+            Self::Resolver(resolver) => resolver.load_balancer.as_ref(),
+            Self::Router(_) | Self::Splitter(_) => None,
+        });
+        balancers.find(|it| matches!(it.policy, Some(RingHash | Maglev)))
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Resolver {
     pub(super) is_default: bool,
     pub(super) connect_timeout: i64,
-    /// Duration as text; empty if not set.
-    pub(super) request_timeout: String,
+    pub(super) request_timeout: Nanos,
     pub(super) target: String,
     pub(super) failover: Vec<String>,
     /// Failover policy; `None` selects the targets in order.
@@ -93,20 +111,17 @@ impl Target {
     }
 }
 
-/// Compiles the chain of a service as seen from a datacenter. Targets in the local datacenter are
-/// reached without gateways.
+/// Compiles the chain of a service as seen from a datacenter.
 pub(super) fn compile(
     entries: &Entries<'_>,
     service: &ServiceName,
     datacenter: &str,
-    own_datacenter: &str,
     overrides: &Overrides,
 ) -> Result<Chain, RequestError> {
     let mut compiler = Compiler {
         entries,
         service: service.to_string(),
         datacenter: datacenter.to_owned(),
-        own_datacenter,
         overrides,
         protocol: Open::Unset,
         is_advanced: false,
@@ -121,6 +136,9 @@ pub(super) fn compile(
     compiler.reject_cycles(&start, &mut Vec::new(), &mut BTreeSet::new())?;
     compiler.flatten_splitters()?;
     compiler.drop_unused(&start);
+    for node in compiler.nodes.values() {
+        node.sticky_balancer(&compiler.nodes).map_or(Ok(()), |it| compiler.spend(size(it)))?;
+    }
     let natural = if compiler.protocol.is_empty() {
         Protocol::Tcp.into()
     } else {
@@ -139,6 +157,7 @@ pub(super) fn compile(
     }
     let defaults = entries.fields::<ServiceDefaults>(&compiler.service);
     Ok(Chain {
+        is_default: !compiler.is_advanced && entries.fields(&compiler.service).is_none_or(is_plain),
         meta: defaults.map(|defaults| defaults.meta.clone()).unwrap_or_default(),
         service: compiler.service,
         datacenter: compiler.datacenter,
@@ -157,6 +176,11 @@ fn share(weight: i64, part: i64) -> i64 {
     i64::try_from(exact).unwrap_or(if exact < 0 { i64::MIN } else { i64::MAX })
 }
 
+/// Returns whether a resolver changes nothing.
+fn is_plain(entry: &ServiceResolver) -> bool {
+    *entry == ServiceResolver { meta: entry.meta.clone(), ..ServiceResolver::default() }
+}
+
 /// Returns the failover rule of a target's subset, or else the one for all subsets.
 fn failover_rule<'r>(target: &Target, resolver: &'r ServiceResolver) -> Option<&'r Failover> {
     let own = resolver.failover.get(&target.subset).filter(|_| !target.subset.is_empty());
@@ -167,7 +191,6 @@ struct Compiler<'a> {
     entries: &'a Entries<'a>,
     service: String,
     datacenter: String,
-    own_datacenter: &'a str,
     overrides: &'a Overrides,
     protocol: Open<Protocol>,
     is_advanced: bool,
@@ -381,13 +404,14 @@ impl Compiler<'_> {
         loop {
             let key = format!("resolver:{}", target.id());
             self.spend(size(&key))?;
+            let entry = self.entries.fields(&target.service).unwrap_or(&plain);
             if !target.peer.is_empty() {
-                // Local config entries do not apply to services of another cluster.
-
+                // The other cluster chooses the instances. Of the local resolver, only the settings
+                // of the caller apply: its timeouts and its load balancer.
                 return if self.nodes.contains_key(&key) {
                     Ok(key)
                 } else {
-                    self.insert_resolver(&plain, target, true)
+                    self.insert_resolver(entry, target, true)
                 };
             }
             self.record_protocol(&target.service)?;
@@ -395,7 +419,6 @@ impl Compiler<'_> {
             if self.nodes.contains_key(&key) && !lacks_failover {
                 return Ok(key);
             }
-            let entry = self.entries.fields(&target.service).unwrap_or(&plain);
             if let Some(redirect) = &entry.redirect {
                 let next = self.rewritten(&target, redirect);
                 if next.id() != target.id() {
@@ -461,12 +484,10 @@ impl Compiler<'_> {
         let copied = size(&(&target.subset_definition, &target.external_sni, &target.mesh_gateway));
         // The response repeats the names in IDs and in server names.
         self.spend(copied + size(&(&entry.meta, &entry.load_balancer)) + 4 * size(&key))?;
-        let is_plain =
-            *entry == ServiceResolver { meta: entry.meta.clone(), ..ServiceResolver::default() };
         let mut resolver = Resolver {
-            is_default: is_plain && target.peer.is_empty(),
+            is_default: is_plain(entry),
             connect_timeout,
-            request_timeout: entry.request_timeout.given().unwrap_or_default(),
+            request_timeout: entry.request_timeout,
             target: target.id(),
             failover: Vec::new(),
             failover_policy: None,
@@ -546,8 +567,8 @@ impl Compiler<'_> {
     fn add_defaults(&mut self, target: &mut Target) {
         let own = self.entries.fields::<ServiceDefaults>(&target.service);
         target.external_sni = own.map(|own| own.external_sni.clone()).unwrap_or_default();
-        if target.datacenter == self.own_datacenter && target.peer.is_empty() {
-            // Local targets are reached without a gateway.
+        if !target.external_sni.is_empty() && target.peer.is_empty() {
+            // Mesh gateways cannot route the server name of an external service.
             return;
         }
         let global =

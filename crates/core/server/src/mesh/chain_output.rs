@@ -1,5 +1,6 @@
 //! Conversion of a compiled chain to the format of `/v1/discovery-chain`.
 
+use model::entry::LoadBalancer;
 use model::{
     ChainFailover, ChainNode, ChainResolver, ChainRoute, ChainSplit, ChainTarget,
     DEFAULT_NAMESPACE, Decimal, DiscoveryChain, MeshGatewayConfig, Nanos,
@@ -10,8 +11,20 @@ use crate::request::mesh::Overrides;
 
 /// Returns the `Chain` object of the response.
 pub(super) fn document(chain: Chain, trust_domain: &str) -> DiscoveryChain {
-    let Chain { service, datacenter, meta, protocol, start, nodes, targets, customized } = chain;
+    let Chain {
+        service,
+        datacenter,
+        is_default,
+        meta,
+        protocol,
+        start,
+        nodes,
+        targets,
+        customized,
+    } = chain;
     let is_customized = customized != Overrides::default();
+    let sticky = Vec::from_iter(nodes.values().map(|it| it.sticky_balancer(&nodes).cloned()));
+    let nodes = nodes.into_iter().zip(sticky);
     DiscoveryChain {
         service_name: service,
         namespace: DEFAULT_NAMESPACE.to_owned(),
@@ -21,16 +34,16 @@ pub(super) fn document(chain: Chain, trust_domain: &str) -> DiscoveryChain {
         } else {
             String::new()
         },
-        default: matches!(nodes.get(&start), Some(Node::Resolver(resolver)) if resolver.is_default),
+        default: is_default,
         protocol,
         service_meta: meta,
         start_node: start,
-        nodes: nodes.into_iter().map(|(key, it)| (key.clone(), node(&key, it))).collect(),
+        nodes: nodes.map(|((key, it), sticky)| (key.clone(), node(&key, it, sticky))).collect(),
         targets: targets.into_iter().map(|(id, it)| (id, target(it, trust_domain))).collect(),
     }
 }
 
-fn node(key: &str, node: Node) -> ChainNode {
+fn node(key: &str, node: Node, sticky: Option<LoadBalancer>) -> ChainNode {
     let (kind, name) = key.split_once(':').unwrap_or_default();
     let mut found =
         ChainNode { kind: kind.to_owned(), name: name.to_owned(), ..ChainNode::default() };
@@ -46,6 +59,7 @@ fn node(key: &str, node: Node) -> ChainNode {
                 next_node,
             };
             found.splits = Some(splits.into_iter().map(split).collect());
+            found.load_balancer = sticky;
         }
         Node::Resolver(resolver) => {
             let Resolver {

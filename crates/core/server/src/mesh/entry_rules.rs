@@ -44,10 +44,15 @@ pub(super) fn checked(given: &ConfigEntry) -> Result<ConfigEntry, RequestError> 
         return Err(failure!("serviceName is required"));
     }
     match &entry.body {
-        // This kind has a single entry with a fixed name.
+        // Another name must not replace the settings of all proxies.
+        EntryBody::ProxyDefaults(_) if entry.name != "global" => {
+            return Err(failure!(
+                "invalid name {:?}: proxy-defaults must be named \"global\"; use service-defaults for one service",
+                entry.name
+            ));
+        }
         EntryBody::ProxyDefaults(defaults) => {
             access_log_rules::check_access_logs(&defaults.access_logs)?;
-            "global".clone_into(&mut entry.name);
         }
         EntryBody::ServiceResolver(resolver) => check_resolver(&entry.name, resolver)?,
         EntryBody::ServiceSplitter(splitter) => check_splitter(&entry.name, splitter)?,
@@ -227,7 +232,9 @@ fn check_splitter(own_name: &str, splitter: &ServiceSplitter) -> Result<(), Requ
         let service = if service.is_empty() { own_name } else { service };
         let subset = split.service_subset.as_str();
         let namespace = split.namespace.as_str();
-        if !seen.insert((service, subset, namespace)) {
+        // Splits to the same instances make sense if they mark their requests differently.
+        let is_marked = split.request_headers.is_some() || split.response_headers.is_some();
+        if !is_marked && !seen.insert((service, subset, namespace)) {
             return Err(failure!(
                 "split destination occurs more than once: service=\"{service}\", subset=\"{subset}\", \
                  namespace=\"{namespace}\""

@@ -33,10 +33,11 @@ fn check_api_gateway(gateway: &ApiGateway) -> Result<(), RequestError> {
     let mut names = BTreeSet::new();
     for listener in listeners {
         let name = listener.name.as_str();
-        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        if name.is_empty()
+            || !name.chars().all(|it| it.is_ascii_alphanumeric() || "-.".contains(it))
         {
             return Err(failure!(
-                "listener name \"{name}\" is invalid, must be at least 1 character and contain only letters, numbers, or dashes"
+                "listener name \"{name}\" is invalid, must be at least 1 character and contain only letters, numbers, dashes or dots"
             ));
         }
         if !names.insert(name) {

@@ -44,8 +44,7 @@ impl<'a> Entries<'a> {
 
     /// Validates the chain of a service, and returns its protocol.
     fn chain_protocol(&self, service: &str) -> Result<Open<Protocol>, RequestError> {
-        Ok(compile(self, &ServiceName::from(service), "dc1", "dc1", &Overrides::default())?
-            .protocol)
+        Ok(compile(self, &ServiceName::from(service), "dc1", &Overrides::default())?.protocol)
     }
 
     /// Returns an entry.

@@ -15,7 +15,7 @@ pub mod exports;
 mod gateway_rules;
 mod graph;
 mod intentions;
-mod merge;
+pub mod merge;
 mod policy_rules;
 mod route_rules;
 pub(crate) mod sameness;
@@ -37,7 +37,6 @@ use state::{Command, DeleteConfigEntry, DeleteIntention, PutConfigEntry, Source,
 pub use crate::request::mesh::{
     EntryScope, IntentionCheck, IntentionVerdict, MeshQuery, MeshWrite, Overrides,
 };
-pub(crate) use merge::merge;
 
 use crate::acl::{Caller, denied, mesh as permissions};
 use crate::cost::{Repetition, weight};
@@ -83,14 +82,12 @@ pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
     }
 }
 
-/// Returns the result of a query. Lists have at most `bytes_max` of JSON. `own_datacenter` is the
-/// datacenter of the servers.
+/// Returns the result of a query. Lists have at most `bytes_max` of JSON.
 pub(crate) fn evaluate(
     view: &View,
     caller: &Caller,
     query: &MeshQuery,
     filter: Option<&Filter>,
-    own_datacenter: &str,
     bytes_max: usize,
 ) -> Result<Document, RequestError> {
     let value = match query {
@@ -163,8 +160,7 @@ pub(crate) fn evaluate(
         MeshQuery::Chain { service, datacenter, overrides } => {
             let trust_domain = view.mesh_ca().map(|ca| ca.trust_domain()).unwrap_or_default();
             let entries = graph::Entries::of(view);
-            let compiled =
-                chain::compile(&entries, service, datacenter, own_datacenter, overrides)?;
+            let compiled = chain::compile(&entries, service, datacenter, overrides)?;
             document(ChainResponse { chain: chain_output::document(compiled, &trust_domain) })
                 .map(Some)
         }
@@ -208,8 +204,7 @@ impl<'a> Chains<'a> {
         datacenter: &str,
     ) -> Result<model::DiscoveryChain, RequestError> {
         let service = model::ServiceName::new(service);
-        let chain =
-            chain::compile(&self.0, &service, datacenter, datacenter, &Overrides::default())?;
+        let chain = chain::compile(&self.0, &service, datacenter, &Overrides::default())?;
         Ok(chain_output::document(chain, ""))
     }
 
@@ -221,7 +216,7 @@ impl<'a> Chains<'a> {
     ) -> Result<Vec<RouteTarget>, RequestError> {
         let service = model::ServiceName::new(service);
         let chain::Chain { nodes, targets, .. } =
-            chain::compile(&self.0, &service, datacenter, datacenter, &Overrides::default())?;
+            chain::compile(&self.0, &service, datacenter, &Overrides::default())?;
         let primary = nodes.into_values().filter_map(|node| match node {
             chain::Node::Resolver(resolver) => Some(resolver.target),
             chain::Node::Router(_) | chain::Node::Splitter(_) => None,
@@ -359,6 +354,13 @@ pub(crate) fn checked_entry(
 ) -> Result<model::ConfigEntry, RequestError> {
     crate::cost::check_entry(entry)?;
     entry_rules::checked(entry)
+}
+
+/// Returns whether a write is the conditional deletion of an entry that does not exist. That
+/// succeeds, so that a client can repeat a deletion whose response it has lost.
+pub(crate) fn is_already_deleted(view: &View, write: &MeshWrite) -> bool {
+    matches!(write, MeshWrite::DeleteEntry { kind, name, cas: Some(_) }
+        if view.config_entry(*kind, name).is_none())
 }
 
 /// Validates a write and returns its command.

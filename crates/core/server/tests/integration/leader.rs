@@ -73,7 +73,7 @@ fn members_join_fail_recover_and_leave() {
     let n1 = dump(&fixture, "n1").expect("it is registered");
     assert_eq!(n1[0]["Node"]["Address"], "10.0.0.1");
     assert_eq!(n1[0]["Services"]["consul"]["Port"], 8300);
-    let meta = json!({"non_voter": "false", "raft_version": "3", "serf_protocol_current": "2",
+    let meta = json!({"non_voter": "false", "read_replica": "false", "raft_version": "3", "serf_protocol_current": "2",
         "serf_protocol_max": "5", "serf_protocol_min": "1", "version": "1.8.7"});
     assert_eq!(n1[0]["Services"]["consul"]["Meta"], meta);
     assert_eq!(n1[1][0]["CheckID"], "serfHealth");

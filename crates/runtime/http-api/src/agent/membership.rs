@@ -132,15 +132,16 @@ pub async fn members(call: &Call<'_>) -> HttpResult {
         filter_of(call, &filter::MEMBER, "Failed to create boolean expression evaluator: ")?;
     let members = pool_of(call).map(Pool::members).unwrap_or_default();
     let mut listed = Vec::new();
+    let mut is_filtered = false;
     for member in members.iter() {
         tokio::task::coop::consume_budget().await;
-        if caller.allows(Resource::Node, member.name.as_bytes(), Level::Read)
-            && filter.as_ref().is_none_or(|filter| filter.matches(&json!(ListedMember(member))))
-        {
+        if !caller.allows(Resource::Node, member.name.as_bytes(), Level::Read) {
+            is_filtered = !call.token().secret().is_empty();
+        } else if filter.as_ref().is_none_or(|it| it.matches(&json!(ListedMember(member)))) {
             listed.push(ListedMember(member));
         }
     }
-    Reply::json_of(&listed)
+    Ok(Reply::json_of(&listed)?.with_hidden_rows(is_filtered))
 }
 
 /// Member that is converted while it is serialized. The converted form takes ten times the memory.

@@ -2,6 +2,7 @@
 
 mod authorize;
 
+mod central;
 mod checks;
 mod context;
 mod keys;

@@ -17,7 +17,7 @@ use super::checks::RowFilter;
 use super::keys::{self, Key};
 use super::shared::{self, Named, Wanted};
 use super::views::{HealthView, aggregate, check_of_health, with_hash};
-use super::{authorize, done, enable_of, registered, tail_text};
+use super::{authorize, central, done, enable_of, registered, tail_text};
 use crate::extract::Call;
 use crate::reply::{Failure, HttpResult, Reply};
 
@@ -63,7 +63,8 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
     Ok(Reply::json_of(&rendered)?.with_hidden_rows(is_filtered))
 }
 
-/// `GET /v1/agent/service/:id`. With `?hash` it waits until the service has changed.
+/// `GET /v1/agent/service/:id`. With `?hash` it waits until the service or its central settings
+/// have changed.
 pub async fn service(call: &Call<'_>) -> HttpResult {
     let id = Key::of(call).id;
     let wanted = call.query.text("hash");
@@ -79,12 +80,19 @@ pub async fn service(call: &Call<'_>) -> HttpResult {
         changes.borrow_and_update();
         let known = Some(wanted).filter(|it| !it.is_empty() && Instant::now() < deadline);
         // After a change or the timeout, the service is read again.
-        match read_service(call, &id, known).await? {
+        let (shared, entries) = match read_service(call, &id, known).await? {
             Found::Changed(reply) => return Ok(reply),
-            Found::Shared(version) => {
-                shared::await_change(call, &version, deadline - Instant::now()).await;
+            Found::Unchanged { shared, entries } => (shared, entries),
+        };
+        let registration = async {
+            match &shared {
+                Some(it) => shared::await_change(call, it, deadline - Instant::now()).await,
+                None => drop(changes.changed().await),
             }
-            Found::Local => drop(tokio::time::timeout_at(deadline, changes.changed()).await),
+        };
+        tokio::select! {
+            () = registration => {}
+            () = entries.changed(call, deadline) => {}
         }
     }
 }
@@ -93,8 +101,10 @@ pub async fn service(call: &Call<'_>) -> HttpResult {
 enum Found {
     /// It differs from the one that the caller knows.
     Changed(Reply),
-    Local,
-    Shared(shared::Version),
+    Unchanged {
+        shared: Option<shared::Version>,
+        entries: central::Sources,
+    },
 }
 
 /// Reads a service, and compares it with the hash that the caller knows.
@@ -113,13 +123,13 @@ async fn read_service(call: &Call<'_>, id: &str, known: Option<&str>) -> Result<
         return Err(Failure::new(StatusCode::NOT_FOUND, format!("unknown service ID: {id}")));
     };
     caller.require(Resource::Service, &*service.service, Level::Read)?;
-    let (view, hash) = with_hash(AgentService::new(service, &call.state.datacenter));
+    let shared = is_shared_node(&node.node).then(|| row.into());
+    let mut service = Arc::clone(service);
+    drop(rows);
+    let entries = Box::pin(central::add(call, &caller, &mut service)).await?;
+    let (view, hash) = with_hash(AgentService::new(&service, &call.state.datacenter));
     if known == Some(&hash) {
-        return Ok(if is_shared_node(&node.node) {
-            Found::Shared(row.into())
-        } else {
-            Found::Local
-        });
+        return Ok(Found::Unchanged { shared, entries });
     }
     let hash = HeaderValue::try_from(hash).map_err(|error| Failure::internal(error.to_string()))?;
     Ok(Found::Changed(Reply::json_of(&view)?.with_header(CONTENT_HASH, hash)))

@@ -193,7 +193,8 @@ pub async fn matching(call: &mut Call<'_>) -> HttpResult {
     let (meta, reply) = send_request(call, MeshQuery::IntentionMatch { side, names }).await?;
     Ok(reply
         .ok_or_else(|| Failure::internal("the server has no list of intentions"))?
-        .with_read(&meta))
+        .with_read(&meta)
+        .with_consistency(&meta))
 }
 
 /// Returns whether an intention allows a connection between two services.

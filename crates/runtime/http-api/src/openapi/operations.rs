@@ -215,6 +215,7 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("reason", "string", "Explanation for people."),
     ("recurse", FLAG, "Applies to all keys with this prefix."),
     ("relay-factor", "integer", "Number of members that relay each response, 0 to 5."),
+    ("registered", FLAG, "Returns a proxy as it was registered, without central settings."),
     ("release", "string", "Session that releases the lock of the key."),
     (
         "replace-existing-checks",
@@ -617,7 +618,7 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Switches maintenance mode of the node.";
     GET "/v1/agent/services" ["filter"] Nothing => json::<ByName<AgentService<'static>>>(),
         "Lists the services of the agent.";
-    GET "/v1/agent/service/{id}" ["hash wait"] Nothing => json::<AgentService<'static>>(),
+    GET "/v1/agent/service/{id}" ["hash wait registered"] Nothing => json::<AgentService<'static>>(),
         "Reads a service of the agent.";
     PUT "/v1/agent/service/register" ["replace-existing-checks"] json::<ServiceSpec>() => Nothing,
         "Registers a service with the agent.";

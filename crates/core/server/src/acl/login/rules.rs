@@ -7,7 +7,7 @@ use model::valid::is_uuid;
 use model::{AclAuthMethod, AclBindingRule, format_duration, parse_nanos};
 use state::{AclCommand, View};
 
-use super::super::fields::{check_id, is_identity, is_name};
+use super::super::fields::{check_id, is_identity, is_name, is_policy_name};
 use super::super::nothing_to_delete;
 use super::super::write::{Context, Prepared, Subject};
 use super::bind_name::interpolate;
@@ -19,8 +19,6 @@ use crate::request::RequestError;
 pub(super) const TEMPLATED: &str = "templated-policy";
 /// Maximum length of a role name.
 const ROLE_NAME_MAX: usize = 256;
-/// Maximum length of a policy name.
-const POLICY_NAME_MAX: usize = 128;
 
 /// Returns whether a rule matches an identity.
 pub(super) fn selects(
@@ -50,7 +48,7 @@ pub(super) fn selects(
 pub(super) fn is_bind_name(bind_type: &str, name: &str) -> bool {
     match bind_type {
         "role" => is_name(name, ROLE_NAME_MAX),
-        "policy" => is_name(name, POLICY_NAME_MAX),
+        "policy" => is_policy_name(name),
         // The variables of the template are validated with the token.
         TEMPLATED => true,
         _ => is_identity(name),
