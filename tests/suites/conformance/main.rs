@@ -22,6 +22,7 @@ mod metrics;
 mod migration;
 mod migration_report;
 mod proxy_interop;
+mod recorded;
 mod reload;
 mod restarts;
 mod streams;
