@@ -70,6 +70,23 @@ jobs:
           SET: ${{ github.event_name == 'schedule' && '--all' || '--ci' }}
           CARGO_INCREMENTAL: "0"
           DEBIAN_MIRROR: ${{ vars.DEBIAN_MIRROR }}
+  reference:
+    name: Tests with Consul 1.16.4
+    needs: fast
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - name: Download the official release
+        working-directory: ${{ runner.temp }}
+        run: |
+          release=https://releases.hashicorp.com/consul/1.16.4/consul_1.16.4
+          curl -fsS --remote-name-all "${release}_linux_amd64.zip" "${release}_SHA256SUMS"
+          sha256sum --check --ignore-missing consul_1.16.4_SHA256SUMS
+          unzip consul_1.16.4_linux_amd64.zip consul
+      - run: sudo --preserve-env env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" cargo xtask reference
+        env:
+          CONCORD_ORACLE: ${{ runner.temp }}/consul
   audit:
     name: Advisories, workflows, alerts and site
     runs-on: ubuntu-24.04

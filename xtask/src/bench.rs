@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 
 use crate::architecture::Architecture;
 use crate::stage::Log;
-use crate::{cargo, debian, go, image, mesh, shell, standalone, tools};
+use crate::{cargo, debian, go, image, mesh, reference, shell, standalone, tools};
 
 /// Debian packages that the benchmarks need, by program.
 const PROGRAMS: &[(&str, &str)] = &[("taskset", "util-linux"), ("ss", "iproute2")];
@@ -93,7 +93,8 @@ fn add_agent(suite: &mut Command, agent: &Path) -> Result<()> {
 /// Fetches the programs to compare with, and returns the command of the optimized benchmarks.
 fn comparison() -> Result<Command> {
     standalone::UNBOUND.unpack()?;
-    let (oracle, etcd) = (debian::oracle()?, tools::cache()?.join("bin/etcd-v3.7.3/etcd"));
+    let oracle = reference::chosen()?.map_or_else(debian::oracle, Ok)?;
+    let etcd = tools::cache()?.join("bin/etcd-v3.7.3/etcd");
     go::build(
         &tools::root().join("bench/tools/etcd"),
         "go.etcd.io/etcd/server/v3",

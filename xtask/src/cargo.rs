@@ -92,7 +92,8 @@ pub fn test() -> Command {
             command.env_remove(name);
         }
     }
-    command.env("CONCORD_BIN", agent());
+    // Each stage names the version of Consul that its tests expect.
+    command.env("CONCORD_BIN", agent()).env_remove(crate::reference::VARIABLE);
     command
 }
 

@@ -32,6 +32,7 @@ mod pods;
 mod processes;
 mod programs;
 mod progress;
+mod reference;
 mod release;
 mod runner;
 mod shell;
@@ -165,6 +166,8 @@ enum Command {
         #[arg(long, value_name = "N", default_value_t = 60)]
         minutes: u64,
     },
+    /// Run the recorded cases and the migration tests with the Consul 1.16.4 in `CONCORD_ORACLE`.
+    Reference,
     /// Run the workloads of real installations against Concord and Consul, with limited memory.
     Workloads {
         /// Parts of the names of the workloads to run.
@@ -219,6 +222,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Programs => programs::run_command(),
         Command::Simulate(plan) => simulate::run_command(&plan),
         Command::Soak { minutes } => soak::run_command(minutes),
+        Command::Reference => reference::run_command(),
         Command::Workloads { names } => workloads::run_command(&names),
         Command::Service { port_file } => local::serve(&port_file),
     };

@@ -40,6 +40,11 @@ pub fn with_options(mut command: Command, at_once: usize) -> Result<Command> {
     Ok(command)
 }
 
+/// Adds arguments that select tests, unless the user has selected others.
+pub fn select<'a>(command: &'a mut Command, selection: &[&str]) -> &'a mut Command {
+    if filter().is_empty() { command.args(selection) } else { command }
+}
+
 /// Returns the arguments of a test program that select a group, if any, and apply [`FILTER`].
 pub fn selection(group: Option<&str>) -> Vec<String> {
     group.map(|name| format!("--group={name}")).into_iter().chain(filter()).collect()

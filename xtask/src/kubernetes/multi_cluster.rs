@@ -65,7 +65,7 @@ fn on_kubernetes(options: &Options, log: &Log) -> Result<()> {
     let build =
         if options.release { image::build_for_measurements } else { image::build_for_tests };
     let archive = step("programs and their image", build)?;
-    cargo::build([cargo::PLUGIN, "--test=multi-cluster"])?;
+    cargo::build([cargo::PLUGIN])?;
     let clusters = layouts.map(|layout| Cluster { layout });
     let started = start(&clusters);
     let keep = options.keep && started.is_ok();

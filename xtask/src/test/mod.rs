@@ -7,6 +7,8 @@ mod plan;
 mod record;
 mod stages;
 
+pub use stages::SERF;
+
 use std::process::ExitCode;
 use std::time::Instant;
 

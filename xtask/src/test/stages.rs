@@ -7,7 +7,7 @@ use anyhow::Result;
 use crate::cargo::{self, AGENT, OPERATOR, PLUGIN};
 use crate::debian::{self, Server};
 use crate::fetch::Needs;
-use crate::runner::{self, MAIN_GROUP};
+use crate::runner::{self, MAIN_GROUP, select};
 use crate::stage::Log;
 use crate::{
     api_reference, clients, crds, generated, go_client, kubernetes, local, mesh, operator,
@@ -201,6 +201,9 @@ pub const STAGES: &[Stage] = &[
     stage("clippy", Phase::Background, &[], &[Form::ci("the lints of Clippy", clippy)]),
 ];
 
+/// HashiCorp's Serf, for the tests of gossip.
+pub const SERF: Server = Server { package: "serf", programs: &["serf"], version_flag: "version" };
+
 /// Programs for the ignored tests of `conformance` and `cluster`.
 const SUITES: Needs = Needs {
     tools: &[
@@ -218,7 +221,7 @@ const SUITES: Needs = Needs {
         ("openssl", "openssl"),
         ("python3", "python3"),
     ],
-    servers: &[Server { package: "serf", programs: &["serf"], version_flag: "version" }],
+    servers: &[SERF],
     downloads: &[("Consul 1.8.7", |_| debian::oracle().map(drop))],
 };
 
@@ -265,11 +268,6 @@ fn validated_unit_tests(log: &Log) -> Result<()> {
 fn simulations(log: &Log, skipped: &[&str]) -> Result<()> {
     let selection = [vec![SIMULATIONS], skip(skipped)].concat();
     log.run(select(&mut unit_tests(&[])?, &selection))
-}
-
-/// Adds arguments that select tests, unless the user has selected others.
-fn select<'a>(command: &'a mut Command, selection: &[&str]) -> &'a mut Command {
-    if runner::filter().is_empty() { command.args(selection) } else { command }
 }
 
 /// Returns the arguments that skip the tests whose names contain one of the words.

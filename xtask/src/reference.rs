@@ -1,0 +1,36 @@
+//! `cargo xtask reference`: the tests with Consul 1.16.4, the last open-source release. No package
+//! registry has it, so the user supplies the binary, and the gate replays its recorded responses.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::runner;
+
+/// Environment variable with the path of the Consul binary.
+pub const VARIABLE: &str = "CONCORD_ORACLE";
+/// Tests of `conformance` that do not depend on the responses of Consul 1.8.7.
+const TESTS: [&str; 4] = ["recorded::", "migration", "_interop::", "metrics::"];
+
+/// Returns the Consul binary that the user has named, if any.
+///
+/// # Errors
+/// Fails if the file does not exist.
+pub fn chosen() -> Result<Option<PathBuf>> {
+    let resolve = |path: std::ffi::OsString| {
+        std::fs::canonicalize(&path).with_context(|| format!("{VARIABLE} is {}", path.display()))
+    };
+    std::env::var_os(VARIABLE).map(resolve).transpose()
+}
+
+/// Runs the recorded cases, the migration tests and the gossip tests with the chosen Consul.
+pub fn run_command() -> Result<()> {
+    let consul = chosen()?
+        .with_context(|| format!("set {VARIABLE} to the path of a Consul 1.16.4 binary"))?;
+    crate::test::SERF.unpack()?;
+    let mut command = runner::tests("conformance", 4)?;
+    command.env(VARIABLE, consul).arg("--include-ignored");
+    let status = runner::select(&mut command, &TESTS).status();
+    ensure!(status.context("cannot start the tests")?.success(), "a test failed");
+    Ok(())
+}
