@@ -180,6 +180,9 @@ endpoints:
 - name: GET /v1/acl/tokens
   permission: '`acl:read`; secrets are hidden without `acl:write`'
   about: You can use one of the filters at a time.
+  parameters:
+    limit: Returns at most this many tokens, sorted by their accessor ID.
+    after: Starts the list after this accessor ID.
   example: |
     $ curl -H "$auth" "localhost:8500/v1/acl/tokens?policy=$policy" | jq 'map(.Description) | sort'
     [

@@ -17,8 +17,8 @@ use super::guard::Caller;
 use super::{HIDDEN, denied, links, not_found, object_not_found, templates};
 use crate::limits::{DECODED_LIST_BYTES_MAX, EXPANDED_TOKEN};
 use crate::output::{Document, Output};
-use crate::request::RequestError;
 pub use crate::request::acl::{AclQuery, AclResponse, CallerPermissions};
+use crate::request::{Page, RequestError};
 
 /// Returns the data that the result depends on.
 pub(crate) fn source(query: &AclQuery) -> Source<'static> {
@@ -91,8 +91,10 @@ pub(crate) fn evaluate(
         | AclQuery::Roles { .. }
         | AclQuery::BindingRules { .. }
         | AclQuery::AuthMethods
-        | AclQuery::LegacyList => list(view, caller, query, DECODED_LIST_BYTES_MAX)?
-            .map_or(Ok(None), Document::into_value)?,
+        | AclQuery::LegacyList => {
+            list(view, caller, query, &Page::default(), DECODED_LIST_BYTES_MAX)?
+                .map_or(Ok(None), Document::into_value)?
+        }
         AclQuery::Policy { id } => {
             check_id("policy", id)?;
             show_some(view.acl_policy(id).map(|policy| &**policy))?
@@ -138,16 +140,17 @@ pub(crate) fn evaluate(
 }
 
 /// Encodes the result of a query for a list within a limit; `None` for other queries. The caller must
-/// already be authorized.
+/// already be authorized. Only the list of tokens has pages.
 pub(crate) fn list(
     view: &View,
     caller: &Caller,
     query: &AclQuery,
+    page: &Page,
     bytes_max: usize,
 ) -> Result<Option<Document>, RequestError> {
     let rows: Box<dyn Iterator<Item = Result<Json, RequestError>>> = match query {
         AclQuery::Tokens { policy, role, auth_method, service_name } => {
-            Box::new(tokens(view, caller, [policy, role, service_name, auth_method])?)
+            Box::new(tokens(view, caller, [policy, role, service_name, auth_method], page)?)
         }
         AclQuery::Policies => Box::new(view.acl_policies().map(|policy| listed_policy(policy))),
         AclQuery::Roles { policy } => {
@@ -193,11 +196,12 @@ fn show<T: Serialize>(value: &T) -> Result<Json, RequestError> {
     Ok(rendered)
 }
 
-/// Returns all tokens, or those that match the given filter.
+/// Returns a page of all tokens, or of those that match the given filter.
 fn tokens<'a>(
     view: &'a View,
     caller: &'a Caller,
     filters: [&'a String; 4],
+    page: &'a Page,
 ) -> Result<impl Iterator<Item = Result<Json, RequestError>> + 'a, RequestError> {
     if filters.iter().filter(|filter| !filter.is_empty()).count() > 1 {
         return Err(RequestError::failed(
@@ -225,7 +229,15 @@ fn tokens<'a>(
         rules: String::new(),
         ..visible_token(view, caller, token)
     };
-    Ok(view.acl_tokens().filter(wanted).map(move |token| show(&listed(token))))
+    // The table is sorted by the accessor ID in lower case.
+    let after = page.after.to_ascii_lowercase();
+    let is_earlier = move |token: &&Arc<AclToken>| {
+        let id = token.accessor_id.bytes().map(|byte| byte.to_ascii_lowercase());
+        !after.is_empty() && id.le(after.bytes())
+    };
+    let limit = page.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+    let rows = view.acl_tokens().skip_while(is_earlier).filter(wanted).take(limit);
+    Ok(rows.map(move |token| show(&listed(token))))
 }
 
 fn show_some<T: Serialize>(value: Option<&T>) -> Result<Option<Json>, RequestError> {

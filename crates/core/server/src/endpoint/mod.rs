@@ -410,7 +410,7 @@ pub(crate) fn render(
     let max = shared.result_bytes_max;
     acl::table::check_query(caller, query)?;
     let document = match query {
-        Query::Acl(query) => acl::query::list(view, caller, query, max)?,
+        Query::Acl(query) => acl::query::list(view, caller, query, page, max)?,
         Query::Ui(query) => Some(ui::evaluate(
             view,
             caller,

@@ -298,7 +298,7 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Translates legacy rules.";
     GET "/v1/acl/rules/translate/{id}" ["dc"] Nothing => Other("*/*"),
         "Translates the rules of a legacy token.";
-    GET "/v1/acl/tokens" [READ, "policy role authmethod servicename"] Nothing => json::<Vec<AclToken>>(),
+    GET "/v1/acl/tokens" [READ, "policy role authmethod servicename limit after"] Nothing => json::<Vec<AclToken>>(),
         "Lists tokens.";
     GET "/v1/acl/token/self" [READ] Nothing => json::<AclToken>(),
         "Reads the token of the request.";
