@@ -17,6 +17,7 @@ use operator_api::backup_schedule::{due, surplus, times};
 
 use super::work::is_over;
 use crate::kubernetes::api_error::{error_message, is_final};
+use crate::kubernetes::pages::list_projected;
 use crate::resources::ResourceContext;
 use crate::resources::conditions::{ConditionUpdate, condition};
 use crate::resources::context::run_controller;
@@ -162,7 +163,7 @@ async fn backups(
 ) -> kube::Result<Vec<ConsulBackup>> {
     let api: Api<ConsulBackup> = resources.api_in_namespace_of(schedule);
     let query = ListParams::default().labels(&format!("{SCHEDULE}={}", schedule.name_any()));
-    Ok(api.list(&query).await?.items)
+    list_projected(&api, &query, Some).await
 }
 
 /// Returns the status of the last backup; `None` if there is none or it was deleted.

@@ -13,6 +13,7 @@ use operator_api::names::Names;
 use operator_api::terminating_gateway::{Bypass, LinkedServiceStatus};
 
 use super::error::FleetError;
+use crate::kubernetes::pages::list_projected;
 use crate::mesh::inputs::namespaces;
 use crate::resources::ResourceContext;
 
@@ -28,8 +29,12 @@ impl Network {
     async fn read(resources: &ResourceContext, names: &Names) -> Result<Self, FleetError> {
         let members = namespaces(resources).await?;
         let mut policies = BTreeMap::<_, Vec<_>>::new();
-        for policy in resources.watched::<NetworkPolicy>().list(&ListParams::default()).await? {
-            policies.entry(policy.namespace().unwrap_or_default()).or_default().extend(policy.spec);
+        let of_member = |policy: NetworkPolicy| {
+            Some((policy.namespace().filter(|it| members.contains(it))?, policy.spec?))
+        };
+        let api = resources.watched::<NetworkPolicy>();
+        for (namespace, spec) in list_projected(&api, &ListParams::default(), of_member).await? {
+            policies.entry(namespace).or_default().push(spec);
         }
         let (mut pods, services) =
             (resources.caches.pods().all(), resources.caches.services().all());

@@ -11,6 +11,7 @@ use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use kubernetes_catalog::mesh_index::ObjectName;
 use model::{AclToken, ServiceIdentity, Token};
+use operator_api::object_record::{self, ObjectKind, ObjectVersion};
 use sidecar_injector::tokens::{AclServers, KEY};
 
 use super::error::FleetError;
@@ -18,6 +19,7 @@ use crate::cluster::apply::is_ours;
 use crate::kubernetes::adoption::{adopt, is_owned};
 use crate::kubernetes::lookup::Lookup as _;
 use crate::secrets::texts;
+use crate::records::Objects;
 
 /// IDs of a token.
 #[derive(Clone, PartialEq)]
@@ -54,17 +56,19 @@ pub(super) async fn credential(
 
 /// Writes the tokens of all gateways of a kind, and deletes the other tokens of that kind. Returns
 /// the errors of single gateways. A gateway whose Secret is unreadable keeps its token, unless the
-/// token has an identity that the gateway has lost.
+/// token has an identity that the gateway has lost. Adds the deleted tokens to `deleted`.
 pub(super) async fn synchronize(
     servers: &AclServers<'_>,
     kind: GatewayKind,
     gateways: &[(&Workload, Option<&Credential>)],
+    deleted: &mut Objects,
 ) -> Result<BTreeMap<ObjectName, String>, client::Error> {
     let AclServers { consul, datacenter, primary_datacenter } = *servers;
     let prefix = format!("Envoy in datacenter {datacenter}, {} ", kind.as_str());
     let describe = |it: &Workload| format!("{prefix}{}/{}", it.namespace, it.name);
     let wanted = BTreeMap::from_iter(gateways.iter().map(|it| (describe(it.0), *it)));
-    let (all, mut kept) = (servers.tokens().await?, BTreeMap::new());
+    let (mut all, mut kept) = (Vec::new(), BTreeMap::new());
+    servers.for_each_token(&prefix, |token| all.push(token)).await?;
     for token in &all {
         let is_wanted = match wanted.get(&token.description) {
             Some((_, Some(credential))) => credential.accessor == token.accessor_id,
@@ -73,8 +77,12 @@ pub(super) async fn synchronize(
         };
         if is_wanted {
             kept.insert(&token.accessor_id, identities(token));
-        } else if token.description.starts_with(&prefix) {
+        } else {
             consul.acl_delete(&["token", &token.accessor_id], primary_datacenter).await?;
+            let id = serde_json::json!(token.create_time).as_str().unwrap_or_default().to_owned();
+            let AclToken { create_index, modify_index, .. } = *token;
+            let name = object_record::ObjectName::new(ObjectKind::Token, &token.accessor_id);
+            deleted.push((name, ObjectVersion { id, create_index, modify_index }));
         }
     }
     let mut failures = BTreeMap::new();

@@ -7,6 +7,7 @@ use kube::{Client, ResourceExt};
 use operator_api::crds;
 
 use crate::kubernetes::finalizers;
+use crate::kubernetes::pages::list_projected;
 
 /// Prefix of every finalizer that the operator sets.
 const PREFIX: &str = "concord.dev/";
@@ -29,15 +30,15 @@ pub async fn release_all(client: &Client, namespace: Option<&str>) -> kube::Resu
             Some(namespace) => Api::namespaced_with(client.clone(), namespace, &kind),
             None => Api::all_with(client.clone(), &kind),
         };
-        let objects = match api.list(&ListParams::default()).await {
+        let held = |object: DynamicObject| {
+            object.finalizers().iter().any(|it| it.starts_with(PREFIX)).then_some(object)
+        };
+        let objects = match list_projected(&api, &ListParams::default(), held).await {
             // The kind has no definition. That response has no reason, which `is_not_found` needs.
             Err(kube::Error::Api(status)) if status.code == 404 => continue,
-            other => other?.items,
+            other => other?,
         };
-        for object in objects
-            .iter()
-            .filter(|object| object.finalizers().iter().any(|it| it.starts_with(PREFIX)))
-        {
+        for object in &objects {
             let api = Api::namespaced_with(
                 client.clone(),
                 &object.namespace().unwrap_or_default(),

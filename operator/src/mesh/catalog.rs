@@ -4,23 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Client, InstanceChanges, Method};
+use client::{Client, InstanceChanges};
 use kubernetes_catalog::catalog_diff::Summary;
 use kubernetes_catalog::pods::{MESH, NODE};
 use kubernetes_catalog::{Instance, owned};
 use mesh_node::Revision;
-use model::CheckServiceNode;
+use model::{CheckServiceNode, HealthCheck, NodeService};
 use parking_lot::Mutex;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::error::MeshError;
-use crate::sync::read_instances;
 use crate::sync::watches::Task;
 
-/// Number of instances in one response, which is in memory as a whole.
-const PAGE_SIZE: usize = 2000;
 /// Time after which a stream starts again, which transfers all instances.
 const STREAM_TIME: Duration = Duration::from_secs(900);
 /// Interval for checking the revision without a stream.
@@ -72,36 +67,15 @@ fn filter() -> String {
     format!("Node.Node == {NODE:?}")
 }
 
-/// Reads all instances from the leader. Only trusted servers may send more than one response.
-pub(super) async fn read(consul: &Client, is_trusted: bool) -> Result<Report, MeshError> {
-    if !is_trusted {
-        return read_at_once(consul).await;
-    }
-    let escape = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-    let first =
-        format!("/v1/health/services?consistent&limit={PAGE_SIZE}&filter={}", escape(&filter()));
-    let (mut path, mut entries) = (first.clone(), BTreeMap::new());
-    loop {
-        let reply = match consul.send(Method::Get, &path, "").await?.ok() {
-            // HashiCorp's Consul has no pages.
-            Err(_) if path == first => return read_at_once(consul).await,
-            reply => reply?,
-        };
-        let rows: Vec<CheckServiceNode> = serde_json::from_slice(&reply.body)?;
-        entries.extend(rows.iter().map(|row| (row.service.id.to_string(), Some(Entry::of(row)))));
-        let Some(last) = rows.get(PAGE_SIZE - 1) else {
-            return Ok(Report { is_complete: true, entries });
-        };
-        let after = format!("{}/{}/{}", last.service.service, last.node.node, last.service.id);
-        path = format!("{first}&after={}", escape(&after));
-    }
-}
-
-async fn read_at_once(consul: &Client) -> Result<Report, MeshError> {
-    let (ours, others) = read_instances(consul, NODE, MESH).await?;
-    let ours = ours.into_iter().map(|(id, instance)| (id, Some(Entry::own(instance))));
-    let others = others.into_iter().map(|id| (id, Some(Entry::Foreign)));
-    Ok(Report { is_complete: true, entries: ours.chain(others).collect() })
+/// Reads all instances from the leader.
+pub(super) async fn read(consul: &Client) -> Result<Report, client::Error> {
+    let mut entries = BTreeMap::new();
+    let add = |service: &NodeService, checks: &[&HealthCheck]| {
+        let entry = owned(service, checks.iter().copied(), MESH).map_or(Entry::Foreign, Entry::own);
+        entries.insert(service.id.to_string(), Some(entry));
+    };
+    consul.for_each_instance(NODE, "", add).await?;
+    Ok(Report { is_complete: true, entries })
 }
 
 #[derive(Default)]

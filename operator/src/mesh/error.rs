@@ -17,8 +17,6 @@ pub(super) enum MeshError {
     Connect(#[from] ConnectError),
     #[error(transparent)]
     Consul(#[from] client::Error),
-    #[error("cannot decode the catalog: {0}")]
-    Decode(#[from] serde_json::Error),
     #[error("cannot change the access of the node proxies: {0}")]
     Access(#[from] AccessError),
     #[error(transparent)]

@@ -204,24 +204,30 @@ impl NodeAccess<'_> {
         Ok(present_policies(&list, &self.cluster.spec.datacenter))
     }
 
+    /// Makes the changes. One that the servers refuse does not delay the others.
     pub(crate) async fn apply<T: AclObject + Serialize + DeserializeOwned>(
         &self,
         kind: &str,
         changes: Vec<AclChange<T>>,
         datacenter: &str,
     ) -> Result<(), AccessError> {
+        let mut outcome = Ok(());
         for change in changes {
-            match change {
+            let result = match change {
                 AclChange::Create(object) => {
-                    drop(self.consul.acl_put(&[kind], &object, datacenter).await?);
+                    self.consul.acl_put(&[kind], &object, datacenter).await.map(drop)
                 }
                 AclChange::Update(object) => {
-                    drop(self.consul.acl_put(&[kind, object.id()], &object, datacenter).await?);
+                    self.consul.acl_put(&[kind, object.id()], &object, datacenter).await.map(drop)
                 }
-                AclChange::Delete(id) => self.consul.acl_delete(&[kind, &id], datacenter).await?,
+                AclChange::Delete(id) => self.consul.acl_delete(&[kind, &id], datacenter).await,
+            };
+            match result {
+                Err(error) if error.status().is_none() => return Err(error.into()),
+                result => outcome = outcome.and(result),
             }
         }
-        Ok(())
+        Ok(outcome?)
     }
 }
 

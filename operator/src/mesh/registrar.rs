@@ -266,11 +266,10 @@ impl Registrar {
         };
     }
 
-    async fn read(&mut self, consul: &Client, cluster: &ConsulCluster) -> Result<(), MeshError> {
+    async fn read(&mut self, consul: &Client) -> Result<(), MeshError> {
         // Its reports can be older than the result.
         self.servers.follower = None;
-        let is_trusted = self.resources.trust.includes(&Names::of(cluster).namespace);
-        self.observe(catalog::read(consul, is_trusted).await?);
+        self.observe(catalog::read(consul).await?);
         self.want_routes();
         Ok(())
     }
@@ -288,7 +287,7 @@ impl Registrar {
         let repairing = (!is_continuous).then_some(index);
         let must_read = !self.servers.is_read || self.servers.repairing != repairing;
         if must_read {
-            self.read(consul, cluster).await?;
+            self.read(consul).await?;
             (self.servers.is_read, self.servers.repairing) = (true, repairing);
         }
         if !is_continuous {
@@ -431,7 +430,7 @@ impl Registrar {
             self.check_complete()?;
             if !is_verified {
                 // The revision does not show a second restore of the same snapshot.
-                self.read(consul, cluster).await?;
+                self.read(consul).await?;
                 self.check_complete()?;
             }
         }

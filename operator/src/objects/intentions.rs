@@ -17,8 +17,15 @@ fn lacks(document: &Json, fields: [&str; 2]) -> bool {
 
 /// Returns the intention between two local services, or `null`.
 pub(super) async fn read(consul: &Client, source: &str, destination: &str) -> Result<Json, Error> {
-    let all: Json =
-        consul.document(&["connect", "intentions"], &[], &QueryOptions::default()).await?;
+    // The filter keeps the response small. It may select too much, so that no name needs escapes.
+    let pattern = |name: &str| name.replace(|it: char| !it.is_ascii_alphanumeric(), ".");
+    let filter = format!(
+        "SourceName matches \"(?is)^{}$\" and DestinationName matches \"(?is)^{}$\"",
+        pattern(source),
+        pattern(destination)
+    );
+    let options = QueryOptions { filter, ..QueryOptions::default() };
+    let all: Json = consul.document(&["connect", "intentions"], &[], &options).await?;
     let is = |value: &Json, name: &str| value.as_str().is_some_and(|it| same_name(it, name));
     let found = all.as_array().into_iter().flatten().find(|it| {
         is(&it["SourceName"], source)

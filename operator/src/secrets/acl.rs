@@ -335,10 +335,10 @@ pub async fn revoke_others(
     let is_complete = in_use.len() >= policies.len();
     in_use.extend_from_slice(&rotation.retiring);
     for policy in &policies {
-        let list: List<AclToken> =
-            client.acl_read(&["tokens"], &[("policy", policy)], &QueryOptions::default()).await?;
-        for token in &list {
-            let accessor = KnownToken::of(token).accessor;
+        let mut listed = Vec::new();
+        let add = |token: AclToken| listed.push(KnownToken::of(&token).accessor);
+        client.for_each_token(&[("policy", policy)], &QueryOptions::default(), add).await?;
+        for accessor in listed {
             let is_ours = is_complete && accessor.starts_with(ACCESSOR_PREFIX)
                 || rotation.revoked.contains(&accessor);
             if is_ours && !in_use.contains(&accessor) {

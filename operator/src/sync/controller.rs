@@ -18,8 +18,8 @@ use kube::{Resource as _, ResourceExt};
 use kubernetes_catalog::services::{Desired, Warning, desired};
 use kubernetes_catalog::teams::{is_qualified, owns};
 use kubernetes_catalog::to_kubernetes::{SERVERS, SYNC, ServiceObjects, chosen, objects};
-use kubernetes_catalog::{Instances, Step, deregistration, plan, present, registration};
-use model::CheckServiceNode;
+use kubernetes_catalog::{Instances, Step, deregistration, owned, plan, registration};
+use model::{CheckServiceNode, HealthCheck, NodeService};
 use operator_api::ConsulCluster;
 use operator_api::catalog_sync::{ConsulCatalogSync, SyncStatus};
 use operator_api::names::MANAGER;
@@ -30,6 +30,7 @@ use super::cache::{CatalogCache, Scope};
 use super::watches::{Watches, throttle};
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::lookup::Lookup as _;
+use crate::kubernetes::pages::list_projected;
 use crate::kubernetes::projection::NoList;
 use crate::resources::ResourceContext;
 use crate::resources::access::{self, AccessError};
@@ -217,12 +218,12 @@ async fn declared(
 /// Returns the IDs for Services of one namespace that a team has used for its own instances. Its
 /// tokens can choose any free ID, which must not keep the Services of others out of the catalog.
 async fn taken_by_teams(consul: &Client, node: &str) -> Result<BTreeSet<String>, client::Error> {
-    let found = consul.node(node, &QueryOptions::default()).await?.rows;
-    let taken = found
-        .iter()
-        .flat_map(|it| it.services.values())
-        .filter(|it| is_misplaced(&it.id, &it.service));
-    Ok(taken.map(|it| it.id.to_string()).collect())
+    let mut taken = BTreeSet::new();
+    let add = |service: &NodeService, _: &[&HealthCheck]| {
+        taken.extend(is_misplaced(&service.id, &service.service).then(|| service.id.to_string()));
+    };
+    consul.for_each_instance(node, "", add).await?;
+    Ok(taken)
 }
 
 /// Returns whether a service belongs to another team than the namespace in the ID of its instance.
@@ -325,13 +326,16 @@ pub async fn read_instances(
     node: &str,
     owner: &str,
 ) -> Result<(Instances, BTreeSet<String>), client::Error> {
-    let options = QueryOptions { consistent: true, ..QueryOptions::default() };
-    let found = consul.node(node, &options).await?.rows;
-    let checks =
-        if found.is_some() { consul.health_node(node, &options).await?.rows } else { Vec::new() };
-    let services: Vec<_> =
-        found.iter().flat_map(|it| it.services.values()).map(|service| &**service).collect();
-    Ok(present(&services, &checks, owner))
+    let (mut ours, mut others) = (Instances::new(), BTreeSet::new());
+    let add = |service: &NodeService, checks: &[&HealthCheck]| {
+        let id = service.id.to_string();
+        match owned(service, checks.iter().copied(), owner) {
+            Some(instance) => drop(ours.insert(id, instance)),
+            None => others.extend([id]),
+        }
+    };
+    consul.for_each_instance(node, "", add).await?;
+    Ok((ours, others))
 }
 
 /// Registers and deregisters instances on the node, so that it has the wanted ones. Returns the
@@ -429,10 +433,10 @@ async fn ensure_services(
     let services: Api<Service> = resources.api_in_namespace_of(sync);
     let slices: Api<EndpointSlice> = resources.api_in_namespace_of(sync);
     let query = ListParams::default().labels(&format!("{SYNC}={}", sync.name_any()));
-    let (own_services, own_slices) = tokio::try_join!(services.list(&query), slices.list(&query))?;
-    let live_services =
-        BTreeMap::from_iter(own_services.items.iter().map(|it| (it.name_any(), it)));
-    let live_slices = BTreeMap::from_iter(own_slices.items.iter().map(|it| (it.name_any(), it)));
+    let own_services = list_projected(&services, &query, Some).await?;
+    let own_slices = list_projected(&slices, &query, Some).await?;
+    let live_services = BTreeMap::from_iter(own_services.iter().map(|it| (it.name_any(), it)));
+    let live_slices = BTreeMap::from_iter(own_slices.iter().map(|it| (it.name_any(), it)));
     let mut retained = BTreeSet::new();
     let mut first_refusal = None;
     for ServiceObjects { service, slices: parts } in created {
@@ -462,11 +466,11 @@ async fn ensure_services(
     }
     // EndpointSlices are deleted first: a Service without endpoints rejects connections
     // immediately.
-    for slice in own_slices.items.iter().filter(|slice| !retained.contains(&slice.name_any())) {
+    for slice in own_slices.iter().filter(|slice| !retained.contains(&slice.name_any())) {
         delete(&slices, &slice.name_any()).await?;
     }
     for service in
-        own_services.items.iter().filter(|service| !retained.contains(&service.name_any()))
+        own_services.iter().filter(|service| !retained.contains(&service.name_any()))
     {
         delete(&services, &service.name_any()).await?;
     }

@@ -2,7 +2,7 @@
 
 use kubernetes_catalog::node_access::AclChange;
 use kubernetes_catalog::teams::access::{
-    METHOD, auth_method, binding_rules, policy_changes, token_changes,
+    METHOD, auth_method, binding_rules, is_abandoned_login, owner, policy_changes, token_changes,
 };
 use model::{AclPolicy, AclToken, List};
 use operator_api::ConsulCluster;
@@ -13,10 +13,30 @@ use crate::connect::connect;
 use crate::mesh::node_access::{IssuerCache, NodeAccess, consistent};
 use crate::resources::ResourceContext;
 
-/// Gives the teams their permissions, and takes those of former teams. A part that fails does not
-/// delay the others.
+/// Maximum number of abandoned logins that one reconciliation deletes. A team can leave any number
+/// of them behind, which must not delay the next revocation.
+const LOGINS_DELETED_MAX: usize = 200;
+
+/// Takes the permissions of withdrawn and deleted teams, and restores the rules of the others. A
+/// part that fails does not delay the others, and nothing here waits for the record of a new team.
 ///
 /// The teams are read after each list, so the objects of a new team never look abandoned.
+pub(super) async fn revoke(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+) -> Result<(), TeamsError> {
+    let consul = connect(&resources.client, cluster).await?;
+    let access = NodeAccess { kube: &resources.client, consul: &consul, cluster };
+    let mut outcome = update_policies(resources, &access).await;
+    // Local tokens are only in this datacenter, and global ones may only be in the primary one.
+    outcome = outcome.and(tokens(resources, &access, "").await);
+    if !access.primary().is_empty() {
+        outcome = outcome.and(tokens(resources, &access, access.primary()).await);
+    }
+    outcome
+}
+
+/// Gives new teams their policies, and keeps the login of all teams.
 pub(super) async fn ensure(
     resources: &ResourceContext,
     cluster: &ConsulCluster,
@@ -24,20 +44,33 @@ pub(super) async fn ensure(
 ) -> Result<(), TeamsError> {
     let consul = connect(&resources.client, cluster).await?;
     let access = NodeAccess { kube: &resources.client, consul: &consul, cluster };
-    let mut outcome = policies(resources, &access).await;
-    // Local tokens are only in this datacenter, and global ones may only be in the primary one.
-    outcome = outcome.and(tokens(resources, &access, "").await);
-    if !access.primary().is_empty() {
-        outcome = outcome.and(tokens(resources, &access, access.primary()).await);
-    }
+    let outcome = create_policies(resources, &access).await;
     outcome.and(login(&access, issuers).await)
 }
 
-async fn policies(resources: &ResourceContext, access: &NodeAccess<'_>) -> Result<(), TeamsError> {
-    let options = consistent(access.primary());
-    let list: List<AclPolicy> = access.consul.acl_read(&["policies"], &[], &options).await?;
-    let roster = ClusterTeams::complete(resources, access.cluster).await?.roster;
-    let changes = policy_changes(&roster, &access.cluster.spec.datacenter, &list);
+async fn policies(access: &NodeAccess<'_>) -> Result<List<AclPolicy>, client::Error> {
+    access.consul.acl_read(&["policies"], &[], &consistent(access.primary())).await
+}
+
+async fn update_policies(
+    resources: &ResourceContext,
+    access: &NodeAccess<'_>,
+) -> Result<(), TeamsError> {
+    let list = policies(access).await?;
+    let roster = ClusterTeams::read(resources, access.cluster).await?.with_undecided();
+    let mut changes = policy_changes(&roster, &access.cluster.spec.datacenter, &list);
+    changes.retain(|change| !matches!(change, AclChange::Create(_)));
+    Ok(access.apply("policy", changes, access.primary()).await?)
+}
+
+async fn create_policies(
+    resources: &ResourceContext,
+    access: &NodeAccess<'_>,
+) -> Result<(), TeamsError> {
+    let list = policies(access).await?;
+    let roster = ClusterTeams::read(resources, access.cluster).await?.roster;
+    let mut changes = policy_changes(&roster, &access.cluster.spec.datacenter, &list);
+    changes.retain(|change| matches!(change, AclChange::Create(_)));
     Ok(access.apply("policy", changes, access.primary()).await?)
 }
 
@@ -46,11 +79,20 @@ async fn tokens(
     access: &NodeAccess<'_>,
     datacenter: &str,
 ) -> Result<(), TeamsError> {
-    let consul = access.consul;
-    let list: List<AclToken> = consul.acl_read(&["tokens"], &[], &consistent(datacenter)).await?;
-    let roster = ClusterTeams::complete(resources, access.cluster).await?.roster;
-    let mut outcome = Ok(());
-    for change in token_changes(&roster, &access.cluster.spec.datacenter, &list) {
+    let (consul, own) = (access.consul, &access.cluster.spec.datacenter);
+    let (mut list, mut logins) = (Vec::new(), Vec::new());
+    let keep = |token: AclToken| {
+        if owner(own, &token.description).is_some() {
+            list.push(token);
+        } else if is_abandoned_login(&token) && logins.len() < LOGINS_DELETED_MAX {
+            logins.push(token);
+        }
+    };
+    // The tokens of the pages that arrived are revoked even if a later page fails.
+    let mut outcome = consul.for_each_token(&[], &consistent(datacenter), keep).await;
+    list.append(&mut logins);
+    let roster = ClusterTeams::read(resources, access.cluster).await?.with_undecided();
+    for change in token_changes(&roster, own, &list) {
         outcome = outcome.and(match change {
             AclChange::Delete(id) => consul.acl_delete(&["token", &id], datacenter).await,
             AclChange::Create(token) | AclChange::Update(token) => {

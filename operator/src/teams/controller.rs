@@ -106,7 +106,12 @@ async fn reconcile(
     let problem = if spec.paused || spec.hibernate || cluster.seeding().is_some() {
         Some("nothing changes while the cluster is paused, hibernated or restored".to_owned())
     } else {
-        let mut outcome = Box::pin(update_records(resources, cluster, &mut waiting)).await;
+        // Nothing that a team can slow down comes before the revocations.
+        let mut outcome = Ok(());
+        if spec.acl.enabled {
+            outcome = Box::pin(acl::revoke(resources, cluster)).await;
+        }
+        outcome = outcome.and(Box::pin(update_records(resources, cluster, &mut waiting)).await);
         if spec.acl.enabled {
             outcome = outcome.and(Box::pin(acl::ensure(resources, cluster, issuers)).await);
         }
@@ -154,22 +159,37 @@ async fn update_records(
             Record::Ordinary(_) => team.state.is_qualified(),
         });
         let Some(record) = requested else { continue };
-        let renames = used_names::renames(resources, cluster, &teams.roster, name).await?;
-        let consul = connect(&resources.client, cluster).await?;
-        let intentions: List<Intention> =
-            consul.document(&["connect", "intentions"], &[], &consistent("")).await?;
-        let missing = missing_denials(&intentions, &renames);
-        if missing.is_empty() {
-            update(resources, cluster, |all| drop(all.insert(name.clone(), record))).await?;
-            let note = format!("renamed the services of the namespace {name}");
-            resources.event(cluster, EventType::Normal, "TeamRenamed", &note).await;
-        } else {
-            let first = Vec::from_iter(missing.into_iter().take(DENIALS_MAX)).join(", ");
-            let message = format!("the rename would end denials; first copy them to {first}");
-            waiting.insert(name.clone(), message);
+        // One team's failure only appears in its own status.
+        match Box::pin(rename(resources, cluster, &teams.roster, name, record)).await {
+            Ok(None) => {}
+            Ok(Some(message)) => drop(waiting.insert(name.clone(), message)),
+            Err(error) => drop(waiting.insert(name.clone(), format!("cannot rename: {error}"))),
         }
     }
     Ok(())
+}
+
+/// Gives a team another record, or returns why that must wait.
+async fn rename(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+    roster: &Roster,
+    name: &str,
+    record: Record,
+) -> Result<Option<String>, TeamsError> {
+    let renames = used_names::renames(resources, cluster, roster, name).await?;
+    let consul = connect(&resources.client, cluster).await?;
+    let intentions: List<Intention> =
+        consul.document(&["connect", "intentions"], &[], &consistent("")).await?;
+    let missing = missing_denials(&intentions, &renames);
+    if !missing.is_empty() {
+        let first = Vec::from_iter(missing.into_iter().take(DENIALS_MAX)).join(", ");
+        return Ok(Some(format!("the rename would end denials; first copy them to {first}")));
+    }
+    update(resources, cluster, |all| drop(all.insert(name.to_owned(), record))).await?;
+    let note = format!("renamed the services of the namespace {name}");
+    resources.event(cluster, EventType::Normal, "TeamRenamed", &note).await;
+    Ok(None)
 }
 
 async fn report(

@@ -7,15 +7,17 @@ use futures::Stream;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::api::{Api, Patch, PatchParams};
 use kube::{Resource as _, ResourceExt as _};
-use kubernetes_catalog::teams::Roster;
+use kubernetes_catalog::teams::{Roster, Team};
 use operator_api::ConsulCluster;
 use operator_api::names::{MANAGER, Names};
+use operator_api::teams::TeamState;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::watch;
 
 use super::records::{self, Record, Records};
 use super::used_names;
+use crate::access::features::Part;
 use crate::connect::ConnectError;
 use crate::kubernetes::caches::NoList;
 use crate::kubernetes::lookup::Lookup as _;
@@ -61,13 +63,31 @@ impl ClusterTeams {
             || self.namespaces.contains_key(namespace) && !self.undecided.contains(namespace)
     }
 
-    fn new(cluster: &ConsulCluster, records: &Records, namespaces: Vec<Arc<Namespace>>) -> Self {
+    /// Returns a roster in which the selected namespaces without a record have the grant too. It is
+    /// right about permissions, but not about names.
+    pub(super) fn with_undecided(mut self) -> Roster {
+        for name in self.undecided {
+            let team = Team { uid: self.namespaces[&name].uid(), state: TeamState::RenamePending };
+            self.roster.teams.insert(name, team);
+        }
+        self.roster
+    }
+
+    fn new(
+        resources: &ResourceContext,
+        cluster: &ConsulCluster,
+        records: &Records,
+        namespaces: Vec<Arc<Namespace>>,
+    ) -> Self {
+        // An installation that loses this part withdraws its teams, instead of leaving them alone.
+        let is_installed = resources.trust.installed().has(Part::Teams);
         let listed = cluster.spec.mesh.services.clone();
         let roster = Roster { is_declared: true, listed, teams: BTreeMap::new() };
         let mut all = Self { roster, ..Self::default() };
         for namespace in namespaces {
             let name = namespace.name_any();
-            let is_selected = namespace.metadata.deletion_timestamp.is_none()
+            let is_selected = is_installed
+                && namespace.metadata.deletion_timestamp.is_none()
                 && cluster.metadata.namespace.as_ref() != Some(&name)
                 && cluster.spec.teams.iter().any(|it| it.selects(&name, namespace.labels()));
             if let Some(team) = records.get(&name).and_then(|it| it.team(&namespace, is_selected)) {
@@ -96,7 +116,12 @@ impl ClusterTeams {
             return Ok(Self::default());
         }
         resources.caches.namespaces().ready().await?;
-        Ok(Self::new(cluster, &records.unwrap_or_default(), resources.caches.namespaces().all()))
+        Ok(Self::new(
+            resources,
+            cluster,
+            &records.unwrap_or_default(),
+            resources.caches.namespaces().all(),
+        ))
     }
 
     /// Like [`Self::read`], but first gives each new team its record. The result
@@ -123,7 +148,7 @@ impl ClusterTeams {
             }
         };
         let records = Box::pin(update(resources, cluster, add)).await?;
-        Ok(Self::new(cluster, &records, teams.namespaces.into_values().collect()))
+        Ok(Self::new(resources, cluster, &records, teams.namespaces.into_values().collect()))
     }
 }
 

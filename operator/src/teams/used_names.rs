@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::QueryOptions;
 use kube::ResourceExt as _;
 use kubernetes_catalog::identity::assign_claims;
 use kubernetes_catalog::teams::rename::Renames;
 use kubernetes_catalog::teams::{Roster, is_qualified, owns, service_prefix};
-use model::{EntryKind, mesh_pod, reserved};
+use model::{EntryKind, HealthCheck, NodeService, mesh_pod, reserved};
 use operator_api::ConsulCluster;
 use operator_api::teams::TeamState;
 
@@ -17,6 +16,9 @@ use crate::mesh::services::read_owners;
 use crate::objects::{self, ObjectLocation, teams};
 use crate::resources::ResourceContext;
 use crate::sync::catalog_node;
+
+/// Largest number of namespaces that a filter names. For more, all instances are read.
+const FILTERED_MAX: usize = 8;
 
 /// Returns the names of the pods and Services of each namespace in the catalog, the names that it
 /// owns in the mesh, and the listed services for which it has written intentions.
@@ -43,21 +45,20 @@ pub(super) async fn read(
     for (name, owner) in read_owners(&resources.client, cluster).await? {
         add(owner.split('/').next().unwrap_or_default(), &name);
     }
-    let only = namespaces.first().filter(|_| namespaces.len() == 1);
-    let filter = only.map(|name| format!("Meta[{:?}] == {name:?}", mesh_pod::NAMESPACE));
-    let filter = filter.unwrap_or_default();
-    let options = QueryOptions { consistent: true, filter, ..QueryOptions::default() };
+    let selects = |name: &String| format!("Service.Meta[{:?}] == {name:?}", mesh_pod::NAMESPACE);
+    let few = namespaces.iter().filter(|_| namespaces.len() <= FILTERED_MAX);
+    let hint = Vec::from_iter(few.map(selects)).join(" or ");
     let consul = connect(&resources.client, cluster).await?;
     for node in [reserved::MESH_NODE.to_owned(), catalog_node(resources).await?.0] {
-        let found = consul.node(&node, &options).await?.rows;
-        for instance in found.iter().flat_map(|it| it.services.values()) {
+        let add_instance = |instance: &NodeService, _: &[&HealthCheck]| {
             let proxied = instance.proxy.destination_service_name.as_str();
             let name = if proxied.is_empty() { instance.service.as_str() } else { proxied };
             if let Some(namespace) = instance.meta.iter().find_map(|it| it.get(mesh_pod::NAMESPACE))
             {
                 add(namespace, name);
             }
-        }
+        };
+        consul.for_each_instance(&node, &hint, add_instance).await?;
     }
     // A listed service keeps its name, but the sources of its intentions would change theirs.
     for listed in &cluster.spec.mesh.services {

@@ -80,25 +80,6 @@ pub enum Step {
     Deregister(String),
 }
 
-/// Returns the instances of an owner on the node, and the IDs of other instances there.
-pub fn present(
-    services: &[&NodeService],
-    checks: &[HealthCheck],
-    owner: &str,
-) -> (Instances, BTreeSet<String>) {
-    let mut ours = Instances::new();
-    let mut others = BTreeSet::new();
-    let checks = BTreeMap::from_iter(checks.iter().map(|check| (check.check_id.as_str(), check)));
-    for service in services {
-        let id = service.id.to_string();
-        match owned(service, checks.get(check_id(&id).as_str()).copied(), owner) {
-            Some(instance) => drop(ours.insert(id, instance)),
-            None => others.extend([id]),
-        }
-    }
-    (ours, others)
-}
-
 /// Returns a registered instance, if it belongs to an owner. `checks` include its own.
 pub fn owned<'a>(
     service: &NodeService,

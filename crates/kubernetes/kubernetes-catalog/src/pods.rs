@@ -720,8 +720,8 @@ mod tests {
         let service = registration.service.expect("a service");
         let check = registration.check.expect("a check");
         assert_eq!(
-            crate::present(&[&service], &[check], MESH).0["a-sidecar-proxy"],
-            *proxy,
+            crate::owned(&service, [&check], MESH).as_ref(),
+            Some(proxy),
             "nothing to change"
         );
     }

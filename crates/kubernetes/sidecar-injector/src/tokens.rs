@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, PostParams};
 use kube::{Resource as _, ResourceExt as _};
 use kubernetes_catalog::mesh_index::MeshIndex;
-use model::{AclToken, List, ServiceIdentity, Token};
+use model::{AclToken, ServiceIdentity, Token};
 use operator_api::ConsulClusterSpec;
 
 /// Annotation with the name of the Secret.
@@ -37,14 +37,23 @@ impl<'a> AclServers<'a> {
         Self { consul, datacenter: &spec.datacenter, primary_datacenter }
     }
 
-    /// Returns all tokens.
+    /// Passes the tokens whose description has this prefix to `handle`.
     ///
     /// # Errors
     /// Returns the servers' error.
-    pub async fn tokens(&self) -> Result<List<AclToken>, client::Error> {
+    pub async fn for_each_token(
+        &self,
+        prefix: &str,
+        mut handle: impl FnMut(AclToken),
+    ) -> Result<(), client::Error> {
         let datacenter = self.primary_datacenter.to_owned();
         let options = QueryOptions { consistent: true, datacenter, ..QueryOptions::default() };
-        self.consul.acl_read(&["tokens"], &[], &options).await
+        let select = |token: AclToken| {
+            if token.description.starts_with(prefix) {
+                handle(token);
+            }
+        };
+        self.consul.for_each_token(&[], &options, select).await
     }
 }
 
@@ -100,11 +109,8 @@ impl EnvoyTokens {
         !self.is_listed || !self.changed.is_empty()
     }
 
-    fn store_list(&mut self, tokens: &[AclToken], description: &str) {
-        let ours = tokens.iter().filter(|token| token.description.starts_with(description));
-        let service = |it: &AclToken| Some(it.service_identities.first()?.service_name.clone());
-        self.present =
-            ours.map(|it| (it.accessor_id.clone(), service(it).unwrap_or_default())).collect();
+    fn store_list(&mut self, present: BTreeMap<String, String>) {
+        self.present = present;
         self.changed = self.present.keys().chain(self.wanted.keys()).cloned().collect();
     }
 
@@ -130,8 +136,14 @@ impl EnvoyTokens {
         let dc = servers.primary_datacenter;
         // An error leaves the tokens unknown.
         if !std::mem::take(&mut self.is_listed) {
-            let list = servers.tokens().await.map_err(TokenError::List)?;
-            self.store_list(&list, &description(servers.datacenter));
+            let mut present = BTreeMap::new();
+            let add = |token: AclToken| {
+                let service = token.service_identities.into_iter().next().map(|it| it.service_name);
+                present.insert(token.accessor_id, service.unwrap_or_default());
+            };
+            let prefix = description(servers.datacenter);
+            servers.for_each_token(&prefix, add).await.map_err(TokenError::List)?;
+            self.store_list(present);
         }
         let [new, gone] = self.take_changes();
         for accessor in gone {
@@ -225,18 +237,8 @@ mod tests {
         }
         known.set("plain", Some((&pod("plain", "x"), "web")));
         known.set("ended", None);
-        let token = |accessor: &str, text: &str| json!({"AccessorID": accessor, "Description": text, "ServiceIdentities": [{"ServiceName": "web"}]});
-        let ours = |accessor: &str| token(accessor, &format!("{}shop/web", description("dc1")));
-        let tokens = json!([
-            ours("old"),
-            ours("renamed"),
-            ours("ended"),
-            ours("deleted"),
-            token("another", "of a user"),
-            token("remote", &format!("{}shop/web", description("dc2"))),
-        ]);
-        let tokens: Vec<AclToken> = serde_json::from_value(tokens).expect("tokens");
-        known.store_list(&tokens, &description("dc1"));
+        let present = ["old", "renamed", "ended", "deleted"];
+        known.store_list(present.map(|uid| (uid.to_owned(), "web".to_owned())).into());
         assert_eq!(
             known.take_changes(),
             [vec!["new", "renamed"], vec!["deleted", "ended", "renamed"]]

@@ -7,7 +7,7 @@ use crate::world::{MANAGEMENT, World};
 
 const SELF: &str = "/v1/acl/token/self";
 
-fn select(team: Team<'_>, is_selected: bool) {
+pub(super) fn select(team: Team<'_>, is_selected: bool) {
     let labels = json!({"team": is_selected.to_string()});
     team.world.patch(&team.path(), &json!({"metadata": {"labels": labels}}));
 }

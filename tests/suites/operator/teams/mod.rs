@@ -2,6 +2,7 @@
 
 pub mod hostile;
 pub mod life_cycle;
+pub mod size;
 
 use std::sync::atomic::{AtomicU8, Ordering};
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{plan, present, registration};
+use crate::{Instance, owned, plan, registration};
 
 fn service(name: &str, more: &Value) -> Arc<Service> {
     let mut object = json!({
@@ -112,15 +112,13 @@ fn registrations_survive_a_restart() {
     let (id, instance) = desired.first_key_value().expect("an instance");
     let sent = registration("node", id, instance);
     let (service, check) = (sent.service.expect("a service"), sent.check.expect("a check"));
-    let (ours, others) = present(&[&service], std::slice::from_ref(&check), "o");
-    assert!(plan(&desired, &ours, &others).is_empty());
-    assert_eq!(
-        present(&[&service], &[check], "another").1.len(),
-        1,
-        "an instance of another owner"
-    );
-    let (ours, others) = present(&[&service], &[], "o");
-    assert_eq!(plan(&desired, &ours, &others).len(), 1, "its check was removed");
+    let steps = |instance: Option<Instance>| {
+        let present = [(id.clone(), instance.expect("an own instance"))].into();
+        plan(&desired, &present, &std::collections::BTreeSet::new()).len()
+    };
+    assert_eq!(steps(owned(&service, [&check], "o")), 0);
+    assert!(owned(&service, [&check], "another").is_none(), "an instance of another owner");
+    assert_eq!(steps(owned(&service, [], "o")), 1, "its check was removed");
 }
 
 /// Synchronizes the Service `web`, which has every kind of address. Its ready pods are on the node

@@ -145,7 +145,14 @@ pub fn policy_changes(
     changes
 }
 
-/// Returns the changes to a list of all tokens: those of deleted namespaces end, and those of
+/// Returns whether a token comes from a login, and has lost its policies with their namespace. It
+/// has no permissions.
+#[must_use]
+pub fn is_abandoned_login(token: &AclToken) -> bool {
+    token.auth_method == METHOD && token.policies.is_empty()
+}
+
+/// Returns the changes to a list of tokens: those of deleted namespaces end, and those of
 /// withdrawn teams lose their service identities. Their resources restore these with the grant.
 #[must_use]
 pub fn token_changes(
@@ -157,8 +164,7 @@ pub fn token_changes(
     let change = |token: &AclToken| {
         let delete = AclChange::Delete(token.accessor_id.clone());
         if token.auth_method == METHOD {
-            // Its policies were deleted with the namespace.
-            return token.policies.is_empty().then_some(delete);
+            return is_abandoned_login(token).then_some(delete);
         }
         match grants.get(owner(datacenter, &token.description)?) {
             None => Some(delete),
