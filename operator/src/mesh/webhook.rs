@@ -8,21 +8,23 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
-use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, ListParams, Patch, PatchParams};
-use kube::{Client, Resource as _};
+use k8s_openapi::api::core::v1::{Namespace, Secret};
+use kube::api::{Api, Patch, PatchParams};
+use kube::{Client, Resource as _, ResourceExt as _};
+use kubernetes_catalog::pods::LABEL;
 use operator_api::names::{MANAGER, Names};
 use operator_api::{ConsulCluster, HttpMode};
 use serde_json::{Value, json};
 use sidecar_injector::InjectorSettings;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::time::{Instant, sleep};
 
+use crate::access::mesh::holder;
 use crate::cluster::build::{Defaults, pods, trust};
 use crate::connect::secret_text;
 use crate::kubernetes::lookup::Lookup as _;
-use crate::process::scope::Scope;
+use crate::resources::ResourceContext;
 use crate::secrets::authority::{CertificateAuthority, Leaf, Subject};
 use crate::secrets::texts;
 
@@ -39,17 +41,47 @@ const CERTIFICATE_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
 const REFRESH: Duration = Duration::from_secs(30);
 /// Delay until there is a first certificate, and first backoff after a failure.
 const RETRY: Duration = Duration::from_secs(1);
+/// Time for which the settings for pods are reused while their cluster does not change.
+const SETTINGS_LIFE: Duration = Duration::from_secs(1);
 /// Time in seconds until every replica has read a changed CA.
 const SPREAD_SECONDS: i64 = 600;
 
-/// Serves the webhook until the program ends. `namespace` is the namespace of the operator; without
-/// one, nothing is served.
+/// Serves the webhook whenever it [is needed](is_needed), until the program ends. `namespace` is the
+/// namespace of the operator; without one, nothing is served.
 ///
 /// # Errors
 /// Fails when the port is in use.
-pub async fn serve(client: Client, namespace: Option<String>, scope: Scope) -> Result<()> {
+pub async fn serve(resources: Arc<ResourceContext>, namespace: Option<String>) -> Result<()> {
     let Some(namespace) = namespace else { return std::future::pending().await };
-    let mut certificate = Certificate { client: client.clone(), namespace, leaf: None };
+    let (wake, mut woken) = mpsc::channel(1);
+    resources.caches.clusters().notify(&wake);
+    resources.caches.namespaces().notify(&wake);
+    loop {
+        while !is_needed(&resources) {
+            woken.recv().await;
+        }
+        let unneeded = async {
+            while is_needed(&resources) {
+                woken.recv().await;
+            }
+        };
+        tokio::select! {
+            result = Box::pin(listen(&resources, namespace.clone())) => return result,
+            () = unneeded => tracing::info!("closed the port of the webhook"),
+        }
+    }
+}
+
+/// Returns whether the API server may call: a mesh exists, or a namespace has its label. Without a
+/// mesh, the pods of such a namespace are told why they cannot run Envoy.
+fn is_needed(resources: &ResourceContext) -> bool {
+    let is_labeled = |it: &Arc<Namespace>| it.labels().get(LABEL.0).is_some_and(|it| it == LABEL.1);
+    holder(&resources.trust, resources.caches.clusters().all().iter().map(|it| &**it)).is_some()
+        || resources.caches.namespaces().all().iter().any(is_labeled)
+}
+
+async fn listen(resources: &Arc<ResourceContext>, namespace: String) -> Result<()> {
+    let mut certificate = Certificate { client: resources.client.clone(), namespace, leaf: None };
     let first = loop {
         if let Some(first) = certificate.renew().await {
             break first;
@@ -69,14 +101,13 @@ pub async fn serve(client: Client, namespace: Option<String>, scope: Scope) -> R
             }
         }
     };
-    let scope = Arc::new(scope);
+    let settings = Arc::new(Settings { resources: Arc::clone(resources), last: Mutex::default() });
     let read = move || {
-        let client = client.clone();
-        let scope = Arc::clone(&scope);
-        async move { settings(&client, &scope).await }
+        let settings = Arc::clone(&settings);
+        async move { settings.get().await }
     };
     tokio::select! {
-        result = sidecar_injector::serve(socket, tls, read) => result.context("the webhook stopped"),
+        never = sidecar_injector::serve(socket, tls, read) => match never {},
         () = renewing => Ok(()),
     }
 }
@@ -112,13 +143,37 @@ impl Certificate {
     }
 }
 
-/// Returns the settings for pods, or why they cannot join a mesh.
-async fn settings(client: &Client, scope: &Scope) -> Result<InjectorSettings, String> {
-    let clusters = Api::<ConsulCluster>::all(client.clone()).list(&ListParams::default()).await;
-    let clusters = clusters.map_err(|error| format!("cannot list the ConsulClusters: {error}"))?;
-    let cluster = crate::access::mesh::holder(&scope.trust, &clusters.items)
-        .ok_or("no ConsulCluster has a mesh: set spec.mesh.enabled, or remove the annotation or namespace label that asks for Envoy")?;
-    envoy_settings(client, cluster, &scope.defaults).await
+/// Source of the settings for pods. Calls of the webhook, which anybody can make, cause at most one
+/// request to the API server in [`SETTINGS_LIFE`].
+struct Settings {
+    resources: Arc<ResourceContext>,
+    last: Mutex<Option<ReadSettings>>,
+}
+
+struct ReadSettings {
+    cluster: Arc<ConsulCluster>,
+    at: Instant,
+    result: Result<InjectorSettings, String>,
+}
+
+impl Settings {
+    /// Returns the settings, or why pods cannot join a mesh.
+    async fn get(&self) -> Result<InjectorSettings, String> {
+        let resources = &self.resources;
+        resources.caches.clusters().ready().await.map_err(|error| error.to_string())?;
+        let mut last = self.last.lock().await;
+        let clusters = resources.caches.clusters().all();
+        let uid = holder(&resources.trust, clusters.iter().map(|it| &**it)).map(|it| it.uid());
+        let cluster = clusters.into_iter().find(|it| Some(it.uid()) == uid)
+            .ok_or("no ConsulCluster has a mesh: set spec.mesh.enabled, or remove the annotation or namespace label that asks for Envoy")?;
+        last.take_if(|it| !Arc::ptr_eq(&it.cluster, &cluster) || it.at.elapsed() > SETTINGS_LIFE);
+        if let Some(read) = &*last {
+            return read.result.clone();
+        }
+        let result = envoy_settings(&resources.client, &cluster, &resources.defaults).await;
+        *last = Some(ReadSettings { cluster, at: Instant::now(), result: result.clone() });
+        result
+    }
 }
 
 /// Returns the settings of Envoy in the mesh of a cluster, or why they are unknown.

@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use axum::Router;
-use axum::middleware::map_response;
-use axum::response::Response;
 use axum::routing::get;
 use tokio::net::TcpListener;
 
@@ -28,8 +26,6 @@ pub async fn serve(address: &str, metrics: Arc<Metrics>) -> Result<()> {
     };
     let router =
         Router::new().route("/healthz", get(|| async { "ok\n" })).route("/metrics", get(series));
-    // The HTTP library would collect any number of unread responses that have no body.
-    let close = |response: Response| async move { ([("connection", "close")], response) };
-    let router = router.layer(map_response(close));
-    axum::serve(listener, router).await.context("the health check listener stopped")
+    let open = |stream| std::future::ready(Ok(stream));
+    match kube_support::listener::serve(listener, router, open).await {}
 }

@@ -7,6 +7,7 @@ pub mod applied;
 pub mod diagnosis;
 pub mod finalizers;
 pub mod hash;
+pub mod listener;
 pub mod local_volumes;
 pub mod lookup;
 pub mod pages;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::ResourceExt as _;
 use kubernetes_catalog::annotation_error::AnnotationError;
 use kubernetes_catalog::envoy::{RESOURCES, RUNS_ENVOY, service_port, upstreams};
@@ -18,6 +18,8 @@ use crate::tokens;
 
 /// Annotation of consul-k8s that has no effect there either.
 const PROTOCOL: &str = "consul.hashicorp.com/connect-service-protocol";
+/// Maximum length of a quantity in an annotation, which the patch repeats.
+const QUANTITY_MAX: usize = 64;
 
 /// Reason why a pod cannot run Envoy.
 #[derive(Debug, thiserror::Error)]
@@ -38,67 +40,74 @@ pub(crate) enum PodError {
     ContainerExists(String),
     #[error("Envoy serves metrics on port {}: use another port in the pod", envoy_metrics::PORT)]
     MetricsPort,
+    #[error("annotation {0} is not a quantity, such as 100m or 64Mi")]
+    Quantity(&'static str),
     #[error(transparent)]
     Annotation(#[from] AnnotationError),
 }
 
-/// Returns the changes to a new pod, as a JSON patch. `object` is the pod as the API server has
-/// sent it, and `id` differs for each pod.
+/// Returns the changes to a new pod, as a JSON patch. `id` differs for each pod.
+///
+/// The patch only adds single items. So its size does not depend on the pod, and the fields of newer
+/// versions of Kubernetes stay.
 ///
 /// # Errors
 /// Fails when the pod cannot run Envoy; the error names the cause and the fix.
-pub(crate) fn patch(
-    object: &Json,
-    id: &str,
-    settings: &InjectorSettings,
-) -> Result<Json, PodError> {
-    let pod: Pod = serde_json::from_value(object.clone())?;
-    check(&pod)?;
-    // The containers and volumes of the pod stay JSON, which keeps the fields of newer versions.
-    let mut init = vec![
-        to_json(&bootstrap(settings, NODE, &proxy_id(POD_UID), resources(&pod, "16Mi"))),
-        to_json(&envoy(settings, resources(&pod, "64Mi"))),
+pub(crate) fn patch(pod: &Pod, id: &str, settings: &InjectorSettings) -> Result<Json, PodError> {
+    let spec = check(pod)?;
+    let mut changes = Vec::new();
+    let mut add = |path: String, value: Json| {
+        changes.push(json!({"op": "add", "path": path, "value": value}));
+    };
+    let parents = [
+        ("/metadata/annotations", pod.metadata.annotations.is_some(), json!({})),
+        ("/metadata/labels", pod.metadata.labels.is_some(), json!({})),
+        ("/spec/initContainers", spec.init_containers.is_some(), json!([])),
+        ("/spec/volumes", spec.volumes.is_some(), json!([])),
+        ("/spec/imagePullSecrets", spec.image_pull_secrets.is_some(), json!([])),
     ];
-    init.extend(object["spec"]["initContainers"].as_array().into_iter().flatten().cloned());
-    let mut volumes = object["spec"]["volumes"].as_array().cloned().unwrap_or_default();
+    for (path, _, empty) in parents.into_iter().filter(|(_, exists, _)| !exists) {
+        add(path.to_owned(), empty);
+    }
+    let first = bootstrap(settings, NODE, &proxy_id(POD_UID), resources(pod, "16Mi"));
+    add("/spec/initContainers/0".to_owned(), to_json(&first));
+    add("/spec/initContainers/1".to_owned(), to_json(&envoy(settings, resources(pod, "64Mi"))));
     let secret = format!("concord-envoy-{id}");
-    volumes.extend(parts::volumes(settings, &secret).iter().map(to_json));
-    let mut annotations = object["metadata"]["annotations"].clone();
-    annotations[RUNS_ENVOY.0] = RUNS_ENVOY.1.into();
-    if settings.has_acl {
-        annotations[tokens::SECRET] = secret.into();
+    for volume in &parts::volumes(settings, &secret) {
+        add("/spec/volumes/-".to_owned(), to_json(volume));
     }
-    if let Some(ca) = &settings.agent_ca {
-        annotations[CA_ANNOTATION] = ca.clone().into();
-    }
-    let mut pull_secrets =
-        object["spec"]["imagePullSecrets"].as_array().cloned().unwrap_or_default();
     for name in &settings.pull_secrets {
-        if pull_secrets.iter().all(|secret| secret["name"] != *name) {
-            pull_secrets.push(json!({"name": name}));
+        if spec.image_pull_secrets.iter().flatten().all(|secret| secret.name != *name) {
+            add("/spec/imagePullSecrets/-".to_owned(), json!({"name": name}));
         }
     }
-    let mut labels = pod.labels().clone();
-    // The label opens a port, so a copy from another pod must not stay.
-    labels.remove(envoy_metrics::LABEL.0);
+    add(pointer("annotations", RUNS_ENVOY.0), RUNS_ENVOY.1.into());
+    if settings.has_acl {
+        add(pointer("annotations", tokens::SECRET), secret.into());
+    }
+    if let Some(ca) = &settings.agent_ca {
+        add(pointer("annotations", CA_ANNOTATION), ca.clone().into());
+    }
+    let (label, enabled) = envoy_metrics::LABEL;
     if settings.has_metrics {
-        check_metrics_port(&pod)?;
-        labels.insert(envoy_metrics::LABEL.0.to_owned(), envoy_metrics::LABEL.1.to_owned());
+        check_metrics_port(pod)?;
+        add(pointer("labels", label), enabled.into());
         // These annotations name only one port, and the application's metrics must not be lost.
         if !pod.annotations().keys().any(|name| name.starts_with("prometheus.io/")) {
             for (name, value) in envoy_metrics::scrape_annotations(envoy_metrics::PORT) {
-                annotations[name] = value.into();
+                add(pointer("annotations", &name), value.into());
             }
         }
+    } else if pod.labels().contains_key(label) {
+        // The label opens a port, so a copy from another pod must not stay.
+        changes.push(json!({"op": "remove", "path": pointer("labels", label)}));
     }
-    // `add` replaces a field that exists.
-    Ok(json!([
-        {"op": "add", "path": "/metadata/annotations", "value": annotations},
-        {"op": "add", "path": "/spec/volumes", "value": volumes},
-        {"op": "add", "path": "/spec/initContainers", "value": init},
-        {"op": "add", "path": "/spec/imagePullSecrets", "value": pull_secrets},
-        {"op": "add", "path": "/metadata/labels", "value": labels},
-    ]))
+    Ok(changes.into())
+}
+
+/// Returns the JSON pointer to an annotation or a label.
+fn pointer(map: &str, name: &str) -> String {
+    format!("/metadata/{map}/{}", name.replace('~', "~0").replace('/', "~1"))
 }
 
 fn check_metrics_port(pod: &Pod) -> Result<(), PodError> {
@@ -126,7 +135,7 @@ fn resources(pod: &Pod, memory: &str) -> Resources {
     Resources { requests, limits }
 }
 
-fn check(pod: &Pod) -> Result<(), PodError> {
+fn check(pod: &Pod) -> Result<&PodSpec, PodError> {
     let spec = pod.spec.as_ref().ok_or(PodError::NoSpec)?;
     let service = requested(pod).unwrap_or_default();
     if spec.host_network == Some(true) {
@@ -147,7 +156,12 @@ fn check(pod: &Pod) -> Result<(), PodError> {
     }
     upstreams(pod)?;
     service_port(pod)?;
-    Ok(())
+    let is_long =
+        |name: &&str| pod.annotations().get(*name).is_some_and(|it| it.len() > QUANTITY_MAX);
+    match RESOURCES.into_iter().map(|(name, ..)| name).find(is_long) {
+        Some(name) => Err(PodError::Quantity(name)),
+        None => Ok(spec),
+    }
 }
 
 #[cfg(test)]
@@ -156,6 +170,7 @@ mod tests {
     use operator_api::objects::strings;
 
     use super::*;
+    use crate::new_pod::NewPod;
 
     fn pod() -> Json {
         json!({
@@ -185,27 +200,38 @@ mod tests {
         }
     }
 
+    /// Returns a pod after the API server has applied the patch.
+    fn patched(pod: &Json, settings: &InjectorSettings) -> Result<Json, PodError> {
+        let new: NewPod = serde_json::from_value(pod.clone())?;
+        let mut pod = pod.clone();
+        for change in patch(&new.0, "7", settings)?.as_array().expect("a list") {
+            let path = change["path"].as_str().expect("a path");
+            let (parent, last) = path.rsplit_once('/').expect("a parent");
+            let (name, value) = (last.replace("~1", "/"), change["value"].clone());
+            match pod.pointer_mut(parent).expect(path) {
+                Json::Array(list) => list.insert(last.parse().unwrap_or(list.len()), value),
+                Json::Object(map) if change["op"] == "add" => drop(map.insert(name, value)),
+                map => drop(map.as_object_mut().and_then(|it| it.remove(&name)).expect(path)),
+            }
+        }
+        Ok(pod)
+    }
+
     #[test]
     fn envoy_starts_before_all_other_containers() {
-        let patch = patch(&pod(), "7", &settings()).expect("a patch");
-        let value = |path: &str| {
-            let operations = patch.as_array().expect("a list");
-            operations.iter().find(|operation| operation["path"] == path).expect(path)["value"]
-                .clone()
-        };
-        let containers = value("/spec/initContainers");
+        let result = patched(&pod(), &settings()).expect("a patch");
+        let containers = &result["spec"]["initContainers"];
         let names: Vec<&Json> =
             containers.as_array().expect("a list").iter().map(|it| &it["name"]).collect();
         assert_eq!(names, ["envoy-bootstrap", "envoy", "migrate"]);
         assert_eq!(containers[1]["restartPolicy"], "Always");
         assert_eq!(containers[2]["futureField"], 2, "unknown fields are kept");
-        assert_eq!(value("/spec/volumes")[1]["secret"]["secretName"], "concord-envoy-7");
-        assert_eq!(value("/spec/imagePullSecrets"), json!([{"name": "login"}]));
+        assert_eq!(result["spec"]["volumes"][1]["secret"]["secretName"], "concord-envoy-7");
+        assert_eq!(result["spec"]["imagePullSecrets"], json!([{"name": "login"}]));
         let without_acl =
-            super::patch(&pod(), "7", &InjectorSettings { has_acl: false, ..settings() })
-                .expect("a patch");
+            patched(&pod(), &InjectorSettings { has_acl: false, ..settings() }).expect("a patch");
         assert!(!without_acl.to_string().contains("token"), "{without_acl}");
-        let annotations = value("/metadata/annotations");
+        let annotations = &result["metadata"]["annotations"];
         assert_eq!(
             (&annotations[UPSTREAMS], &annotations[RUNS_ENVOY.0]),
             (&json!("api:1234"), &json!("envoy"))
@@ -213,10 +239,23 @@ mod tests {
     }
 
     #[test]
+    fn the_lists_of_the_pod_stay_but_not_a_copied_label_for_metrics() {
+        let mut pod = pod();
+        pod["spec"]["volumes"] = json!([{"name": "own"}]);
+        pod["spec"]["imagePullSecrets"] = json!([{"name": "own"}, {"name": "login"}]);
+        pod["metadata"]["labels"] = json!({"app": "web", envoy_metrics::LABEL.0: "true"});
+        let result = patched(&pod, &settings()).expect("a patch");
+        assert_eq!(result["spec"]["volumes"][0]["name"], "own");
+        assert_eq!(result["spec"]["imagePullSecrets"], pod["spec"]["imagePullSecrets"]);
+        assert_eq!(result["metadata"]["labels"], json!({"app": "web"}));
+    }
+
+    #[test]
     fn metrics_take_neither_the_annotations_nor_a_port_of_the_application() {
         let settings = InjectorSettings { has_metrics: true, ..settings() };
         let port = |pod: &Json| {
-            patch(pod, "7", &settings).map(|it| it[0]["value"]["prometheus.io/port"].clone())
+            let result = patched(pod, &settings);
+            result.map(|it| it["metadata"]["annotations"]["prometheus.io/port"].clone())
         };
         let mut pod = pod();
         assert_eq!(port(&pod).expect("a patch"), "20200");
@@ -234,10 +273,10 @@ mod tests {
             pod["metadata"]["annotations"][format!("consul.hashicorp.com/sidecar-proxy-{name}")] =
                 value.into();
         }
-        let patch = patch(&pod, "7", &settings()).expect("a patch");
+        let result = patched(&pod, &settings()).expect("a patch");
         let expected =
             json!({"requests": {"cpu": "50m"}, "limits": {"cpu": "1", "memory": "32Mi"}});
-        assert_eq!(patch[2]["value"][1]["resources"], expected);
+        assert_eq!(result["spec"]["initContainers"][1]["resources"], expected);
     }
 
     #[test]
@@ -265,11 +304,13 @@ mod tests {
                 "SERVICE:PORT",
             ),
             ("/spec/containers", json!([{"name": "envoy"}]), "already has a container"),
+            ("/spec/containers", json!(vec![json!({}); 2001]), "more than 2000 containers"),
+            ("/metadata/labels", json!({"a": "a".repeat(256 << 10)}), "exceed 256 KiB"),
         ] {
             let mut pod = pod();
             let (parent, field) = pointer.rsplit_once('/').expect("a pointer");
             pod.pointer_mut(parent).expect("a parent")[field.replace("~1", "/")] = value;
-            let error = patch(&pod, "7", &settings()).expect_err(pointer).to_string();
+            let error = patched(&pod, &settings()).expect_err(pointer).to_string();
             assert!(error.contains(part), "{error}");
         }
     }

@@ -5,9 +5,11 @@ use std::fmt::Display;
 use kubernetes_catalog::envoy::{REQUESTS, RUNS_ENVOY};
 use model::encode_base64;
 use operator_api::MANAGER;
+use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use crate::containers::patch;
+use crate::containers::{PodError, patch};
+use crate::new_pod::NewPod;
 use crate::parts::InjectorSettings;
 
 /// Returns the CEL expression for the pods that ask for Envoy. The API server evaluates it, so that
@@ -35,37 +37,58 @@ pub fn default_condition() -> String {
     )
 }
 
+/// Maximum length of the UID of a request, and of the message in a response, in characters. They
+/// keep responses small, which a caller can leave unread.
+const UID_MAX: usize = 128;
+const MESSAGE_MAX: usize = 1024;
+
+#[derive(Deserialize)]
+struct Review<T> {
+    request: T,
+}
+
+#[derive(Deserialize)]
+struct Identified {
+    uid: String,
+}
+
+#[derive(Deserialize)]
+struct Content {
+    object: NewPod,
+}
+
 /// Error for a document that is not an admission request.
 #[derive(Debug, thiserror::Error)]
-#[error("not an AdmissionReview: request.uid is missing")]
-pub struct NotAReview;
+#[error("not an AdmissionReview: invalid JSON, or no valid request.uid")]
+pub(crate) struct NotAReview;
 
-/// Returns the response to an admission request. `settings` are the settings of the cluster with
-/// the mesh, or why pods cannot join it.
+/// Returns the response to the body of an admission request. `settings` are the settings of the
+/// cluster with the mesh, or why pods cannot join it.
 ///
 /// # Errors
 /// Fails when it is not an admission request.
-pub fn review(
-    admission: &Json,
+pub(crate) fn review(
+    body: &[u8],
     settings: Result<InjectorSettings, impl Display>,
 ) -> Result<Json, NotAReview> {
-    let request = &admission["request"];
-    let uid = request["uid"].as_str().ok_or(NotAReview)?;
+    let identified = serde_json::from_slice::<Review<Identified>>(body).ok();
+    let uid = identified.map(|it| it.request.uid).filter(|it| it.len() <= UID_MAX);
+    let uid = uid.ok_or(NotAReview)?;
     let mut response = json!({"uid": uid, "allowed": true});
-    let changes = match settings {
-        Ok(settings) => {
-            patch(&request["object"], uid, &settings).map_err(|error| error.to_string())
-        }
-        Err(cause) => Err(cause.to_string()),
-    };
+    let changes = settings.map_err(|cause| cause.to_string()).and_then(|settings| {
+        let content = serde_json::from_slice::<Review<Content>>(body).map_err(PodError::from);
+        let changes = content.and_then(|it| patch(&it.request.object.0, &uid, &settings));
+        changes.map_err(|error| error.to_string())
+    });
     match changes {
         Ok(patch) => {
             response["patchType"] = "JSONPatch".into();
             response["patch"] = encode_base64(patch.to_string().as_bytes()).into();
         }
         Err(cause) => {
+            let message = String::from_iter(cause.chars().take(MESSAGE_MAX));
             response["allowed"] = false.into();
-            response["status"] = json!({"code": 422, "message": cause});
+            response["status"] = json!({"code": 422, "message": message});
         }
     }
     Ok(

@@ -1,40 +1,43 @@
 //! HTTPS server for the API server.
+//!
+//! Any pod can call it, because API servers have no client certificate by default. Its memory is
+//! therefore bounded: [`listener`] limits the connections and with them the small requests, large
+//! bodies share [`BODIES_BYTES_MAX`], and only one request is decoded at a time.
 
+use std::convert::Infallible;
 use std::fmt::Display;
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
+use axum::body::{Body, HttpBody as _};
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::middleware::map_response;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
-use axum::serve::Listener;
-use bytes::Bytes;
+use budget::{FairQueue, Flow, Permit};
+use http_body_util::BodyExt as _;
+use kube_support::listener::{self, Caller};
 use rustls::ServerConfig;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::net::TcpListener;
+use tokio::sync::{Mutex, watch};
+use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 
 use crate::parts::InjectorSettings;
 use crate::review::review;
 
-/// Timeout for the TLS handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Connections whose handshake is complete and that wait for the server.
-const WAITING_MAX: usize = 16;
-/// Largest request, bytes. Objects in Kubernetes have at most 1.5 MB.
-const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// Delay when no connection can be accepted.
-const RETRY: Duration = Duration::from_secs(1);
+/// Largest request in bytes. The API server accepts pods of 3 MiB, and adds their managed fields.
+const REQUEST_BYTES_MAX: usize = 6 << 20;
+/// Size in bytes up to which a request never waits for others. Most pods are smaller.
+const SMALL_BYTES_MAX: usize = 48 << 10;
+/// Memory for the bodies of all larger requests, in bytes.
+const BODIES_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
+/// Time that a large body may take while other requests wait for its memory.
+const TURN: Duration = Duration::from_secs(2);
 
 /// Error for a certificate or key that cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -63,99 +66,95 @@ pub fn certificate(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, Ce
     Ok(Arc::new(config?))
 }
 
-/// Serves admission requests at `/pods` until the program ends. `tls` are the current TLS settings,
-/// and `settings` reads the settings of the cluster with the mesh, or why pods cannot join it.
-///
-/// # Errors
-/// Fails when the server stops.
+/// Serves admission requests at `/pods` until the future is dropped. `tls` are the current TLS
+/// settings, and `settings` reads the settings of the cluster with the mesh, or why pods cannot
+/// join it.
 pub async fn serve<F, E>(
     socket: TcpListener,
     tls: watch::Receiver<Arc<ServerConfig>>,
     settings: impl Fn() -> F + Clone + Send + Sync + 'static,
-) -> io::Result<()>
+) -> Infallible
 where
     F: Future<Output = Result<InjectorSettings, E>> + Send,
-    E: Display,
+    E: Display + Send,
 {
-    let handle = async move |body: Bytes| {
-        let response = match serde_json::from_slice(&body) {
-            Ok(request) => review(&request, settings().await).map_err(|error| error.to_string()),
-            Err(error) => Err(format!("invalid JSON: {error}")),
-        };
-        match response {
-            Ok(response) => {
-                ([(CONTENT_TYPE, "application/json")], response.to_string()).into_response()
-            }
-            Err(cause) => (StatusCode::BAD_REQUEST, cause).into_response(),
+    let shared = Arc::new((FairQueue::new(BODIES_BYTES_MAX), Mutex::new(())));
+    let handle = move |request: Request| {
+        let (shared, settings) = (Arc::clone(&shared), settings.clone());
+        async move {
+            let (memory, decoder) = &*shared;
+            let caller = Flow::unverified(request.extensions().get::<Caller>().map(|it| it.0));
+            let (body, _permit) = match receive(memory, &caller, request.into_body()).await {
+                Ok(received) => received,
+                Err(refusal) => return refusal.into_response(),
+            };
+            let settings = settings().await;
+            let _only_one = decoder.lock().await;
+            respond(&body, settings)
         }
     };
-    let router =
-        Router::new().route("/pods", post(handle)).layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX));
-    let router = router.layer(map_response(close_after_error));
-    let address = socket.local_addr()?;
-    let (sender, streams) = mpsc::channel(WAITING_MAX);
-    tokio::spawn(accept(socket, tls, sender));
-    axum::serve(TlsListener { address, streams }, router).await
+    let router = Router::new().route("/pods", post(handle));
+    listener::serve(socket, router, move |stream| {
+        TlsAcceptor::from(Arc::clone(&tls.borrow())).accept(stream)
+    })
+    .await
 }
 
-/// Ends the connection after an error, because the HTTP library would collect any number of unread
-/// responses that have no body.
-async fn close_after_error(response: Response) -> Response {
-    if response.status().is_success() {
-        return response;
-    }
-    ([("connection", "close")], response).into_response()
-}
-
-/// Accepts connections. Each handshake is a separate task, so that none delays another.
-async fn accept(
-    socket: TcpListener,
-    tls: watch::Receiver<Arc<ServerConfig>>,
-    sender: mpsc::Sender<(TlsStream<TcpStream>, SocketAddr)>,
-) {
-    while !sender.is_closed() {
-        let Ok((stream, address)) = socket.accept().await else {
-            sleep(RETRY).await;
-            continue;
-        };
-        let acceptor = TlsAcceptor::from(Arc::clone(&tls.borrow()));
-        let sender = sender.clone();
-        tokio::spawn(async move {
-            match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-                Ok(Ok(stream)) => drop(sender.send((stream, address)).await),
-                Ok(Err(error)) => tracing::warn!("TLS handshake with {address}: {error}"),
-                Err(_) => {}
-            }
-        });
+fn respond(body: &[u8], settings: Result<InjectorSettings, impl Display>) -> Response {
+    match review(body, settings) {
+        Ok(json) => ([(CONTENT_TYPE, "application/json")], json.to_string()).into_response(),
+        Err(error) => (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     }
 }
 
-/// Connections whose handshake is complete.
-struct TlsListener {
-    address: SocketAddr,
-    streams: mpsc::Receiver<(TlsStream<TcpStream>, SocketAddr)>,
-}
-
-impl Listener for TlsListener {
-    type Io = TlsStream<TcpStream>;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
-        match self.streams.recv().await {
-            Some(accepted) => accepted,
-            None => std::future::pending().await,
+/// Reads a body, and returns it with its share of the memory. Addresses take turns, and a slow
+/// caller loses its turn.
+async fn receive(
+    memory: &FairQueue,
+    caller: &Flow,
+    mut body: Body,
+) -> Result<(Vec<u8>, Permit), (StatusCode, &'static str)> {
+    let length = body.size_hint().exact().and_then(|it| usize::try_from(it).ok());
+    let length =
+        length.ok_or((StatusCode::LENGTH_REQUIRED, "the request has no Content-Length"))?;
+    if length > REQUEST_BYTES_MAX {
+        return Err((StatusCode::PAYLOAD_TOO_LARGE, "the request exceeds 6 MiB"));
+    }
+    let is_large = length > SMALL_BYTES_MAX;
+    let permit = if is_large { memory.acquire(caller, length).await } else { Permit::default() };
+    let read = async {
+        let mut bytes = Vec::with_capacity(length);
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|_| (StatusCode::BAD_REQUEST, "the body is incomplete"))?;
+            bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
-    }
-
-    fn local_addr(&self) -> io::Result<Self::Addr> {
-        Ok(self.address)
+        Ok(bytes)
+    };
+    let delays_others = async {
+        sleep(TURN).await;
+        while !memory.has_waiters() {
+            sleep(TURN / 10).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        bytes = read => bytes.map(|bytes| (bytes, permit)),
+        () = delays_others, if is_large => {
+            Err((StatusCode::REQUEST_TIMEOUT, "the body arrived too slowly while others waited"))
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+    use std::pin::Pin;
+    use std::task::{Context, Poll};
+
+    use hyper::body::{Frame, SizeHint};
     use rustls::{ClientConfig, RootCertStore};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
     use tokio_rustls::TlsConnector;
 
     use super::*;
@@ -208,5 +207,55 @@ mod tests {
         }
         let response = send_request(address, created.cert.der().clone(), "{}").await;
         assert!(response.starts_with("HTTP/1.1 400"), "{response}");
+    }
+
+    /// Body that announces a length and never arrives.
+    struct Stalled(usize);
+
+    impl axum::body::HttpBody for Stalled {
+        type Data = bytes::Bytes;
+        type Error = Infallible;
+
+        fn poll_frame(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+        ) -> Poll<Option<Result<Frame<Self::Data>, Infallible>>> {
+            Poll::Pending
+        }
+
+        fn size_hint(&self) -> SizeHint {
+            SizeHint::with_exact(self.0 as u64)
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_callers_delay_a_large_pod_by_one_turn_and_a_small_one_not_at_all() {
+        let memory = Arc::new(FairQueue::new(BODIES_BYTES_MAX));
+        let from = |last: u8| Flow::unverified(Some([10, 0, 0, last].into()));
+        for _ in 0..listener::CONNECTIONS_MAX {
+            let (memory, body) = (Arc::clone(&memory), Body::new(Stalled(REQUEST_BYTES_MAX)));
+            tokio::spawn(async move { receive(&memory, &from(1), body).await.is_ok() });
+        }
+        sleep(TURN / 2).await;
+        for (length, delay_max) in [(SMALL_BYTES_MAX, Duration::ZERO), (REQUEST_BYTES_MAX, TURN)] {
+            let start = tokio::time::Instant::now();
+            assert!(receive(&memory, &from(2), vec![b' '; length].into()).await.is_ok());
+            assert!(start.elapsed() <= delay_max, "{length}: {:?}", start.elapsed());
+        }
+        let refused = receive(&memory, &from(2), Body::new(Stalled(REQUEST_BYTES_MAX + 1))).await;
+        assert_eq!(refused.err().map(|it| it.0), Some(StatusCode::PAYLOAD_TOO_LARGE));
+    }
+
+    #[test]
+    fn the_response_to_the_largest_pod_is_small() {
+        let env = vec![serde_json::json!({"name": "A", "value": "a".repeat(80)}); 30_000];
+        let pod = serde_json::json!({
+            "metadata": {"annotations": {"a": "a".repeat((256 << 10) - 1)}},
+            "spec": {"containers": [{"name": "a"}], "initContainers": [{"name": "b", "env": env}]},
+        });
+        let body = serde_json::json!({"request": {"uid": "7", "object": pod}}).to_string();
+        let settings = Ok::<_, Infallible>(InjectorSettings::default());
+        let response = review(body.as_bytes(), settings).expect("a response").to_string();
+        assert!(response.contains(r#""allowed":true"#) && response.len() < 16 << 10, "{response}");
     }
 }
