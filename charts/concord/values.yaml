@@ -12,6 +12,16 @@ image:
 # Sets no user and group IDs in the pods of the chart and of the operator, because the platform assigns them (OpenShift).
 assignedUsers: false
 
+# Features that a ConsulCluster can turn on. Set one to false to install the operator without it and its permissions,
+# see docs/reference/operator-permissions.md. Turn it off in the clusters first.
+features:
+  # spec.mesh, with the webhook that adds Envoy to pods.
+  mesh: true
+  # spec.gatewayAPI and spec.mesh.terminatingGateway. They also need the mesh.
+  gateways: true
+  # spec.teams.
+  teams: true
+
 operator:
   # One replica is active, the others are on standby.
   replicas: 2

@@ -38,6 +38,13 @@ spec:
             {{- with .Values.operator.namespace }}
             - --namespace={{ . }}
             {{- end }}
+            {{- $without := list }}
+            {{- range $name, $isInstalled := .Values.features }}
+            {{- if not $isInstalled }}{{ $without = append $without $name }}{{ end }}
+            {{- end }}
+            {{- with $without }}
+            - --without={{ join "," . }}
+            {{- end }}
           env:
             - {name: CONCORD_IMAGE, value: {{ include "concord.image" . | quote }}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
@@ -50,8 +57,11 @@ spec:
             - {name: webhook, containerPort: 9443}
           livenessProbe:
             httpGet: {path: /healthz, port: health}
+            timeoutSeconds: 5
+            failureThreshold: 6
           readinessProbe:
             httpGet: {path: /healthz, port: health}
+            timeoutSeconds: 5
             periodSeconds: 2
           resources: {{- toYaml .Values.operator.resources | nindent 12 }}
           {{- include "concord.security" . | nindent 10 }}

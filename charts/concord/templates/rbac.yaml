@@ -23,6 +23,13 @@ rules:
   {{- if not .Values.operator.namespace }}
   {{- $rules.cluster | toYaml | nindent 2 }}
   {{- end }}
+  {{- range $name, $feature := $rules.features }}
+  {{- if and (get $.Values.features $name) (or (ne $name "gateways") $.Values.features.mesh) }}
+  {{- with concat $feature.rules (ternary $feature.cluster list (eq $.Values.operator.namespace "")) }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+  {{- end }}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}Binding

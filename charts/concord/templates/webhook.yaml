@@ -1,5 +1,5 @@
 {{- /* Adds Envoy to pods that ask for it. An operator that watches a single namespace has no webhook. */}}
-{{- if not .Values.operator.namespace }}
+{{- if and .Values.features.mesh (not .Values.operator.namespace) }}
 {{- $rules := .Files.Get "files/rules.yaml" | fromYaml }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration

@@ -8,6 +8,7 @@ use operator_api::status::NodeProblemReason;
 use operator_api::{AclPolicy, Anonymous, ConsulCluster, ConsulClusterSpec, Delegation, Plaintext};
 
 use crate::access::Trust;
+use crate::access::features::Part;
 
 /// Condition that only the cluster with the mesh has.
 pub const CONDITION: &str = "MeshSecure";
@@ -19,7 +20,9 @@ pub fn holder<'a>(
     clusters: impl IntoIterator<Item = &'a ConsulCluster>,
 ) -> Option<&'a ConsulCluster> {
     let candidates = clusters.into_iter().filter(|cluster| {
-        cluster.spec.mesh.enabled && trust.includes(&cluster.namespace().unwrap_or_default())
+        cluster.spec.mesh.enabled
+            && trust.installed().has(Part::Mesh)
+            && trust.includes(&cluster.namespace().unwrap_or_default())
     });
     candidates.min_by_key(|cluster| {
         (!has_condition(cluster), is_idle(cluster), cluster.creation_timestamp(), cluster.uid())

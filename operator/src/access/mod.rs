@@ -3,11 +3,13 @@
 //!
 //! `trust` decides which namespaces may affect anything outside of themselves, `authors` contains
 //! the roles and the admission policy for users, and `rules` the operator's own permissions. `mesh`
-//! and `coredns` divide the shared objects among clusters.
+//! and `coredns` divide the shared objects among clusters. `features` lists what an installation can
+//! leave out.
 
 pub mod authors;
 pub mod coredns;
 pub mod exposure;
+pub mod features;
 pub mod mesh;
 pub mod rules;
 pub mod teams;

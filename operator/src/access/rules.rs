@@ -7,6 +7,7 @@ use kubernetes_gateway::api::Kind;
 use operator_api::objects::strings;
 use operator_api::{crds, gateway_api, multi_cluster};
 
+use super::features::Part;
 use crate::gateway_api::definitions::definition_name;
 
 /// Name of the Lease for the leader election.
@@ -25,15 +26,11 @@ pub fn rules() -> Vec<PolicyRule> {
         rule("concord.dev", &["consulclusters/status"], &["patch"]),
         rule("concord.dev", &["consulclusters/finalizers"], &["update"]),
         rule("apps", &["statefulsets", "daemonsets"], &write),
-        // Gateways.
-        rule("apps", &["deployments"], &by_name),
         rule("", &["services", "configmaps", "serviceaccounts"], &write),
         // Keys, certificates and tokens. They are never listed.
         rule("", &["secrets"], &by_name),
         rule("policy", &["poddisruptionbudgets"], &write),
         rule("networking.k8s.io", &["networkpolicies"], &by_name),
-        // To find out whether pods can bypass the terminating gateway.
-        rule("networking.k8s.io", &["networkpolicies"], &["list"]),
         rule("", &["pods"], &["get", "list", "watch", "delete"]),
         // Volumes are resized, and the volumes of removed or lost servers are deleted.
         rule("", &["persistentvolumeclaims"], &["get", "list", "patch", "delete"]),
@@ -60,10 +57,10 @@ pub fn rules() -> Vec<PolicyRule> {
 /// watches one namespace.
 pub fn cluster_rules() -> Vec<PolicyRule> {
     let names: Vec<String> = crds::all().iter().map(ResourceExt::name_any).collect();
-    let mut rules = vec![
+    vec![
         // To find out whether a volume is tied to a node that no longer exists, and to register
-        // node ports in the catalog. Only the startup taint of the mesh is changed.
-        rule("", &["nodes"], &["get", "list", "watch", "patch"]),
+        // node ports in the catalog.
+        rule("", &["nodes"], &["get", "list", "watch"]),
         rule("", &["persistentvolumes"], &["get"]),
         // To find out whether CoreDNS can read ServiceImports.
         rule("authorization.k8s.io", &["subjectaccessreviews"], &["create"]),
@@ -83,18 +80,37 @@ pub fn cluster_rules() -> Vec<PolicyRule> {
             &APPLIED.map(consul_k8s::Kind::definition_name),
             rule("apiextensions.k8s.io", &["customresourcedefinitions"], &["get"]),
         ),
-        // To keep the CA of the webhook that adds Envoy to pods.
-        only_for(
-            &[WEBHOOK],
-            rule(
-                "admissionregistration.k8s.io",
-                &["mutatingwebhookconfigurations"],
-                &["get", "patch"],
+    ]
+}
+
+/// Returns what an optional feature adds to [`rules`].
+pub fn rules_of(part: Part) -> Vec<PolicyRule> {
+    match part {
+        Part::Gateways => vec![
+            rule("apps", &["deployments"], &["get", "create", "patch", "delete"]),
+            // To find out whether pods can bypass the terminating gateway.
+            rule("networking.k8s.io", &["networkpolicies"], &["list"]),
+        ],
+        Part::Mesh | Part::Teams => Vec::new(),
+    }
+}
+
+/// Returns what an optional feature adds to [`cluster_rules`].
+pub fn cluster_rules_of(part: Part) -> Vec<PolicyRule> {
+    let webhooks = ["mutatingwebhookconfigurations"];
+    match part {
+        Part::Mesh => vec![
+            // Only the startup taint is changed.
+            rule("", &["nodes"], &["patch"]),
+            // To keep the CA of the webhook that adds Envoy to pods.
+            only_for(
+                &[WEBHOOK],
+                rule("admissionregistration.k8s.io", &webhooks, &["get", "patch"]),
             ),
-        ),
-    ];
-    rules.extend(gateway_resources());
-    rules
+        ],
+        Part::Gateways => gateway_resources().into(),
+        Part::Teams => Vec::new(),
+    }
 }
 
 /// Returns the permissions for `spec.gatewayAPI`, which an operator for one namespace does not offer.
@@ -159,6 +175,8 @@ fn other_resources() -> Vec<PolicyRule> {
         rule("concord.dev", &["consuloperations"], &["delete"]),
         // A cluster restores the backup in `spec.bootstrap`.
         rule("concord.dev", &["consulrestores"], &["create", "delete"]),
+        // Only the operator needs to write its records of deleted objects.
+        rule("concord.dev", &["consulobjectrecords"], &["create", "update"]),
         // Pods that save and restore.
         rule("", &["pods"], &["create"]),
         rule(

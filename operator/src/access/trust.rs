@@ -9,16 +9,19 @@ use operator_api::peering::{ConsulPeering, ConsulPeeringSpec};
 use operator_api::{ClusterRef, ConsulCatalogSync, ConsulCluster, ConsulClusterSpec, CoreDnsMode};
 use thiserror::Error;
 
+use super::features::Installed;
+
 /// Trusted namespaces unless the installation names others. The quick start uses this one.
 pub const DEFAULT: &str = "default";
 /// Entry that trusts all namespaces.
 const ALL: &str = "*";
 
-/// Namespaces that the installation of the operator trusts.
+/// Namespaces that the installation of the operator trusts, and the features that it offers them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
     namespaces: BTreeSet<String>,
     own: String,
+    installed: Installed,
 }
 
 /// Error for fields that the namespace of their resource may not use.
@@ -53,8 +56,21 @@ impl Trust {
             None => Ok(Self {
                 namespaces: names.chain(own).map(str::to_owned).collect(),
                 own: own.unwrap_or_default().to_owned(),
+                installed: Installed::default(),
             }),
         }
+    }
+
+    /// Restricts the optional features.
+    #[must_use]
+    pub fn with_installed(self, installed: Installed) -> Self {
+        Self { installed, ..self }
+    }
+
+    /// Returns the optional features of the installation.
+    #[must_use]
+    pub fn installed(&self) -> &Installed {
+        &self.installed
     }
 
     /// Returns whether a namespace is trusted.

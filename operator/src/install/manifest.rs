@@ -24,8 +24,10 @@ use operator_api::{Resources, crds};
 use serde_json::Value;
 
 use crate::access::authors;
+use crate::access::features::{Installed, Part};
 use crate::access::rules::{
-    cluster_rules, core_dns_rules, import_reader_rules, lease_rules, rules,
+    cluster_rules, cluster_rules_of, core_dns_rules, import_reader_rules, lease_rules, rules,
+    rules_of,
 };
 use crate::mesh::webhook;
 
@@ -170,30 +172,41 @@ pub fn objects(
     image: &str,
     only: Option<&str>,
     trusted: &str,
+    installed: &Installed,
 ) -> Result<Vec<Value>, serde_json::Error> {
     let mut all: Vec<_> = crds::all().iter().map(serde_json::to_value).collect::<Result<_, _>>()?;
     all.push(to_json(&Namespace { metadata: metadata(None, NAMESPACE), ..Default::default() }));
     let account = metadata(Some(NAMESPACE), MANAGER);
     all.push(to_json(&ServiceAccount { metadata: account, ..Default::default() }));
-    let rules = if only.is_some() { rules() } else { [rules(), cluster_rules()].concat() };
+    let parts = Part::ALL.into_iter().filter(|part| installed.has(*part));
+    let mut rules = rules();
+    rules.extend(parts.clone().flat_map(rules_of));
+    if only.is_none() {
+        rules.extend(cluster_rules().into_iter().chain(parts.flat_map(cluster_rules_of)));
+    }
     all.extend(grant(only, MANAGER, rules));
     all.extend(grant(Some(NAMESPACE), &format!("{MANAGER}-lease"), lease_rules()));
     all.extend(grant(Some("kube-system"), MANAGER, core_dns_rules()));
     if only.is_none() {
-        all.extend(webhook_objects());
+        if installed.has(Part::Mesh) {
+            all.extend(webhook_objects());
+        }
         let name = format!("{MANAGER}-coredns");
         all.extend(grant_to(("kube-system", "coredns"), None, &name, import_reader_rules()));
     }
     all.extend(authors::objects(MANAGER));
-    all.push(to_json(&deployment(image, only, trusted)));
+    all.push(to_json(&deployment(image, only, trusted, installed)));
     Ok(all)
 }
 
-fn deployment(image: &str, only: Option<&str>, trusted: &str) -> Deployment {
+fn deployment(image: &str, only: Option<&str>, trusted: &str, installed: &Installed) -> Deployment {
     let mut command =
         strings(&["/bin/consul-operator", "run", &format!("--trusted-namespaces={trusted}")]);
     command.extend(only.map(|namespace| format!("--namespace={namespace}")));
-    let health = http_probe("/healthz", named_port("health"));
+    let without = Some(installed.without()).filter(|it| !it.is_empty());
+    command.extend(without.map(|parts| format!("--without={parts}")));
+    // The probe must outlast a short lack of CPU.
+    let health = Probe { timeout_seconds: Some(5), ..http_probe("/healthz", named_port("health")) };
     let container = Container {
         name: "operator".into(),
         image: some(image),
@@ -207,7 +220,7 @@ fn deployment(image: &str, only: Option<&str>, trusted: &str) -> Deployment {
             container_port("health", 8080, None),
             container_port("webhook", webhook::PORT, None),
         ]),
-        liveness_probe: Some(health.clone()),
+        liveness_probe: Some(Probe { failure_threshold: Some(6), ..health.clone() }),
         readiness_probe: Some(Probe { period_seconds: Some(2), ..health }),
         resources: some(Resources::new("50m", "32Mi", "256Mi")),
         security_context: Some(unprivileged()),

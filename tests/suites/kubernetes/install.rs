@@ -141,6 +141,26 @@ fn has_the_values_of_the_chart(environment: &Environment) -> Result<()> {
         text.contains(&digest) && text.contains("EXTRA") && !text.contains("runAsUser"),
         "{output:?}"
     );
+    optional_features(environment)
+}
+
+/// Checks that each feature of the chart takes its objects and permissions with it.
+fn optional_features(environment: &Environment) -> Result<()> {
+    let parts =
+        ["kind: MutatingWebhookConfiguration", "- deployments", "- httproutes", "--without="];
+    for (values, expected) in [
+        ("features.mesh=true", [true, true, true, false]),
+        ("features.teams=false", [true, true, true, true]),
+        ("features.gateways=false", [true, false, false, true]),
+        ("features.mesh=false", [false, false, false, true]),
+        ("operator.namespace=one", [false, true, false, false]),
+    ] {
+        let chart = environment.file("charts/concord");
+        let output =
+            Command::new(&environment.helm).args(["template", &chart, "--set", values]).output()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        ensure!(parts.map(|part| text.contains(part)) == expected, "{values}: {output:?}");
+    }
     Ok(())
 }
 
