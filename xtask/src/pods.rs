@@ -31,6 +31,18 @@ pub struct Options {
     /// Number of changes at each size, and of the idle seconds before them.
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = value_parser!(u16).range(2..))]
     changes: u16,
+    /// Number of teams among which the pods of the last size are divided; 0 for no teams.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    teams: u16,
+    /// Number of keys, intentions, tokens and config entries that the teams declare.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    resources: u32,
+    /// Number of tokens from logins of the teams.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    tokens: u32,
+    /// Number of Gateways of the teams, each with one route.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    gateways: u32,
     /// Memory limit of each server.
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
     server_memory: u32,
@@ -50,6 +62,10 @@ pub fn run_command(options: &Options) -> Result<()> {
     ensure!(tools::is_root(), "the benchmark needs root for its network namespaces");
     ensure!(options.pods.is_sorted(), "--pods must list the sizes in ascending order");
     ensure!(options.real_nodes < options.nodes, "--nodes must exceed --real-nodes");
+    ensure!(
+        options.teams > 0 || [options.resources, options.tokens, options.gateways] == [0; 3],
+        "--resources, --tokens and --gateways need --teams"
+    );
     let pods_min = 10 * u64::from(options.real_nodes) * u64::from(options.local_pods);
     ensure!(
         options.pods.iter().all(|pods| u64::from(*pods) >= pods_min),
@@ -68,9 +84,15 @@ pub fn run_command(options: &Options) -> Result<()> {
     let plan = json!({
         "pods": options.pods, "nodes": options.nodes, "real_nodes": options.real_nodes,
         "local_pods": options.local_pods, "changes": options.changes, "logs": logs,
+        "teams": options.teams, "resources": options.resources, "tokens": options.tokens,
+        "gateways": options.gateways,
         "server_memory": options.server_memory, "agent_memory": options.agent_memory,
     });
-    let status = cargo::test()
+    let mut command = cargo::test();
+    if options.gateways > 0 {
+        command.env("CONCORD_GATEWAY_API", kubernetes::gateway_api::definitions()?);
+    }
+    let status = command
         .arg("--test=operator")
         .env("CONCORD_BIN", program("consul", "release")?)
         .env("CONCORD_OPERATOR", program("consul-operator", "small")?)

@@ -22,7 +22,7 @@ const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitio
 const ENDPOINTS: &str = "/v1/catalog/node/kubernetes-endpoints";
 
 /// Returns the official definition of a kind.
-fn definition(plural: &str) -> Value {
+pub fn definition(plural: &str) -> Value {
     let folder = PathBuf::from(std::env::var_os("CONCORD_GATEWAY_API").expect("the definitions"));
     let text = std::fs::read_to_string(folder.join(format!("{GROUP}_{plural}.yaml")));
     serde_yaml::from_str(&text.expect("a definition")).expect("YAML")

@@ -21,7 +21,7 @@ use crate::world::{MANAGEMENT, Running, SERVER, TIMEOUT, World};
 /// Addresses of the servers.
 pub const SERVERS: [&str; 3] = [SERVER, "10.97.0.2", "10.97.0.3"];
 /// Namespace of the cluster.
-const HOME: &str = "mesh";
+pub const HOME: &str = "mesh";
 /// Memory limit of a helper in MiB. Its control group only serves to count the kernel's memory.
 const HELPER_MEMORY: u64 = 4096;
 
@@ -93,7 +93,7 @@ impl<'a> Cluster<'a> {
         world.namespace(HOME);
         world.secret(HOME, "consul-bootstrap-acl-token", &json!({"token": MANAGEMENT}));
         let resources = json!({"limits": {"memory": format!("{}Mi", plan.server_memory)}});
-        let path = path_of(&world.create(&json!({
+        let mut object = json!({
             "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster",
             "metadata": {"name": "consul", "namespace": HOME},
             "spec": {
@@ -101,7 +101,11 @@ impl<'a> Cluster<'a> {
                 "acl": {"enabled": true}, "tls": {"http": "Both"},
                 "mesh": {"enabled": true, "cni": {"enabled": false}},
             },
-        })));
+        });
+        for (field, value) in super::features::spec(world, plan) {
+            object["spec"][field] = value;
+        }
+        let path = path_of(&world.create(&object));
         let hollow = Arc::new(Mutex::new(vec![Vec::new(); plan.nodes]));
         let (servers, agents, helpers, proxies) = Default::default();
         let mut this = Self { world, plan, path, hollow, servers, agents, helpers, proxies };

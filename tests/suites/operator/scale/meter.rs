@@ -12,7 +12,7 @@ use tests::pods::Pod;
 
 use super::cluster::{SERVERS, node_address};
 use super::workload::POD_NETWORK;
-use crate::world::{Running, TIMEOUT};
+use crate::world::{Running, TIMEOUT, World};
 
 /// Names of the values of [`bytes`].
 const LINKS: [&str; 3] = ["servers to agent", "agent to proxy", "servers to operator"];
@@ -40,6 +40,18 @@ pub fn count_bytes() {
 pub fn bytes() -> Vec<f64> {
     let text = nft("list table ip links").expect("the counters");
     text.lines().filter_map(|line| line.split_once(" bytes ")?.1.parse().ok()).collect()
+}
+
+/// Returns the number of requests that the API server has served for ServiceAccounts. Only the
+/// operator uses one.
+pub fn operator_requests(world: &World) -> f64 {
+    let request = http::Request::get("/metrics").body(Vec::new()).expect("a request");
+    let text = world.with_client(|client| async move { client.request_text(request).await });
+    let series =
+        r#"apiserver_flowcontrol_dispatched_requests_total{flow_schema="service-accounts""#;
+    let text = text.expect("the metrics");
+    let line = text.lines().find(|line| line.starts_with(series));
+    line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("the counter")
 }
 
 /// Returns the number of pods to which the kernel redirects the connections of a pod.

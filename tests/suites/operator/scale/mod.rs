@@ -1,8 +1,10 @@
 //! Benchmark of the mesh with thousands of pods: `cargo xtask pods`. See `bench/README.md`.
 //!
-//! `cluster` runs the programs, `workload` creates the pods, and `meter` reads what they cost.
+//! `cluster` runs the programs, `workload` creates the pods, `features` the other load, and `meter`
+//! reads what they cost.
 
 mod cluster;
+mod features;
 mod meter;
 mod workload;
 
@@ -35,6 +37,10 @@ struct Plan {
     real_nodes: usize,
     local_pods: usize,
     changes: usize,
+    teams: usize,
+    resources: usize,
+    tokens: usize,
+    gateways: usize,
     server_memory: u64,
     agent_memory: u64,
     logs: PathBuf,
@@ -71,7 +77,7 @@ pub fn run(plan: &str) {
     let mut workload = Workload::new(&world, &plan, cluster.hollow_pods());
     let mut table = Table::default();
     meter::count_bytes();
-    for &pods in &plan.pods {
+    for (step, &pods) in plan.pods.iter().enumerate() {
         println!("creating {pods} pods");
         // This saves CPU time, and includes the operator's first lists in its peak memory.
         world.stop_operator();
@@ -87,9 +93,17 @@ pub fn run(plan: &str) {
             }
         }
         table.add("registration of the added pods, s", start.elapsed().as_secs().to_string());
+        if step == 0 && plan.teams > 0 {
+            println!("creating resources, Gateways and tokens");
+            features::create(&world, &plan, &workload);
+        }
         println!("measuring");
         let meter = Meter { programs: cluster.programs() };
-        measure_changes(&plan, &meter, &workload, &mut table);
+        measure_changes(&world, &plan, &meter, &workload, &mut table);
+        if plan.teams > 0 {
+            table.add("teams", workload.namespaces().to_string());
+            features::measure_team(&world, &format!("new-{step}"), &mut table);
+        }
         measure_memory(&cluster, &mut table);
         table.add("conditions", cluster.conditions());
         let (start, before) = (Instant::now(), meter::bytes()[0]);
@@ -103,11 +117,20 @@ pub fn run(plan: &str) {
 }
 
 /// Measures idle periods, and then periods in which one pod starts and ends.
-fn measure_changes(plan: &Plan, meter: &Meter, workload: &Workload<'_>, table: &mut Table) {
+fn measure_changes(
+    world: &World,
+    plan: &Plan,
+    meter: &Meter,
+    workload: &Workload<'_>,
+    table: &mut Table,
+) {
     let monitor = SetMonitor::start(workload.local_pods());
     sleep(SETTLING);
     let rounds = plan.changes / 2;
+    let (start, requests) = (Instant::now(), meter::operator_requests(world));
     let idle = meter.record(rounds, |_| sleep(2 * INTERVAL));
+    let rate = (meter::operator_requests(world) - requests) / start.elapsed().as_secs_f64();
+    table.add("operator, idle, requests to the API server per second", format!("{rate:.1}"));
     let mut delays = Vec::new();
     let mut wait = |verb, (address, sent): (_, Instant)| {
         monitor.wait_for(verb, address);

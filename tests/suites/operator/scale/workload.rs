@@ -8,13 +8,14 @@ use tests::pods::Pod;
 
 use super::Plan;
 use super::cluster::{HollowPods, node_name, path_of, report_running};
+use super::features::TEAM_LABEL;
 use crate::world::World;
 
 /// Network of the pods, with a prefix of 16 bits.
 pub const POD_NETWORK: Ipv4Addr = Ipv4Addr::new(10, 244, 0, 0);
 /// Number of pods of each service.
 const REPLICAS: usize = 10;
-/// Number of services in each namespace.
+/// Number of services in each namespace, unless the namespaces are teams.
 const SERVICES: usize = 50;
 /// Number of concurrent requests to the API server.
 const THREADS: usize = 4;
@@ -37,10 +38,6 @@ fn name(service: usize) -> String {
     format!("application-{service}")
 }
 
-fn namespace(service: usize) -> String {
-    format!("department-{}", service / SERVICES)
-}
-
 fn pod_name(service: usize, pod: usize) -> String {
     format!("{}-7d9c8b6f54-{pod:05}", name(service))
 }
@@ -53,6 +50,29 @@ impl<'a> Workload<'a> {
     pub fn new(world: &'a World, plan: &'a Plan, hollow: HollowPods) -> Self {
         let real = (0..plan.real_nodes).map(|_| Vec::new()).collect();
         Self { world, plan, services: 0, hollow, real }
+    }
+
+    /// Returns the number of services in each namespace. The last size has all teams.
+    fn services_per_namespace(&self) -> usize {
+        match (self.plan.teams, self.plan.pods.last()) {
+            (0, _) | (_, None) => SERVICES,
+            (teams, Some(pods)) => pods.div_ceil(REPLICAS).div_ceil(teams),
+        }
+    }
+
+    fn namespace(&self, service: usize) -> String {
+        format!("department-{}", service / self.services_per_namespace())
+    }
+
+    /// Returns the number of namespaces.
+    pub fn namespaces(&self) -> usize {
+        self.services.div_ceil(self.services_per_namespace())
+    }
+
+    /// Returns the name of a namespace and of its first service. The numbers wrap around.
+    pub fn first_service_of(&self, namespace: usize) -> (String, String) {
+        let service = namespace % self.namespaces() * self.services_per_namespace();
+        (self.namespace(service), name(service))
     }
 
     /// Returns the pods of the first real node.
@@ -79,7 +99,7 @@ impl<'a> Workload<'a> {
             json!({"app": name(service), "version": "v1", "pod-template-hash": "7d9c8b6f54"});
         json!({
             "apiVersion": "v1", "kind": "Pod",
-            "metadata": {"name": pod_name(service, pod), "namespace": namespace(service), "labels": labels},
+            "metadata": {"name": pod_name(service, pod), "namespace": self.namespace(service), "labels": labels},
             "spec": {
                 "nodeName": node_name(self.node(pod)), "serviceAccountName": name(service),
                 "terminationGracePeriodSeconds": 0, "containers": [container],
@@ -101,13 +121,13 @@ impl<'a> Workload<'a> {
         let endpoint = |pod| {
             json!({
                 "addresses": [address(pod)], "conditions": {"ready": true}, "nodeName": node_name(self.node(pod)),
-                "targetRef": {"kind": "Pod", "name": pod_name(service, pod), "namespace": namespace(service)},
+                "targetRef": {"kind": "Pod", "name": pod_name(service, pod), "namespace": self.namespace(service)},
             })
         };
         let labels = json!({"kubernetes.io/service-name": name(service)});
         json!({
             "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
-            "metadata": {"name": name(service), "namespace": namespace(service), "labels": labels},
+            "metadata": {"name": name(service), "namespace": self.namespace(service), "labels": labels},
             "ports": [{"name": "http", "port": 8080, "protocol": "TCP"}],
             "endpoints": Vec::from_iter(replicas(service).chain(extra).map(endpoint)),
         })
@@ -118,7 +138,7 @@ impl<'a> Workload<'a> {
         let ports = json!([{"name": "http", "port": 80, "targetPort": 8080}]);
         self.world.create(&json!({
             "apiVersion": "v1", "kind": "Service",
-            "metadata": {"name": name(service), "namespace": namespace(service)},
+            "metadata": {"name": name(service), "namespace": self.namespace(service)},
             "spec": {"selector": {"app": name(service)}, "ports": ports},
         }));
         let mut pods =
@@ -130,9 +150,9 @@ impl<'a> Workload<'a> {
     /// Adds services until they have at least this number of pods, and returns the exact number.
     pub fn grow(&mut self, pods: usize) -> usize {
         let added = self.services..pods.div_ceil(REPLICAS);
-        for service in added.clone().filter(|it| it.is_multiple_of(SERVICES)) {
-            let metadata =
-                json!({"name": namespace(service), "labels": {"concord.dev/mesh": "enabled"}});
+        for service in added.clone().filter(|it| it.is_multiple_of(self.services_per_namespace())) {
+            let labels = json!({"concord.dev/mesh": "enabled", TEAM_LABEL: "true"});
+            let metadata = json!({"name": self.namespace(service), "labels": labels});
             self.world
                 .create(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
         }
