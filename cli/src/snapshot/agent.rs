@@ -74,7 +74,8 @@ fn run(parsed: &Parsed) -> Outcome {
             worker = next;
             log_line("Configuration reloaded");
         }
-        worker.save().await.map(Report::line)
+        let saved = stall_timeout(SAVE_TIMEOUT, Box::pin(worker.save())).await;
+        saved.context("The snapshot made no progress for an hour")?.map(Report::line)
     }))
 }
 

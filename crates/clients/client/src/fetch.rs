@@ -25,6 +25,7 @@ use serde::de::DeserializeOwned;
 
 use crate::dial::{DialError, Wire, dial_http, start_tls};
 use crate::http1::{Driver, send_once};
+use crate::progress;
 use crate::proxy::{Proxies, basic_authorization};
 use crate::query::RESERVED;
 use crate::tls::{TlsError, TlsSettings};
@@ -260,11 +261,15 @@ pub async fn exchange(
     Ok((head.status.as_u16(), head.headers, read(body, bytes_max).await?))
 }
 
-/// Reads the body of a response.
+/// Reads the body of a response, and records that as [`progress`].
 ///
 /// # Errors
 /// If it is incomplete, or larger than `bytes_max`.
 pub async fn read(body: Incoming, bytes_max: usize) -> Result<Bytes, FetchError> {
+    let body = body.map_frame(|frame| {
+        progress::record(frame.data_ref().map_or(0, Bytes::len));
+        frame
+    });
     let body = Limited::new(body, bytes_max).collect().await;
     Ok(body.map_err(|cause| FetchError::Body(bytes_max, cause))?.to_bytes())
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
@@ -36,6 +37,19 @@ pub fn record(bytes: usize) {
     for deadline in std::iter::successors(innermost.as_deref(), |it| it.outer.as_deref()) {
         let mut at = deadline.at.lock();
         *at = (*at + transfer_time(bytes)).min(Instant::now() + deadline.limit);
+    }
+}
+
+/// Runs a future, and records the numbers of bytes that another task reports meanwhile, such as the
+/// task of a connection that reads the body of a request.
+pub(crate) async fn relay<F: Future>(mut counts: UnboundedReceiver<usize>, future: F) -> F::Output {
+    let mut future = pin!(future);
+    loop {
+        tokio::select! {
+            biased;
+            Some(bytes) = counts.recv() => record(bytes),
+            output = &mut future => return output,
+        }
     }
 }
 

@@ -9,11 +9,15 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 
 use crate::error::Error;
+use crate::progress::{self, stall_timeout};
 use crate::query::{QueryOptions, Target};
 use crate::transport::{Client, Method, whole};
 
 /// Maximum time without data while receiving an archive.
 const PAUSE_MAX: Duration = Duration::from_secs(120);
+
+/// Timeout for a stalled upload. It includes the time in which the servers load the archive.
+const RESTORE_STALL_MAX: Duration = Duration::from_secs(3600);
 
 /// Reasons why saving can fail.
 #[derive(Debug)]
@@ -51,15 +55,24 @@ impl Client {
     /// Restores a snapshot, which replaces the whole state.
     ///
     /// # Errors
-    /// If the agent rejects the archive; the state has not changed.
+    /// If the agent rejects the archive; the state has not changed. After a timeout, it may have.
     pub async fn snapshot_restore(
         &self,
         datacenter: &str,
         archive: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Result<(), Error> {
         let target = Target::new("/v1/snapshot").optional("dc", datacenter).text();
-        let frames = futures::StreamExt::map(archive, |bytes| bytes.map(Frame::data));
+        let (sent, counts) = tokio::sync::mpsc::unbounded_channel();
+        let frames = futures::StreamExt::map(archive, move |bytes| {
+            // Without a receiver, the request has ended.
+            let _ = sent.send(bytes.as_ref().map_or(0, Bytes::len));
+            bytes.map(Frame::data)
+        });
         let body = StreamBody::new(frames).boxed_unsync();
-        self.open(Method::Put, &target, body).await?.collect().await?.ok().map(drop)
+        let upload = async { self.open(Method::Put, &target, body).await?.collect().await };
+        let reply =
+            stall_timeout(RESTORE_STALL_MAX, progress::relay(counts, Box::pin(upload))).await;
+        let timed_out = |_| self.timed_out(Method::Put, &target, RESTORE_STALL_MAX);
+        reply.map_err(timed_out)??.ok().map(drop)
     }
 }

@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 
 use crate::dial::{DialError, Wire, dial_http, dial_unix, start_tls};
 use crate::error::{AddressError, Error, connection_error_text};
+use crate::fence::Fence;
 use crate::progress::{self, stall_timeout};
 use crate::proxy::{Proxies, Proxy, ProxyError};
 use crate::query::{QueryOptions, QueryResponse, Target};
@@ -157,6 +158,7 @@ pub struct Client {
     is_timeout_fixed: bool,
     pub(crate) response_bytes_max: usize,
     proxies: Option<&'static Proxies>,
+    fence: Option<Fence>,
 }
 
 struct Shared {
@@ -240,6 +242,7 @@ impl Client {
             is_timeout_fixed: false,
             response_bytes_max: BODY_SIZE_MAX,
             proxies: None,
+            fence: None,
         })
     }
 
@@ -247,6 +250,12 @@ impl Client {
     #[must_use]
     pub fn with_proxies(self, proxies: &'static Proxies) -> Self {
         Self { proxies: Some(proxies), ..self }
+    }
+
+    /// Makes all requests except `GET` wait at a fence, within their timeout.
+    #[must_use]
+    pub fn with_fence(self, fence: Fence) -> Self {
+        Self { fence: Some(fence), ..self }
     }
 
     /// Sends a token with every request, unless it is empty.
@@ -381,11 +390,14 @@ impl Client {
                 }
                 outcome
             }
-            Err(_) => {
-                let limit = format_duration(limit);
-                Err(Error::TimedOut { verb: method.verb(), url: call.url(), limit })
-            }
+            Err(_) => Err(self.timed_out(method, path, limit)),
         }
+    }
+
+    /// Returns the error for a request that has reached a timeout.
+    pub(crate) fn timed_out(&self, method: Method, path: &str, limit: Duration) -> Error {
+        let url = Call { client: self, method, path }.url();
+        Error::TimedOut { verb: method.verb(), url, limit: format_duration(limit) }
     }
 
     /// Sends a request and returns when the response headers have arrived. Neither the timeout nor the
@@ -525,6 +537,7 @@ impl<'a> Call<'a> {
 
     async fn start(self, body: RequestBody) -> Result<Receiving<'a>, Error> {
         let mut request = self.request(body)?;
+        self.pass_fence().await;
         // The agent may have closed an idle connection. In this case the request was not sent, and
         // a new connection is opened.
         if let Some(mut connection) = self.client.take_idle() {
@@ -544,11 +557,19 @@ impl<'a> Call<'a> {
         request: http::Request<RequestBody>,
     ) -> Result<Receiving<'a>, Error> {
         let mut connection = self.connect().await?;
+        // The lease can have ended during the handshake.
+        self.pass_fence().await;
         let response = connection
             .send_request(request)
             .await
             .map_err(|error| self.broken(&connection_error_text(&error)))?;
         Ok(self.receiving(connection, response))
+    }
+
+    async fn pass_fence(self) {
+        if let Some(fence) = self.client.fence.as_ref().filter(|_| self.method != Method::Get) {
+            fence.pass().await;
+        }
     }
 
     fn request(&self, body: RequestBody) -> Result<http::Request<RequestBody>, Error> {

@@ -175,3 +175,52 @@ async fn the_message_of_an_error_only_counts_without_a_reason() {
         assert_eq!(client.leader().await.unwrap_err().reason(), reason, "{header}");
     }
 }
+
+#[tokio::test]
+async fn only_writes_wait_at_a_closed_fence() {
+    let (client, seen) = serve(vec![reply("200 OK", "\"a\""), reply("200 OK", "")]).await;
+    let fence = client::Fence::default();
+    fence.open_until(tokio::time::Instant::now());
+    let client = client.with_fence(fence.clone());
+    client.leader().await.unwrap();
+    let impatient = client.clone().with_timeout(Duration::from_millis(50));
+    assert!(matches!(impatient.leave().await, Err(Error::TimedOut { .. })));
+    assert_eq!(seen.lock().unwrap().len(), 1);
+    let renew = async { fence.open_until(tokio::time::Instant::now() + Duration::from_secs(600)) };
+    tokio::join!(client.leave(), renew).0.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_restore_that_trickles_times_out() {
+    // While the sockets work, the paused clock jumps to the next timer, which must be near.
+    tokio::spawn(async {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    });
+    for (bytes, is_complete) in [(1 << 20, true), (1, false)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new(&listener.local_addr().unwrap().to_string()).unwrap();
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let (mut buffer, mut last) = (vec![0; 1 << 20], Vec::new());
+            while !last.ends_with(b"\r\n0\r\n\r\n") {
+                let Ok(size @ 1..) = stream.read(&mut buffer).await else { return };
+                last.drain(..last.len().saturating_sub(8));
+                last.extend_from_slice(&buffer[..size]);
+            }
+            stream.write_all(reply("200 OK", "").unwrap().as_bytes()).await.unwrap();
+        });
+        // It takes 100 minutes.
+        let archive = futures::stream::unfold(0, move |minutes| async move {
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            (minutes < 100).then(|| (Ok(vec![b'x'; bytes].into()), minutes + 1))
+        });
+        match client.snapshot_restore("", archive).await {
+            Ok(()) => assert!(is_complete),
+            Err(error) => {
+                assert!(!is_complete && matches!(error, Error::TimedOut { .. }), "{error}")
+            }
+        }
+    }
+}

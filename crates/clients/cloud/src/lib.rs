@@ -16,13 +16,15 @@ mod token_providers;
 
 use std::time::Duration;
 
+use client::progress::stall_timeout;
 use config::Provider;
 
 use self::cloud::{Cloud, Variable};
 pub use self::error::DiscoverError;
 use self::error::ProviderError;
 
-/// Timeout for all requests of one entry.
+/// Timeout for the requests of one entry, while they make no progress. The limits on pages and on
+/// their size end an endless response.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the addresses found by a provider, each with an optional port.
@@ -64,7 +66,7 @@ async fn find(provider: &Provider, variable: &Variable) -> Result<Vec<String>, D
             if found.is_empty() { Err(ProviderError::NoInstance) } else { Ok(found) }
         })
     };
-    let found = tokio::time::timeout(TIMEOUT, search).await;
+    let found = stall_timeout(TIMEOUT, Box::pin(search)).await;
     found.unwrap_or(Err(ProviderError::Timeout)).map_err(failed)
 }
 

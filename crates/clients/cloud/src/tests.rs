@@ -383,3 +383,40 @@ async fn instances_are_found_by_signed_requests() {
     let found = server.find(&format!("provider=tencentcloud {rest}"), &[]).await;
     assert!(found.unwrap_err().contains("no such key"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_search_only_times_out_if_it_trickles_or_never_ends() {
+    // While the sockets work, the paused clock jumps to the next timer, which must be near.
+    tokio::spawn(async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    });
+    let list =
+        r#"{"droplets": [{"networks": {"v4": [{"type": "private", "ip_address": "10.0.0.1"}]}}]}"#;
+    for (bytes_per_second, seconds, expected) in [
+        (32 << 10, 60, "10.0.0.1"),
+        (1, 60, "no response within"),
+        (1 << 20, u32::MAX, "cannot read the response"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let host = listener.local_addr().expect("an address").to_string();
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await?;
+            while stream.read_u8().await? != b'\n' {}
+            let length = u64::from(seconds) * bytes_per_second as u64 + list.len() as u64;
+            let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{list}");
+            stream.write_all(head.as_bytes()).await?;
+            for _ in 0..seconds {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                stream.write_all(&vec![b' '; bytes_per_second]).await?;
+            }
+            stream.read_to_end(&mut Vec::new()).await
+        });
+        let server = Server { host, requests: Arc::default() };
+        let found =
+            server.find("provider=digitalocean api_token=t endpoint=http://HOST", &[]).await;
+        let found = found.map_or_else(|error| error, |all| all.join(" "));
+        assert!(found.contains(expected), "{found}");
+    }
+}

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::fetch::{Authorities, Credential, FetchError, Sent, encoded, exchange};
+use client::progress::stall_timeout;
 use client::tls::{presenter, provider};
 use config::Provider;
 use rustls::{ClientConfig, RootCertStore};
@@ -18,7 +19,7 @@ use serde::Deserialize;
 
 use super::cloud::decode;
 
-/// Timeout of a request.
+/// Timeout of a request that makes no progress.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of pods per page.
 const PAGE: usize = 500;
@@ -248,7 +249,7 @@ pub(super) async fn addresses(pods: &KubernetesPods) -> Result<Vec<String>, Kube
     let mut more = String::new();
     for _ in 0..PAGES_MAX {
         let path = path(pods, &more);
-        let response = tokio::time::timeout(TIMEOUT, send_query(&api, &path)).await;
+        let response = stall_timeout(TIMEOUT, Box::pin(send_query(&api, &path))).await;
         let list = response
             .unwrap_or(Err(ApiError::Timeout))
             .map_err(|cause| KubernetesError::Api(api.server.clone(), Box::new(cause)))?;
