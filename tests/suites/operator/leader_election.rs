@@ -1,6 +1,7 @@
 //! Test of the leader election with two operators.
 
 use std::process::Command;
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
@@ -12,13 +13,25 @@ use super::world::{Running, TIMEOUT, World};
 const NAMESPACE: &str = "agreement";
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/agreement/leases/concord-operator";
 
-/// Pauses the active operator for longer than its Lease is valid. The other one must take over, and
-/// the first must exit when it continues.
+/// Pauses the active operator for longer than it may write, after which it must continue. During a
+/// second pause, another one must take over, and the first must then exit.
 pub fn one_works(world: &World) {
     world.namespace(NAMESPACE);
     grant(world);
     let mut first = start(world, "first");
     holder_is(world, "first");
+    kill(first.id(), Signal::SIGSTOP).expect("it runs");
+    std::thread::sleep(Duration::from_secs(12));
+    kill(first.id(), Signal::SIGCONT).expect("it is there");
+    for _ in 0..2 {
+        let renewal =
+            || world.call("GET", LEASE, None).expect("a Lease")["spec"]["renewTime"].take();
+        let before = renewal();
+        eventually("a renewal", TIMEOUT, || {
+            assert_eq!(first.ended(), None, "nobody has replaced it");
+            if renewal() == before { Err(before.to_string()) } else { Ok(()) }
+        });
+    }
     let second = start(world, "second");
     kill(first.id(), Signal::SIGSTOP).expect("it runs");
     holder_is(world, "second");
