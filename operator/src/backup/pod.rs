@@ -22,8 +22,9 @@ const DIR: &str = "/backups";
 const SCRATCH: &str = "/scratch";
 /// File for the termination message of a container.
 const TERMINATION_LOG: &str = "/dev/termination-log";
-/// Timeout of a pod, in seconds.
-const WORK_SECONDS_MAX: i64 = 3600;
+/// Longest life of a pod, in seconds. Its commands end stalled transfers themselves, so this only
+/// ends an endless transfer, or a pod whose volume hangs.
+const WORK_SECONDS_MAX: i64 = 24 * 3600;
 /// Name of the container that saves.
 pub const SAVE: &str = "save";
 /// Name of the container that restores.

@@ -9,10 +9,10 @@ use model::ErrorReason;
 use super::context::deleted_since;
 use super::desired::DesiredObject;
 use super::error::SyncError;
-use super::overlap;
 use super::ownership::{self, connect_for, id, is_owner, location, rivals, team, transfer};
 use super::secrets::{self, Prerequisite};
 use super::teams::ClusterContext;
+use super::{overlap, recording};
 use crate::objects::{self, LiveObject, ObjectLocation, teams};
 
 /// Status with which Consul refuses to delete a config entry that others depend on.
@@ -38,10 +38,17 @@ pub(super) async fn release<K: DesiredObject>(
     }
     let location = location(resources, object)?;
     let consul = connect_for(resources, object).await?;
-    let live = ownership::read(&consul, all, object, &location).await?;
-    match live.filter(|live| may_change(object, live)) {
-        Some(live) => remove(resources, &consul, object, &location, &live).await,
-        None => Ok(()),
+    recording::prepare_change(resources, object, &location).await;
+    match ownership::read(&consul, all, object, &location).await? {
+        Some(live) if may_change(object, &live) => {
+            remove(resources, &consul, object, &location, &live).await
+        }
+        Some(_) => Ok(()),
+        // Somebody else, or an interrupted attempt, has deleted it. A snapshot can still have it.
+        None => {
+            let objects = recording::last_known(resources, object)?;
+            Ok(Box::pin(recording::writer(resources, object).deleted(&objects)).await?)
+        }
     }
 }
 
@@ -94,7 +101,9 @@ async fn remove<K: DesiredObject>(
         None => {}
     }
     if let Some(remainder) = overlap::remainder(resources, object, location, live).await? {
-        return Ok(objects::write(consul, &remainder, Some(live)).await?);
+        objects::write(consul, &remainder, Some(live)).await?;
+        let new = Some(&remainder.body);
+        return Ok(recording::deleted(resources, object, (location, live), new).await?);
     }
     objects::remove(consul, location, live).await.map_err(|error| match location {
         ObjectLocation::Entry { .. } if error.status() == Some(DEPENDED_ON) => {
@@ -104,5 +113,7 @@ async fn remove<K: DesiredObject>(
             SyncError::InUse(error.to_string())
         }
         _ => error.into(),
-    })
+    })?;
+    // Only now: the author can still retain an object that is in use.
+    Ok(recording::deleted(resources, object, (location, live), None).await?)
 }

@@ -13,7 +13,9 @@ use operator_api::{ConsulCluster, DeclaredStatus};
 use super::ResourceContext;
 use super::access::AccessError;
 use super::desired::DesiredObject;
+use super::error::SyncError;
 use super::ownership::{home, team};
+use super::recording;
 use crate::access::mesh::delegates;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::mesh::services::read_owners;
@@ -142,7 +144,7 @@ pub(super) async fn record_names(
     object: &impl DesiredObject,
     desired: &DesiredState,
     status: &mut DeclaredStatus,
-) -> Result<(), client::Error> {
+) -> Result<(), SyncError> {
     let Some(team) = team(object).filter(|_| resources.roster().is_declared) else { return Ok(()) };
     let names = match &desired.location {
         ObjectLocation::Key(name) | ObjectLocation::Entry { name, .. } => vec![name.clone()],
@@ -153,7 +155,7 @@ pub(super) async fn record_names(
     };
     if !status.names.is_empty()
         && status.names != names
-        && !remove_allowance(consul, &team, &status.names).await?
+        && !remove_allowance(resources, consul, object, &team, &status.names).await?
     {
         let old = status.names.join(" => ");
         let note = format!("the object for {old} stays in Consul; have an administrator delete it");
@@ -165,14 +167,17 @@ pub(super) async fn record_names(
 
 /// Deletes the intention of a team between two names if it only allows. Returns whether it is gone.
 async fn remove_allowance(
+    resources: &ClusterContext,
     consul: &client::Client,
+    object: &impl DesiredObject,
     team: &str,
     names: &[String],
-) -> Result<bool, client::Error> {
+) -> Result<bool, SyncError> {
     let Ok([source, destination]) = <[String; 2]>::try_from(names.to_vec()) else {
         return Ok(false);
     };
     let old = ObjectLocation::Intention { source, destination };
+    recording::prepare_change(resources, object, &old).await;
     let Some(live) = objects::read(consul, &old).await? else { return Ok(true) };
     let Body::Document(body) = &live.body else { return Ok(false) };
     let allows = serde_json::from_value::<Intention>(body.clone())
@@ -180,7 +185,9 @@ async fn remove_allowance(
     if !allows || !teams::belongs_to(&live, team) {
         return Ok(false);
     }
-    objects::remove(consul, &old, &live).await.map(|()| true)
+    objects::remove(consul, &old, &live).await?;
+    recording::deleted(resources, object, (&old, &live), None).await?;
+    Ok(true)
 }
 
 /// Returns a source of the declared intentions that has the name of a team that does not exist, and

@@ -12,7 +12,7 @@ use crate::operation::ConsulOperation;
 use crate::{
     ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
     ConsulCluster, ConsulClusterSpec, ConsulConfigEntry, ConsulExternalService, ConsulIntention,
-    ConsulKV, ConsulPeering,
+    ConsulKV, ConsulObjectRecord, ConsulPeering,
 };
 
 /// Value that can be created for each kind of resource; see [`kinds`].
@@ -44,6 +44,7 @@ pub fn kinds<T: PerKind>() -> Vec<T> {
         T::of::<ConsulExternalService>(),
         T::of::<ConsulIntention>(),
         T::of::<ConsulKV>(),
+        T::of::<ConsulObjectRecord>(),
         T::of::<ConsulOperation>(),
         T::of::<ConsulPeering>(),
         T::of::<ConsulRestore>(),

@@ -32,6 +32,7 @@ pub mod migration;
 pub mod multi_cluster;
 pub mod names;
 pub mod network_policy;
+pub mod object_record;
 pub mod objects;
 pub mod operation;
 pub mod peering;
@@ -79,6 +80,7 @@ pub use mesh::{
 pub use migration::{Migration, MigrationProgress};
 pub use network_policy::NetworkPolicy;
 pub use operation::ConsulOperation;
+pub use object_record::ConsulObjectRecord;
 pub use peering::{ClusterSet, ConsulPeering, Peering, PeeringRole};
 pub use pod_template::PodTemplate;
 pub use resources::{Amount, Quantity, Resources, Toleration};

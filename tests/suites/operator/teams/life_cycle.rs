@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::{CLUSTER, HOME, Team, exact, gets, has_instances, intention, leaf};
+use crate::tenants::{create_as, resource};
 use crate::world::{MANAGEMENT, World};
 
 const SELF: &str = "/v1/acl/token/self";
@@ -130,6 +131,28 @@ pub fn withdrawal(world: &World) {
     gets(world, &new, "GET", SELF, 403);
     keys.iter().for_each(|path| world.delete(path));
     assert_eq!(statuses(), [404, 200, 200]);
+}
+
+/// Checks that the deletions of a team outlast a restore, and that it cannot change their record.
+pub fn restore(world: &World) {
+    let team = Team::create(world, "undone", true);
+    let token = team.token("app", json!({"policies": ["read-keys"]}));
+    let allowance = team.synced("ConsulIntention", "web", intention("web", "db", "allow"));
+    let snapshot = world.consul("GET", "/v1/snapshot", "").body;
+    world.delete(&allowance);
+    world.delete("/apis/concord.dev/v1alpha1/namespaces/undone/consulacltokens/app");
+    world.restore(&snapshot);
+    gets(world, &token, "GET", SELF, 403);
+    gets(world, MANAGEMENT, "GET", &exact("team-undone--web", "team-undone--db"), 404);
+
+    let path = format!("/apis/concord.dev/v1alpha1/namespaces/{HOME}/consulobjectrecords/consul");
+    let record = world.call("GET", &path, None).expect("a record");
+    assert_eq!(record["metadata"]["ownerReferences"][0]["kind"], "ConsulCluster");
+    assert!(world.call_as(Some(team.name), "DELETE", &path, None).is_err());
+    // A record in its own namespace reaches no cluster of another one.
+    let spec = json!({"cluster": {"name": "consul"}, "objects": record["spec"]["objects"]});
+    let forged = resource(team.name, "ConsulObjectRecord", "consul", &spec);
+    world.wait_for(&create_as(world, team.name, &forged), "Ready", "Unreachable");
 }
 
 pub fn end(world: &World) {
