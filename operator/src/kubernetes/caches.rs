@@ -2,49 +2,59 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::{Namespace, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, NodeSpec, NodeStatus, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::api::ObjectMeta;
 use kube::runtime::watcher::{Config, Event};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Client, Resource, ResourceExt as _};
 use kubernetes_catalog::cached_pod::{CachedPod, SlimPod};
 use kubernetes_catalog::mesh_index::ObjectName;
-use operator_api::ConsulCluster;
+use operator_api::{ConsulCluster, STARTUP_TAINT};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, watch};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::projection::LIST_MAX;
-pub use super::projection::NoList;
-use crate::sync::watches::Task;
+use crate::resources::context::NamespacedResource;
+use crate::runtime::shared::{Signal, Singletons};
 
 /// Number of objects in one response, which is in memory as a whole.
 const PAGE_SIZE: u32 = 200;
+/// Time for which a pass waits for the first list.
+const LIST_MAX: Duration = Duration::from_secs(60);
+/// Duration of one watch request in seconds, after which a dead connection is noticed.
+const WATCH_SECONDS: u32 = 60;
+
+/// Error for a cache that has never had a complete list.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("cannot list {plural}: {cause}")]
+pub struct NoList {
+    plural: String,
+    cause: String,
+}
 
 /// The caches of all kinds.
 pub struct Caches {
     client: Client,
     namespace: Option<String>,
-    pods: OnceLock<SharedCache<CachedPod>>,
-    services: OnceLock<SharedCache<Service>>,
-    slices: OnceLock<SharedCache<EndpointSlice>>,
-    namespaces: OnceLock<SharedCache<Namespace>>,
-    clusters: OnceLock<SharedCache<ConsulCluster>>,
+    started: Singletons,
 }
 
 impl Caches {
     /// Creates inactive caches for one namespace, or for all.
     pub fn new(client: Client, namespace: Option<String>) -> Self {
-        let (pods, services, slices, namespaces, clusters) = Default::default();
-        Self { client, namespace, pods, services, slices, namespaces, clusters }
+        Self { client, namespace, started: Singletons::default() }
     }
 
     /// Returns the API for all watched objects.
-    pub(crate) fn api<K>(&self) -> Api<K>
+    pub fn api<K>(&self) -> Api<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
     {
@@ -54,39 +64,68 @@ impl Caches {
         }
     }
 
+    /// Returns the objects of a kind. Pods are too large for this; see [`Self::pods`].
+    pub fn of<K: NamespacedResource>(&self) -> &'static SharedCache<K> {
+        self.started.get(|| SharedCache::of_objects(self.api(), reduce))
+    }
+
     /// Returns the pods.
-    pub fn pods(&self) -> &SharedCache<CachedPod> {
-        self.pods.get_or_init(|| {
-            SharedCache::start(self.api::<SlimPod>(), CachedPod::from, CachedPod::eq)
+    pub fn pods(&self) -> &'static SharedCache<CachedPod> {
+        self.started.get(|| {
+            let all = Config::default();
+            SharedCache::start(self.api::<SlimPod>(), all, CachedPod::from, CachedPod::eq)
         })
     }
 
     /// Returns the Services.
-    pub fn services(&self) -> &SharedCache<Service> {
-        self.services.get_or_init(|| SharedCache::of_objects(self.api(), reduce))
+    pub fn services(&self) -> &'static SharedCache<Service> {
+        self.of()
     }
 
     /// Returns the EndpointSlices.
-    pub fn slices(&self) -> &SharedCache<EndpointSlice> {
-        self.slices.get_or_init(|| SharedCache::of_objects(self.api(), reduce))
+    pub fn slices(&self) -> &'static SharedCache<EndpointSlice> {
+        self.of()
+    }
+
+    /// Returns the clusters.
+    pub fn clusters(&self) -> &'static SharedCache<ConsulCluster> {
+        self.of()
     }
 
     /// Returns the namespaces; none if the operator watches only one, because it cannot list them.
-    pub fn namespaces(&self) -> &SharedCache<Namespace> {
-        self.namespaces.get_or_init(|| match self.namespace {
+    pub fn namespaces(&self) -> &'static SharedCache<Namespace> {
+        self.started.get(|| match self.namespace {
             Some(_) => SharedCache::empty(),
             None => SharedCache::of_objects(Api::all(self.client.clone()), reduce),
         })
     }
 
-    /// Returns the clusters.
-    pub fn clusters(&self) -> &SharedCache<ConsulCluster> {
-        self.clusters.get_or_init(|| SharedCache::of_objects(self.api(), reduce))
+    /// Returns the nodes with their addresses. Those with the startup taint also have their
+    /// metadata and taints.
+    pub fn nodes(&self) -> &'static SharedCache<Node> {
+        let api = || Api::all(self.client.clone());
+        self.started.get(|| SharedCache::start(api(), Config::default(), reduce_node, Node::eq))
+    }
+}
+
+/// Nodes are large and update their status regularly, which must wake no controller.
+fn reduce_node(node: Node) -> Node {
+    let Node { metadata, spec, status } = reduce(node);
+    let taints = spec.and_then(|it| it.taints);
+    let taints = taints.filter(|all| all.iter().any(|it| it.key == STARTUP_TAINT));
+    let addresses = status.and_then(|it| it.addresses);
+    Node {
+        metadata: match taints {
+            Some(_) => metadata,
+            None => ObjectMeta { name: metadata.name, ..ObjectMeta::default() },
+        },
+        spec: Some(NodeSpec { taints, ..NodeSpec::default() }),
+        status: Some(NodeStatus { addresses, ..NodeStatus::default() }),
     }
 }
 
 /// Removes the large metadata that no controller reads.
-pub(crate) fn reduce<K: Resource>(mut object: K) -> K {
+pub fn reduce<K: Resource>(mut object: K) -> K {
     object.meta_mut().managed_fields = None;
     if let Some(annotations) = &mut object.meta_mut().annotations {
         annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
@@ -95,7 +134,7 @@ pub(crate) fn reduce<K: Resource>(mut object: K) -> K {
 }
 
 /// Returns the namespace and the name of an object.
-pub(crate) fn name_of(object: &impl Resource) -> ObjectName {
+pub fn name_of(object: &impl Resource) -> ObjectName {
     (object.namespace().unwrap_or_default(), object.name_any())
 }
 
@@ -122,14 +161,13 @@ struct Contents<T> {
     /// Pages of a list in progress. Unchanged objects share their memory with `objects`.
     listed: Objects<T>,
     subscribers: Vec<mpsc::UnboundedSender<Vec<Change<T>>>>,
-    wakers: Vec<mpsc::Sender<()>>,
-    last_error: Option<String>,
+    changed: Signal,
 }
 
 impl<T: Clone> Contents<T> {
     fn new(objects: Option<Objects<T>>) -> Self {
-        let (listed, subscribers, wakers) = Default::default();
-        Self { objects, listed, subscribers, wakers, last_error: None }
+        let (listed, subscribers, changed) = Default::default();
+        Self { objects, listed, subscribers, changed }
     }
 
     fn apply<K: Resource>(
@@ -182,9 +220,17 @@ impl<T: Clone> Contents<T> {
         }
         if is_first || !changes.is_empty() {
             self.subscribers.retain(|it| it.send(changes.clone()).is_ok());
-            self.wakers.retain(|it| it.try_send(()).is_ok() || !it.is_closed());
+            self.changed.raise();
         }
     }
+}
+
+#[derive(Default)]
+struct WatchState {
+    /// A list has been complete.
+    is_ready: bool,
+    /// Last error since the last object or list arrived.
+    error: Option<String>,
 }
 
 /// Objects of one kind. It is empty until it is [ready](Self::ready). Errors and incomplete lists
@@ -192,65 +238,83 @@ impl<T: Clone> Contents<T> {
 pub struct SharedCache<T> {
     plural: String,
     contents: Arc<Mutex<Contents<T>>>,
-    is_ready: watch::Receiver<bool>,
-    _task: Option<Task>,
+    state: watch::Receiver<WatchState>,
+    _task: Option<AbortOnDropHandle<()>>,
 }
 
 impl<T: Clone + Send + Sync + 'static> SharedCache<T> {
     fn empty() -> Self {
         let contents = Arc::new(Mutex::new(Contents::new(Some(Objects::new()))));
-        Self { plural: String::new(), contents, is_ready: watch::channel(true).1, _task: None }
+        let (_, state) = watch::channel(WatchState { is_ready: true, error: None });
+        Self { plural: String::new(), contents, state, _task: None }
     }
 
     /// Starts a watch, which ends when the cache is dropped.
     pub fn of_objects(api: Api<T>, reduce: fn(T) -> T) -> Self
     where
-        T: Resource<DynamicType = ()> + Debug + DeserializeOwned,
+        T: Resource + Debug + DeserializeOwned,
     {
-        Self::start(api, reduce, |old, new| old.meta() == new.meta())
+        Self::start(api, Config::default(), reduce, |old, new| old.meta() == new.meta())
     }
 
-    /// Like [`Self::of_objects`], for a cache that stores another type than the API returns.
-    pub(crate) fn start<K>(api: Api<K>, reduce: fn(K) -> T, is_same: fn(&T, &T) -> bool) -> Self
+    /// Like [`Self::of_objects`], for selected objects, or for another type than the API returns.
+    pub fn start<K>(
+        api: Api<K>,
+        selected: Config,
+        reduce: fn(K) -> T,
+        is_same: fn(&T, &T) -> bool,
+    ) -> Self
     where
         K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
     {
         let plural = api.resource_url().rsplit('/').next().unwrap_or_default().to_owned();
         let watched = plural.clone();
         let contents = Arc::new(Mutex::new(Contents::new(None)));
-        let ((ready, is_ready), shared) = (watch::channel(false), Arc::clone(&contents));
-        let mut events =
-            watcher(api, Config::default().page_size(PAGE_SIZE)).default_backoff().boxed();
-        let task = Task(tokio::spawn(async move {
+        let ((sender, state), shared) =
+            (watch::channel(WatchState::default()), Arc::clone(&contents));
+        let config = selected.page_size(PAGE_SIZE).timeout(WATCH_SECONDS);
+        let mut events = watcher(api, config).default_backoff().boxed();
+        let task = tokio::spawn(async move {
             while let Some(event) = events.next().await {
-                let is_complete = matches!(event, Ok(Event::InitDone));
                 match event {
-                    Ok(event) => shared.lock().apply(event, reduce, is_same),
+                    // Watches expire in normal operation.
+                    Err(watcher::Error::WatchError(status)) if status.code == 410 => {}
                     Err(error) => {
                         tracing::warn!("watching {watched}: {error}");
-                        shared.lock().last_error = Some(error.to_string());
+                        sender.send_modify(|it| it.error = Some(error.to_string()));
+                    }
+                    Ok(event @ Event::Init) => shared.lock().apply(event, reduce, is_same),
+                    Ok(event) => {
+                        let is_complete = matches!(event, Event::InitDone);
+                        shared.lock().apply(event, reduce, is_same);
+                        sender.send_modify(|it| {
+                            *it = WatchState { is_ready: it.is_ready || is_complete, error: None };
+                        });
                     }
                 }
-                if is_complete {
-                    ready.send_replace(true);
-                }
             }
-        }));
-        Self { plural, contents, is_ready, _task: Some(task) }
+        });
+        Self { plural, contents, state, _task: Some(AbortOnDropHandle::new(task)) }
     }
 
     /// Waits for the first complete list. Until then, a missing object means nothing.
     ///
     /// # Errors
-    /// Fails after a minute without one.
+    /// Fails while that list fails, and after a minute without it.
     pub async fn ready(&self) -> Result<(), NoList> {
-        let mut is_ready = self.is_ready.clone();
-        if let Ok(Ok(_)) = tokio::time::timeout(LIST_MAX, is_ready.wait_for(|it| *it)).await {
+        let mut state = self.state.clone();
+        let ended = state.wait_for(|it| it.is_ready || it.error.is_some());
+        tokio::time::timeout(LIST_MAX, ended).await.ok();
+        if self.state.borrow().is_ready {
             return Ok(());
         }
-        let cause = self.contents.lock().last_error.clone();
-        let cause = cause.unwrap_or_else(|| "the list is not complete yet".to_owned());
+        let cause = self.error().unwrap_or_else(|| "the list is not complete yet".to_owned());
         Err(NoList { plural: self.plural.clone(), cause })
+    }
+
+    /// Returns the last error of the watch, unless objects have arrived since.
+    pub fn error(&self) -> Option<String> {
+        self.state.borrow().error.clone()
     }
 
     /// Returns an object. The namespace of a cluster-scoped one is empty.
@@ -273,10 +337,7 @@ impl<T: Clone + Send + Sync + 'static> SharedCache<T> {
 
     /// Sends a notification after each later change, unless one is pending.
     pub fn notify(&self, wake: &mpsc::Sender<()>) {
-        let wakers = &mut self.contents.lock().wakers;
-        if !wakers.iter().any(|known| known.same_channel(wake)) {
-            wakers.push(wake.clone());
-        }
+        self.contents.lock().changed.notify(wake);
     }
 
     /// Subscribes to the objects and their changes.
@@ -290,11 +351,31 @@ impl<T: Clone + Send + Sync + 'static> SharedCache<T> {
         contents.subscribers.push(sender);
         receiver
     }
+
+    /// Like [`Self::subscribe`], as a stream.
+    pub fn changes(&self) -> BoxStream<'static, Vec<Change<T>>> {
+        let mut changes = self.subscribe();
+        futures::stream::poll_fn(move |context| changes.poll_recv(context)).boxed()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_heartbeat_of_a_node_is_no_change_unless_its_taint_must_be_removed() {
+        for (taint, is_change) in [("other", false), (STARTUP_TAINT, true)] {
+            let [old, new] = ["1", "2"].map(|version| {
+                let node = serde_json::json!({
+                    "metadata": {"name": "a", "resourceVersion": version},
+                    "spec": {"taints": [{"key": taint, "effect": "NoSchedule"}]},
+                });
+                reduce_node(serde_json::from_value(node).unwrap())
+            });
+            assert_eq!(old != new, is_change);
+        }
+    }
 
     #[test]
     fn a_new_list_reports_only_its_differences_once_it_is_complete() {

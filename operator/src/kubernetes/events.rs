@@ -1,14 +1,10 @@
 //! Kubernetes events of the operator. This table and `docs/operations/troubleshooting-kubernetes.md` list all
 //! reasons.
 
-use kube::Resource;
-use kube::runtime::events::{Event, EventType, Recorder};
+use kube::runtime::events::EventType;
 use operator_api::ConsulCluster;
 
-use crate::cluster::build::display_name;
-
-/// Longest text of an event, in characters.
-const NOTE_LENGTH_MAX: usize = 1000;
+use crate::resources::ResourceContext;
 
 /// Reason of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,21 +82,13 @@ pub const REASONS: &[(Reason, EventType)] = &[
 ];
 
 /// Publishes an event. Failures are only logged, because nothing depends on events.
-pub async fn publish(recorder: &Recorder, cluster: &ConsulCluster, reason: Reason, note: &str) {
-    tracing::info!(cluster = display_name(cluster), ?reason, "{note}");
-    let kind = REASONS.iter().find(|(one, _)| *one == reason).map(|(_, kind)| kind);
-    let event = Event {
-        type_: if kind == Some(&EventType::Warning) {
-            EventType::Warning
-        } else {
-            EventType::Normal
-        },
-        reason: format!("{reason:?}"),
-        note: Some(note.chars().take(NOTE_LENGTH_MAX).collect()),
-        action: "Reconcile".to_owned(),
-        secondary: None,
-    };
-    if let Err(error) = recorder.publish(&event, &cluster.object_ref(&())).await {
-        tracing::warn!("cannot publish the event {reason:?}: {error}");
-    }
+pub async fn publish(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+    reason: Reason,
+    note: &str,
+) {
+    let is_warning = REASONS.contains(&(reason, EventType::Warning));
+    let type_ = if is_warning { EventType::Warning } else { EventType::Normal };
+    resources.event(cluster, type_, &format!("{reason:?}"), note).await;
 }

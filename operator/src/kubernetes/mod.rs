@@ -3,7 +3,6 @@
 pub mod caches;
 pub mod events;
 pub mod lease;
-pub(crate) mod projection;
 
 pub use kube_support::{
     adoption, api_error, applied, diagnosis, finalizers, hash, local_volumes, lookup, pages,

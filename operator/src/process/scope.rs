@@ -2,10 +2,9 @@
 
 use crate::access::Trust;
 use crate::cluster::build::Defaults;
-use crate::process::locks::NamedLocks;
 
 /// Namespaces and settings of the operator.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Scope {
     /// The only namespace to watch; all if absent.
     pub namespace: Option<String>,
@@ -13,6 +12,4 @@ pub struct Scope {
     pub defaults: Defaults,
     /// Namespaces that may affect others.
     pub trust: Trust,
-    /// Locks for stopping servers.
-    pub locks: NamedLocks,
 }

@@ -1,4 +1,4 @@
-//! Conditions of the other resources, in the standard form of Kubernetes.
+//! Conditions of all resources, in the standard form of Kubernetes.
 
 use operator_api::Condition;
 
@@ -33,13 +33,25 @@ pub fn condition(
     generation: i64,
     now: &str,
 ) -> Condition {
-    let status = if verdict.state { "True" } else { "False" };
+    let ConditionUpdate { state, reason, message } = verdict.clone();
+    condition_with_state(type_, (Some(state), reason, message), old, generation, now)
+}
+
+/// Like [`condition`], with a state that is `None` if it is unknown, a reason and a message.
+pub fn condition_with_state(
+    type_: &str,
+    (state, reason, message): (Option<bool>, &str, String),
+    old: &[Condition],
+    generation: i64,
+    now: &str,
+) -> Condition {
+    let status = state.map_or("Unknown", |state| if state { "True" } else { "False" });
     let since = old.iter().find(|condition| condition.type_ == type_ && condition.status == status);
     Condition {
         type_: type_.to_owned(),
         status: status.to_owned(),
-        reason: verdict.reason.to_owned(),
-        message: verdict.message.clone(),
+        reason: reason.to_owned(),
+        message,
         observed_generation: generation,
         last_transition_time: since
             .map_or_else(|| now.to_owned(), |condition| condition.last_transition_time.clone()),

@@ -1,40 +1,39 @@
-//! Common parts of the controllers for other resources: loop, status, finalizers and events.
+//! The context that all controllers share: caches, handles, status, finalizers and events.
 
-use std::error::Error;
+use std::collections::HashMap;
 use std::fmt::Debug;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::Controller;
-use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
-use kube::runtime::reflector::Store;
 use kube::{Client, Resource, ResourceExt};
 use operator_api::names::MANAGER;
 use operator_api::{ClusterRef, ConsulCluster};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::access::Trust;
 use crate::cluster::build::Defaults;
-use crate::effects::Effects;
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::finalizers;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::process::locks::NamedLocks;
+use crate::process::metrics::Metrics;
 use crate::process::scope::Scope;
-use crate::process::shutdown;
-use crate::teams::TeamRegistry;
+use crate::runtime::handle::Handle;
+use crate::runtime::recent::Recent;
+use crate::runtime::shared::Singletons;
 
-/// Retry interval after a failure.
+/// Number of remembered versions at which they are forgotten, which only causes reads.
+const VERSIONS_MAX: usize = 50_000;
+/// Interval for checking an obstacle that no watch reports.
 pub const REQUEUE_FAILED: Duration = Duration::from_secs(3);
 /// Maximum length of an event's note in Kubernetes, in bytes.
 const NOTE_MAX: usize = 1000;
@@ -64,50 +63,7 @@ impl<K> NamespacedResource for K where
 {
 }
 
-/// Runs a controller until the program is stopped. Reconciliations in progress are completed first.
-/// Failed ones are retried.
-pub async fn run_controller<K, C, E, F>(
-    controller: Controller<K>,
-    reconcile_once: fn(Arc<K>, Arc<C>) -> F,
-    context: Arc<C>,
-) where
-    K: NamespacedResource,
-    C: Send + Sync + 'static,
-    E: Error + Send + 'static,
-    F: Future<Output = Result<Requeue, E>> + Send + 'static,
-{
-    let on_error = |object: Arc<K>, error: &E, _: Arc<C>| {
-        let name = format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any());
-        tracing::warn!(kind = %K::kind(&()), name, "{error}");
-        Requeue::requeue(REQUEUE_FAILED)
-    };
-    let objects = controller.store();
-    let results = controller.graceful_shutdown_on(shutdown::requested()).run(
-        reconcile_once,
-        on_error,
-        context,
-    );
-    let passes = results.for_each(|result| async move {
-        if let Err(error) = result {
-            tracing::debug!("{error}");
-        }
-    });
-    tokio::select! {
-        () = passes => {}
-        () = stopped_before_start(objects) => {}
-    }
-}
-
-/// Completes if the program is stopped before the controller has its initial list of objects. The
-/// controller would still wait for the list, although no reconciliation is in progress.
-async fn stopped_before_start<K: NamespacedResource>(objects: Store<K>) {
-    shutdown::requested().await;
-    if objects.wait_until_ready().now_or_never().is_some() {
-        std::future::pending::<()>().await;
-    }
-}
-
-/// Shared context of the controllers for other resources.
+/// Shared context of all controllers.
 pub struct ResourceContext {
     /// Kubernetes client.
     pub client: Client,
@@ -125,16 +81,19 @@ pub struct ResourceContext {
     pub object_locks: NamedLocks,
     /// Watches that the controllers share.
     pub caches: Caches,
-    /// Teams of the clusters.
-    pub teams: TeamRegistry,
-    /// Objects whose effect is observed.
-    pub effects: Effects,
+    /// Metrics of the operator.
+    pub metrics: Arc<Metrics>,
+    /// Handles by the UID of their cluster; `None` without a ready server.
+    pub(crate) handles: Recent<Option<Handle>>,
+    /// Versions that the API server has returned and that no write has followed, by UID.
+    versions: Mutex<HashMap<String, String>>,
+    shared: Singletons,
     recorder: Recorder,
 }
 
 impl ResourceContext {
-    /// Creates a context that publishes events as the operator.
-    pub fn new(client: Client, scope: Scope) -> Self {
+    /// Creates a context that publishes events as the operator. It sends no request yet.
+    pub fn new(client: Client, scope: Scope, metrics: Arc<Metrics>) -> Self {
         Self {
             recorder: recorder(&client),
             caches: Caches::new(client.clone(), scope.namespace.clone()),
@@ -142,12 +101,19 @@ impl ResourceContext {
             defaults: scope.defaults,
             namespace: scope.namespace,
             trust: scope.trust,
-            locks: scope.locks,
-            effects: Effects::default(),
+            metrics,
+            locks: NamedLocks::default(),
             object_locks: NamedLocks::default(),
             applied: Applied::default(),
-            teams: TeamRegistry::default(),
+            handles: Recent::default(),
+            versions: Mutex::default(),
+            shared: Singletons::default(),
         }
+    }
+
+    /// Returns the one value of a type, through which a feature shares its state with others.
+    pub fn shared<T: Default + Send + Sync + 'static>(&self) -> &'static T {
+        self.shared.get(T::default)
     }
 
     /// Returns the API for all watched objects.
@@ -176,6 +142,31 @@ impl ResourceContext {
         api.find(&object.name_any()).await
     }
 
+    /// Like [`Self::fresh`], without a request if the object [is known](Self::is_known). The caller
+    /// must hold a lock that excludes other writes of the operator.
+    ///
+    /// # Errors
+    /// Returns the API server's error.
+    pub async fn current<K: NamespacedResource>(&self, object: &K) -> kube::Result<Option<K>> {
+        if self.is_known(object) {
+            return Ok(Some(object.clone()));
+        }
+        let found = self.fresh(object).await?;
+        let mut versions = self.versions.lock();
+        if versions.len() >= VERSIONS_MAX {
+            versions.clear();
+        }
+        versions.extend(found.as_ref().and_then(|it| it.uid().zip(it.resource_version())));
+        Ok(found)
+    }
+
+    /// Returns whether [`Self::current`] has read this version, and nothing was written since.
+    pub fn is_known(&self, object: &impl Resource) -> bool {
+        let (uid, version) =
+            (object.uid().unwrap_or_default(), object.meta().resource_version.as_ref());
+        self.versions.lock().get(&uid).is_some_and(|known| Some(known) == version)
+    }
+
     /// Writes the status. Does nothing if the object no longer exists.
     ///
     /// # Errors
@@ -185,6 +176,7 @@ impl ResourceContext {
         object: &K,
         status: &impl Serialize,
     ) -> kube::Result<()> {
+        self.versions.lock().remove(&object.uid().unwrap_or_default());
         let patch = json!({
             "apiVersion": K::api_version(&()),
             "kind": K::kind(&()),
@@ -207,13 +199,14 @@ impl ResourceContext {
         finalizer: &str,
         held: bool,
     ) -> kube::Result<()> {
+        if object.finalizers().iter().any(|it| it == finalizer) == held {
+            return Ok(());
+        }
+        self.versions.lock().remove(&object.uid().unwrap_or_default());
         let api: Api<K> = self.api_in_namespace_of(object);
         let change = |all: &mut Vec<String>| {
-            if held && !all.iter().any(|it| it == finalizer) {
-                all.push(finalizer.to_owned());
-            } else if !held {
-                all.retain(|it| it != finalizer);
-            }
+            all.retain(|it| it != finalizer);
+            all.extend(held.then(|| finalizer.to_owned()));
         };
         finalizers::edit(&api, object, change).await
     }
