@@ -9,7 +9,6 @@ use operator_api::ConsulCluster;
 use operator_api::names::Names;
 
 use super::registry::{ClusterTeams, TeamsError};
-use crate::connect::connect;
 use crate::mesh::node_access::{IssuerCache, NodeAccess, consistent};
 use crate::resources::ResourceContext;
 
@@ -25,7 +24,7 @@ pub(super) async fn revoke(
     resources: &ResourceContext,
     cluster: &ConsulCluster,
 ) -> Result<(), TeamsError> {
-    let consul = connect(&resources.client, cluster).await?;
+    let consul = resources.connect(cluster).await?;
     let access = NodeAccess { kube: &resources.client, consul: &consul, cluster };
     let mut outcome = update_policies(resources, &access).await;
     // Local tokens are only in this datacenter, and global ones may only be in the primary one.
@@ -42,7 +41,7 @@ pub(super) async fn ensure(
     cluster: &ConsulCluster,
     issuers: &IssuerCache,
 ) -> Result<(), TeamsError> {
-    let consul = connect(&resources.client, cluster).await?;
+    let consul = resources.connect(cluster).await?;
     let access = NodeAccess { kube: &resources.client, consul: &consul, cluster };
     let outcome = create_policies(resources, &access).await;
     outcome.and(login(&access, issuers).await)

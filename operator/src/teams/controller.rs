@@ -15,19 +15,15 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::records::{Record, Records, advice};
-use super::registry::{ClusterTeams, TeamsError, can_have_teams, update};
+use super::registry::{ClusterTeams, TeamRegistry, TeamsError, can_have_teams, update};
 use super::{acl, used_names};
-use crate::cluster::status_part::{self, StatusPart};
-use crate::connect::connect;
 use crate::mesh::node_access::{IssuerCache, consistent};
-use crate::process::shutdown;
 use crate::resources::ResourceContext;
 use crate::resources::context::REQUEUE_FAILED;
+use crate::runtime::{Feature, Next, Outcome};
 
 /// Interval for comparing the ACL objects, which a restore can change at any time.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(30);
-/// Time for which changes are collected before a reconciliation.
-const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Maximum number of missing denials in the status of a team.
 const DENIALS_MAX: usize = 10;
 
@@ -40,67 +36,56 @@ struct Input {
     versions: Vec<Option<String>>,
 }
 
-/// Memory of the controller about one cluster.
+/// The teams of one cluster.
 #[derive(Default)]
-struct Progress {
+pub struct Teams {
+    issuers: IssuerCache,
     settled: Option<(Input, Instant)>,
     /// Teams that the other controllers were notified of.
     announced: Option<Roster>,
 }
 
-/// Runs the controller until the program is stopped.
-pub async fn run(resources: Arc<ResourceContext>) {
-    tokio::select! {
-        () = shutdown::requested() => {}
-        () = Box::pin(follow(&resources)) => {}
-    }
-}
+impl Feature for Teams {
+    const NAME: &'static str = "teams";
 
-async fn follow(resources: &ResourceContext) {
-    let (wake, mut woken) = mpsc::channel(1);
-    resources.caches.clusters().notify(&wake);
-    resources.caches.namespaces().notify(&wake);
-    let issuers = IssuerCache::default();
-    let mut all = BTreeMap::<String, Progress>::new();
-    loop {
-        if resources.caches.clusters().ready().await.is_ok() {
-            let clusters = resources.caches.clusters().all();
-            let exists = |uid: &String| clusters.iter().any(|it| it.uid().as_ref() == Some(uid));
-            all.retain(|uid, _| exists(uid));
-            resources.teams.retain(exists);
-            for cluster in &clusters {
-                let progress = all.entry(cluster.uid().unwrap_or_default()).or_default();
-                if let Err(error) = reconcile(resources, cluster, &issuers, progress).await {
-                    tracing::warn!(cluster = cluster.name_any(), "teams: {error}");
-                }
-            }
-        }
-        let _ = tokio::time::timeout(REQUEUE_FAILED, woken.recv()).await;
-        tokio::time::sleep(DEBOUNCE).await;
+    fn start(resources: &Arc<ResourceContext>, wake: &mpsc::Sender<()>) -> Self {
+        let clusters = resources.caches.clusters().all();
+        let exists = |uid: &String| clusters.iter().any(|it| it.uid().as_ref() == Some(uid));
+        resources.shared::<TeamRegistry>().retain(exists);
+        resources.caches.namespaces().notify(wake);
+        Self::default()
+    }
+
+    async fn reconcile(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        cluster: &ConsulCluster,
+    ) -> Outcome {
+        Ok(reconcile(resources, cluster, self).await?)
     }
 }
 
 async fn reconcile(
     resources: &ResourceContext,
     cluster: &ConsulCluster,
-    issuers: &IssuerCache,
-    progress: &mut Progress,
-) -> Result<(), TeamsError> {
+    progress: &mut Teams,
+) -> Result<Next, TeamsError> {
     let spec = &cluster.spec;
     if !can_have_teams(resources, cluster) {
         let problem = "teams need a trusted namespace, and an operator for all namespaces";
         let status = TeamsStatus { problem: Some(problem.to_owned()), namespaces: Vec::new() };
-        return Ok(report(resources, cluster, spec.teams.as_ref().map(|_| status)).await?);
+        resources.report(cluster, spec.teams.as_ref().map(|_| status)).await?;
+        return Ok(Next::Change);
     }
     let ClusterTeams { roster, namespaces, .. } = &ClusterTeams::read(resources, cluster).await?;
     if !roster.is_declared || cluster.metadata.deletion_timestamp.is_some() {
-        return Ok(());
+        return Ok(Next::Change);
     }
     let versions = namespaces.values().map(|it| it.resource_version()).collect();
     let input = Input { generation: cluster.metadata.generation, roster: roster.clone(), versions };
     progress.settled.take_if(|(old, at)| *old != input || at.elapsed() > REPAIR_INTERVAL);
     if progress.settled.is_some() {
-        return Ok(());
+        return Ok(Next::After(REQUEUE_FAILED));
     }
     let mut waiting = BTreeMap::new();
     let problem = if spec.paused || spec.hibernate || cluster.seeding().is_some() {
@@ -113,7 +98,8 @@ async fn reconcile(
         }
         outcome = outcome.and(Box::pin(update_records(resources, cluster, &mut waiting)).await);
         if spec.acl.enabled {
-            outcome = outcome.and(Box::pin(acl::ensure(resources, cluster, issuers)).await);
+            outcome =
+                outcome.and(Box::pin(acl::ensure(resources, cluster, &progress.issuers)).await);
         }
         outcome.err().map(|error| error.to_string())
     };
@@ -124,12 +110,13 @@ async fn reconcile(
         .iter()
         .any(|(name, old)| teams.roster.teams.get(name).is_some_and(|it| it != old));
     if has_changed || old.listed != teams.roster.listed {
-        resources.teams.announce();
+        resources.shared::<TeamRegistry>().announce();
     }
     // The status must not show a change that came after the permissions were compared.
     if teams.roster != input.roster {
-        return Ok(());
+        return Ok(Next::After(Duration::ZERO));
     }
+    let has_failed = problem.is_some() && !cluster.is_suspended();
     let is_settled = problem.is_none() && waiting.is_empty();
     let namespaces = teams.roster.teams.iter().map(|(name, team)| TeamStatus {
         name: name.clone(),
@@ -138,9 +125,9 @@ async fn reconcile(
         message: waiting.remove(name).or_else(|| advice(&teams.namespaces[name], team.state)),
     });
     let status = TeamsStatus { namespaces: namespaces.collect(), problem };
-    report(resources, cluster, Some(status)).await?;
+    resources.report(cluster, Some(status)).await?;
     progress.settled = is_settled.then(|| (input, Instant::now()));
-    Ok(())
+    Ok(if has_failed { Next::Retry } else { Next::After(REQUEUE_FAILED) })
 }
 
 /// Removes the records of deleted namespaces, and applies the requested renames. Those that would
@@ -178,7 +165,7 @@ async fn rename(
     record: Record,
 ) -> Result<Option<String>, TeamsError> {
     let renames = used_names::renames(resources, cluster, roster, name).await?;
-    let consul = connect(&resources.client, cluster).await?;
+    let consul = resources.connect(cluster).await?;
     let intentions: List<Intention> =
         consul.document(&["connect", "intentions"], &[], &consistent("")).await?;
     let missing = missing_denials(&intentions, &renames);
@@ -190,15 +177,4 @@ async fn rename(
     let note = format!("renamed the services of the namespace {name}");
     resources.event(cluster, EventType::Normal, "TeamRenamed", &note).await;
     Ok(None)
-}
-
-async fn report(
-    resources: &ResourceContext,
-    cluster: &ConsulCluster,
-    status: Option<TeamsStatus>,
-) -> kube::Result<()> {
-    if status.as_ref() == cluster.status.as_ref().and_then(|it| it.teams.as_ref()) {
-        return Ok(());
-    }
-    status_part::write(&resources.client, cluster, StatusPart::Teams, status).await
 }

@@ -13,5 +13,5 @@ mod records;
 mod registry;
 mod used_names;
 
-pub use controller::run;
+pub use controller::Teams;
 pub use registry::{ClusterTeams, TeamRegistry, TeamsError};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::Stream;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::api::{Api, Patch, PatchParams};
 use kube::{Resource as _, ResourceExt as _};
@@ -13,7 +13,6 @@ use operator_api::names::{MANAGER, Names};
 use operator_api::teams::TeamState;
 use parking_lot::Mutex;
 use thiserror::Error;
-use tokio::sync::watch;
 
 use super::records::{self, Record, Records};
 use super::used_names;
@@ -23,6 +22,7 @@ use crate::kubernetes::caches::NoList;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::mesh::node_access::AccessError;
 use crate::resources::ResourceContext;
+use crate::runtime::Signal;
 
 /// Reason why the teams are unknown, or their permissions are not current.
 #[derive(Debug, Error)]
@@ -158,24 +158,20 @@ pub struct TeamRegistry {
     /// Records by the UID of the cluster; `None` if it has never had teams.
     records: Mutex<BTreeMap<String, Option<Arc<Records>>>>,
     writer: tokio::sync::Mutex<()>,
-    changed: watch::Sender<u64>,
+    /// Change of the state of an existing team.
+    pub changed: Signal,
+    version: AtomicU64,
 }
 
 impl TeamRegistry {
-    /// Returns a stream with an item after each change of the state of an existing team.
-    pub fn changes(&self) -> impl Stream<Item = ()> + Send + Sync + use<> {
-        futures::stream::unfold(self.changed.subscribe(), |mut changed| async move {
-            changed.changed().await.ok().map(|()| ((), changed))
-        })
-    }
-
     /// Returns the number of these changes.
     pub fn version(&self) -> u64 {
-        *self.changed.borrow()
+        self.version.load(Ordering::SeqCst)
     }
 
     pub(super) fn announce(&self) {
-        self.changed.send_modify(|version| *version += 1);
+        self.version.fetch_add(1, Ordering::SeqCst);
+        self.changed.raise();
     }
 
     pub(super) fn retain(&self, exists: impl Fn(&String) -> bool) {
@@ -194,7 +190,7 @@ async fn load(
     cluster: &ConsulCluster,
 ) -> kube::Result<Option<Arc<Records>>> {
     let uid = cluster.uid().unwrap_or_default();
-    if let Some(known) = resources.teams.records.lock().get(&uid) {
+    if let Some(known) = resources.shared::<TeamRegistry>().records.lock().get(&uid) {
         return Ok(known.clone());
     }
     // The status replaces a deleted ConfigMap.
@@ -203,7 +199,7 @@ async fn load(
         qualified.map(|it| (it.name.clone(), Record::Qualified)).collect::<Records>()
     });
     let records = stored(resources, cluster).await?.or(reported).map(Arc::new);
-    Ok(resources.teams.records.lock().entry(uid).or_insert(records).clone())
+    Ok(resources.shared::<TeamRegistry>().records.lock().entry(uid).or_insert(records).clone())
 }
 
 async fn stored(
@@ -221,7 +217,7 @@ pub(super) async fn update(
     cluster: &ConsulCluster,
     change: impl FnOnce(&mut Records),
 ) -> kube::Result<Arc<Records>> {
-    let _only_writer = resources.teams.writer.lock().await;
+    let _only_writer = resources.shared::<TeamRegistry>().writer.lock().await;
     let mut records = load(resources, cluster).await?.unwrap_or_default();
     change(Arc::make_mut(&mut records));
     if stored(resources, cluster).await?.as_ref() != Some(&*records) {
@@ -233,6 +229,6 @@ pub(super) async fn update(
         api.patch(&name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(map)).await?;
     }
     let uid = cluster.uid().unwrap_or_default();
-    resources.teams.records.lock().insert(uid, Some(Arc::clone(&records)));
+    resources.shared::<TeamRegistry>().records.lock().insert(uid, Some(Arc::clone(&records)));
     Ok(records)
 }

@@ -11,7 +11,7 @@ use operator_api::ConsulCluster;
 use operator_api::teams::TeamState;
 
 use super::registry::TeamsError;
-use crate::connect::{ConnectError, connect};
+use crate::connect::ConnectError;
 use crate::mesh::services::read_owners;
 use crate::objects::{self, ObjectLocation, teams};
 use crate::resources::ResourceContext;
@@ -48,7 +48,7 @@ pub(super) async fn read(
     let selects = |name: &String| format!("Service.Meta[{:?}] == {name:?}", mesh_pod::NAMESPACE);
     let few = namespaces.iter().filter(|_| namespaces.len() <= FILTERED_MAX);
     let hint = Vec::from_iter(few.map(selects)).join(" or ");
-    let consul = connect(&resources.client, cluster).await?;
+    let consul = resources.connect(cluster).await?;
     for node in [reserved::MESH_NODE.to_owned(), catalog_node(resources).await?.0] {
         let add_instance = |instance: &NodeService, _: &[&HealthCheck]| {
             let proxied = instance.proxy.destination_service_name.as_str();
