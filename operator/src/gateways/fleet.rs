@@ -28,6 +28,7 @@ use crate::kubernetes::diagnosis::{explain, is_ready};
 use crate::kubernetes::lookup::Lookup as _;
 use crate::mesh::registrar::has_acls;
 use crate::mesh::webhook::envoy_settings;
+use crate::records::RecordWriter;
 use crate::resources::ResourceContext;
 
 /// Interval for comparing everything again.
@@ -175,8 +176,11 @@ impl GatewayFleet {
                 memory.attempts.values().map(|it| (&it.workload, it.outcome.credential.as_ref())),
             );
             let servers = AclServers::of(consul, &cluster.spec);
-            memory.token_failures =
-                Some(Box::pin(tokens::synchronize(&servers, kind, &all)).await?);
+            let mut deleted = Vec::new();
+            let failures = Box::pin(tokens::synchronize(&servers, kind, &all, &mut deleted)).await;
+            // Once the last gateway is gone, only the record revokes a restored token.
+            Box::pin(RecordWriter::of_cluster(resources, cluster).deleted(&deleted)).await?;
+            memory.token_failures = Some(failures?);
         }
         if !memory.is_pruned {
             Box::pin(writer.remove_others(workloads)).await?;

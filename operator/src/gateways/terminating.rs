@@ -1,6 +1,6 @@
 //! Controller for `spec.mesh.terminatingGateway`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,73 +16,56 @@ use operator_api::terminating_gateway::{
 use operator_api::{ConsulCluster, ConsulConfigEntry};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::bypass;
 use super::error::FleetError;
 use super::fleet::{AUDIT_INTERVAL, GatewayFleet};
 use super::objects::ObjectWriter;
-use crate::access::mesh::holder;
-use crate::cluster::status_part::{self, StatusPart};
-use crate::connect::connect;
-use crate::process::shutdown;
+use crate::access::features::Part;
+use crate::mesh::controller::has_mesh;
 use crate::resources::ResourceContext;
-use crate::sync::watches::Task;
+use crate::runtime::{Feature, Next, Outcome, StatusPart as _};
 
 const KIND: GatewayKind = GatewayKind::Terminating;
 /// Interval for reading the caches and the links of the gateway.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs the controller until the program is stopped.
-pub async fn run(resources: Arc<ResourceContext>) {
-    let mut gateways = BTreeMap::new();
-    loop {
-        tokio::select! {
-            () = Box::pin(reconcile_all(&resources, &mut gateways)) => {}
-            () = shutdown::requested() => return,
-        }
-    }
-}
+impl Feature for Gateway {
+    const NAME: &'static str = "terminating-gateway";
 
-/// Waits for the interval, and reconciles each cluster that has or had a gateway.
-async fn reconcile_all(
-    resources: &Arc<ResourceContext>,
-    gateways: &mut BTreeMap<Option<String>, Gateway>,
-) {
-    sleep(INTERVAL).await;
-    let clusters = resources.caches.clusters().all();
-    let with_mesh =
-        holder(&resources.trust, clusters.iter().map(|it| &**it)).and_then(|it| it.uid());
-    let mut earlier = std::mem::take(gateways);
-    for cluster in &clusters {
-        let mesh = &cluster.spec.mesh;
-        let settings = mesh.terminating_gateway.as_ref();
-        let old = cluster.status.as_ref().and_then(|it| it.terminating_gateway.as_ref());
-        let is_trusted = resources.trust.includes(&Names::of(cluster).namespace);
-        if settings.is_none() && old.is_none() || !is_trusted || cluster.is_suspended() {
-            continue;
-        }
-        let mut gateway = earlier.remove(&cluster.uid()).unwrap_or_else(Gateway::new);
-        let wanted = settings.filter(|_| with_mesh == cluster.uid());
-        let status = match Box::pin(gateway.reconcile(resources, cluster, wanted)).await {
+    fn is_wanted(resources: &ResourceContext, cluster: &ConsulCluster) -> bool {
+        let settings = &cluster.spec.mesh.terminating_gateway;
+        (settings.is_some() || TerminatingGatewayStatus::of(cluster).is_some())
+            && resources.trust.includes(&Names::of(cluster).namespace)
+            && resources.trust.installed().has(Part::Gateways)
+            && !cluster.is_suspended()
+    }
+
+    fn start(_: &Arc<ResourceContext>, _: &mpsc::Sender<()>) -> Self {
+        let (consul, audited, assessment, services) = Default::default();
+        Self { fleet: GatewayFleet::new(KIND), consul, audited, assessment, services }
+    }
+
+    async fn reconcile(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        cluster: &ConsulCluster,
+    ) -> Outcome {
+        let settings = cluster.spec.mesh.terminating_gateway.as_ref();
+        let wanted = settings.filter(|_| has_mesh(resources, cluster));
+        let result = Box::pin(self.synchronize(resources, cluster, wanted)).await;
+        let next = if result.is_ok() { Next::After(INTERVAL) } else { Next::Retry };
+        let status = match result {
             Ok(None) if settings.is_some() => Some(failed(
                 "the gateway needs the mesh: set spec.mesh.enabled in this cluster only",
             )),
             Ok(status) => status,
             Err(error) => Some(failed(&error.to_string())),
         };
-        if status.as_ref() != old
-            && let Err(error) = status_part::write(
-                &resources.client,
-                cluster,
-                StatusPart::TerminatingGateway,
-                status,
-            )
-            .await
-        {
-            tracing::warn!("cannot write the status of the terminating gateway: {error}");
-        }
-        gateways.insert(cluster.uid(), gateway);
+        resources.report(cluster, status).await?;
+        Ok(next)
     }
 }
 
@@ -91,25 +74,20 @@ fn failed(message: &str) -> TerminatingGatewayStatus {
 }
 
 /// State of the gateway of one cluster.
-struct Gateway {
+pub struct Gateway {
     fleet: GatewayFleet,
     /// Client of the last reconciliation, if that succeeded.
     consul: Option<Client>,
     /// Time of the last audit, with the generation of the cluster and the services then.
     audited: Option<(Instant, Option<i64>, BTreeSet<String>)>,
     /// Assessment in progress. Its DNS lookups must not delay the registration of pods.
-    assessment: Option<Task>,
+    assessment: Option<AbortOnDropHandle<()>>,
     services: Arc<Mutex<Vec<LinkedServiceStatus>>>,
 }
 
 impl Gateway {
-    fn new() -> Self {
-        let (consul, audited, assessment, services) = Default::default();
-        Self { fleet: GatewayFleet::new(KIND), consul, audited, assessment, services }
-    }
-
     /// Runs or removes the gateway, and returns its status.
-    async fn reconcile(
+    async fn synchronize(
         &mut self,
         resources: &Arc<ResourceContext>,
         cluster: &ConsulCluster,
@@ -117,7 +95,7 @@ impl Gateway {
     ) -> Result<Option<TerminatingGatewayStatus>, FleetError> {
         let consul = match self.consul.take() {
             Some(consul) => consul,
-            None => Box::pin(connect(&resources.client, cluster)).await?,
+            None => Box::pin(resources.connect(cluster)).await?,
         };
         let names = Names::of(cluster);
         let claims = Vec::from_iter(settings.map(|it| Claim {
@@ -190,11 +168,11 @@ impl Gateway {
         consul: Client,
         services: BTreeSet<String>,
     ) {
-        if self.assessment.as_ref().is_some_and(|task| !task.0.is_finished()) {
+        if self.assessment.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }
         let (resources, result) = (Arc::clone(resources), Arc::clone(&self.services));
-        self.assessment = Some(Task(tokio::spawn(async move {
+        self.assessment = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let all = Box::pin(bypass::assess(&resources, &names, &consul, &services)).await;
             *result.lock() = all;
         })));

@@ -18,8 +18,8 @@ use super::error::FleetError;
 use crate::cluster::apply::is_ours;
 use crate::kubernetes::adoption::{adopt, is_owned};
 use crate::kubernetes::lookup::Lookup as _;
-use crate::secrets::texts;
 use crate::records::Objects;
+use crate::secrets::texts;
 
 /// IDs of a token.
 #[derive(Clone, PartialEq)]
