@@ -13,8 +13,7 @@ use model::{CheckServiceNode, HealthCheck, NodeService};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-
-use crate::sync::watches::Task;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Time after which a stream starts again, which transfers all instances.
 const STREAM_TIME: Duration = Duration::from_secs(900);
@@ -103,14 +102,14 @@ impl Inbox {
 pub(super) struct Follower {
     consul: Client,
     inbox: Arc<Mutex<Inbox>>,
-    _task: Task,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl Follower {
     pub(super) fn start(consul: &Client, wake: &mpsc::Sender<()>) -> Self {
         let inbox = Arc::default();
         let task = tokio::spawn(follow(consul.clone(), Arc::clone(&inbox), wake.clone()));
-        Self { consul: consul.clone(), inbox, _task: Task(task) }
+        Self { consul: consul.clone(), inbox, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Returns whether it still runs, with the server and the token of a client.

@@ -2,7 +2,7 @@
 //! the taint of new nodes, and the webhook for Envoy.
 
 mod catalog;
-pub mod controller;
+pub(crate) mod controller;
 mod error;
 mod grants;
 pub(crate) mod inputs;
@@ -17,3 +17,8 @@ mod revision;
 pub mod services;
 mod taint;
 pub mod webhook;
+
+pub use controller::Mesh;
+pub use removal::MeshRemoval;
+pub use reports::NodeReports;
+pub use taint::NewNodes;

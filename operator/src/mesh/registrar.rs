@@ -30,10 +30,10 @@ use super::node_access::{AccessError, NodeAccess};
 use super::repair::remove_forgeries;
 use super::revision::{Pass, Revisions};
 use super::services::{self, PodWarnings};
-use crate::connect::{connect, response_limit};
 use crate::resources::ResourceContext;
 use crate::resources::context::REQUEUE_FAILED;
 use crate::sync::is_denial;
+use crate::teams::TeamRegistry;
 
 /// Interval for comparing the objects whose changes are not reported.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(60);
@@ -141,9 +141,7 @@ impl Registrar {
         let has_work = known.is_none() || self.has_work(cluster);
         let consul = match known {
             Some(consul) => consul,
-            None => connect(&self.resources.client, cluster).await?.with_response_limit(
-                response_limit(&self.resources.trust, &Names::of(cluster).namespace),
-            ),
+            None => Box::pin(self.resources.connect(cluster)).await?,
         };
         let result = if has_work { Box::pin(self.apply(&consul, cluster)).await } else { Ok(()) };
         self.warnings.publish(&self.resources, &self.index).await;
@@ -155,8 +153,11 @@ impl Registrar {
 
     /// Regularly forgets what others can change unnoticed. Returns the last time that it did so.
     fn audit_if_due(&mut self, cluster: &ConsulCluster, has_stream: bool) -> Instant {
-        let settings =
-            (cluster.metadata.generation, has_acls(cluster), self.resources.teams.version());
+        let settings = (
+            cluster.metadata.generation,
+            has_acls(cluster),
+            self.resources.shared::<TeamRegistry>().version(),
+        );
         if let Some((time, known)) = self.servers.audited
             && known == settings
             && time.elapsed() < AUDIT_INTERVAL
@@ -234,7 +235,7 @@ impl Registrar {
             let member = update.member.as_ref().map(|(pod, it)| (&**pod, it.service.as_str()));
             self.tokens.set(&update.uid, member);
             self.warnings.update(&update);
-            // The other controllers and the Lease share this task.
+            // Other tasks can need this thread.
             tokio::task::coop::consume_budget().await;
         }
         self.want_routes();

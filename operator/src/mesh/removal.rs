@@ -4,50 +4,55 @@
 //! Kubernetes can delete the pods of a namespace before these objects, but it waits five seconds
 //! before it deletes anything. The operator uses that time, also if it runs in the same namespace.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::sync::Arc;
 
-use kube::{Client, Resource as _, ResourceExt as _};
+use kube::Resource as _;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
+use tokio::sync::mpsc;
 
 use crate::cluster::apply::apply;
 use crate::cluster::build::Objects;
 use crate::kubernetes::applied::Applied;
 use crate::resources::ResourceContext;
+use crate::runtime::{Feature, Next, Outcome};
 
-/// Interval for reading the caches.
-const INTERVAL: Duration = Duration::from_millis(500);
-
-/// Announces the end of each mesh whose namespace is being deleted. Never ends.
-pub(super) async fn follow_namespaces(resources: &ResourceContext) {
-    let mut announced = BTreeSet::new();
-    loop {
-        tokio::time::sleep(INTERVAL).await;
-        let mut ending = resources.caches.clusters().all();
-        ending.retain(|cluster| {
-            let name = cluster.namespace().unwrap_or_default();
-            let namespace = || resources.caches.namespaces().get("", &name);
-            cluster.spec.mesh.enabled
-                && namespace().is_some_and(|it| it.metadata.deletion_timestamp.is_some())
-        });
-        let earlier = std::mem::take(&mut announced);
-        for cluster in ending {
-            if earlier.contains(&cluster.uid()) || announce(&resources.client, &cluster).await {
-                announced.insert(cluster.uid());
-            }
-        }
-    }
+/// End of the mesh of one cluster.
+pub struct MeshRemoval {
+    is_announced: bool,
 }
 
-/// Deletes the Service and the ServiceAccount of the node proxies. Returns false to be retried.
-async fn announce(client: &Client, cluster: &ConsulCluster) -> bool {
-    let Some(owner) = cluster.controller_owner_ref(&()) else { return true };
-    let names = Names::of(cluster);
-    let unwanted = ["ServiceAccount", "Service"].map(|it| ("v1".into(), it.into(), names.mesh()));
-    let objects = Objects { unwanted: unwanted.into(), ..Objects::default() };
-    apply(client, &Applied::default(), &names.namespace, &owner, &objects, &[])
-        .await
-        .inspect_err(|error| tracing::warn!("cannot end the mesh, will retry: {error}"))
-        .is_ok_and(|report| report.failed.is_empty())
+impl Feature for MeshRemoval {
+    const NAME: &'static str = "mesh-removal";
+
+    fn is_wanted(_: &ResourceContext, cluster: &ConsulCluster) -> bool {
+        cluster.spec.mesh.enabled
+    }
+
+    fn start(resources: &Arc<ResourceContext>, wake: &mpsc::Sender<()>) -> Self {
+        resources.caches.namespaces().notify(wake);
+        Self { is_announced: false }
+    }
+
+    /// Deletes the Service and the ServiceAccount of the node proxies.
+    async fn reconcile(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        cluster: &ConsulCluster,
+    ) -> Outcome {
+        let names = Names::of(cluster);
+        let namespace = resources.caches.namespaces().get("", &names.namespace);
+        if self.is_announced || namespace.is_none_or(|it| it.metadata.deletion_timestamp.is_none())
+        {
+            return Ok(Next::Change);
+        }
+        let owner = cluster.controller_owner_ref(&()).unwrap_or_default();
+        let unwanted =
+            ["ServiceAccount", "Service"].map(|it| ("v1".into(), it.into(), names.mesh()));
+        let objects = Objects { unwanted: unwanted.into(), ..Objects::default() };
+        let (client, applied) = (&resources.client, Applied::default());
+        let report = apply(client, &applied, &names.namespace, &owner, &objects, &[]).await?;
+        self.is_announced = report.failed.is_empty();
+        Ok(if self.is_announced { Next::Change } else { Next::Retry })
+    }
 }

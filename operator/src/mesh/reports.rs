@@ -7,19 +7,24 @@ use std::time::Duration;
 use client::fetch::{Credential, Sent, text};
 use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::Pod;
-use kube::{Client, ResourceExt as _};
+use kube::ResourceExt as _;
 use kubernetes_catalog::cached_pod::CachedPod;
 use mesh_node::NodeReport;
 use model::{MeshTraffic, mesh_pod};
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use operator_api::status::MeshStatus;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::controller::has_mesh;
+use super::inputs;
 use super::outside_callers;
 use super::protection::{self, ObservedNode};
-use crate::cluster::status_part::{self, StatusPart};
+use crate::kubernetes::caches::NoList;
 use crate::kubernetes::diagnosis::is_ready;
+use crate::resources::ResourceContext;
+use crate::runtime::{Feature, Next, Outcome, StatusPart as _};
 
 /// Timeout for a response of a node proxy.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
@@ -48,6 +53,16 @@ pub(super) fn node_of(pod: &Pod) -> Option<&str> {
 }
 
 impl MeshView {
+    pub(super) async fn of(
+        resources: &ResourceContext,
+        cluster: &ConsulCluster,
+    ) -> Result<Self, NoList> {
+        let namespaces = inputs::namespaces(resources).await?;
+        let pods = resources.caches.pods();
+        pods.ready().await?;
+        Ok(Self { cluster: Arc::new(cluster.clone()), pods: pods.all(), namespaces })
+    }
+
     /// Returns the node proxies.
     pub(super) fn proxies(&self) -> Vec<Arc<Pod>> {
         let names = Names::of(&self.cluster);
@@ -125,14 +140,35 @@ async fn fetch(proxy: &Pod, path: &str) -> Option<String> {
     body.inspect_err(|error| tracing::debug!("cannot ask a node proxy: {error}")).ok()
 }
 
-/// Writes or removes `status.mesh` of a cluster.
-pub(super) async fn write(
-    kube: &Client,
-    cluster: &ConsulCluster,
-    status: Option<MeshStatus>,
-) -> kube::Result<()> {
-    if status == cluster.status.as_ref().and_then(|status| status.mesh.clone()) {
-        return Ok(());
+/// The field `status.mesh` of one cluster.
+pub struct NodeReports;
+
+impl Feature for NodeReports {
+    const NAME: &'static str = "mesh-reports";
+    /// Each pass asks all node proxies.
+    const PAUSE: Duration = Duration::from_secs(15);
+
+    fn is_wanted(_: &ResourceContext, cluster: &ConsulCluster) -> bool {
+        cluster.spec.mesh.enabled || MeshStatus::of(cluster).is_some()
     }
-    status_part::write(kube, cluster, StatusPart::Mesh, status).await
+
+    fn start(_: &Arc<ResourceContext>, _: &mpsc::Sender<()>) -> Self {
+        Self
+    }
+
+    async fn reconcile(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        cluster: &ConsulCluster,
+    ) -> Outcome {
+        // The status names pods of all namespaces, so only the cluster with the mesh gets it.
+        let mut status = None;
+        if has_mesh(resources, cluster)
+            && let Ok(mesh) = MeshView::of(resources, cluster).await
+        {
+            status = Some(mesh.status(|| resources.caches.pods().all()).await);
+        }
+        resources.report(cluster, status).await?;
+        Ok(Next::After(Self::PAUSE))
+    }
 }

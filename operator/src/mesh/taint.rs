@@ -4,22 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt as _;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{Node, Taint};
-use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::reflector::{self, Store};
-use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt as _};
-use operator_api::STARTUP_TAINT;
 use operator_api::names::Names;
+use operator_api::{ConsulCluster, STARTUP_TAINT};
 use serde_json::json;
+use tokio::sync::mpsc;
 
 use super::reports::{MeshView, collect, node_of};
-use crate::sync::watches::Task;
+use crate::access::features::Part;
+use crate::access::mesh::holder;
+use crate::resources::ResourceContext;
+use crate::runtime::{Clusters, Feature, Next, Outcome};
 
-/// Number of nodes in one response, which is in memory as a whole.
-const PAGE_SIZE: u32 = 100;
 /// Time that Kubernetes gets to count a new node in the status of the DaemonSet.
 const SCHEDULING_MAX: Duration = Duration::from_secs(30);
 /// Prefixes of the taints with which Kubernetes, autoscalers and network plugins mark a node that
@@ -27,36 +26,53 @@ const SCHEDULING_MAX: Duration = Duration::from_secs(30);
 const TEMPORARY: [&str; 3] = ["node.", "startup-taint.", "karpenter.sh/"];
 
 /// The nodes with the taint.
-pub(super) struct NewNodes {
+pub struct NewNodes {
     client: Client,
-    nodes: Store<Node>,
     /// Time since which each node has no other temporary taint.
     started: BTreeMap<String, Instant>,
-    _watch: Task,
+}
+
+impl Feature<Clusters> for NewNodes {
+    const NAME: &'static str = "new-nodes";
+    const PAUSE: Duration = Duration::from_secs(1);
+
+    fn is_wanted(resources: &ResourceContext, _: &Clusters) -> bool {
+        // An operator for one namespace cannot know whether another one has a mesh.
+        resources.namespace.is_none() && resources.trust.installed().has(Part::Mesh)
+    }
+
+    fn start(resources: &Arc<ResourceContext>, wake: &mpsc::Sender<()>) -> Self {
+        resources.caches.nodes().notify(wake);
+        Self { client: resources.client.clone(), started: BTreeMap::new() }
+    }
+
+    async fn reconcile(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        clusters: &Clusters,
+    ) -> Outcome {
+        let mut waiting = self.waiting(resources.caches.nodes().all());
+        if waiting.is_empty() {
+            return Ok(Next::Change);
+        }
+        let with_mesh = holder(&resources.trust, clusters.iter().map(Arc::as_ref));
+        if let Some(cluster) = with_mesh {
+            waiting = self.prepared(waiting, &MeshView::of(resources, cluster).await?).await;
+        } else {
+            // The cache can be behind, so the API server must confirm that there is no mesh.
+            let all = resources.watched::<ConsulCluster>().list(&ListParams::default()).await?;
+            waiting.retain(|_| holder(&resources.trust, &all.items).is_none());
+        }
+        for node in waiting {
+            self.open(&node).await;
+        }
+        Ok(Next::After(Self::PAUSE))
+    }
 }
 
 impl NewNodes {
-    pub(super) fn watch(client: &Client) -> Self {
-        let (nodes, writer) = reflector::store();
-        let events = watcher(
-            Api::<Node>::all(client.clone()),
-            watcher::Config::default().page_size(PAGE_SIZE),
-        )
-        .default_backoff()
-        .modify(|node| (node.status, node.metadata.managed_fields) = (None, None))
-        .reflect(writer);
-        let task = tokio::spawn(events.for_each(|event| {
-            if let Err(error) = event {
-                tracing::warn!("watching the nodes: {error}");
-            }
-            std::future::ready(())
-        }));
-        Self { client: client.clone(), nodes, started: BTreeMap::new(), _watch: Task(task) }
-    }
-
     /// Returns the nodes that wait.
-    pub(super) fn waiting(&mut self) -> Vec<Arc<Node>> {
-        let mut nodes = self.nodes.state();
+    fn waiting(&mut self, mut nodes: Vec<Arc<Node>>) -> Vec<Arc<Node>> {
         nodes.retain(|node| taints(node).any(|taint| taint.key == STARTUP_TAINT));
         let is_temporary = |taint: &Taint| TEMPORARY.iter().any(|it| taint.key.starts_with(it));
         let started = nodes.iter().filter(|node| !other_taints(node).any(is_temporary));
@@ -66,11 +82,7 @@ impl NewNodes {
     }
 
     /// Returns those of the waiting nodes that are protected or need no proxy.
-    pub(super) async fn prepared(
-        &self,
-        mut waiting: Vec<Arc<Node>>,
-        mesh: &MeshView,
-    ) -> Vec<Arc<Node>> {
+    async fn prepared(&self, mut waiting: Vec<Arc<Node>>, mesh: &MeshView) -> Vec<Arc<Node>> {
         let mut proxies = mesh.proxies();
         let scheduled = BTreeSet::from_iter(proxies.iter().filter_map(|it| node_of(it))).len();
         proxies
@@ -92,7 +104,7 @@ impl NewNodes {
     }
 
     /// Removes the taint, unless the node has changed in the meantime.
-    pub(super) async fn open(&self, node: &Node) {
+    async fn open(&self, node: &Node) {
         let patch = Patch::Merge(json!({
             "metadata": {"resourceVersion": node.resource_version()},
             "spec": {"taints": Vec::from_iter(other_taints(node))},

@@ -20,11 +20,13 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep};
 
+use crate::access::features::Part;
 use crate::access::mesh::holder;
 use crate::cluster::build::{Defaults, pods, trust};
 use crate::connect::secret_text;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
+use crate::runtime::{Clusters, Feature, Next, Outcome};
 use crate::secrets::authority::{CertificateAuthority, Leaf, Subject};
 use crate::secrets::texts;
 
@@ -39,20 +41,19 @@ const AUTHORITY_LIFE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
 /// Interval at which the Secret and the configuration are read.
 const REFRESH: Duration = Duration::from_secs(30);
-/// Delay until there is a first certificate, and first backoff after a failure.
+/// Delay until there is a first certificate.
 const RETRY: Duration = Duration::from_secs(1);
 /// Time for which the settings for pods are reused while their cluster does not change.
 const SETTINGS_LIFE: Duration = Duration::from_secs(1);
 /// Time in seconds until every replica has read a changed CA.
 const SPREAD_SECONDS: i64 = 600;
 
-/// Serves the webhook whenever it [is needed](is_needed), until the program ends. `namespace` is the
-/// namespace of the operator; without one, nothing is served.
+/// Serves the webhook whenever it [is needed](is_needed), until the program ends.
 ///
 /// # Errors
 /// Fails when the port is in use.
-pub async fn serve(resources: Arc<ResourceContext>, namespace: Option<String>) -> Result<()> {
-    let Some(namespace) = namespace else { return std::future::pending().await };
+pub async fn serve(resources: Arc<ResourceContext>) -> Result<()> {
+    let Some(namespace) = home(&resources) else { return std::future::pending().await };
     let (wake, mut woken) = mpsc::channel(1);
     resources.caches.clusters().notify(&wake);
     resources.caches.namespaces().notify(&wake);
@@ -210,22 +211,34 @@ pub(crate) async fn envoy_settings(
     })
 }
 
-/// Creates and rotates the CA, and keeps it in the webhook's configuration. Never ends.
-pub async fn maintain_ca(client: &Client, namespace: Option<String>) {
-    let Some(namespace) = namespace else { return std::future::pending().await };
-    let mut retry = RETRY;
-    loop {
-        if let Err(error) = ensure_authority(client, &namespace).await {
-            // Helm creates the configuration after the operator.
-            tracing::warn!(
-                "cannot configure the webhook that adds Envoy to pods, will retry: {error:#}"
-            );
-            sleep(retry).await;
-            retry = (retry * 2).min(REFRESH);
-        } else {
-            retry = RETRY;
-            sleep(REFRESH).await;
-        }
+/// The CA of the webhook, which the leader creates, rotates and keeps in its configuration.
+pub struct WebhookAuthority;
+
+/// Returns the namespace of the operator if it has a webhook, whose configuration applies to all
+/// namespaces.
+fn home(resources: &ResourceContext) -> Option<String> {
+    let has_webhook = resources.namespace.is_none() && resources.trust.installed().has(Part::Mesh);
+    resources.defaults.namespace.clone().filter(|_| has_webhook)
+}
+
+impl Feature<Clusters> for WebhookAuthority {
+    const NAME: &'static str = "webhook";
+    const PAUSE: Duration = RETRY;
+
+    fn is_wanted(resources: &ResourceContext, _: &Clusters) -> bool {
+        home(resources).is_some()
+    }
+
+    fn start(_: &Arc<ResourceContext>, _: &mpsc::Sender<()>) -> Self {
+        Self
+    }
+
+    async fn reconcile(&mut self, resources: &Arc<ResourceContext>, _: &Clusters) -> Outcome {
+        // Helm creates the configuration after the operator, so this can fail at first.
+        let ensured =
+            ensure_authority(&resources.client, &home(resources).unwrap_or_default()).await;
+        ensured.map_err(|error| anyhow::anyhow!("cannot configure the webhook: {error:#}"))?;
+        Ok(Next::After(REFRESH))
     }
 }
 
