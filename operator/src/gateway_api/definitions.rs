@@ -15,7 +15,7 @@ use kubernetes_gateway::api::Kind;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
-use crate::kubernetes::projection::{NoList, Projection};
+use crate::kubernetes::caches::{NoList, SharedCache};
 
 /// Versions with compatible fields, the preferred one first.
 const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
@@ -56,15 +56,17 @@ impl Definition {
 }
 
 /// Watches of the definitions.
-pub(super) struct Definitions(Vec<(Kind, Projection<Option<String>>)>);
+pub(super) struct Definitions(Vec<(Kind, SharedCache<Option<String>>)>);
 
 impl Definitions {
     pub(super) fn watch(kube: &Client, wake: &mpsc::Sender<()>) -> Self {
         let watch = |kind| {
             let name = format!("metadata.name={}", definition_name(kind));
-            let (config, wake) = (Config::default().fields(&name), wake.clone());
-            let notify = move || wake.try_send(()).unwrap_or_default();
-            (kind, Projection::start(Api::all(kube.clone()), config, Definition::version, notify))
+            let (api, selected) = (Api::all(kube.clone()), Config::default().fields(&name));
+            let cache =
+                SharedCache::start(api, selected, |it: Definition| it.version(), Option::eq);
+            cache.notify(wake);
+            (kind, cache)
         };
         Self(Kind::ALL.map(watch).into())
     }
@@ -72,7 +74,8 @@ impl Definitions {
     pub(super) async fn installed(&self) -> Result<Installed, NoList> {
         let mut installed = Installed::new();
         for (kind, definition) in &self.0 {
-            if let Some(version) = definition.values().await?.values().flatten().next() {
+            definition.ready().await?;
+            if let Some(version) = definition.all().first().and_then(|it| it.as_deref()) {
                 let name = GroupVersionKind::gvk(kind.group(), version, kind.as_str());
                 installed.insert(*kind, ApiResource::from_gvk_with_plural(&name, kind.plural()));
             }

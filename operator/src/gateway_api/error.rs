@@ -28,7 +28,7 @@ pub(super) enum GatewayError {
     NoDefinition(String),
     #[error("the GatewayClass {0} has another controller; change spec.gatewayAPI.className")]
     ForeignClass(String),
-    #[error("the API server or the servers do not respond")]
+    #[error("the servers do not send the catalog")]
     Timeout,
     #[error(transparent)]
     NoList(#[from] NoList),

@@ -30,65 +30,102 @@ use kube::ResourceExt as _;
 use operator_api::ConsulCluster;
 use operator_api::gateway_api::{GatewayApiPhase as Phase, GatewayApiStatus};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::Instant;
 
 use self::error::GatewayError;
 use self::reconciler::Reconciler;
+use crate::access::features::Part;
 use crate::access::mesh::holder;
-use crate::cluster::status_part::{self, StatusPart};
-use crate::process::shutdown;
 use crate::resources::ResourceContext;
-use crate::sync::watches::Task;
+use crate::runtime::{Feature, Next, Outcome, StatusPart as _};
 
 /// Interval for reading what no watch reports: Secrets, and the entries with their status.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Minimum pause between two passes.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Maximum pause between two passes. Below it, a pause is as long as the pass before it.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// Delay after a failed pass.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Timeout for a pass, because requests to the API server have none.
-const PASS_MAX: Duration = Duration::from_secs(120);
+/// Minimum pause after a failed pass.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs until the program is stopped. It starts no watch while no cluster has the setting.
-pub async fn run(resources: Arc<ResourceContext>) {
-    // In its own task, a large translation does not delay the renewal of the Lease.
-    let mut task = Task(tokio::spawn(Box::pin(supervise(resources))));
-    tokio::select! {
-        Err(error) = &mut task.0 => std::panic::resume_unwind(error.into_panic()),
-        () = shutdown::requested() => {}
+/// The Gateway API for one cluster. Only the chosen one starts watches.
+pub struct GatewayApi {
+    wake: mpsc::Sender<()>,
+    reconciler: Option<Box<Reconciler>>,
+    next_poll: Instant,
+}
+
+impl Feature for GatewayApi {
+    const NAME: &'static str = "gateway-api";
+    const PAUSE: Duration = Duration::from_millis(50);
+
+    fn is_wanted(resources: &ResourceContext, cluster: &ConsulCluster) -> bool {
+        resources.trust.installed().has(Part::Gateways)
+            && (cluster.spec.enabled_gateway_api().is_some() || status_of(cluster).is_some())
+    }
+
+    fn start(resources: &Arc<ResourceContext>, wake: &mpsc::Sender<()>) -> Self {
+        resources.caches.clusters().notify(wake);
+        Self { wake: wake.clone(), reconciler: None, next_poll: Instant::now() }
+    }
+
+    async fn reconcile(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        cluster: &ConsulCluster,
+    ) -> Outcome {
+        let clusters = resources.caches.clusters().all();
+        let known = self.reconciler.take();
+        let (status, next) =
+            if choose(resources, &clusters).is_none_or(|it| it.uid() != cluster.uid()) {
+                (
+                    cluster.spec.enabled_gateway_api().map(|_| GatewayError::NoMesh.status()),
+                    Next::Change,
+                )
+            } else if let Some(obstacle) = obstacle(resources, cluster) {
+                (Some(obstacle.status()), Next::Change)
+            } else {
+                // The cluster that was chosen before may still write the same Kubernetes objects.
+                let _only_writer = resources.object_locks.lock("", Self::NAME).await;
+                let new = || Box::new(Reconciler::new(resources, &self.wake));
+                self.pass(known.unwrap_or_else(new), cluster).await
+            };
+        let failure = status.as_ref().filter(|it| it.phase == Phase::Failed);
+        if let Some(failure) = failure.filter(|it| Some(*it) != status_of(cluster)) {
+            tracing::warn!("cannot apply the Gateways: {}", failure.message);
+        }
+        resources.report(cluster, status).await?;
+        Ok(next)
     }
 }
 
-async fn supervise(resources: Arc<ResourceContext>) {
-    let (wake, mut woken) = mpsc::channel(1);
-    resources.caches.clusters().notify(&wake);
-    let mut current: Option<(Option<String>, Box<Reconciler>)> = None;
-    let mut next_poll = Instant::now();
-    loop {
-        let start = Instant::now();
-        let poll = next_poll <= start;
-        let clusters = resources.caches.clusters().all();
-        let chosen = choose(&resources, &clusters);
-        current.take_if(|(uid, _)| *uid != chosen.and_then(|it| it.uid()));
-        for cluster in &clusters {
-            let status = if chosen.is_none_or(|it| it.uid() != cluster.uid()) {
-                cluster.spec.enabled_gateway_api().map(|_| GatewayError::NoMesh.status())
-            } else if let Some(obstacle) = obstacle(&resources, cluster) {
-                current = None;
-                Some(obstacle.status())
-            } else {
-                let new = || (cluster.uid(), Box::new(Reconciler::new(&resources, &wake)));
-                reconcile(&mut current.get_or_insert_with(new).1, cluster, poll, &wake).await
-            };
-            report(&resources, cluster, status).await;
-        }
+impl GatewayApi {
+    /// Runs a pass. The status is `None` once all gateways of the cluster are removed.
+    async fn pass(
+        &mut self,
+        mut reconciler: Box<Reconciler>,
+        cluster: &ConsulCluster,
+    ) -> (Option<GatewayApiStatus>, Next) {
+        let poll = self.next_poll <= Instant::now();
+        let result = Box::pin(reconciler.reconcile(cluster, poll)).await;
         if poll {
-            next_poll = Instant::now() + POLL_INTERVAL;
+            self.next_poll = Instant::now() + POLL_INTERVAL;
         }
-        sleep(start.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await;
-        timeout_at(next_poll, woken.recv()).await.ok();
+        let kinds = reconciler.kinds();
+        self.reconciler = Some(reconciler);
+        let next = Next::After(self.next_poll.saturating_duration_since(Instant::now()));
+        match result {
+            Ok(()) => {
+                let active =
+                    GatewayApiStatus { phase: Phase::Active, message: String::new(), kinds };
+                (cluster.spec.enabled_gateway_api().map(|_| active), next)
+            }
+            Err(error) => {
+                let status = Some(GatewayApiStatus { kinds, ..error.status() });
+                if !error.is_temporary() {
+                    return (status, next);
+                }
+                // A new connection wakes the next pass at once, and that must not become a busy loop.
+                tokio::time::sleep(RETRY_PAUSE).await;
+                (status, Next::Retry)
+            }
+        }
     }
 }
 
@@ -120,47 +157,6 @@ fn obstacle(resources: &ResourceContext, cluster: &ConsulCluster) -> Option<Gate
     }
 }
 
-/// Runs a pass, and returns the status; `None` once all gateways of a cluster are removed.
-async fn reconcile(
-    reconciler: &mut Reconciler,
-    cluster: &ConsulCluster,
-    poll: bool,
-    wake: &mpsc::Sender<()>,
-) -> Option<GatewayApiStatus> {
-    let result = timeout(PASS_MAX, Box::pin(reconciler.reconcile(cluster, poll))).await;
-    let kinds = reconciler.kinds();
-    match result.unwrap_or(Err(GatewayError::Timeout)) {
-        Ok(()) => {
-            let active = GatewayApiStatus { phase: Phase::Active, message: String::new(), kinds };
-            cluster.spec.enabled_gateway_api().map(|_| active)
-        }
-        Err(error) => {
-            if error.is_temporary() {
-                sleep(RETRY_DELAY).await;
-                wake.try_send(()).ok();
-            }
-            Some(GatewayApiStatus { kinds, ..error.status() })
-        }
-    }
-}
-
 fn status_of(cluster: &ConsulCluster) -> Option<&GatewayApiStatus> {
-    cluster.status.as_ref()?.gateway_api.as_ref()
-}
-
-async fn report(
-    resources: &ResourceContext,
-    cluster: &ConsulCluster,
-    status: Option<GatewayApiStatus>,
-) {
-    if status_of(cluster) == status.as_ref() {
-        return;
-    }
-    if let Some(status) = status.as_ref().filter(|it| it.phase == Phase::Failed) {
-        tracing::warn!("cannot apply the Gateways: {}", status.message);
-    }
-    let part = StatusPart::GatewayApi;
-    if let Err(error) = status_part::write(&resources.client, cluster, part, status).await {
-        tracing::warn!("cannot write status.gatewayAPI of {}: {error}", cluster.name_any());
-    }
+    GatewayApiStatus::of(cluster)
 }

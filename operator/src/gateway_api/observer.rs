@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Client, InstanceEvent, QueryOptions};
 use futures::future::select_all;
@@ -14,13 +15,16 @@ use model::{CheckServiceNode, EntryKind};
 use operator_api::ConsulCluster;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::POLL_INTERVAL;
 use super::endpoints::Registered;
+use super::error::GatewayError;
 use crate::effects::observer::{follow_entries, settings};
-use crate::sync::watches::Task;
 
+/// Time for which a pass waits for more of an incomplete view.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Entries that decide whether a gateway may call a backend.
 const KINDS: [EntryKind; 6] = [
     EntryKind::ProxyDefaults,
@@ -76,14 +80,15 @@ pub(super) struct View {
 struct Shared {
     consul: Client,
     view: Mutex<View>,
-    changed: Notify,
+    /// Reports that a missing part has grown or is complete, and errors.
+    progress: Notify,
     wake: mpsc::Sender<()>,
 }
 
 /// Observation of one server, which ends with the first error.
 pub(super) struct Observer {
     shared: Arc<Shared>,
-    _task: Task,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl Observer {
@@ -92,23 +97,25 @@ impl Observer {
         let shared = Arc::new(Shared {
             consul: consul.clone(),
             view: Mutex::new(View { missing: missing.collect(), ..View::default() }),
-            changed: Notify::new(),
+            progress: Notify::new(),
             wake: wake.clone(),
         });
         let task = tokio::spawn(Arc::clone(&shared).follow(Box::new(cluster.clone())));
-        Self { shared, _task: Task(task) }
+        Self { shared, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Waits until the view is complete. After an error, the observer must be replaced.
-    pub(super) async fn ready(&self) -> Result<(), client::Error> {
+    pub(super) async fn ready(&self) -> Result<(), GatewayError> {
         loop {
             if let Some(error) = self.shared.view.lock().error.take() {
-                return Err(error);
+                return Err(error.into());
             }
             if self.with_view(|view| view.missing.is_empty()) {
                 return Ok(());
             }
-            self.shared.changed.notified().await;
+            timeout(SILENCE_MAX, self.shared.progress.notified())
+                .await
+                .or(Err(GatewayError::Timeout))?;
         }
     }
 
@@ -126,11 +133,11 @@ impl Shared {
             (result, ..) = select_all(entries) => result,
         };
         self.view.lock().error = Some(error);
+        self.progress.notify_one();
         self.notify();
     }
 
     fn notify(&self) {
-        self.changed.notify_one();
         // A notification is already pending if this fails.
         self.wake.try_send(()).ok();
     }
@@ -138,7 +145,9 @@ impl Shared {
     fn store(&self, part: &Part, change: impl FnOnce(&mut View)) {
         let mut view = self.view.lock();
         change(&mut view);
-        view.missing.remove(part);
+        if view.missing.remove(part) {
+            self.progress.notify_one();
+        }
         self.notify();
     }
 
@@ -166,6 +175,7 @@ impl Shared {
             |listed: &mut Option<Nodes>, node: &str, id: &str, row: Option<&CheckServiceNode>| {
                 if let Some(listed) = listed {
                     listed.set(node, id, row);
+                    self.progress.notify_one();
                 } else if self.view.lock().nodes.set(node, id, row) {
                     self.notify();
                 }

@@ -78,7 +78,9 @@ impl Reconciler {
         let poll = poll || known.is_none();
         let mut servers = match known {
             Some(servers) => servers,
-            None => Box::new(Box::pin(Servers::connect(&kube, cluster, &self.wake)).await?),
+            None => {
+                Box::new(Box::pin(Servers::connect(&self.resources, cluster, &self.wake)).await?)
+            }
         };
         servers.update(poll).await?;
         if poll {

@@ -10,7 +10,7 @@ use super::endpoints::Endpoints;
 use super::entries::Entries;
 use super::error::GatewayError;
 use super::observer::Observer;
-use crate::connect::connect;
+use crate::resources::ResourceContext;
 
 pub(super) struct Servers {
     pub consul: Client,
@@ -22,12 +22,11 @@ pub(super) struct Servers {
 impl Servers {
     /// Connects. The state is unknown until the first poll.
     pub(super) async fn connect(
-        kube: &kube::Client,
+        resources: &ResourceContext,
         cluster: &ConsulCluster,
         wake: &mpsc::Sender<()>,
     ) -> Result<Self, GatewayError> {
-        // Only clusters in trusted namespaces serve Gateways.
-        let consul = connect(kube, cluster).await?.with_response_limit(None);
+        let consul = resources.connect(cluster).await?;
         Ok(Self {
             observer: Observer::start(&consul, cluster, wake),
             entries: Entries::new(&consul, &cluster.spec.datacenter),

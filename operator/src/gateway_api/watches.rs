@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kube::Resource;
 use kube::api::{Api, ApiResource};
+use kube::runtime::watcher::Config;
 use kubernetes_gateway::Objects;
 use kubernetes_gateway::api::{
     BackendTlsPolicy, Gateway, GatewayClass, GatewayPolicy, GrpcRoute, HttpRoute, ReferenceGrant,
@@ -78,7 +79,10 @@ impl Reader<'_> {
         let (_, cache) = watch.get_or_insert_with(|| {
             let api = Api::<AnyVersion<K>>::all_with(self.resources.client.clone(), resource);
             let is_same = |old: &K, new: &K| old.meta() == new.meta();
-            (resource.clone(), SharedCache::start(api, |it| reduce(it.0), is_same))
+            (
+                resource.clone(),
+                SharedCache::start(api, Config::default(), |it| reduce(it.0), is_same),
+            )
         });
         Ok(self.ready(cache).await?.all())
     }
