@@ -17,15 +17,13 @@ use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
 use operator_api::ConsulCluster;
 use operator_api::consul_k8s::{ConsulK8sPhase as Phase, ConsulK8sStatus};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use self::worker::KindWorker;
-use crate::cluster::status_part::{self, StatusPart};
 use crate::kubernetes::api_error::error_message;
-use crate::process::shutdown;
 use crate::resources::ResourceContext;
-use crate::resources::context::REQUEUE_FAILED;
+use crate::runtime::{Clusters, Feature, Next, Outcome, StatusPart as _};
 
 /// Maximum interval between two checks for the controller of consul-k8s.
 const CHECK_MAX: Duration = Duration::from_secs(10);
@@ -43,66 +41,82 @@ enum Mode {
     Apply(Target),
 }
 
-/// Runs until the program is stopped. It starts no watch while no cluster has the setting.
-pub async fn run(resources: Arc<ResourceContext>) {
-    let workers = Vec::from(APPLIED.map(|kind| KindWorker::new(Arc::clone(&resources), kind)));
-    let mode = watch::Sender::new(Mode::Wait);
-    tokio::select! {
-        _ = join_all(workers.iter().map(|worker| worker.run(mode.subscribe()))) => {}
-        () = Box::pin(supervise(&resources, &workers, &mode)) => {}
-        () = shutdown::requested() => {}
+/// The resources of all kinds. No watch starts while no cluster has the setting.
+pub struct ConsulK8s {
+    workers: Vec<KindWorker>,
+    mode: Mode,
+    /// Time of the last choice, with the versions of the clusters and the problems of the workers.
+    chosen: Option<(Instant, Vec<Option<String>>)>,
+}
+
+impl Feature<Clusters> for ConsulK8s {
+    const NAME: &'static str = "consul-k8s";
+
+    fn start(resources: &Arc<ResourceContext>, wake: &mpsc::Sender<()>) -> Self {
+        let workers =
+            APPLIED.map(|kind| KindWorker::new(Arc::clone(resources), kind, wake.clone()));
+        Self { workers: workers.into(), mode: Mode::Wait, chosen: None }
+    }
+
+    async fn reconcile(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        clusters: &Clusters,
+    ) -> Outcome {
+        let versions = clusters.iter().map(|it| it.resource_version());
+        let inputs = Vec::from_iter(versions.chain(self.workers.iter().map(KindWorker::problem)));
+        let due = |(time, known): &(Instant, _)| {
+            *time + if *known == inputs { CHECK_MAX } else { CHECK_MIN }
+        };
+        let mut next = self.chosen.as_ref().map_or_else(Instant::now, due);
+        if next <= Instant::now() {
+            self.mode = Box::pin(choose(resources, &self.workers, clusters.to_vec())).await;
+            self.chosen = Some((Instant::now(), inputs));
+            next = Instant::now() + CHECK_MIN;
+        }
+        let steps = Vec::from_iter(self.workers.iter_mut().map(|it| Box::pin(it.step(&self.mode))));
+        let next = join_all(steps).await.into_iter().flatten().fold(next, Instant::min);
+        Ok(match self.workers.iter().find_map(KindWorker::problem) {
+            Some(_) => Next::Retry,
+            None => Next::After(next.saturating_duration_since(Instant::now())),
+        })
     }
 }
 
-/// Sets the mode of the workers, and reports it in the status of the clusters.
-async fn supervise(
+/// Returns the mode of the workers, and reports it in the status of the clusters.
+async fn choose(
     resources: &ResourceContext,
     workers: &[KindWorker],
-    mode: &watch::Sender<Mode>,
-) {
-    let cache = resources.caches.clusters();
-    let (sender, mut changes) = mpsc::channel(1);
-    cache.notify(&sender);
-    loop {
-        if cache.ready().await.is_err() {
-            sleep(REQUEUE_FAILED).await;
-            continue;
-        }
-        let mut clusters = cache.all();
-        // A cluster keeps the resources until it turns the setting off, whatever others request.
-        clusters.sort_by_cached_key(|it| {
-            let is_new = status_of(it).is_none_or(|status| status.phase == Phase::Conflict);
-            (is_new, it.creation_timestamp(), it.uid())
-        });
-        let mut chosen: Option<(ObjectKey, Mode)> = None;
-        for cluster in &clusters {
-            let target =
-                Target::of(cluster).filter(|it| resources.trust.includes(&it.cluster.namespace));
-            let status = match (target, &chosen) {
-                (None, _) => None,
-                (Some(_), Some((other, _))) => Some(ConsulK8sStatus {
-                    phase: Phase::Conflict,
-                    message: format!(
-                        "the ConsulCluster {other} gets the resources; turn off spec.consulK8s in one of the two"
-                    ),
-                }),
-                (Some(target), None) => {
-                    let (mode, status) = assess(resources, workers, target).await;
-                    chosen = Some((ObjectKey::of(&**cluster), mode));
-                    Some(status)
-                }
-            };
-            if let Err(error) = report(resources, cluster, status).await {
-                tracing::warn!("cannot write status.consulK8s of {}: {error}", cluster.name_any());
+    mut clusters: Vec<Arc<ConsulCluster>>,
+) -> Mode {
+    // A cluster keeps the resources until it turns the setting off, whatever others request.
+    clusters.sort_by_cached_key(|it| {
+        let is_new = ConsulK8sStatus::of(it).is_none_or(|status| status.phase == Phase::Conflict);
+        (is_new, it.creation_timestamp(), it.uid())
+    });
+    let mut chosen: Option<(ObjectKey, Mode)> = None;
+    for cluster in &clusters {
+        let target =
+            Target::of(cluster).filter(|it| resources.trust.includes(&it.cluster.namespace));
+        let status = match (target, &chosen) {
+            (None, _) => None,
+            (Some(_), Some((other, _))) => Some(ConsulK8sStatus {
+                phase: Phase::Conflict,
+                message: format!(
+                    "the ConsulCluster {other} gets the resources; turn off spec.consulK8s in one of the two"
+                ),
+            }),
+            (Some(target), None) => {
+                let (mode, status) = assess(resources, workers, target).await;
+                chosen = Some((ObjectKey::of(&**cluster), mode));
+                Some(status)
             }
+        };
+        if let Err(error) = resources.report(cluster, status).await {
+            tracing::warn!("cannot write status.consulK8s of {}: {error}", cluster.name_any());
         }
-        let next = chosen.map_or(Mode::Release, |(_, mode)| mode);
-        if *mode.borrow() != next {
-            mode.send_replace(next);
-        }
-        sleep(CHECK_MIN).await;
-        timeout(CHECK_MAX - CHECK_MIN, changes.recv()).await.ok();
     }
+    chosen.map_or(Mode::Release, |(_, mode)| mode)
 }
 
 /// Returns the mode and the status for the cluster that gets the resources.
@@ -137,19 +151,4 @@ async fn old_controller(resources: &ResourceContext) -> kube::Result<Option<Stri
     let mut all = api.list(&ListParams::default()).await?.into_iter();
     let found = all.find(|it| it.webhooks.iter().flatten().any(is_controller_webhook));
     Ok(found.map(|it| it.name_any()))
-}
-
-fn status_of(cluster: &ConsulCluster) -> Option<&ConsulK8sStatus> {
-    cluster.status.as_ref()?.consul_k8s.as_ref()
-}
-
-async fn report(
-    resources: &ResourceContext,
-    cluster: &ConsulCluster,
-    status: Option<ConsulK8sStatus>,
-) -> kube::Result<()> {
-    if status_of(cluster) == status.as_ref() {
-        return Ok(());
-    }
-    status_part::write(&resources.client, cluster, StatusPart::ConsulK8s, status).await
 }

@@ -5,36 +5,22 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use consul_k8s::Kind;
 use consul_k8s::generated::{ObjectKey, SOURCE_KIND, Target};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject, ListParams, PostParams};
 use kube::runtime::wait::{Condition as _, conditions};
-use kube::runtime::{WatchStreamExt as _, watcher};
 use operator_api::ConsulConfigEntry;
-use parking_lot::Mutex;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
 
 use super::Mode;
 use super::reconcile::Reconciler;
+use crate::kubernetes::caches::{Change, SharedCache, Subscription, reduce};
 use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
 use crate::resources::context::REQUEUE_FAILED;
-
-/// Time for which changes are collected. It also limits the rate of writes to one resource.
-const DEBOUNCE: Duration = Duration::from_millis(100);
-
-/// Reason why a worker starts again.
-#[derive(Debug, thiserror::Error)]
-enum WorkerError {
-    #[error(transparent)]
-    Request(#[from] kube::Error),
-    #[error(transparent)]
-    Watch(#[from] watcher::Error),
-}
 
 /// Item of the work queue, in the order of processing.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -47,50 +33,61 @@ enum Work {
     Deleted(ObjectKey),
 }
 
+/// Changes of the sources and of the generated resources.
+struct Watches {
+    cache: SharedCache<DynamicObject>,
+    sources: Subscription<DynamicObject>,
+    generated: Subscription<ConsulConfigEntry>,
+    /// Work that has failed or must wait.
+    failed: BTreeSet<Work>,
+}
+
 /// Worker for the resources of one kind.
 pub(super) struct KindWorker {
     reconciler: Reconciler,
-    problem: Mutex<Option<String>>,
+    wake: mpsc::Sender<()>,
+    mode: Mode,
+    watches: Option<Watches>,
+    /// Time at which the mode begins, or at which failures are retried.
+    due: Option<Instant>,
+    problem: Option<String>,
 }
 
 impl KindWorker {
-    pub(super) fn new(resources: Arc<ResourceContext>, kind: Kind) -> Self {
-        Self { reconciler: Reconciler { resources, kind }, problem: Mutex::default() }
+    pub(super) fn new(resources: Arc<ResourceContext>, kind: Kind, wake: mpsc::Sender<()>) -> Self {
+        let (reconciler, mode) = (Reconciler { resources, kind }, Mode::Wait);
+        Self { reconciler, wake, mode, watches: None, due: None, problem: None }
     }
 
     /// Returns the error that keeps the worker from watching its kind.
     pub(super) fn problem(&self) -> Option<String> {
-        self.problem.lock().clone()
+        self.problem.clone()
     }
 
-    /// Follows the mode. Each step can be interrupted and repeated.
-    pub(super) async fn run(&self, mut modes: watch::Receiver<Mode>) {
-        loop {
-            let mode = modes.borrow_and_update().clone();
-            tokio::select! {
-                () = Box::pin(self.work(&mode)) => {}
-                changed = modes.changed() => if changed.is_err() { return },
-            }
+    /// Does the work that is due. Returns the time of the next retry, if any.
+    pub(super) async fn step(&mut self, mode: &Mode) -> Option<Instant> {
+        if self.mode != *mode {
+            (self.mode, self.watches, self.due) = (mode.clone(), None, Some(Instant::now()));
         }
-    }
-
-    /// Works until an error occurs, and returns when it is time for a retry.
-    async fn work(&self, mode: &Mode) {
+        let is_due = self.due.take_if(|due| *due <= Instant::now()).is_some();
         let result = match mode {
-            Mode::Wait => Ok(()),
-            Mode::Release => Box::pin(self.release()).await.map_err(WorkerError::from),
-            Mode::Apply(target) => Box::pin(self.apply(target)).await,
+            Mode::Release if is_due => Box::pin(self.release()).await.map_err(Into::into),
+            Mode::Apply(target) if is_due || self.watches.is_some() => {
+                Box::pin(self.apply(target, is_due)).await
+            }
+            Mode::Wait if is_due => Ok(()),
+            Mode::Wait | Mode::Release | Mode::Apply(_) => return self.due,
         };
-        let Err(error) = result else { return std::future::pending().await };
-        // Watches expire in normal operation.
-        if matches!(&error, WorkerError::Watch(watcher::Error::WatchError(it)) if it.code == 410) {
-            return sleep(DEBOUNCE).await;
+        let problem =
+            result.err().map(|it| format!("{}: {it}", self.reconciler.kind.definition_name()));
+        if let Some(new) = problem.as_ref().filter(|_| problem != self.problem) {
+            tracing::warn!("{new}");
         }
-        let problem = format!("{}: {error}", self.reconciler.kind.definition_name());
-        if self.problem.lock().replace(problem.clone()).as_ref() != Some(&problem) {
-            tracing::warn!("{problem}");
+        if problem.is_some() || self.watches.as_ref().is_some_and(|it| !it.failed.is_empty()) {
+            self.due.get_or_insert_with(|| Instant::now() + REQUEUE_FAILED);
         }
-        sleep(REQUEUE_FAILED).await;
+        self.problem = problem;
+        self.due
     }
 
     fn sources(&self) -> Api<DynamicObject> {
@@ -141,51 +138,47 @@ impl KindWorker {
         Ok(())
     }
 
-    /// Reconciles the changed resources until a watch fails, as it does when the definition is
-    /// removed.
-    async fn apply(&self, target: &Target) -> Result<(), WorkerError> {
+    async fn watch(&self) -> anyhow::Result<Watches> {
         self.ensure_definition().await?;
-        let Reconciler { resources, kind } = &self.reconciler;
-        let of_source = |source: DynamicObject| match source.metadata.deletion_timestamp {
-            Some(_) => Work::Deleted(ObjectKey::of(&source)),
-            None => Work::Changed(ObjectKey::of(&source)),
-        };
-        let of_generated = |generated: ConsulConfigEntry| match target.source_of(*kind, &generated)
-        {
-            Some(source) => Work::Changed(source),
-            None => Work::Outdated(ObjectKey::of(&generated)),
-        };
-        let mut queue = BTreeSet::new();
-        let mut sources = watcher(self.sources(), watcher::Config::default()).boxed();
+        let cache = SharedCache::of_objects(self.sources(), reduce);
+        let entries = self.reconciler.resources.caches.of::<ConsulConfigEntry>();
+        cache.notify(&self.wake);
+        entries.notify(&self.wake);
         // A deletion needs the complete list, which can have a successor.
-        while let Some(event) = sources.try_next().await? {
-            match event {
-                watcher::Event::InitApply(source) => queue.extend([of_source(source)]),
-                watcher::Event::InitDone => break,
-                _ => {}
+        cache.ready().await?;
+        entries.ready().await?;
+        let (sources, generated) = (cache.subscribe(), entries.subscribe());
+        Ok(Watches { cache, sources, generated, failed: BTreeSet::new() })
+    }
+
+    /// Reconciles the changed resources. Fails with the watch, as when the definition is removed.
+    async fn apply(&mut self, target: &Target, retries: bool) -> anyhow::Result<()> {
+        let mut watches = match self.watches.take() {
+            Some(watches) => watches,
+            None => Box::pin(self.watch()).await?,
+        };
+        if let Some(error) = watches.cache.error() {
+            anyhow::bail!(error);
+        }
+        let kind = self.reconciler.kind;
+        let mut queue = if retries { std::mem::take(&mut watches.failed) } else { BTreeSet::new() };
+        queue.extend(touched(&mut watches.sources).map(
+            |it| match it.metadata.deletion_timestamp {
+                Some(_) => Work::Deleted(ObjectKey::of(&*it)),
+                None => Work::Changed(ObjectKey::of(&*it)),
+            },
+        ));
+        for generated in touched(&mut watches.generated) {
+            if generated.labels().get(SOURCE_KIND).is_some_and(|it| it == kind.name) {
+                let outdated = || Work::Outdated(ObjectKey::of(&*generated));
+                queue.insert(
+                    target.source_of(kind, &generated).map_or_else(outdated, Work::Changed),
+                );
             }
         }
-        *self.problem.lock() = None;
-        let selected = watcher::Config::default().labels(&self.selector());
-        let generated = watcher(resources.watched::<ConsulConfigEntry>(), selected).boxed();
-        let mut changes = stream::select(
-            sources.touched_objects().map_ok(of_source),
-            generated.touched_objects().map_ok(of_generated),
-        );
-        let mut failed = BTreeSet::new();
-        let mut retry_at = Instant::now();
-        loop {
-            if Instant::now() >= retry_at {
-                queue.append(&mut failed);
-                retry_at = Instant::now() + REQUEUE_FAILED;
-            }
-            failed.append(&mut Box::pin(self.process(target, &mut queue)).await);
-            let mut deadline = retry_at;
-            while let Ok(change) = timeout_at(deadline, changes.try_next()).await {
-                queue.extend(change?);
-                deadline = deadline.min(Instant::now() + DEBOUNCE);
-            }
-        }
+        watches.failed.append(&mut Box::pin(self.process(target, &mut queue)).await);
+        self.watches = Some(watches);
+        Ok(())
     }
 
     /// Empties the queue, and returns the items that have failed or must wait.
@@ -217,4 +210,10 @@ impl KindWorker {
         }
         failed
     }
+}
+
+/// Returns the last version of each object that has changed or is gone.
+fn touched<T>(changes: &mut Subscription<T>) -> impl Iterator<Item = Arc<T>> {
+    let all = std::iter::from_fn(|| changes.try_recv().ok()).flatten();
+    all.filter_map(|Change { old, new, .. }| new.or(old))
 }
