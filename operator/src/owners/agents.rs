@@ -51,7 +51,7 @@ pub(super) struct Change {
 
 /// Access to the agents of a cluster.
 pub(super) struct Agents {
-    resources: Arc<ResourceContext>,
+    pub resources: Arc<ResourceContext>,
     pub cluster: Arc<ConsulCluster>,
     names: Names,
 }
@@ -108,7 +108,7 @@ impl Agents {
         });
         // The pod of a failed node stays ready for a while, so a retry must be able to avoid it.
         let pod = suitable.choose(&mut rand::rng()).context("no agent is running for it")?;
-        Ok(client_of(&pod.address, &access)?.with_timeout(RESPONSE_MAX))
+        Ok(client_of(&pod.address, &access)?.with_stall_timeout(RESPONSE_MAX))
     }
 
     /// Returns a client that can read the whole catalog.

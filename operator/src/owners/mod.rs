@@ -1,56 +1,58 @@
 //! Ends the instances that applications have registered when their pods end.
 //!
 //! `kubernetes_catalog::owners` has the design and the decisions. Here, `pods` indexes the pods for
-//! all clusters, `supervisor` compares the catalog of one cluster with them, and `agents` sends the
+//! all clusters, `queue` compares the catalog of one cluster with them, and `agents` sends the
 //! changes.
 
 mod agents;
 mod pods;
-mod supervisor;
+mod queue;
 
-use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use kube::ResourceExt as _;
 use operator_api::ConsulCluster;
-use tokio::sync::watch;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::agents::Agents;
-use self::pods::Pods;
-use crate::process::shutdown;
+use self::pods::IndexedPods;
 use crate::resources::ResourceContext;
-use crate::sync::watches::Task;
+use crate::runtime::{Feature, Next, Outcome};
 
-/// Runs until the program is stopped.
-pub async fn run(resources: Arc<ResourceContext>) {
-    let (sender, receiver) = watch::channel(None);
-    let _pods = Task(tokio::spawn(pods::follow(Arc::clone(&resources), sender)));
-    tokio::select! {
-        () = Box::pin(supervise_all(&resources, &receiver)) => {}
-        () = shutdown::requested() => {}
+/// Interval for starting a queue again that has panicked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The queue of one cluster, with the generation of the spec that it uses.
+pub struct InstanceOwners(Option<(Option<i64>, AbortOnDropHandle<()>)>);
+
+impl Feature for InstanceOwners {
+    const NAME: &'static str = "owners";
+
+    fn is_wanted(resources: &ResourceContext, cluster: &ConsulCluster) -> bool {
+        cluster.status.as_ref().is_some_and(|status| status.bootstrapped)
+            && !cluster.is_suspended()
+            && resources.trust.check_cluster(cluster).is_ok()
     }
-}
 
-/// Keeps a supervisor running for each cluster, with its current spec.
-async fn supervise_all(resources: &Arc<ResourceContext>, pods: &Pods) {
-    let clusters = resources.caches.clusters();
-    let mut changes = clusters.subscribe();
-    let mut tasks = HashMap::new();
-    while changes.recv().await.is_some() {
-        let mut earlier = std::mem::take(&mut tasks);
-        for cluster in clusters.all().into_iter().filter(|it| is_active(resources, it)) {
-            let key = (cluster.uid(), cluster.metadata.generation);
-            let task = earlier.remove(&key).unwrap_or_else(|| {
-                let agents = Agents::new(Arc::clone(resources), cluster);
-                Task(tokio::spawn(supervisor::run(agents, pods.clone())))
-            });
-            tasks.insert(key, task);
+    fn start(_: &Arc<ResourceContext>, _: &mpsc::Sender<()>) -> Self {
+        Self(None)
+    }
+
+    async fn reconcile(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        cluster: &ConsulCluster,
+    ) -> Outcome {
+        let generation = cluster.metadata.generation;
+        self.0.take_if(|(known, task)| *known != generation || task.is_finished());
+        if self.0.is_none() {
+            let agents = Agents::new(Arc::clone(resources), Arc::new(cluster.clone()));
+            let kubernetes = agents.kubernetes_id().await?;
+            let pods = resources.shared::<IndexedPods>().get(resources);
+            let task = tokio::spawn(queue::run(agents, kubernetes, pods));
+            self.0 = Some((generation, AbortOnDropHandle::new(task)));
         }
+        Ok(Next::After(CHECK_INTERVAL))
     }
-}
-
-fn is_active(resources: &ResourceContext, cluster: &ConsulCluster) -> bool {
-    cluster.status.as_ref().is_some_and(|status| status.bootstrapped)
-        && !cluster.is_suspended()
-        && resources.trust.check_cluster(cluster).is_ok()
 }

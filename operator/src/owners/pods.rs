@@ -1,7 +1,7 @@
 //! Index of all pods by their addresses.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -25,13 +25,26 @@ const BURST_MAX: Duration = Duration::from_secs(1);
 /// Current pods; `None` until the first list is complete.
 pub(super) type Pods = watch::Receiver<Option<PodIndex>>;
 
-/// Keeps the index current until dropped. Errors and incomplete lists leave it unchanged.
-pub(super) async fn follow(
-    resources: Arc<ResourceContext>,
+/// The index that all clusters share.
+#[derive(Default)]
+pub(super) struct IndexedPods(OnceLock<Pods>);
+
+impl IndexedPods {
+    pub(super) fn get(&self, resources: &ResourceContext) -> Pods {
+        let start = || {
+            let (index, pods) = watch::channel(None);
+            tokio::spawn(follow(resources.caches.pods().changes(), index));
+            pods
+        };
+        self.0.get_or_init(start).clone()
+    }
+}
+
+/// Keeps the index current. Errors and incomplete lists leave it unchanged.
+async fn follow(
+    mut batches: BoxStream<'static, Vec<Change<CachedPod>>>,
     index: watch::Sender<Option<PodIndex>>,
 ) {
-    let mut changes = resources.caches.pods().subscribe();
-    let mut batches = futures::stream::poll_fn(move |context| changes.poll_recv(context)).boxed();
     while let Some(burst) = next_burst(&mut batches).await {
         let now = Timestamp::now().as_second();
         index.send_if_modified(|index| {

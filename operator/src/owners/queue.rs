@@ -12,14 +12,15 @@ use kubernetes_catalog::owners::{Owners, Registered, Verdict};
 use model::CheckServiceNode;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::agents::{Agents, Change, Target};
 use super::pods::Pods;
+use crate::runtime::{Backoff, Next, pass};
 
 /// Minimum time between two comparisons.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// Maximum time between two comparisons, and the first delay of a retry.
+/// Maximum time between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum delay before a removal or the stream of the catalog is tried again.
 const RETRY_MAX: Duration = Duration::from_secs(8);
@@ -29,8 +30,6 @@ const BIND_RETRY_MAX: Duration = Duration::from_secs(60);
 const REPORTED_ATTEMPT: u32 = 7;
 /// Time after which the stream of the catalog starts again, with the current token.
 const STREAM_TIME: Duration = Duration::from_secs(300);
-/// Timeout for a batch, or for a connection. Requests to the API server have none of their own.
-const STEP_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of changes in a batch, behind which a new removal can wait.
 const BATCH_MAX: usize = 64;
 /// Maximum number of agents with a batch in flight, besides the batch of the shared instances.
@@ -40,24 +39,9 @@ const AGENTS_MAX: usize = 32;
 struct Tracked {
     instance: Registered,
     target: Target,
+    /// Each backoff also follows a success, until the catalog shows the result.
     binding: Backoff,
     removal: Backoff,
-}
-
-/// Exponential backoff. It also follows a success, until the catalog shows the result.
-#[derive(Default)]
-struct Backoff {
-    attempts: u32,
-    due: Option<Instant>,
-}
-
-impl Backoff {
-    /// Counts an attempt, and returns the time of the next one.
-    fn advance(&mut self, delay_max: Duration) -> Instant {
-        let delay = INTERVAL.saturating_mul(2_u32.saturating_pow(self.attempts)).min(delay_max);
-        self.attempts = self.attempts.saturating_add(1);
-        *self.due.insert(Instant::now() + delay)
-    }
 }
 
 /// Changes for one agent.
@@ -94,7 +78,7 @@ impl Instances {
     }
 }
 
-struct Supervisor {
+struct Queue {
     agents: Agents,
     /// Outdated entries do no harm, because each change is conditional.
     instances: Mutex<Instances>,
@@ -102,28 +86,18 @@ struct Supervisor {
 }
 
 /// Binds and removes the instances of a cluster until dropped.
-pub(super) async fn run(agents: Agents, pods: Pods) {
-    let kubernetes = loop {
-        match agents.kubernetes_id().await {
-            Ok(id) => break id,
-            Err(error) => tracing::warn!("cannot identify this Kubernetes cluster: {error}"),
-        }
-        sleep(RETRY_MAX).await;
-    };
-    let supervisor = Supervisor { agents, instances: Mutex::default(), changed: Notify::new() };
-    tokio::join!(
-        supervisor.follow_catalog().boxed(),
-        supervisor.compare(&kubernetes, pods).boxed()
-    );
+pub(super) async fn run(agents: Agents, kubernetes: String, pods: Pods) {
+    let queue = Queue { agents, instances: Mutex::default(), changed: Notify::new() };
+    tokio::join!(queue.follow_catalog().boxed(), queue.compare(&kubernetes, pods).boxed());
 }
 
-impl Supervisor {
+impl Queue {
     async fn follow_catalog(&self) {
         let mut backoff = Backoff::default();
         let filter = format!("Node.Node != {:?}", model::reserved::MESH_NODE);
         loop {
             let stream = async {
-                let client = timeout(STEP_MAX, self.agents.connect_for_catalog()).await??;
+                let client = self.agents.connect_for_catalog().await?;
                 let store = |changes| {
                     backoff = Backoff::default();
                     self.store(changes);
@@ -131,9 +105,9 @@ impl Supervisor {
                 anyhow::Ok(client.follow_changes(&filter, |row| self.track(&row), store).await?)
             };
             let Ok(Err(error)) = timeout(STREAM_TIME, stream).await else { continue };
-            let due = backoff.advance(RETRY_MAX);
+            let delay = backoff.advance(RETRY_MAX);
             self.report(backoff.attempts == REPORTED_ATTEMPT, "read the catalog", &error).await;
-            tokio::time::sleep_until(due).await;
+            sleep(delay).await;
         }
     }
 
@@ -218,7 +192,6 @@ impl Supervisor {
             Verdict::Bind(_) => (true, tracked.binding.attempts),
             Verdict::Ended(_) | Verdict::Superseded => (false, tracked.removal.attempts),
         });
-        let now = Instant::now();
         let mut batches = BTreeMap::<Target, Batch>::new();
         for (verdict, name) in Vec::from_iter(wanted.into_iter().map(|it| (it.0, it.1))) {
             let Some(Tracked { instance, target, binding, removal }) = all.get_mut(name) else {
@@ -232,8 +205,7 @@ impl Supervisor {
                 Some(batch) => batch.changes.len() < BATCH_MAX,
                 None => *target == Target::Any || busy.len() + batches.len() < AGENTS_MAX,
             };
-            if fits && backoff.due.is_none_or(|due| due <= now) {
-                backoff.advance(delay_max);
+            if fits && backoff.take(delay_max) {
                 let batch = batches.entry(target.clone()).or_default();
                 batch.reports_failure |= backoff.attempts == REPORTED_ATTEMPT;
                 batch.changes.push(Change {
@@ -247,8 +219,10 @@ impl Supervisor {
     }
 
     async fn send(&self, target: Target, batch: Batch) -> Target {
-        let result = timeout(STEP_MAX, self.agents.send(&target, &batch.changes)).await;
-        if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        let send =
+            self.agents.send(&target, &batch.changes).map(|sent| sent.map(|()| Next::Change));
+        let result = pass::run(&self.agents.resources.metrics, "owners", send.boxed()).await;
+        if let Err(error) = result {
             let action = match &target {
                 Target::Any => "change the shared instances".to_owned(),
                 Target::Server(node) | Target::Client(node) => {
