@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Api, Resource};
 use operator_api::MANAGER;
 use serde::de::DeserializeOwned;
+use tokio::sync::mpsc;
 
 use crate::kubernetes::caches::{Change, SharedCache, Subscription};
 
@@ -30,27 +31,33 @@ where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
 {
     /// Creates an index of the objects in a shared cache that concern a service.
-    pub fn shared(cache: &SharedCache<K>, concerns: fn(&K) -> Option<Key>) -> Self {
+    pub fn shared(
+        cache: &SharedCache<K>,
+        wake: &mpsc::Sender<()>,
+        concerns: fn(&K) -> Option<Key>,
+    ) -> Self {
+        cache.notify(wake);
         let (objects, index) = Default::default();
         Self { changes: cache.subscribe(), _own: None, concerns, objects, index, is_ready: false }
     }
 
     /// Like [`Self::shared`], with its own watch.
-    pub fn new(api: Api<K>, concerns: fn(&K) -> Option<Key>) -> Self {
+    pub fn new(api: Api<K>, wake: &mpsc::Sender<()>, concerns: fn(&K) -> Option<Key>) -> Self {
         let reduce = |mut object: K| {
             keep_other_status_managers(object.meta_mut());
             object
         };
         let cache = SharedCache::of_objects(api, reduce);
-        let index = Self::shared(&cache, concerns);
+        let index = Self::shared(&cache, wake, concerns);
         Self { _own: Some(cache), ..index }
     }
 
-    /// Applies the next changes, and returns the services that they concern. It can be canceled.
-    pub async fn changes(&mut self) -> Vec<Key> {
-        let Some(batch) = self.changes.recv().await else { return std::future::pending().await };
+    /// Applies the changes that have arrived, and returns the services that they concern.
+    pub fn changes(&mut self) -> Vec<Key> {
+        let batches = Vec::from_iter(std::iter::from_fn(|| self.changes.try_recv().ok()));
+        self.is_ready |= !batches.is_empty();
         let mut changed = Vec::new();
-        for Change { name: (namespace, name), new, .. } in batch {
+        for Change { name: (namespace, name), new, .. } in batches.into_iter().flatten() {
             let name = Key { namespace, name };
             changed.extend(self.remove(&name));
             if let Some((service, object)) = new.as_deref().and_then(self.concerns).zip(new) {
@@ -59,7 +66,6 @@ where
                 changed.push(service);
             }
         }
-        self.is_ready = true;
         changed
     }
 

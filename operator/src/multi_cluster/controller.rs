@@ -1,4 +1,4 @@
-//! The loop that turns each change into work for the services that it concerns.
+//! Turns each change into work for the services that it concerns.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use cluster_set::export::{Export, Invalid};
 use cluster_set::limits::{OverLimit, Usage, has_place};
 use cluster_set::merge::{Merged, Source, merge};
 use cluster_set::{Key, objects};
+use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
 use kube::core::DeserializeGuard;
 use operator_api::multi_cluster::{ImportSpec, ServiceExport, ServiceImport};
 use operator_api::{ConsulCluster, ConsulPeering};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{MissedTickBehavior, timeout};
 
 use super::cache::{Cache, has_foreign_status};
 use super::dns;
@@ -27,45 +27,20 @@ use super::status::{self, Progress, Verdict};
 use super::write::Job;
 use crate::resources::ResourceContext;
 use crate::resources::conditions::ConditionUpdate;
+use crate::runtime::{Backoff, Next, pass};
 
 /// Maximum number of services that are written at the same time.
 const JOBS_MAX: usize = 8;
-/// Timeout for the writes of one service.
-const JOB_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval for the status of the peerings, and the first delay of a retry.
+/// Interval for the status of the peerings, and for due retries.
 const TICK: Duration = Duration::from_secs(1);
 /// Longest delay of a retry, and longest interval for checking CoreDNS.
 const RETRY_MAX: Duration = Duration::from_secs(30);
-
-/// Time of the next attempt, with a growing delay.
-#[derive(Clone, Copy)]
-struct Backoff {
-    due: Instant,
-    delay: Duration,
-}
-
-impl Backoff {
-    fn new() -> Self {
-        Self { due: Instant::now(), delay: TICK }
-    }
-
-    /// Returns whether an attempt is due, and then sets the time of the next one.
-    fn take(&mut self) -> bool {
-        let is_due = Instant::now() >= self.due;
-        if is_due {
-            *self =
-                Self { due: Instant::now() + self.delay, delay: (self.delay * 2).min(RETRY_MAX) };
-        }
-        is_due
-    }
-}
 
 /// Result of a task.
 enum Done {
     Service(Key, Result<(), String>),
     /// With the condition about DNS.
     Report(ConditionUpdate),
-    Background,
 }
 
 /// Another cluster, with its task and its share of the objects.
@@ -81,7 +56,7 @@ impl Drop for Followed {
     }
 }
 
-struct Controller {
+pub(super) struct Controller {
     resources: Arc<ResourceContext>,
     peerings: Cache<ConsulPeering>,
     clusters: Cache<ConsulCluster>,
@@ -95,11 +70,12 @@ struct Controller {
     /// The resources that declare the members may have changed.
     has_new_settings: bool,
     peers: BTreeMap<String, Followed>,
-    wake: Arc<Notify>,
+    wake: mpsc::Sender<()>,
     /// Local exports, with the numbers of their omitted endpoints.
     local: BTreeMap<Key, Result<(Arc<Export>, usize), Invalid>>,
     wanted: watch::Sender<Wanted>,
     published: Published,
+    results: watch::Receiver<Published>,
     /// Services with a change that has not been examined.
     changed: BTreeSet<Key>,
     /// Services that wait for a job, in order and as a set. Running ones join the order afterwards.
@@ -107,46 +83,13 @@ struct Controller {
     waiting: BTreeSet<Key>,
     running: BTreeSet<Key>,
     failures: BTreeMap<Key, (String, Backoff)>,
-    tasks: JoinSet<Done>,
+    tasks: JoinSet<()>,
+    /// Results of the tasks, at most one for each running service and one for the report.
+    done: (mpsc::UnboundedSender<Done>, mpsc::UnboundedReceiver<Done>),
+    next_tick: Instant,
     /// Condition about DNS; `None` while a report is in progress.
     dns: Option<ConditionUpdate>,
     dns_check: Backoff,
-}
-
-/// Runs until it is dropped.
-pub(super) async fn run(resources: Arc<ResourceContext>) {
-    let mut this = Controller::new(Arc::clone(&resources));
-    let (results, mut published) = watch::channel(Published::default());
-    this.spawn(Box::pin(publish::run(resources, this.wanted.subscribe(), results)));
-    let mut ticks = tokio::time::interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        let is_ready = this.is_ready();
-        if is_ready {
-            this.advance();
-        }
-        tokio::select! {
-            _ = this.peerings.changes() => this.has_new_settings = true,
-            _ = this.clusters.changes() => this.has_new_settings = true,
-            names = this.namespaces.changes() => if is_ready {
-                this.revisit(|key| names.iter().any(|it| it.name == key.namespace));
-            },
-            keys = this.exports.changes() => this.changed.extend(keys),
-            keys = this.imports.changes() => this.changed.extend(keys),
-            keys = this.services.changes() => this.changed.extend(keys),
-            keys = this.slices.changes() => this.changed.extend(keys),
-            () = this.wake.notified() => {}
-            Ok(()) = published.changed() => this.note_published(published.borrow_and_update().clone()),
-            Some(done) = this.tasks.join_next() => match done {
-                Ok(done) => this.finish(done),
-                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                Err(_) => {}
-            },
-            _ = ticks.tick(), if is_ready => this.tick(),
-        }
-        // The other controllers and the Lease share this task.
-        tokio::task::yield_now().await;
-    }
 }
 
 fn own_name<K: ResourceExt>(object: &K) -> Option<Key> {
@@ -154,43 +97,92 @@ fn own_name<K: ResourceExt>(object: &K) -> Option<Key> {
 }
 
 impl Controller {
-    fn new(resources: Arc<ResourceContext>) -> Self {
+    /// Starts the watches and the publisher, which notify `wake`.
+    pub(super) fn new(resources: Arc<ResourceContext>, wake: mpsc::Sender<()>) -> Self {
+        let (wanted, mut tasks) = (watch::Sender::new(Wanted::default()), JoinSet::new());
+        let (sender, results) = watch::channel(Published::default());
+        tasks.spawn(Box::pin(publish::run(Arc::clone(&resources), wanted.subscribe(), sender)));
+        let (mut changes, waker) = (results.clone(), wake.clone());
+        tasks.spawn(async move {
+            while changes.changed().await.is_ok() && waker.send(()).await.is_ok() {}
+        });
         Self {
-            peerings: Cache::new(resources.watched(), own_name),
-            clusters: Cache::shared(resources.caches.clusters(), own_name),
-            namespaces: Cache::shared(resources.caches.namespaces(), own_name),
-            exports: Cache::new(resources.watched(), own_name),
-            imports: Cache::new(resources.watched(), own_name),
-            services: Cache::shared(resources.caches.services(), |it| {
+            peerings: Cache::shared(resources.caches.of(), &wake, own_name),
+            clusters: Cache::shared(resources.caches.clusters(), &wake, own_name),
+            namespaces: Cache::shared(resources.caches.namespaces(), &wake, own_name),
+            exports: Cache::new(resources.watched(), &wake, own_name),
+            imports: Cache::new(resources.watched(), &wake, own_name),
+            services: Cache::shared(resources.caches.services(), &wake, |it| {
                 objects::import_of(it).or_else(|| own_name(it))
             }),
-            slices: Cache::shared(resources.caches.slices(), |it| {
+            slices: Cache::shared(resources.caches.slices(), &wake, |it| {
                 objects::import_of_slice(it).or_else(|| objects::service_of(it))
             }),
             resources,
             members: Members::default(),
             has_new_settings: true,
             peers: BTreeMap::new(),
-            wake: Arc::default(),
+            wake,
             local: BTreeMap::new(),
-            wanted: watch::Sender::new(Wanted::default()),
+            wanted,
+            results,
             published: Published::default(),
             changed: BTreeSet::new(),
             order: VecDeque::new(),
             waiting: BTreeSet::new(),
             running: BTreeSet::new(),
             failures: BTreeMap::new(),
-            tasks: JoinSet::new(),
+            tasks,
+            done: mpsc::unbounded_channel(),
+            next_tick: Instant::now(),
             dns: Some(ConditionUpdate::no("Pending", "waiting for the ConsulCluster")),
-            dns_check: Backoff::new(),
+            dns_check: Backoff::default(),
         }
     }
 
-    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
-        self.tasks.spawn(async {
-            task.await;
-            Done::Background
-        })
+    /// Applies what has happened since the last call, and starts the work that follows from it.
+    pub(super) fn pass(&mut self) -> Next {
+        self.has_new_settings |= !self.peerings.changes().is_empty();
+        self.has_new_settings |= !self.clusters.changes().is_empty();
+        let (was_ready, namespaces) = (self.is_ready(), self.namespaces.changes());
+        if was_ready && !namespaces.is_empty() {
+            self.revisit(|key| namespaces.iter().any(|it| it.name == key.namespace));
+        }
+        self.changed.extend(self.exports.changes());
+        self.changed.extend(self.imports.changes());
+        self.changed.extend(self.services.changes());
+        self.changed.extend(self.slices.changes());
+        if self.results.has_changed().unwrap_or_default() {
+            let published = self.results.borrow_and_update().clone();
+            self.note_published(published);
+        }
+        while let Some(ended) = self.tasks.try_join_next() {
+            if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
+                std::panic::resume_unwind(panic);
+            }
+        }
+        while let Ok(done) = self.done.1.try_recv() {
+            self.finish(done);
+        }
+        if !self.is_ready() {
+            return Next::Change;
+        }
+        self.advance();
+        if self.next_tick <= Instant::now() {
+            self.next_tick = Instant::now() + TICK;
+            self.tick();
+            self.advance();
+        }
+        Next::After(self.next_tick.saturating_duration_since(Instant::now()))
+    }
+
+    /// Runs a task whose result starts a pass.
+    fn spawn(&mut self, task: impl Future<Output = Done> + Send + 'static) {
+        let (done, wake) = (self.done.0.clone(), self.wake.clone());
+        self.tasks.spawn(async move {
+            done.send(task.await).ok();
+            wake.try_send(()).ok();
+        });
     }
 
     /// Returns whether all lists are complete. Until then, a missing object means nothing.
@@ -256,9 +248,10 @@ impl Controller {
             let Some(home) = new.home.clone().filter(|_| !self.peers.contains_key(name)) else {
                 continue;
             };
-            let follower = Arc::new(Follower::new(member.clone(), Arc::clone(&self.wake)));
-            let task =
-                self.spawn(Box::pin(Arc::clone(&follower).run(Arc::clone(&self.resources), home)));
+            let follower = Arc::new(Follower::new(member.clone(), self.wake.clone()));
+            let task = self
+                .tasks
+                .spawn(Box::pin(Arc::clone(&follower).run(Arc::clone(&self.resources), home)));
             // Existing imports count first, so that new ones cannot displace them.
             let mut usage = Usage::default();
             for key in self.imports.services() {
@@ -268,7 +261,7 @@ impl Controller {
             }
             self.peers.insert(name.clone(), Followed { follower, task, usage });
         }
-        (self.members, self.dns_check) = (new, Backoff::new());
+        (self.members, self.dns_check) = (new, Backoff::default());
         true
     }
 
@@ -401,12 +394,11 @@ impl Controller {
             slices,
         };
         self.running.insert(key.clone());
-        self.tasks.spawn(async move {
-            let result = match timeout(JOB_TIMEOUT, job.run()).await {
-                Ok(written) => written.map_err(|error| error.to_string()),
-                Err(_) => Err("the Kubernetes API does not respond".to_owned()),
-            };
-            Done::Service(key, result.and(admitted))
+        let metrics = Arc::clone(&self.resources.metrics);
+        self.spawn(async move {
+            let write = async move { anyhow::Ok(job.run().await.map(|()| Next::Change)?) };
+            let result = pass::run(&metrics, "cluster-set", write.boxed()).await;
+            Done::Service(key, result.map_err(|error| error.to_string()).and(admitted))
         });
     }
 
@@ -422,11 +414,10 @@ impl Controller {
                     if old.is_none() {
                         tracing::warn!("service {key} of the cluster set: {error}");
                     }
-                    self.failures.insert(key, (error, old.map_or_else(Backoff::new, |it| it.1)));
+                    self.failures.insert(key, (error, old.unwrap_or_default().1));
                 }
             }
             Done::Report(dns) => self.dns = Some(dns),
-            Done::Background => {}
         }
     }
 
@@ -448,18 +439,20 @@ impl Controller {
 
     /// Retries failed services, checks CoreDNS and writes the conditions of the peerings.
     fn tick(&mut self) {
-        let due = self.failures.iter_mut().filter_map(|(key, it)| it.1.take().then_some(key));
+        let due =
+            self.failures.iter_mut().filter_map(|(key, it)| it.1.take(RETRY_MAX).then_some(key));
         self.changed.extend(due.cloned());
         let Some(mut dns) = self.dns.take() else { return };
         let cluster = self.members.home.as_ref().and_then(|it| self.clusters.get(&it.key()));
-        let cluster =
-            cluster.filter(|it| it.metadata.deletion_timestamp.is_none() && self.dns_check.take());
+        let cluster = cluster.filter(|it| {
+            it.metadata.deletion_timestamp.is_none() && self.dns_check.take(RETRY_MAX)
+        });
         let resources = Arc::clone(&self.resources);
         let has_peers = !self.peers.is_empty();
         let peerings = self.peerings.all().filter(|it| takes_part(it, &resources.trust));
         let verdicts =
             Vec::from_iter(peerings.map(|it| (Arc::clone(it), self.verdict(&Key::of(&**it)))));
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             if let Some(cluster) = cluster {
                 dns = Box::pin(dns::ensure(&resources.client, &cluster, has_peers)).await;
             }

@@ -9,7 +9,7 @@ use client::{Client, InstanceEvent, QueryOptions};
 use cluster_set::peer::{Link, Remote};
 use model::{PeeringDocument, PeeringLink, PeeringState};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
 
 use super::members::{Home, Member};
@@ -28,12 +28,12 @@ pub(super) struct Follower {
     pub remote: Mutex<Remote>,
     /// Time at which changes could last arrive.
     contact: Mutex<Instant>,
-    wake: Arc<Notify>,
+    wake: mpsc::Sender<()>,
 }
 
 impl Follower {
     /// Creates a reader that notifies `wake` of changes.
-    pub fn new(member: Member, wake: Arc<Notify>) -> Self {
+    pub fn new(member: Member, wake: mpsc::Sender<()>) -> Self {
         let remote = Mutex::new(Remote::new(Arc::clone(&member.peer)));
         Self { member, remote, contact: Mutex::new(Instant::now()), wake }
     }
@@ -62,7 +62,7 @@ impl Follower {
                 InstanceEvent::Current => {
                     remote.commit();
                     listed.notify_one();
-                    self.wake.notify_one();
+                    self.wake.try_send(()).ok();
                 }
             }
         });
@@ -132,6 +132,6 @@ impl Follower {
 
     fn set(&self, link: Link) {
         self.remote.lock().set_link(link);
-        self.wake.notify_one();
+        self.wake.try_send(()).ok();
     }
 }

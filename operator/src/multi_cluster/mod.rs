@@ -12,65 +12,66 @@ mod publish;
 mod status;
 mod write;
 
-use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::StreamExt as _;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{Api, ListParams, PostParams};
-use kube::runtime::{WatchStreamExt as _, watcher};
 use operator_api::ConsulPeering;
 use operator_api::multi_cluster::{ServiceExport, ServiceImport, definitions};
+use tokio::sync::mpsc;
 
+use self::controller::Controller;
 use crate::kubernetes::api_error::{error_message, is_final};
-use crate::process::shutdown;
 use crate::resources::ResourceContext;
 use crate::resources::conditions::ConditionUpdate;
-use crate::resources::context::REQUEUE_FAILED;
+use crate::runtime::{Clusters, Feature, Next, Outcome};
 
-/// Runs until the program is stopped. Without a cluster set, it only watches the peerings.
-pub async fn run(resources: Arc<ResourceContext>) {
-    let work = async {
-        tokio::select! {
-            () = first_peering(&resources) => {}
-            () = old_imports(&resources) => {}
+/// The cluster set. Without one, only the peerings are watched.
+pub struct ClusterSet {
+    wake: mpsc::Sender<()>,
+    /// Imports existed at the start. Their peering may have been deleted while no operator ran.
+    has_old_imports: Option<bool>,
+    controller: Option<Box<Controller>>,
+}
+
+impl Feature<Clusters> for ClusterSet {
+    const NAME: &'static str = "cluster-set";
+    /// A pass sends no requests; it only starts the jobs for single services.
+    const PAUSE: Duration = Duration::ZERO;
+
+    fn start(resources: &Arc<ResourceContext>, wake: &mpsc::Sender<()>) -> Self {
+        resources.caches.of::<ConsulPeering>().notify(wake);
+        Self { wake: wake.clone(), has_old_imports: None, controller: None }
+    }
+
+    async fn reconcile(&mut self, resources: &Arc<ResourceContext>, _: &Clusters) -> Outcome {
+        if let Some(controller) = &mut self.controller {
+            return Ok(controller.pass());
         }
-        while let Err(error) = ensure_definitions(&resources).await {
-            if let Err(error) = report_definitions(&resources, &error).await {
-                tracing::warn!("cannot write the status of a ConsulPeering: {error}");
-            }
-            tokio::time::sleep(REQUEUE_FAILED).await;
+        let mut peerings = resources.caches.of::<ConsulPeering>().all();
+        peerings.retain(|it| members::takes_part(it, &resources.trust));
+        if peerings.is_empty() && self.has_old_imports.is_none() {
+            self.has_old_imports = Some(has_imports(resources).await?);
         }
-        Box::pin(controller::run(resources)).await;
-    };
-    tokio::select! {
-        () = Box::pin(work) => {}
-        () = shutdown::requested() => {}
+        if peerings.is_empty() && self.has_old_imports == Some(false) {
+            return Ok(Next::Change);
+        }
+        if let Err(error) = ensure_definitions(resources).await {
+            report_definitions(resources, &peerings, &error).await?;
+            return Ok(Next::Retry);
+        }
+        let controller = Controller::new(Arc::clone(resources), self.wake.clone());
+        Ok(self.controller.insert(Box::new(controller)).pass())
     }
 }
 
-async fn first_peering(resources: &ResourceContext) {
-    let events = watcher(resources.watched::<ConsulPeering>(), watcher::Config::default());
-    let mut peerings = pin!(events.default_backoff().applied_objects());
-    while let Some(peering) = peerings.next().await {
-        if peering.is_ok_and(|it| members::takes_part(&it, &resources.trust)) {
-            return;
-        }
-    }
-}
-
-/// Completes if imports exist. Their peering may have been deleted while no operator was running.
-async fn old_imports(resources: &ResourceContext) {
+async fn has_imports(resources: &ResourceContext) -> kube::Result<bool> {
     let query = ListParams::default().labels(&cluster_set::objects::selector()).limit(1);
-    loop {
-        match resources.watched::<ServiceImport>().list_metadata(&query).await {
-            Ok(imports) if !imports.items.is_empty() => return,
-            Ok(_) => break,
-            Err(error) if is_final(&error) => break,
-            Err(_) => tokio::time::sleep(REQUEUE_FAILED).await,
-        }
+    match resources.watched::<ServiceImport>().list_metadata(&query).await {
+        Err(error) if is_final(&error) => Ok(false),
+        imports => Ok(!imports?.items.is_empty()),
     }
-    std::future::pending::<()>().await;
 }
 
 /// Creates the definitions that are missing. Installed ones are never changed.
@@ -93,17 +94,19 @@ async fn ensure_definitions(resources: &ResourceContext) -> kube::Result<()> {
     result
 }
 
-async fn report_definitions(resources: &ResourceContext, error: &kube::Error) -> kube::Result<()> {
+async fn report_definitions(
+    resources: &ResourceContext,
+    peerings: &[Arc<ConsulPeering>],
+    error: &kube::Error,
+) -> kube::Result<()> {
     let message = format!(
         "cannot list ServiceExports and ServiceImports of version v1beta1: {}. If this lasts, update \
          their definitions (`consul-operator crds --multi-cluster`) and the permissions of the operator",
         error_message(error).trim()
     );
     let verdicts = [(status::CLUSTER_SET, ConditionUpdate::no("NoDefinitions", message))];
-    for peering in resources.watched::<ConsulPeering>().list(&ListParams::default()).await? {
-        if members::takes_part(&peering, &resources.trust) {
-            status::write_peering(resources, &peering, &verdicts).await?;
-        }
+    for peering in peerings {
+        status::write_peering(resources, peering, &verdicts).await?;
     }
     Ok(())
 }
