@@ -4,47 +4,33 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::networking::v1::Ingress;
 use kube::ResourceExt as _;
-use kube::runtime::watcher::Config;
 use model::TextMap;
 
-use crate::kubernetes::projection::{NoList, Projection};
+use crate::kubernetes::caches::NoList;
 use crate::resources::ResourceContext;
 
 /// Annotations of an Ingress or Service, without their prefixes, with which controllers call the
 /// cluster IP: of ingress-nginx, Kong and HAProxy Ingress, of Traefik, and of F5's NGINX.
 const CLUSTER_IP: [&str; 3] = ["service-upstream", "service.nativelb", "use-cluster-ip"];
 
-/// Watch of the backends of all Ingresses.
-pub(super) struct Ingresses(Projection<BTreeSet<String>>);
-
-impl Ingresses {
-    pub(super) fn watch(resources: &ResourceContext) -> Self {
-        Self(Projection::start(resources.watched(), Config::default(), backends, || ()))
-    }
-
-    /// Returns the name of such an Ingress by the namespace and the name of its Service.
-    pub(super) async fn direct(
-        &self,
-        resources: &ResourceContext,
-    ) -> Result<BTreeMap<(String, String), String>, NoList> {
-        let (ingresses, services) = (self.0.values().await?, resources.caches.services());
-        services.ready().await?;
-        let mut found = BTreeMap::new();
-        for ((namespace, ingress), backends) in ingresses.iter() {
-            let is_direct = |name: &&String| {
-                services
-                    .get(namespace, name)
-                    .is_some_and(|it| !asks_for_cluster_ip(it.annotations()))
-            };
-            found.extend(
-                backends
-                    .iter()
-                    .filter(is_direct)
-                    .map(|name| ((namespace.clone(), name.clone()), ingress.clone())),
-            );
+/// Returns the name of such an Ingress by the namespace and the name of its Service.
+pub(super) async fn direct(
+    resources: &ResourceContext,
+) -> Result<BTreeMap<(String, String), String>, NoList> {
+    let (ingresses, services) = (resources.caches.of::<Ingress>(), resources.caches.services());
+    ingresses.ready().await?;
+    services.ready().await?;
+    let mut found = BTreeMap::new();
+    for ingress in ingresses.all() {
+        let namespace = ingress.namespace().unwrap_or_default();
+        for name in backends(&ingress) {
+            let service = services.get(&namespace, &name);
+            if service.is_some_and(|it| !asks_for_cluster_ip(it.annotations())) {
+                found.insert((namespace.clone(), name), ingress.name_any());
+            }
         }
-        Ok(found)
     }
+    Ok(found)
 }
 
 fn asks_for_cluster_ip(annotations: &TextMap) -> bool {

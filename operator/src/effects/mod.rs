@@ -3,7 +3,7 @@
 //! A reconciliation registers the object that it has found in Consul. One observer for each cluster
 //! follows the mesh, assesses the registered objects with `mesh_effects`, and writes the conditions
 //! that change. A changed pod therefore starts no reconciliation, and `Ready` never waits for an
-//! assessment. An observer ends with the last resource of its cluster.
+//! assessment. An observer rests while its cluster has no such resource.
 
 mod ingresses;
 pub(crate) mod observer;
@@ -17,7 +17,8 @@ use mesh_effects::{Assessment, Reader};
 use model::ConfigEntry;
 use parking_lot::Mutex;
 
-use crate::resources::ResourceContext;
+pub use self::observer::Observer;
+use crate::runtime::Signal;
 
 /// Namespace and name of a `ConsulCluster`.
 pub(crate) type ClusterName = (String, String);
@@ -78,25 +79,26 @@ struct Registration {
     is_due: bool,
 }
 
-/// Registrations by cluster and by the UID of their resource. Each of these clusters has an observer.
+/// Registered objects of all clusters.
 #[derive(Default)]
-pub struct Effects(Mutex<BTreeMap<ClusterName, BTreeMap<String, Registration>>>);
+pub struct Effects {
+    /// Registrations by cluster and by the UID of their resource.
+    clusters: Mutex<BTreeMap<ClusterName, BTreeMap<String, Registration>>>,
+    /// First registration for a cluster.
+    needed: Signal,
+}
 
 impl Effects {
     /// Registers the object of a resource. Returns the latest verdict for its generation, if any.
-    pub(crate) fn register(
-        resources: &Arc<ResourceContext>,
-        uid: String,
-        subject: Subject,
-    ) -> Option<Verdict> {
-        let mut clusters = resources.effects.0.lock();
+    pub fn register(&self, uid: String, subject: Subject) -> Option<Verdict> {
+        let mut clusters = self.clusters.lock();
         let old = clusters.values_mut().find_map(|all| all.remove(&uid));
         let old = old.filter(|old| old.subject.generation == subject.generation);
         let is_due =
             old.as_ref().is_none_or(|old| old.is_due || old.subject.entry != subject.entry);
         let verdict = old.and_then(|old| old.verdict);
-        let all = clusters.entry(subject.cluster.clone()).or_insert_with_key(|cluster| {
-            tokio::spawn(observer::run(Arc::clone(resources), cluster.clone()));
+        let all = clusters.entry(subject.cluster.clone()).or_insert_with(|| {
+            self.needed.raise();
             BTreeMap::new()
         });
         all.insert(
@@ -108,12 +110,12 @@ impl Effects {
 
     /// Ends the assessments for a resource.
     pub(crate) fn forget(&self, uid: &str) {
-        self.0.lock().values_mut().for_each(|all| drop(all.remove(uid)));
+        self.clusters.lock().values_mut().for_each(|all| drop(all.remove(uid)));
     }
 
-    /// Forgets deleted resources. Returns `false` if none is left; the observer must then end.
+    /// Forgets deleted resources. Returns `false` if none is left.
     fn prune(&self, cluster: &ClusterName) -> bool {
-        let mut clusters = self.0.lock();
+        let mut clusters = self.clusters.lock();
         let Some(all) = clusters.get_mut(cluster) else { return false };
         all.retain(|_, it| it.subject.holder.exists());
         let is_needed = !all.is_empty();
@@ -125,7 +127,7 @@ impl Effects {
 
     /// Returns the subjects that need an assessment: all of them if the mesh has changed.
     fn due(&self, cluster: &ClusterName, has_changed: bool) -> Vec<(String, Arc<Subject>)> {
-        let mut clusters = self.0.lock();
+        let mut clusters = self.clusters.lock();
         let due = clusters.get_mut(cluster).into_iter().flatten().filter_map(|(uid, it)| {
             it.is_due |= has_changed;
             it.is_due.then(|| (uid.clone(), Arc::clone(&it.subject)))
@@ -136,7 +138,7 @@ impl Effects {
     /// Stores and writes a verdict, unless the subject has changed in the meantime.
     async fn publish(&self, uid: &str, subject: &Subject, verdict: Verdict) {
         {
-            let mut clusters = self.0.lock();
+            let mut clusters = self.clusters.lock();
             let Some(known) = clusters.get_mut(&subject.cluster).and_then(|all| all.get_mut(uid))
             else {
                 return;

@@ -1,4 +1,4 @@
-//! Task that follows the mesh of one cluster and assesses its registered objects.
+//! Feature that follows the mesh of one cluster and assesses its registered objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Client, InstanceName, QueryOptions};
-use futures::future::{BoxFuture, select_all};
+use futures::future::select_all;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use kubernetes_catalog::teams::qualify;
@@ -19,13 +19,14 @@ use operator_api::security::Anonymous;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::ingresses::Ingresses;
+use super::ingresses;
 use super::view::{Update, View};
-use super::{ClusterName, Subject, Verdict};
-use crate::connect::{ConnectError, connect};
-use crate::kubernetes::projection::NoList;
+use super::{ClusterName, Effects, Subject, Verdict};
+use crate::kubernetes::caches::name_of;
 use crate::resources::ResourceContext;
+use crate::runtime::{Feature, Next, Outcome};
 
 /// Time for which changes are collected before an assessment.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -33,10 +34,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// Wait time of blocking queries.
 const WAIT: Duration = Duration::from_secs(120);
-/// Timeout of other requests.
-const CALL_MAX: Duration = Duration::from_secs(20);
-/// Delay before a failed observation starts again.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Age at which verdicts become unknown. An election or a restarted server changes no status.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of subsets of one entry that a pass reads, so that it cannot hold up the others.
@@ -44,166 +41,131 @@ const QUERIES_MAX: usize = 50;
 /// Service that no intention names.
 const UNNAMED: &str = "concord-unnamed-service";
 
-#[derive(Debug, thiserror::Error)]
-enum ObserveError {
-    #[error("the operator does not manage the servers of this cluster")]
-    NoServers,
-    #[error(transparent)]
-    List(#[from] NoList),
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    #[error(transparent)]
-    Consul(#[from] client::Error),
-}
-
-struct Observer<'a> {
-    resources: &'a ResourceContext,
-    name: &'a ClusterName,
-    ingresses: Option<Ingresses>,
+/// Observer of one cluster.
+pub struct Observer {
+    /// `None` after a failure, and while nothing is registered.
+    session: Option<Box<Session>>,
     /// End of the last complete pass.
-    observed_at: Instant,
+    observed_at: Option<Instant>,
 }
 
-/// Runs until the cluster has no registered object.
-pub(super) fn run(resources: Arc<ResourceContext>, name: ClusterName) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut observer = Observer {
-            resources: &resources,
-            name: &name,
-            ingresses: None,
-            observed_at: Instant::now(),
-        };
-        let unneeded = async {
-            while resources.effects.prune(&name) {
-                sleep(REFRESH_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            () = unneeded => {}
-            () = Box::pin(observer.observe()) => {}
-        }
-    })
-}
+impl Feature for Observer {
+    const NAME: &'static str = "effects";
+    const PAUSE: Duration = PAUSE;
 
-impl Observer<'_> {
-    /// Never ends.
-    async fn observe(&mut self) {
-        loop {
-            let Err(error) = Box::pin(self.follow()).await;
-            let cause = if matches!(error, ObserveError::NoServers) {
-                Some(error.to_string())
-            } else {
-                tracing::warn!(
-                    "cannot observe the mesh of {}/{}: {error}",
-                    self.name.0,
-                    self.name.1
-                );
-                (self.observed_at.elapsed() > OUTAGE_MAX)
-                    .then(|| "the operator cannot read the mesh; see its log".to_owned())
-            };
-            if let Some(cause) = cause {
-                let effects = &self.resources.effects;
-                for (uid, subject) in effects.due(self.name, true) {
-                    effects
-                        .publish(&uid, &subject, Verdict::unobserved(&subject.entry, &cause))
-                        .await;
-                }
-            }
-            sleep(RETRY_DELAY).await;
-        }
+    fn start(resources: &Arc<ResourceContext>, wake: &mpsc::Sender<()>) -> Self {
+        resources.shared::<Effects>().needed.notify(wake);
+        Self { session: None, observed_at: None }
     }
 
-    async fn cluster(&self) -> Result<Arc<ConsulCluster>, ObserveError> {
-        let clusters = self.resources.caches.clusters();
-        clusters.ready().await?;
-        clusters
-            .get(&self.name.0, &self.name.1)
-            .filter(|it| it.spec.has_servers())
-            .ok_or(ObserveError::NoServers)
-    }
-
-    /// Follows one server until a request fails.
-    async fn follow(&mut self) -> Result<Infallible, ObserveError> {
-        let cluster = self.cluster().await?;
-        // Only clusters in trusted namespaces are observed.
-        let consul = connect(&self.resources.client, &cluster)
-            .await?
-            .with_response_limit(None)
-            .with_timeout(CALL_MAX);
-        // Each pass empties it, and the requests of a pass have timeouts.
-        let (sender, updates) = mpsc::unbounded_channel();
-        let filter = Member::filter();
-        let instances = consul.follow_changes(
-            &filter,
-            |row| Member::of(&row),
-            |changes| drop(sender.send(Update::Instances(changes))),
-        );
-        let entries = Observation::KINDS.map(|kind| {
-            let sender = sender.clone();
-            let send = move |entries| drop(sender.send(Update::Entries(kind, entries)));
-            Box::pin(follow_entries(&consul, kind, send))
-        });
-        tokio::select! {
-            result = Box::pin(instances) => result.map_err(Into::into),
-            (result, ..) = select_all(entries) => result.map_err(Into::into),
-            result = Box::pin(self.assess_changes(&consul, updates)) => result,
-        }
-    }
-
-    async fn assess_changes(
+    async fn reconcile(
         &mut self,
-        consul: &Client,
-        mut updates: mpsc::UnboundedReceiver<Update>,
-    ) -> Result<Infallible, ObserveError> {
-        let mut view = View::default();
-        let (mut refreshed_at, mut generation) = (Instant::now(), None);
-        loop {
-            sleep(PAUSE).await;
-            while let Ok(update) = updates.try_recv() {
-                if matches!(update, Update::Entries(EntryKind::ServiceIntentions, _)) {
-                    // An intention for all services hides the default policy.
-                    generation = None;
-                }
-                view.apply(update);
-            }
-            if !view.is_complete() {
-                continue;
-            }
-            let cluster = self.cluster().await?;
-            if generation != cluster.metadata.generation
-                || refreshed_at.elapsed() > REFRESH_INTERVAL
-            {
-                (refreshed_at, generation) = (Instant::now(), cluster.metadata.generation);
-                view.mesh.settings = settings(consul, &cluster).await?;
-                if cluster.spec.mesh.enabled {
-                    let services = self.resources.caches.services();
-                    services.ready().await?;
-                    view.mesh.namesakes = namesakes(&services.all());
-                }
-                view.forget_uncertain();
-                // This also repeats the queries that have failed.
-                view.has_changed = true;
-            }
-            if cluster.spec.mesh.enabled {
-                let resources = self.resources;
-                let direct = self
-                    .ingresses
-                    .get_or_insert_with(|| Ingresses::watch(resources))
-                    .direct(resources)
-                    .await?;
-                view.has_changed |= view.mesh.direct_ingresses != direct;
-                view.mesh.direct_ingresses = direct;
-            }
-            self.pass(consul, &mut view).await;
-            self.observed_at = Instant::now();
+        resources: &Arc<ResourceContext>,
+        cluster: &ConsulCluster,
+    ) -> Outcome {
+        let (effects, name) = (resources.shared::<Effects>(), name_of(cluster));
+        if !effects.prune(&name) {
+            (self.session, self.observed_at) = (None, None);
+            return Ok(Next::Change);
         }
+        let observed_at = *self.observed_at.get_or_insert_with(Instant::now);
+        let (cause, outcome) = if cluster.spec.has_servers() {
+            let outcome = Box::pin(self.observe(resources, cluster)).await;
+            if outcome.is_ok() || observed_at.elapsed() <= OUTAGE_MAX {
+                return outcome;
+            }
+            ("the operator cannot read the mesh; see its log", outcome)
+        } else {
+            ("the operator does not manage the servers of this cluster", Ok(Next::After(PAUSE)))
+        };
+        for (uid, subject) in effects.due(&name, true) {
+            effects.publish(&uid, &subject, Verdict::unobserved(&subject.entry, cause)).await;
+        }
+        outcome
+    }
+}
+
+impl Observer {
+    async fn observe(&mut self, resources: &ResourceContext, cluster: &ConsulCluster) -> Outcome {
+        let mut session = match self.session.take() {
+            Some(session) => session,
+            None => Box::new(Session::start(resources.connect(cluster).await?)),
+        };
+        if session.update(resources, cluster).await? {
+            session.assess(resources.shared(), &name_of(cluster)).await;
+            self.observed_at = Some(Instant::now());
+        }
+        self.session = Some(session);
+        Ok(Next::After(PAUSE))
+    }
+}
+
+/// Observation of one server, until a request fails.
+struct Session {
+    consul: Client,
+    streams: AbortOnDropHandle<Result<Infallible, client::Error>>,
+    /// Each pass empties it, and the requests of a pass have timeouts.
+    updates: mpsc::UnboundedReceiver<Update>,
+    view: View,
+    /// Time at which the settings were read, and the generation of the cluster then.
+    refreshed: Option<(Instant, Option<i64>)>,
+}
+
+impl Session {
+    fn start(consul: Client) -> Self {
+        let (sender, updates) = mpsc::unbounded_channel();
+        let streams = AbortOnDropHandle::new(tokio::spawn(follow(consul.clone(), sender)));
+        Self { consul, streams, updates, view: View::default(), refreshed: None }
     }
 
-    async fn pass(&self, consul: &Client, view: &mut View) {
-        let (effects, has_changed) =
-            (&self.resources.effects, std::mem::take(&mut view.has_changed));
+    /// Updates the view, and returns whether it is complete.
+    async fn update(
+        &mut self,
+        resources: &ResourceContext,
+        cluster: &ConsulCluster,
+    ) -> anyhow::Result<bool> {
+        let Self { consul, streams, updates, view, refreshed } = self;
+        if streams.is_finished() {
+            streams.await??;
+        }
+        while let Ok(update) = updates.try_recv() {
+            if matches!(update, Update::Entries(EntryKind::ServiceIntentions, _)) {
+                // An intention for all services hides the default policy.
+                *refreshed = None;
+            }
+            view.apply(update);
+        }
+        if !view.is_complete() {
+            return Ok(false);
+        }
+        let generation = cluster.metadata.generation;
+        if refreshed
+            .is_none_or(|(time, known)| known != generation || time.elapsed() > REFRESH_INTERVAL)
+        {
+            *refreshed = Some((Instant::now(), generation));
+            view.mesh.settings = settings(consul, cluster).await?;
+            if cluster.spec.mesh.enabled {
+                let services = resources.caches.services();
+                services.ready().await?;
+                view.mesh.namesakes = namesakes(&services.all());
+            }
+            view.forget_uncertain();
+            // This also repeats the queries that have failed.
+            view.has_changed = true;
+        }
+        if cluster.spec.mesh.enabled {
+            let direct = ingresses::direct(resources).await?;
+            view.has_changed |= view.mesh.direct_ingresses != direct;
+            view.mesh.direct_ingresses = direct;
+        }
+        Ok(true)
+    }
+
+    async fn assess(&mut self, effects: &Effects, name: &ClusterName) {
+        let Self { consul, view, .. } = self;
+        let has_changed = std::mem::take(&mut view.has_changed);
         let mut used = BTreeSet::new();
-        for (uid, subject) in effects.due(self.name, has_changed) {
+        for (uid, subject) in effects.due(name, has_changed) {
             let verdict = match assess_with_subsets(consul, view, &subject).await {
                 Ok(mut assessment) => {
                     used.extend(std::mem::take(&mut assessment.subsets));
@@ -225,6 +187,28 @@ impl Observer<'_> {
         if has_changed {
             view.keep_subsets(&used);
         }
+    }
+}
+
+/// Sends the changes of the instances and entries until a request fails.
+async fn follow(
+    consul: Client,
+    sender: mpsc::UnboundedSender<Update>,
+) -> Result<Infallible, client::Error> {
+    let filter = Member::filter();
+    let instances = consul.follow_changes(
+        &filter,
+        |row| Member::of(&row),
+        |changes| drop(sender.send(Update::Instances(changes))),
+    );
+    let entries = Observation::KINDS.map(|kind| {
+        let sender = sender.clone();
+        let send = move |entries| drop(sender.send(Update::Entries(kind, entries)));
+        Box::pin(follow_entries(&consul, kind, send))
+    });
+    tokio::select! {
+        result = Box::pin(instances) => result,
+        (result, ..) = select_all(entries) => result,
     }
 }
 
