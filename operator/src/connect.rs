@@ -17,10 +17,11 @@ use crate::access::Trust;
 use crate::kubernetes::diagnosis::is_ready;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::kubernetes::pages::list_projected;
+use crate::runtime::handle::authenticate;
 
 pub use operator_api::cluster_ref::TOKEN_KEY;
 
-/// Timeout for responses of a server.
+/// Timeout for a request that makes no progress. The limit on responses ends an endless one.
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
 
 /// Number of client agents that are considered for a request to servers that run elsewhere.
@@ -43,43 +44,38 @@ pub enum ConnectError {
     Address(#[from] client::AddressError),
 }
 
-/// Client for one reconciliation, which connects when it is first needed.
+/// Client with the operator's token for one reconciliation, which connects when it is first needed.
 pub struct LazyClient<'a> {
-    kube: &'a kube::Client,
-    cluster: &'a ConsulCluster,
+    access: &'a Access,
     response_limit: Option<usize>,
     client: OnceCell<client::Client>,
 }
 
 impl<'a> LazyClient<'a> {
-    /// Creates a client without sending requests.
-    pub fn new(kube: &'a kube::Client, cluster: &'a ConsulCluster, trust: &Trust) -> Self {
-        Self {
-            kube,
-            cluster,
-            response_limit: response_limit(trust, &Names::of(cluster).namespace),
-            client: OnceCell::new(),
-        }
+    /// Creates a client without sending requests. `access` has the management token.
+    pub fn new(access: &'a Access, response_limit: Option<usize>) -> Self {
+        Self { access, response_limit, client: OnceCell::new() }
     }
 
     /// Returns the client.
     ///
     /// # Errors
-    /// See [`connect`]. The next call tries again.
+    /// Fails when no server is ready.
     pub async fn get(&self) -> Result<&client::Client, ConnectError> {
         let connected = async || {
-            Ok(connect(self.kube, self.cluster).await?.with_response_limit(self.response_limit))
+            let client = self.access.ready_server()?.with_response_limit(self.response_limit);
+            Ok(Box::pin(authenticate(client, &self.access.token)).await?)
         };
         self.client.get_or_try_init(connected).await
     }
 }
 
-/// Returns a client for a ready server of the cluster. It uses the management token, if there is
-/// one.
+/// Returns a client for a ready server of the cluster. It uses the management token in the Secret,
+/// for checking that token. All other work gets its client from the handle of the cluster.
 ///
 /// # Errors
 /// Fails when no server is ready, or when the API server refuses access.
-pub async fn connect(
+pub async fn connect_as_management(
     kube: &kube::Client,
     cluster: &ConsulCluster,
 ) -> Result<client::Client, ConnectError> {
@@ -95,22 +91,26 @@ pub async fn connect(
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     cluster: String,
-    token: Token,
+    /// Token of the clients.
+    pub token: Token,
     /// TLS settings by address; `None` for a server without HTTPS.
     servers: BTreeMap<String, Option<Arc<TlsSettings>>>,
     /// Address of a ready server.
     ready: Option<String>,
     /// Address and Kubernetes node of each pod, the ready ones first.
-    pub(crate) nodes: Vec<(String, String)>,
+    pub nodes: Vec<(String, String)>,
     /// Pods that have an address.
-    pub(crate) pods: Vec<AgentPod>,
+    pub pods: Vec<AgentPod>,
 }
 
 /// Pod of an agent.
 #[derive(Clone, Debug)]
-pub(crate) struct AgentPod {
+pub struct AgentPod {
+    /// Name of the pod.
     pub name: String,
+    /// IP address.
     pub address: String,
+    /// The pod is ready.
     pub is_ready: bool,
 }
 
@@ -226,6 +226,12 @@ impl Access {
 }
 
 fn has_https(pod: &Pod) -> bool {
+    // Whatever `spec.tls.http` says, a server with certificates serves HTTPS for the node proxies.
+    let component =
+        pod.metadata.labels.as_ref().and_then(|it| it.get("app.kubernetes.io/component"));
+    if component.is_some_and(|it| it == "server") && certificate_secret(pod).is_some() {
+        return true;
+    }
     // A webhook can insert a sidecar before the agent.
     let mut containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let agent = containers.find(|container| container.name == AGENT_CONTAINER);
@@ -263,7 +269,8 @@ pub fn client_of(address: &str, access: &Access) -> Result<client::Client, Conne
     };
     Ok(client
         .with_response_limit(Some(RESPONSE_BYTES_MAX))
-        .with_timeout(RESPONSE_MAX)
+        .with_stall_timeout(RESPONSE_MAX)
+        .with_fence(crate::kubernetes::lease::fence())
         .with_token(&access.token)?)
 }
 
@@ -292,4 +299,25 @@ pub async fn secret_text(
     let secret = Api::<Secret>::namespaced(kube.clone(), namespace).find(name).await?;
     let bytes = secret.and_then(|secret| secret.data?.remove(key)).unwrap_or_default();
     Ok(String::from_utf8_lossy(&bytes.0).trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_server_with_certificates_has_https_without_declaring_its_port() {
+        let tls = json!([{"name": "tls", "secret": {"secretName": "certificates"}}]);
+        for (component, volumes, expected) in
+            [("server", &tls, true), ("server", &json!([]), false), ("client", &tls, false)]
+        {
+            let pod = json!({
+                "metadata": {"labels": {"app.kubernetes.io/component": component}},
+                "spec": {"containers": [{"name": AGENT_CONTAINER}], "volumes": volumes},
+            });
+            assert_eq!(has_https(&serde_json::from_value(pod).unwrap()), expected);
+        }
+    }
 }

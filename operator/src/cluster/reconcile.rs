@@ -29,7 +29,7 @@ use crate::cluster::status::{Outcome, failed, is_true, status};
 use crate::cluster::tokens;
 use crate::cluster::validate::validate;
 use crate::cluster::{external, handover, priority, probes, seeding, volumes};
-use crate::connect::{Access, LazyClient, management_token};
+use crate::connect::{Access, LazyClient, management_token, response_limit};
 use crate::kubernetes::events::Reason;
 use crate::resources::context::REQUEUE_FAILED;
 use crate::secrets::shared::take_over;
@@ -73,11 +73,12 @@ pub async fn reconcile(
     };
     let stored =
         Box::pin(ensure_secrets(context, cluster, request.as_ref(), &mut outcome, now)).await?;
+    context.note_management_token(cluster, &stored.secret_values.management);
     let access = &Access::of(&context.client, cluster, &stored.secret_values.management).await?;
     let mut observed = Box::pin(fetch(&context.client, &context.ids, &names, access)).await?;
     let plan_state = plan_state.revised(&observed);
     report_cut_off(&observed, access);
-    let consul = LazyClient::new(&context.client, cluster, &context.trust);
+    let consul = LazyClient::new(access, response_limit(&context.trust, &names.namespace));
     Box::pin(measure(context, cluster, access, &observed, &mut outcome, now)).await?;
     let mut decided = Plan { plan_state: plan_state.clone(), ..Plan::default() };
     if outcome.problems.is_empty() {

@@ -146,7 +146,13 @@ pub async fn rejection(
         _ => false,
     };
     // A new leader needs a moment to create the token.
-    context.has_lasted("rejected token", cluster, is_rejected, FAILURE_GRACE).then(|| {
+    let has_lasted = context.has_lasted("rejected token", cluster, is_rejected, FAILURE_GRACE);
+    if let (true, Ok(client)) = (has_lasted, access.ready_server())
+        && let Err(error) = acl::revoke_operator(&client, &access.token).await
+    {
+        tracing::warn!("cannot revoke the operator's token, will retry: {error}");
+    }
+    has_lasted.then(|| {
         let secret = match &cluster.spec.acl.management_token {
             Some(own) => own.name.clone(),
             None => Names::of(cluster).management_token(),
@@ -196,8 +202,13 @@ impl Upkeep<'_> {
         let store = Store::new(&context.client, &names).with_owner_of(cluster);
         let current =
             TokenPair { management: values.management.clone(), agent: values.agent.clone() };
+        // The primary datacenter replicates it. A Consul that is in use gets no further such token.
+        let owns_tokens = !spec.federation.follows() && spec.migration.is_none();
+        if owns_tokens && let Err(error) = acl::ensure_operator(client, &current.management).await {
+            tracing::warn!("cannot create the operator's token, will retry: {error}");
+        }
         let mut rotation = store.rotation().await?;
-        let step = if is_applied && !spec.federation.follows() && spec.migration.is_none() {
+        let step = if is_applied && owns_tokens {
             rotation.next(&current, &stored.own_tokens, request, Timestamp::now().as_second())
         } else {
             Step::Wait

@@ -9,6 +9,7 @@ use operator_api::Anonymous;
 use serde::de::DeserializeOwned;
 
 use super::rotation::{Rotation, TokenPair};
+use crate::runtime::handle::{derived_token, operator_token};
 
 /// Beginning of the accessor IDs of the tokens for a [`Purpose`].
 const ACCESSOR_PREFIX: &str = "c0c0a6e7-0000-4000-8000-";
@@ -66,9 +67,7 @@ impl Purpose {
         if self == Self::Agent {
             return agent.clone();
         }
-        let digest = model::digest::sha256(format!("{} {}", self.policy().0, agent.secret()));
-        let bytes = std::array::from_fn(|at| digest.as_ref()[at]);
-        Token::new(uuid::Builder::from_random_bytes(bytes).into_uuid().to_string())
+        derived_token(self.policy().0, agent)
     }
 
     fn policy(self) -> (&'static str, &'static str) {
@@ -166,6 +165,43 @@ pub async fn ensure(client: &Client, agent: &Token, anonymous: Anonymous) -> Res
     anonymous_token(client, anonymous).await?;
     for purpose in Purpose::ALL {
         token(client, purpose, &purpose.secret(agent)).await?;
+    }
+    Ok(())
+}
+
+/// Ensures the token with which the operator makes its changes. It lasts as long as the management
+/// token from which it is derived, so it is created again after a deletion.
+///
+/// # Errors
+/// Returns the servers' error.
+pub async fn ensure_operator(client: &Client, management: &Token) -> Result<(), AclError> {
+    let secret = operator_token(management);
+    let accessor_id = accessor_of(&secret);
+    let path = match find(client, &secret).await? {
+        Some(known) if known.require_management().is_ok() => return Ok(()),
+        Some(_) => vec!["token", &accessor_id],
+        None => vec!["token"],
+    };
+    let token = AclToken {
+        accessor_id: accessor_id.clone(),
+        secret_id: secret,
+        description: "Concord operator".to_owned(),
+        policies: vec![AclLink { id: model::MANAGEMENT_POLICY_ID.to_owned(), name: String::new() }],
+        ..AclToken::default()
+    };
+    client.acl_put(&path, &token, "").await?;
+    Ok(())
+}
+
+/// Deletes the operator's token for a management token that is no longer valid, because anybody
+/// who knows that token can compute it.
+///
+/// # Errors
+/// Returns the servers' error.
+pub async fn revoke_operator(client: &Client, management: &Token) -> Result<(), AclError> {
+    let secret = operator_token(management);
+    if let Some(known) = find(client, &secret).await? {
+        client.clone().with_token(&secret)?.acl_delete(&["token", &known.accessor], "").await?;
     }
     Ok(())
 }
@@ -293,7 +329,7 @@ pub async fn issue(client: &Client, next: &TokenPair, rotation: &Rotation) -> Re
             let link = AclLink { id: model::MANAGEMENT_POLICY_ID.to_owned(), name: String::new() };
             let token = AclToken {
                 secret_id: next.management.clone(),
-                description: "Management token of the operator".to_owned(),
+                description: "Management token of this cluster".to_owned(),
                 policies: vec![link],
                 ..AclToken::default()
             };
@@ -334,6 +370,7 @@ pub async fn revoke_others(
     // A current token that was not found must not be taken for an earlier one.
     let is_complete = in_use.len() >= policies.len();
     in_use.extend_from_slice(&rotation.retiring);
+    in_use.push(accessor_of(&operator_token(&current.management)));
     for policy in &policies {
         let mut listed = Vec::new();
         let add = |token: AclToken| listed.push(KnownToken::of(&token).accessor);

@@ -7,7 +7,7 @@ use operator_api::security::SecretKey;
 
 use super::gossip::Keys;
 use super::{InUse, SecretError, Store, StoredSecrets, acl};
-use crate::connect::connect;
+use crate::connect::connect_as_management;
 
 impl Store<'_> {
     /// Reads the user's key and tokens. If one is wrong, the agents keep the previous one.
@@ -60,7 +60,7 @@ impl Store<'_> {
         if old == Some(&*new) {
             return Ok(new);
         }
-        let verdict = match connect(&self.client, cluster).await {
+        let verdict = match connect_as_management(&self.client, cluster).await {
             Ok(client) => acl::suits_nodes(&client, &Token::new(&new)).await.ok(),
             Err(_) => None,
         };

@@ -36,7 +36,7 @@ pub use self::recovery::InUse;
 use self::rotation::{Rotation, TokenPair};
 use crate::cluster::plan::{time_seconds, time_text};
 use crate::cluster::request::{Act, Request};
-use crate::connect::{TOKEN_KEY, connect};
+use crate::connect::{TOKEN_KEY, connect_as_management};
 use crate::kubernetes::adoption::NEVER_PRUNED;
 use crate::kubernetes::lookup::Lookup as _;
 
@@ -400,7 +400,7 @@ impl<'a> Store<'a> {
         old: Token,
         new: &SecretValues,
     ) -> Result<Token, SecretError> {
-        let Ok(client) = connect(&self.client, cluster).await else { return Ok(old) };
+        let Ok(client) = connect_as_management(&self.client, cluster).await else { return Ok(old) };
         // The servers may not know the management token yet.
         let is_separate = new.agent != new.management;
         let rotation = self.rotation().await?;
@@ -426,7 +426,9 @@ impl<'a> Store<'a> {
         current: &Token,
         new: &Token,
     ) -> Result<bool, SecretError> {
-        let Ok(client) = connect(&self.client, cluster).await else { return Ok(false) };
+        let Ok(client) = connect_as_management(&self.client, cluster).await else {
+            return Ok(false);
+        };
         let Ok(client) = client.with_token(current) else { return Ok(false) };
         if acl::is_management(&client).await != Some(false) {
             return Ok(false);
@@ -442,7 +444,7 @@ impl<'a> Store<'a> {
     }
 
     async fn suits_nodes(&self, cluster: &ConsulCluster, token: &Token) -> bool {
-        let Ok(client) = connect(&self.client, cluster).await else { return false };
+        let Ok(client) = connect_as_management(&self.client, cluster).await else { return false };
         acl::suits_nodes(&client, token).await.unwrap_or(false)
     }
 
@@ -508,7 +510,9 @@ impl<'a> Store<'a> {
             return Ok(found);
         };
         let in_use_token = Token::new(&in_use);
-        let Ok(client) = connect(&self.client, cluster).await else { return Ok(in_use_token) };
+        let Ok(client) = connect_as_management(&self.client, cluster).await else {
+            return Ok(in_use_token);
+        };
         match acl::is_management(&client).await {
             Some(true) => return self.note_replaced(&in_use_token).await.map(|()| found),
             Some(false) if self.replaces_rejected(cluster, &in_use_token, &found).await? => {
