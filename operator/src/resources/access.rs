@@ -1,18 +1,20 @@
 //! Connections to the Consul clusters that resources refer to.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::Client;
-use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;
 use model::Token;
-use operator_api::{ClusterRef, ConsulCluster};
+use operator_api::{ClusterRef, ConsulCluster, SecretKey};
 use thiserror::Error;
 
 use super::ResourceContext;
 use crate::access::NotPermitted;
-use crate::connect::{Access, ConnectError};
+use crate::connect::{ConnectError, response_limit, secret_text};
 use crate::kubernetes::lookup::Lookup as _;
+use crate::runtime::handle::authenticate;
+use crate::runtime::recent::Recent;
 
 /// Timeout of a request.
 const CALL_MAX: Duration = Duration::from_secs(10);
@@ -63,32 +65,54 @@ pub async fn connect(
     resources: &ResourceContext,
     namespace: &str,
 ) -> Result<Client, AccessError> {
+    Box::pin(connect_with_age(cluster, resources, namespace, Duration::ZERO)).await
+}
+
+/// Like [`connect`], with what was read from Kubernetes up to `age_max` ago.
+///
+/// # Errors
+/// See [`connect`].
+pub async fn connect_with_age(
+    cluster: &ClusterRef,
+    resources: &ResourceContext,
+    namespace: &str,
+    age_max: Duration,
+) -> Result<Client, AccessError> {
     resources.trust.check_reference(namespace, cluster)?;
-    let kube = &resources.client;
-    let mut token_source = cluster.token_source();
-    let consul = match &cluster.name {
+    let (consul, management) = match &cluster.name {
         Some(name) => {
-            let found = find(kube, namespace, name).await?;
-            // Such a Secret is left over from other servers.
-            token_source.take_if(|(_, is_default)| *is_default && !found.spec.has_servers());
-            ready_server(kube, &found, name).await?
+            let found = find(resources, namespace, name, age_max).await?;
+            let found = found.ok_or_else(|| AccessError::NoCluster(name.clone()))?;
+            if found.seeding().is_some() {
+                return Err(AccessError::Seeding(name.clone()));
+            }
+            let handle = resources.handle(&found, age_max).await.map_err(|error| match error {
+                ConnectError::NoServer(_) | ConnectError::UnknownServer(_) => {
+                    AccessError::NoServer(name.clone())
+                }
+                ConnectError::Kube(error) => error.into(),
+                ConnectError::Address(error) => error.into(),
+            })?;
+            (handle.client, handle.management)
         }
-        None => Client::new(cluster.address.as_deref().unwrap_or_default())?,
+        None => {
+            let consul = Client::new(cluster.address.as_deref().unwrap_or_default())?
+                .with_stall_timeout(CALL_MAX)
+                .with_fence(crate::kubernetes::lease::fence())
+                .with_response_limit(response_limit(&resources.trust, namespace));
+            (consul, Token::default())
+        }
     };
-    let mut consul = consul
-        .with_timeout(CALL_MAX)
-        .with_response_limit(crate::connect::response_limit(&resources.trust, namespace));
-    if let Some((source, is_optional)) = token_source {
-        let secrets: Api<Secret> = Api::namespaced(kube.clone(), namespace);
-        let secret = secrets.find(&source.name).await?;
-        let found = secret.and_then(|secret| secret.data?.remove(&source.key));
-        match found.and_then(|bytes| String::from_utf8(bytes.0).ok()) {
-            Some(token) => consul = consul.with_token(&Token::new(token.trim()))?,
-            None if is_optional => {}
-            None => return Err(AccessError::NoToken(source.name, source.key)),
-        }
+    let Some(SecretKey { name, key }) = &cluster.token else {
+        return Ok(authenticate(consul, &management).await?);
+    };
+    let read = async { secret_text(&resources.client, namespace, name, key).await.map(Token::new) };
+    let tokens = resources.shared::<Recent<Token>>();
+    let token = tokens.get(format!("{namespace}/{name}/{key}"), age_max, read).await?;
+    if token.secret().is_empty() {
+        return Err(AccessError::NoToken(name.clone(), key.clone()));
     }
-    Ok(consul)
+    Ok(consul.with_token(&token)?)
 }
 
 /// Connects to a cluster in order to manage its servers.
@@ -101,38 +125,28 @@ pub async fn connect_to_manage(
     namespace: &str,
 ) -> Result<Client, AccessError> {
     if let Some(name) = &cluster.name
-        && !find(&resources.client, namespace, name).await?.spec.has_servers()
+        && let Some(found) = find(resources, namespace, name, Duration::ZERO).await?
+        && !found.spec.has_servers()
     {
         return Err(AccessError::ExternalServers(name.clone()));
     }
     connect(cluster, resources, namespace).await
 }
 
-async fn find(
-    kube: &kube::Client,
+/// Returns a cluster: from the API server if `age_max` is zero, and otherwise from the cache.
+///
+/// # Errors
+/// Returns the API server's error.
+pub async fn find(
+    resources: &ResourceContext,
     namespace: &str,
     name: &str,
-) -> Result<ConsulCluster, AccessError> {
-    let clusters: Api<ConsulCluster> = Api::namespaced(kube.clone(), namespace);
-    clusters.find(name).await?.ok_or_else(|| AccessError::NoCluster(name.to_owned()))
-}
-
-/// Returns a client for a ready server, without a token.
-async fn ready_server(
-    kube: &kube::Client,
-    cluster: &ConsulCluster,
-    name: &str,
-) -> Result<Client, AccessError> {
-    if cluster.seeding().is_some() {
-        return Err(AccessError::Seeding(name.to_owned()));
+    age_max: Duration,
+) -> kube::Result<Option<Arc<ConsulCluster>>> {
+    let cache = resources.caches.clusters();
+    if !age_max.is_zero() && cache.ready().await.is_ok() {
+        return Ok(cache.get(namespace, name));
     }
-    Access::of(kube, cluster, &Token::default()).await?.ready_server().map_err(
-        |error| match error {
-            ConnectError::NoServer(_) | ConnectError::UnknownServer(_) => {
-                AccessError::NoServer(name.to_owned())
-            }
-            ConnectError::Kube(error) => error.into(),
-            ConnectError::Address(error) => error.into(),
-        },
-    )
+    let clusters: Api<ConsulCluster> = Api::namespaced(resources.client.clone(), namespace);
+    Ok(clusters.find(name).await?.map(Arc::new))
 }

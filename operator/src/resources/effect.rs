@@ -6,7 +6,6 @@ use futures::future::BoxFuture;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::reflector::{ObjectRef, Store};
 use mesh_effects::Reader;
 use model::{ConfigEntry, Intention};
 use operator_api::Condition;
@@ -15,10 +14,12 @@ use operator_api::names::MANAGER;
 use serde::Deserialize as _;
 use serde_json::json;
 
+use super::conditions::condition_with_state;
 use super::context::ResourceContext;
 use super::desired::DesiredObject;
 use super::ownership::{home, team};
 use crate::effects::{ConditionHolder, Effects, Subject, Verdict};
+use crate::kubernetes::caches::{SharedCache, name_of};
 use crate::objects::{Body, LiveObject, ObjectLocation};
 
 /// Reason while Consul may have something else than the spec.
@@ -26,8 +27,7 @@ const NOT_SYNCED: &str = "NotSynced";
 
 /// Has the effect of a synchronized object observed, and updates the condition.
 pub(super) fn observe<K: DesiredObject>(
-    resources: &Arc<ResourceContext>,
-    all: &Store<K>,
+    resources: &ResourceContext,
     object: &K,
     (location, live): (&ObjectLocation, &LiveObject),
     conditions: &mut Vec<Condition>,
@@ -38,25 +38,23 @@ pub(super) fn observe<K: DesiredObject>(
     let (uid, cluster) = (object.uid().unwrap_or_default(), object.cluster());
     let generation = object.meta().generation.unwrap_or_default();
     let home = home(object);
-    // The observer uses the management token, and keeps a summary of the whole catalog.
+    // The observer has all permissions, and keeps a summary of the whole catalog.
     let name = cluster.name.filter(|_| cluster.token.is_none() && resources.trust.includes(&home));
     let verdict = match (entry_of(location, live), name) {
         (Some(entry), Some(name)) => {
             let holder = Box::new(Holder {
                 api: resources.api_in_namespace_of(object),
-                all: all.clone(),
-                name: ObjectRef::from_obj(object),
+                all: resources.caches.of(),
+                name: name_of(object),
                 uid: uid.clone(),
             });
             let reader = team(object).map_or(Reader::Administrator, Reader::Team);
-            Effects::register(
-                resources,
-                uid,
-                Subject { cluster: (home, name), entry, reader, generation, holder },
-            )
+            resources
+                .shared::<Effects>()
+                .register(uid, Subject { cluster: (home, name), entry, reader, generation, holder })
         }
         (entry, _) => {
-            resources.effects.forget(&uid);
+            resources.shared::<Effects>().forget(&uid);
             let cause = "the operator only observes a ConsulCluster in a trusted namespace, for resources without spec.cluster.token";
             let unreadable =
                 || Verdict::unknown("NotObserved", "the operator does not know this kind of entry");
@@ -84,7 +82,7 @@ pub(super) fn carry_over<K: DesiredObject>(
 ) {
     new.extend(old.iter().find(|it| it.type_ == EFFECTIVE).cloned());
     if K::HAS_EFFECT && !is_synced {
-        resources.effects.forget(&object.uid().unwrap_or_default());
+        resources.shared::<Effects>().forget(&object.uid().unwrap_or_default());
         let verdict = Verdict::unknown(NOT_SYNCED, "Consul may not have it as declared");
         set(new, object.meta().generation.unwrap_or_default(), verdict);
     }
@@ -106,32 +104,23 @@ fn set(
     generation: i64,
     Verdict { state, reason, message }: Verdict,
 ) {
-    let status = state.map_or("Unknown", |state| if state { "True" } else { "False" });
-    let old = conditions
-        .extract_if(.., |it| it.type_ == EFFECTIVE)
-        .last()
-        .filter(|it| it.status == status);
-    conditions.push(Condition {
-        type_: EFFECTIVE.to_owned(),
-        status: status.to_owned(),
-        reason: reason.to_owned(),
-        message,
-        observed_generation: generation,
-        last_transition_time: old
-            .map_or_else(|| Timestamp::now().to_string(), |it| it.last_transition_time),
-    });
+    let old = Vec::from_iter(conditions.extract_if(.., |it| it.type_ == EFFECTIVE));
+    let (verdict, now) = ((state, reason, message), Timestamp::now().to_string());
+    conditions.push(condition_with_state(EFFECTIVE, verdict, &old, generation, &now));
 }
 
 struct Holder<K: DesiredObject> {
     api: Api<K>,
-    all: Store<K>,
-    name: ObjectRef<K>,
+    all: &'static SharedCache<K>,
+    name: (String, String),
     uid: String,
 }
 
 impl<K: DesiredObject> Holder<K> {
     fn cached(&self) -> Option<Arc<K>> {
-        self.all.get(&self.name).filter(|it| it.meta().uid.as_ref() == Some(&self.uid))
+        self.all
+            .get(&self.name.0, &self.name.1)
+            .filter(|it| it.meta().uid.as_ref() == Some(&self.uid))
     }
 }
 
@@ -157,9 +146,12 @@ impl<K: DesiredObject> ConditionHolder for Holder<K> {
                 PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
             // The next reconciliation also writes the verdict, and a conflicting change starts one.
             if let Err(error) =
-                self.api.patch_status(&self.name.name, &params, &Patch::Merge(patch)).await
+                self.api.patch_status(&self.name.1, &params, &Patch::Merge(patch)).await
             {
-                tracing::debug!("cannot write the condition {EFFECTIVE} of {}: {error}", self.name);
+                tracing::debug!(
+                    "cannot write the condition {EFFECTIVE} of {}: {error}",
+                    self.name.1
+                );
             }
         })
     }

@@ -20,6 +20,7 @@ pub mod kv;
 pub mod once;
 mod overlap;
 mod ownership;
+mod recording;
 mod removal;
 mod revocation;
 pub mod secrets;

@@ -15,22 +15,40 @@ use super::desired::DesiredObject;
 use super::ownership::{self, cluster_key, is_authorized, is_owner, rank, team, transfer};
 use super::secrets::Input;
 use super::teams::ClusterContext;
+use crate::kubernetes::pages::list_projected;
 use crate::objects::intentions::local_source;
 use crate::objects::{Body, DesiredState, LiveObject, ObjectLocation};
 
-/// Returns the authorized resources of a kind with the same cluster as `object` that match. Those
-/// of a withdrawn team count while they own their objects, so that its denials stay.
+/// Returns the authorized resources of a kind that match, with the same cluster as `object` and a
+/// destination. Those of a withdrawn team count while they own their objects, so that its denials
+/// stay.
 async fn list<O: DesiredObject>(
     resources: &ClusterContext,
-    object: &impl DesiredObject,
+    (object, destination): (&impl DesiredObject, &str),
     matches: impl Fn(&O) -> bool,
 ) -> kube::Result<Vec<O>> {
-    // One list at a time bounds the memory when many resources are pruned together.
-    let _permit = resources.object_locks.lock("", "list").await;
+    let concerns = |other: &O| {
+        cluster_key(other) == cluster_key(object)
+            && ownership::location(resources, other)
+                .is_ok_and(|it| it.destination().is_some_and(|it| same_name(it, destination)))
+    };
+    let (cache, mut candidates) = (resources.caches.of::<O>(), Vec::new());
+    if !resources.age_max.is_zero() && cache.ready().await.is_ok() {
+        for other in cache.all() {
+            if concerns(&other) {
+                candidates.extend(resources.current(&*other).await?);
+            }
+        }
+    } else {
+        // The cache can lack a resource that was applied together with the changed one. One list at
+        // a time bounds the memory when many resources are pruned together.
+        let _permit = resources.object_locks.lock("", "list").await;
+        let (api, all) = (resources.watched::<O>(), ListParams::default());
+        candidates = list_projected(&api, &all, |it| concerns(&it).then_some(it)).await?;
+    }
     let mut found = Vec::new();
-    for other in resources.watched::<O>().list(&ListParams::default()).await?.items {
-        if cluster_key(&other) == cluster_key(object)
-            && matches(&other)
+    for other in candidates {
+        if matches(&other)
             && (is_owner(&other) && resources.is_withdrawn(&other)
                 || is_authorized(resources, &other).await?)
         {
@@ -76,8 +94,7 @@ pub(super) async fn declaring_entry(
 ) -> kube::Result<Option<ConsulConfigEntry>> {
     let ObjectLocation::Intention { source, destination } = location else { return Ok(None) };
     let has_source = |desired: DesiredState| {
-        desired.location.destination().is_some_and(|it| same_name(it, destination))
-            && document(&desired.body).iter().flat_map(sources).any(|it| is_source(&it, source))
+        document(&desired.body).iter().flat_map(sources).any(|it| is_source(&it, source))
     };
     let declares = |entry: &ConsulConfigEntry| {
         deleted_since(entry).is_none()
@@ -85,7 +102,7 @@ pub(super) async fn declaring_entry(
             && (team(entry).is_none() || entry.namespace() == object.namespace())
             && ownership::desired(resources, entry, &Input::Nothing).is_ok_and(has_source)
     };
-    Ok(list(resources, object, declares).await?.pop())
+    Ok(list(resources, (object, destination), declares).await?.pop())
 }
 
 /// Returns the sources of a stored entry that a `ConsulIntention` declares, each with that resource.
@@ -100,11 +117,9 @@ async fn declared_sources(
     else {
         return Ok(Vec::new());
     };
-    let declares = |it: &ConsulIntention| {
-        ends(resources, it).is_some_and(|(_, own)| same_name(&own, destination))
-            && (is_owner(it) || team(it).is_none() && deleted_since(it).is_none())
-    };
-    let mut intentions = list(resources, object, declares).await?;
+    let declares =
+        |it: &ConsulIntention| is_owner(it) || team(it).is_none() && deleted_since(it).is_none();
+    let mut intentions = list(resources, (object, destination), declares).await?;
     intentions.sort_by_cached_key(precedence);
     let with_resource = |source: Json| {
         let intention = intentions.iter().find(|it| declares_source(resources, it, &source))?;

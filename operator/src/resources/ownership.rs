@@ -7,15 +7,15 @@
 use std::sync::Arc;
 
 use kube::ResourceExt as _;
-use kube::runtime::reflector::Store;
 use operator_api::{DeclaredStatus, Deletion};
 
-use super::access::{AccessError, connect};
+use super::access::{AccessError, connect_with_age};
 use super::context::{ResourceContext, deleted_since};
 use super::desired::{DesiredObject, SpecError};
 use super::error::SyncError;
 use super::secrets::{Input, Prerequisite};
 use super::teams::ClusterContext;
+use crate::kubernetes::caches::SharedCache;
 use crate::objects::{self, DesiredState, LiveObject, ObjectLocation};
 
 /// Finalizer that keeps a resource until its object is deleted in Consul.
@@ -71,7 +71,8 @@ pub(super) fn declared_location<K: DesiredObject>(object: &K) -> Result<ObjectLo
     object.desired(&empty_input(object)).map(|desired| desired.location)
 }
 
-fn empty_input<K: DesiredObject>(object: &K) -> Input {
+/// Returns an input without content, with which a resource yields the location of its object.
+pub(super) fn empty_input<K: DesiredObject>(object: &K) -> Input {
     match object.need() {
         Prerequisite::Nothing => Input::Nothing,
         Prerequisite::Value(_) => Input::Value(Vec::new()),
@@ -132,7 +133,7 @@ pub(super) async fn is_authorized<K: DesiredObject>(
 
 /// Connects to the cluster of a resource.
 pub(super) async fn connect_for<K: DesiredObject>(
-    resources: &ResourceContext,
+    resources: &ClusterContext,
     object: &K,
 ) -> Result<client::Client, AccessError> {
     let cluster = object.cluster();
@@ -143,7 +144,7 @@ pub(super) async fn connect_for<K: DesiredObject>(
             "spec.cluster.namespace cannot be set with address or token".to_owned(),
         ));
     }
-    connect(&cluster, resources, &home(object)).await
+    Box::pin(connect_with_age(&cluster, resources, &home(object), resources.age_max)).await
 }
 
 /// Returns the precedence of a resource, lowest first. Of two owners, the older one keeps the
@@ -162,7 +163,6 @@ pub(super) fn has_finalizer<K: DesiredObject>(object: &K) -> bool {
 /// lack their latest status.
 pub(super) async fn rivals<K: DesiredObject>(
     resources: &ClusterContext,
-    all: &Store<K>,
     object: &K,
 ) -> kube::Result<Vec<K>> {
     let Some(key) = object_key(resources, object) else { return Ok(Vec::new()) };
@@ -173,12 +173,12 @@ pub(super) async fn rivals<K: DesiredObject>(
             && cluster_key(other) == cluster
             && object_key(resources, other).as_ref() == Some(&key)
     };
-    let mut cached: Vec<Arc<K>> = all.state();
+    let mut cached: Vec<Arc<K>> = resources.caches.of().all();
     cached.retain(|other| is_rival(other));
     let mut found = Vec::new();
     for other in cached {
         if is_authorized(resources, &*other).await? {
-            found.extend(resources.fresh(&*other).await?.filter(is_rival));
+            found.extend(resources.current(&*other).await?.filter(is_rival));
         }
     }
     found.sort_by_cached_key(rank);
@@ -218,14 +218,14 @@ pub(super) async fn transfer<K: DesiredObject>(
 /// another resource has adopted it.
 pub(super) async fn read<K: DesiredObject>(
     consul: &client::Client,
-    all: &Store<K>,
+    all: &SharedCache<K>,
     object: &K,
     location: &ObjectLocation,
 ) -> Result<Option<LiveObject>, client::Error> {
     let found = objects::read(consul, location).await?;
     let has_adopted =
         |other: &K| is_owner(other) && id(other) == id(object) && other.uid() != object.uid();
-    if found.is_some() || !is_owner(object) || all.state().iter().any(|it| has_adopted(it)) {
+    if found.is_some() || !is_owner(object) || all.all().iter().any(|it| has_adopted(it)) {
         return Ok(found);
     }
     objects::read_renamed(consul, location, id(object)).await

@@ -3,7 +3,6 @@
 use client::Client;
 use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
-use kube::runtime::reflector::Store;
 use model::ErrorReason;
 
 use super::context::deleted_since;
@@ -21,11 +20,10 @@ const DEPENDED_ON: u16 = 500;
 /// Passes the object of a deleted resource on, or deletes it in Consul.
 pub(super) async fn release<K: DesiredObject>(
     resources: &ClusterContext,
-    all: &Store<K>,
     object: &K,
 ) -> Result<(), SyncError> {
     team(object).map_or(Ok(()), |team| resources.check_known(&team))?;
-    for successor in rivals(resources, all, object).await? {
+    for successor in rivals(resources, object).await? {
         if deleted_since(&successor).is_none()
             && prepare_transfer(resources, object, &successor).await?
         {
@@ -39,7 +37,7 @@ pub(super) async fn release<K: DesiredObject>(
     let location = location(resources, object)?;
     let consul = connect_for(resources, object).await?;
     recording::prepare_change(resources, object, &location).await;
-    match ownership::read(&consul, all, object, &location).await? {
+    match ownership::read(&consul, resources.caches.of(), object, &location).await? {
         Some(live) if may_change(object, &live) => {
             remove(resources, &consul, object, &location, &live).await
         }

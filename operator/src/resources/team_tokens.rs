@@ -5,6 +5,8 @@
 //! signature of the secret ID and the namespace, with the management token as the key.
 
 use kubernetes_catalog::teams::{access, key_prefix, service_prefix};
+use model::Token;
+use operator_api::names::Names;
 use ring::hmac;
 
 use super::desired::DesiredObject;
@@ -13,6 +15,7 @@ use super::secrets::{Input, Prerequisite};
 use super::teams::ClusterContext;
 use crate::connect::management_token;
 use crate::objects::{Body, LiveObject};
+use crate::runtime::recent::Recent;
 
 /// Issuer of the tokens of one team.
 pub struct TokenIssuer {
@@ -33,7 +36,9 @@ impl TokenIssuer {
         else {
             return Ok(None);
         };
-        let key = management_token(&resources.client, cluster).await?;
+        let (name, read) =
+            (Names::of(cluster).mark(), management_token(&resources.client, cluster));
+        let key = resources.shared::<Recent<Token>>().get(name, resources.age_max, read).await?;
         let scope = resources.scope(&namespace);
         let mark = access::owner_mark(scope.datacenter, scope.uid());
         Ok(Some(Self {

@@ -3,24 +3,25 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
-use kube::api::Api;
 use kube::runtime::events::EventType;
+use kubernetes_catalog::identity::Owners;
 use kubernetes_catalog::teams::{Roster, owns};
 use model::Intention;
 use operator_api::{ConsulCluster, DeclaredStatus};
 
 use super::ResourceContext;
-use super::access::AccessError;
+use super::access::{self, AccessError};
 use super::desired::DesiredObject;
 use super::error::SyncError;
 use super::ownership::{home, team};
 use super::recording;
 use crate::access::mesh::delegates;
-use crate::kubernetes::lookup::Lookup as _;
 use crate::mesh::services::read_owners;
 use crate::objects::qualify::TeamScope;
 use crate::objects::{self, Access, Body, DesiredState, ObjectLocation, teams};
+use crate::runtime::recent::{AGE_MAX, Recent};
 use crate::teams::{ClusterTeams, TeamsError};
 
 /// Context of one reconciliation. It reads the teams once, so that it checks and writes the same
@@ -30,6 +31,9 @@ pub(super) struct ClusterContext {
     /// Cluster of the resource, if it is in a trusted namespace.
     pub cluster: Option<Arc<ConsulCluster>>,
     teams: ClusterTeams,
+    /// Greatest age of what is read from Kubernetes. Only a resource that has changed gets current
+    /// data, so that the regular comparison with Consul costs the API server almost nothing.
+    pub age_max: Duration,
 }
 
 impl Deref for ClusterContext {
@@ -49,11 +53,11 @@ impl ClusterContext {
         let home = home(object);
         let is_watched = resources.namespace.as_ref().is_none_or(|only| *only == home);
         let name = object.cluster().name.filter(|_| is_watched && resources.trust.includes(&home));
+        let age_max = if resources.is_known(object) { AGE_MAX } else { Duration::ZERO };
         let cluster = match name {
             None => None,
             Some(name) if team(object).is_some() => {
-                let api: Api<ConsulCluster> = Api::namespaced(resources.client.clone(), &home);
-                api.find(&name).await?.map(Arc::new)
+                access::find(resources, &home, &name, age_max).await?
             }
             Some(name) => {
                 resources.caches.clusters().ready().await?;
@@ -64,7 +68,7 @@ impl ClusterContext {
             Some(cluster) => ClusterTeams::read(resources, cluster).await?,
             None => ClusterTeams::default(),
         };
-        Ok(Self { resources: Arc::clone(resources), cluster, teams })
+        Ok(Self { resources: Arc::clone(resources), cluster, teams, age_max })
     }
 
     pub(super) fn roster(&self) -> &Roster {
@@ -124,7 +128,9 @@ pub(super) async fn check(
     }
     let cluster = resources.cluster.as_deref().filter(|_| !services.is_empty());
     if let Some(cluster) = cluster {
-        let owners = read_owners(&resources.client, cluster).await?;
+        let read = async { read_owners(&resources.client, cluster).await.map(Arc::new) };
+        let recent = resources.shared::<Recent<Arc<Owners>>>();
+        let owners = recent.get(format!("{namespace}/{name}"), resources.age_max, read).await?;
         services.retain(|service| !delegates(cluster, &owners, team, service));
     }
     services.first().map_or(Ok(()), |service| {
