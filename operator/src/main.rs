@@ -12,21 +12,21 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::wait::{await_condition, conditions};
 use kube::{Client, ResourceExt};
 use model::printable;
+use operator::access::features::{Installed, Part};
 use operator::access::{Trust, authors, rules, trust};
 use operator::cluster::build::Defaults;
-use operator::cluster::controller;
 use operator::cluster::node_data;
-use operator::custom_resources;
+use operator::controllers;
 use operator::install::manifest;
 use operator::install::uninstall::release_all;
-use operator::kubernetes::lease::Election;
+use operator::kubernetes::lease::{self, Election};
 use operator::mesh::webhook;
 use operator::process::health;
-use operator::process::locks::NamedLocks;
 use operator::process::metrics::Metrics;
 use operator::process::scope::Scope;
 use operator::process::shutdown;
 use operator::resources::ResourceContext;
+use operator::runtime::timeouts;
 use operator_api::crds;
 use operator_api::names::MANAGER;
 use operator_api::objects::USER;
@@ -96,6 +96,9 @@ struct Installation {
     /// addresses, in addition to the namespace of the Lease; * for all.
     #[arg(long, value_name = "A,B", default_value = trust::DEFAULT)]
     trusted_namespaces: String,
+    /// Features to leave out, with their permissions: mesh (and its webhook), gateways, teams.
+    #[arg(long = "without", value_name = "A,B", default_value = "", hide_default_value = true)]
+    installed: Installed,
 }
 
 /// Options of the command `run`.
@@ -142,10 +145,15 @@ fn dispatch(command: Command) -> Result<()> {
             &image(installation.image)?,
             installation.namespace.as_deref(),
             &installation.trusted_namespaces,
+            &installation.installed,
         )?),
         Command::Rules => print_yaml(&[serde_json::json!({
             "rules": rules::rules(),
             "cluster": rules::cluster_rules(),
+            "features": serde_json::Value::from_iter(Part::ALL.map(|part| {
+                let (own, cluster) = (rules::rules_of(part), rules::cluster_rules_of(part));
+                (part.name(), serde_json::json!({"rules": own, "cluster": cluster}))
+            })),
             "lease": rules::lease_rules(),
             "imports": rules::import_reader_rules(),
             "release": rules::release_rules(),
@@ -239,75 +247,52 @@ async fn run(options: RunOptions) -> Result<()> {
         has_assigned_users: options.assigned_users,
     };
     let trust = Trust::parse(&installation.trusted_namespaces, lease.as_deref());
-    let trust = trust.context("--trusted-namespaces")?;
-    let client = operator::kubernetes::readable::client(connect().await?);
-    shutdown::listen().context("cannot listen for signals")?;
+    let trust = trust.context("--trusted-namespaces")?.with_installed(installation.installed);
     let metrics = Arc::new(Metrics::default());
-    let locks = NamedLocks::default();
-    let scope = Scope { namespace: installation.namespace, defaults, trust, locks };
-    // Its configuration applies to all namespaces.
-    let webhook = lease.clone().filter(|_| scope.namespace.is_none());
+    let client =
+        kube_support::readable::client(timeouts::client(connect().await?, Arc::clone(&metrics)));
+    shutdown::listen().context("cannot listen for signals")?;
+    let scope = Scope { namespace: installation.namespace, defaults, trust };
+    let fenced = lease::fenced(client.clone(), lease::fence());
+    let context = Arc::new(ResourceContext::new(fenced, scope, Arc::clone(&metrics)));
     tokio::select! {
-        result = health::serve(&options.health_addr, Arc::clone(&metrics)) => result,
-        result = webhook::serve(client.clone(), webhook.clone(), scope.clone()) => result,
-        result = Box::pin(run_controller(client.clone(), scope.clone(), lease, webhook, metrics)) => result,
+        result = health::serve(&options.health_addr, metrics) => result,
+        result = Box::pin(webhook::serve(Arc::clone(&context))) => result,
+        result = Box::pin(elect(client, lease, &context)) => result,
     }
 }
 
-/// Waits for the Lease, if one is configured, and then runs the controllers until the program is
-/// stopped. `lease` and `webhook` are the namespaces of the Lease and of the webhook's CA.
-async fn run_controller(
+/// Waits for the Lease in the namespace `lease`, if there is one, and then leads.
+async fn elect(
     client: Client,
-    scope: Scope,
     lease: Option<String>,
-    webhook: Option<String>,
-    metrics: Arc<Metrics>,
+    context: &Arc<ResourceContext>,
 ) -> Result<()> {
     let me = format!("{}-{}", std::env::var("HOSTNAME").unwrap_or_default(), uuid::Uuid::new_v4());
-    let mut election =
-        lease.as_deref().map(|namespace| Election::new(client.clone(), namespace, me));
-    if let Some(election) = &mut election {
-        tokio::select! {
-            () = election.win() => {}
-            () = shutdown::requested() => return Ok(()),
-        }
+    let work = Box::pin(lead(context));
+    let Some(namespace) = lease else { return work.await };
+    let mut election = Election::new(client, &namespace, me, lease::fence());
+    tokio::select! {
+        () = election.win() => {}
+        () = shutdown::requested() => return Ok(()),
     }
-    if scope.namespace.is_none() {
+    election.lead(work).await
+}
+
+/// Does the work of the leader until the program is stopped.
+async fn lead(context: &Arc<ResourceContext>) -> Result<()> {
+    if context.namespace.is_none() {
         // With access to only one namespace, the operator cannot update the definitions: they were
         // applied during the installation.
-        update_definitions(&client).await?;
+        update_definitions(&context.client).await?;
     }
     tracing::info!(
-        version = scope.defaults.version,
-        image = scope.defaults.image,
+        version = context.defaults.version,
+        image = context.defaults.image,
         "watching ConsulClusters"
     );
-    metrics.leads(true);
-    // Reconciliations of clusters are completed first. The other controllers can be interrupted at
-    // any point.
-    let resources = Arc::new(ResourceContext::new(client.clone(), scope.clone()));
-    let controller = Box::pin(async {
-        let controllers = async {
-            tokio::join!(
-                controller::run(client.clone(), scope, metrics),
-                custom_resources::run(resources)
-            )
-        };
-        tokio::select! {
-            _ = controllers => {}
-            () = webhook::maintain_ca(&client, webhook) => {}
-        }
-    });
-    match &mut election {
-        None => controller.await,
-        Some(election) => {
-            tokio::select! {
-                () = controller => {}
-                result = election.hold() => return result,
-            }
-            election.release().await;
-        }
-    }
+    context.metrics.leads(true);
+    controllers::run(context).await;
     Ok(())
 }
 

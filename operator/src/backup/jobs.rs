@@ -8,9 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{Api, DeleteParams, PostParams, Preconditions};
-use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::EventType;
-use kube::runtime::{Controller, watcher};
+use kubernetes_catalog::cached_pod::CachedPod;
 use operator_api::backup::{ConsulBackup, ConsulBackupSpec, ConsulRestore, WorkStatus};
 use operator_api::{ConsulCluster, SeedingStage};
 
@@ -23,8 +22,9 @@ use crate::kubernetes::diagnosis::explain;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
 use crate::resources::access::AccessError;
-use crate::resources::context::{NamespacedResource, run_controller};
+use crate::resources::context::NamespacedResource;
 use crate::resources::once::{self, Origin};
+use crate::runtime::{Controller, Next};
 
 /// Interval for checking operations that wait for a pod, a quota or a backup.
 const REQUEUE_WAITING: Duration = Duration::from_secs(5);
@@ -108,20 +108,20 @@ impl Work for ConsulRestore {
 
 /// Runs the controller for one kind until the program is stopped.
 pub(super) async fn run<K: Work>(resources: Arc<ResourceContext>) {
-    let ours = watcher::Config::default().labels("app.kubernetes.io/name=concord-backup");
-    let controller = Controller::new(resources.watched::<K>(), watcher::Config::default());
-    run_controller(controller.owns(resources.watched::<Pod>(), ours), reconcile::<K>, resources)
-        .await;
+    // The name of a pod ends with the kind of its owner and the attempt.
+    let kind = format!("-{}-", K::kind(&()).to_lowercase().trim_start_matches("consul"));
+    let owner = move |pod: &CachedPod| {
+        pod.name.rsplit_once(&kind).map(|(name, _)| (pod.namespace.clone(), name.to_owned()))
+    };
+    let controller = Controller::new(&resources).watches(resources.caches.pods(), owner);
+    controller.run(reconcile::<K>, resources).await;
 }
 
-async fn reconcile<K: Work>(
-    object: Arc<K>,
-    resources: Arc<ResourceContext>,
-) -> kube::Result<Requeue> {
-    let Some(object) = resources.fresh(&*object).await? else { return Ok(Requeue::await_change()) };
+async fn reconcile<K: Work>(object: Arc<K>, resources: Arc<ResourceContext>) -> kube::Result<Next> {
+    let Some(object) = resources.fresh(&*object).await? else { return Ok(Next::Change) };
     let status = object.status().cloned().unwrap_or_default();
     if object.meta().deletion_timestamp.is_some() {
-        return Ok(Requeue::await_change());
+        return Ok(Next::Change);
     }
     let generation = object.meta().generation.unwrap_or_default();
     let now = Timestamp::now().to_string();
@@ -130,10 +130,10 @@ async fn reconcile<K: Work>(
         let unknown = Step::Fail(once::UNKNOWN_RESULT.to_owned());
         let result = result.unwrap_or_else(|| after(&status, &unknown, None, generation, &now));
         resources.write_status(&object, &result).await?;
-        return Ok(Requeue::await_change());
+        return Ok(Next::Change);
     }
     if is_over(&status) {
-        return Ok(Requeue::await_change());
+        return Ok(Next::Change);
     }
     let owner = object.controller_owner_ref(&()).unwrap_or_default();
     let pods: Api<Pod> = resources.api_in_namespace_of(&object);
@@ -186,14 +186,14 @@ async fn reconcile<K: Work>(
                     .unwrap_or_default();
                 resources.event(&object, EventType::Warning, &reason, text).await;
             }
-            return Ok(Requeue::requeue(REQUEUE_WAITING));
+            return Ok(Next::After(REQUEUE_WAITING));
         }
         Step::AwaitBackup(_) | Step::AwaitCluster(_) => {
-            return Ok(Requeue::requeue(REQUEUE_WAITING));
+            return Ok(Next::After(REQUEUE_WAITING));
         }
         Step::Start(_) | Step::Rest => {}
     }
-    Ok(Requeue::await_change())
+    Ok(Next::Change)
 }
 
 /// Returns the failure of a task that has waited too long, and deletes its waiting pod.

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::{Api, DeleteParams, ListParams, PostParams};
-use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::EventType;
-use kube::runtime::{Controller, watcher};
 use kube::{Resource as _, ResourceExt};
 use operator_api::backup::{
     ConsulBackup, ConsulBackupSchedule, ConsulBackupSpec, ScheduleStatus, WorkStatus,
@@ -20,7 +18,7 @@ use crate::kubernetes::api_error::{error_message, is_final};
 use crate::kubernetes::pages::list_projected;
 use crate::resources::ResourceContext;
 use crate::resources::conditions::{ConditionUpdate, condition};
-use crate::resources::context::run_controller;
+use crate::runtime::{Controller, Next};
 
 /// Label of a backup: the schedule that created it.
 const SCHEDULE: &str = "concord.dev/schedule";
@@ -35,21 +33,19 @@ const NEVER: &str = "spec.schedule never matches any time";
 
 /// Runs the controller until the program is stopped.
 pub(super) async fn run(resources: Arc<ResourceContext>) {
-    let controller =
-        Controller::new(resources.watched::<ConsulBackupSchedule>(), watcher::Config::default())
-            .owns(resources.watched::<ConsulBackup>(), watcher::Config::default());
-    run_controller(controller, reconcile, resources).await;
+    let controller = Controller::new(&resources).owns(resources.caches.of::<ConsulBackup>());
+    controller.run(reconcile, resources).await;
 }
 
 async fn reconcile(
     schedule: Arc<ConsulBackupSchedule>,
     resources: Arc<ResourceContext>,
-) -> kube::Result<Requeue> {
+) -> kube::Result<Next> {
     let Some(schedule) = resources.fresh(&*schedule).await? else {
-        return Ok(Requeue::await_change());
+        return Ok(Next::Change);
     };
     if schedule.metadata.deletion_timestamp.is_some() {
-        return Ok(Requeue::await_change());
+        return Ok(Next::Change);
     }
     let now = Timestamp::now();
     let old = schedule.status.clone().unwrap_or_default();
@@ -87,7 +83,7 @@ async fn reconcile(
     let next: Option<Timestamp> = new.next_time.as_ref().and_then(|time| time.parse().ok());
     let sleep = if verdict.reason == REFUSED { RETRY } else { SLEEP_MAX };
     let sleep = next.map_or(sleep, |next| next.duration_since(now).min(sleep));
-    Ok(Requeue::requeue(Duration::try_from(sleep).unwrap_or_default() + Duration::from_millis(100)))
+    Ok(Next::After(Duration::try_from(sleep).unwrap_or_default() + Duration::from_millis(100)))
 }
 
 /// Creates the backup for a scheduled time. Its name contains the time, so it is created only once.

@@ -11,32 +11,35 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
-use kube::runtime::reflector::Store;
 use kube::runtime::watcher::Config;
+use kubernetes_catalog::mesh_index::ObjectName;
 use operator_api::ConsulCluster;
 use operator_api::names::{MANAGER, Names};
 use operator_api::objects::{labels, metadata};
+use tokio::sync::mpsc;
 
 use super::build::trust::{CA_COMPONENT, CA_KEY};
-use super::context::Context;
 use crate::kubernetes::api_error::error_message;
-use crate::kubernetes::events::Reason;
+use crate::kubernetes::caches::{SharedCache, name_of};
+use crate::kubernetes::events::{Reason, publish};
 use crate::kubernetes::hash::hash;
-use crate::kubernetes::projection::{Projection, Values};
+use crate::resources::ResourceContext;
+use crate::runtime::{Clusters, Feature, Next, Outcome};
 
 /// Label of a copy with the namespace of its original.
-const SOURCE: &str = "concord.dev/copied-from";
+pub(super) const SOURCE: &str = "concord.dev/copied-from";
 /// Labels of originals and copies.
 const LABELS: [(&str, &str); 2] =
     [("app.kubernetes.io/managed-by", MANAGER), ("app.kubernetes.io/component", CA_COMPONENT)];
-/// Interval for comparing the caches, which needs no requests.
-const POLL: Duration = Duration::from_secs(1);
 /// Delay before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(30);
+
+type Values<T> = BTreeMap<ObjectName, T>;
 
 /// Cached part of an original or a copy.
 #[derive(Clone, PartialEq)]
 struct Summary {
+    name: ObjectName,
     /// Namespace of the original; `None` for an original.
     source: Option<String>,
     /// Hash of the certificates.
@@ -50,50 +53,57 @@ enum Step<'a> {
     Delete,
 }
 
-/// Keeps the copies current until it is dropped. It needs access to all namespaces.
-pub async fn maintain(context: &Context, clusters: &Store<ConsulCluster>) {
-    let selector = LABELS.map(|(name, value)| format!("{name}={value}")).join(",");
-    let summarize = |map: &ConfigMap| Summary {
-        source: map.labels().get(SOURCE).cloned(),
-        digest: hash(&serde_json::json!(map.data.as_ref().and_then(|it| it.get(CA_KEY)))),
-    };
-    let is_active = |namespace: &Namespace| namespace.metadata.deletion_timestamp.is_none();
-    let client = || context.client.clone();
-    let maps = Projection::start(
-        Api::all(client()),
-        Config::default().labels(&selector),
-        summarize,
-        || (),
-    );
-    let namespaces = Projection::start(Api::all(client()), Config::default(), is_active, || ());
-    let mut failures: Values<Instant> = Values::new();
-    loop {
-        tokio::time::sleep(POLL).await;
-        let (Ok(maps), Ok(namespaces)) = (maps.values().await, namespaces.values().await) else {
-            continue;
+/// The copies of all clusters.
+pub struct CaCopies {
+    maps: SharedCache<Summary>,
+    failures: Values<Instant>,
+}
+
+impl Feature<Clusters> for CaCopies {
+    const NAME: &'static str = "ca-copies";
+    const PAUSE: Duration = Duration::from_secs(1);
+
+    fn is_wanted(resources: &ResourceContext, _: &Clusters) -> bool {
+        resources.namespace.is_none()
+    }
+
+    fn start(resources: &Arc<ResourceContext>, wake: &mpsc::Sender<()>) -> Self {
+        let selector = LABELS.map(|(name, value)| format!("{name}={value}")).join(",");
+        let summarize = |map: ConfigMap| Summary {
+            name: name_of(&map),
+            source: map.labels().get(SOURCE).cloned(),
+            digest: hash(&serde_json::json!(map.data.as_ref().and_then(|it| it.get(CA_KEY)))),
         };
-        // Without the complete list of clusters, their copies would be deleted.
-        if clusters.wait_until_ready().await.is_err() {
-            continue;
-        }
-        let clusters = clusters.state();
-        failures.retain(|_, time| time.elapsed() < RETRY);
-        for (key, step) in plan(&wanted(context, &clusters, &namespaces), &maps) {
-            if !failures.contains_key(&key)
+        let selected = Config::default().labels(&selector);
+        let maps = SharedCache::start(resources.watched(), selected, summarize, Summary::eq);
+        maps.notify(wake);
+        resources.caches.namespaces().notify(wake);
+        Self { maps, failures: Values::new() }
+    }
+
+    async fn reconcile(&mut self, context: &Arc<ResourceContext>, clusters: &Clusters) -> Outcome {
+        self.maps.ready().await?;
+        context.caches.namespaces().ready().await?;
+        let maps = self.maps.all().into_iter().map(|it| (it.name.clone(), it)).collect();
+        let wanted = wanted(context, clusters, &context.caches.namespaces().all());
+        self.failures.retain(|_, time| time.elapsed() < RETRY);
+        for (key, step) in plan(&wanted, &maps) {
+            if !self.failures.contains_key(&key)
                 && let Err(error) = execute(context, &key, &step).await
             {
                 report(context, &key, &step, &error).await;
-                failures.insert(key, Instant::now());
+                self.failures.insert(key, Instant::now());
             }
         }
+        Ok(if self.failures.is_empty() { Next::Change } else { Next::Retry })
     }
 }
 
 /// Returns the clusters that ask for each copy. Clusters with the same name can compete for one.
 fn wanted<'a>(
-    context: &Context,
+    context: &ResourceContext,
     clusters: &'a [Arc<ConsulCluster>],
-    namespaces: &Values<bool>,
+    namespaces: &[Arc<Namespace>],
 ) -> Values<Vec<&'a ConsulCluster>> {
     let mut wanted = BTreeMap::<_, Vec<_>>::new();
     for cluster in clusters {
@@ -102,9 +112,10 @@ fn wanted<'a>(
         if listed.is_empty() || !context.trust.includes(&names.namespace) {
             continue;
         }
-        for ((_, namespace), is_active) in namespaces {
-            if *is_active && listed.iter().any(|it| it == "*" || it == namespace) {
-                wanted.entry((namespace.clone(), names.public_ca())).or_default().push(&**cluster);
+        for namespace in namespaces.iter().filter(|it| it.metadata.deletion_timestamp.is_none()) {
+            let namespace = namespace.name_any();
+            if listed.iter().any(|it| it == "*" || *it == namespace) {
+                wanted.entry((namespace, names.public_ca())).or_default().push(&**cluster);
             }
         }
     }
@@ -118,7 +129,7 @@ fn wanted<'a>(
 /// Returns the changes. A copy stays as it is while its original is missing or its cluster is paused.
 fn plan<'a>(
     wanted: &Values<Vec<&'a ConsulCluster>>,
-    maps: &Values<Summary>,
+    maps: &Values<Arc<Summary>>,
 ) -> Vec<((String, String), Step<'a>)> {
     let mut steps = Vec::new();
     for (key, copy) in maps.iter().filter(|(_, map)| map.source.is_some()) {
@@ -143,7 +154,7 @@ fn plan<'a>(
 }
 
 async fn execute(
-    context: &Context,
+    context: &ResourceContext,
     (namespace, name): &(String, String),
     step: &Step<'_>,
 ) -> kube::Result<()> {
@@ -165,7 +176,7 @@ async fn execute(
 }
 
 async fn report(
-    context: &Context,
+    context: &ResourceContext,
     (namespace, name): &(String, String),
     step: &Step<'_>,
     error: &kube::Error,
@@ -175,7 +186,7 @@ async fn report(
         Step::Create(cluster) | Step::Update(cluster) => {
             let note =
                 format!("cannot copy the CA certificates to the namespace {namespace}: {cause}");
-            context.publish(cluster, Reason::AuthorityNotCopied, &note).await;
+            publish(context, cluster, Reason::AuthorityNotCopied, &note).await;
         }
         Step::Delete => tracing::warn!("cannot delete the ConfigMap {namespace}/{name}: {cause}"),
     }

@@ -1,27 +1,24 @@
 //! Shared state and errors of the reconciliations of clusters.
 
 use std::collections::HashMap;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kube::runtime::events::{Recorder, Reporter};
-use kube::runtime::reflector::Store;
-use kube::{Client, ResourceExt};
+use kube::ResourceExt;
 use operator_api::ConsulCluster;
-use operator_api::names::{MANAGER, Names};
+use operator_api::names::Names;
 use parking_lot::Mutex;
 use thiserror::Error;
 
-use crate::access::{Trust, mesh};
-use crate::cluster::build::{Defaults, display_name};
+use crate::access::mesh;
+use crate::cluster::build::display_name;
 use crate::cluster::diagnosis::explain_cluster;
 use crate::cluster::fetch::{KnownIds, Observed};
 use crate::kubernetes::api_error::{error_message, is_final};
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::events::{Reason, publish};
-use crate::process::locks::NamedLocks;
-use crate::process::metrics::Metrics;
-use crate::process::scope::Scope;
+use crate::resources::ResourceContext;
 use crate::secrets::SecretError;
 use crate::secrets::copies::SecretCopies;
 
@@ -36,63 +33,40 @@ pub const FAILURE_GRACE: Duration = Duration::from_secs(15);
 
 /// Shared context of all reconciliations.
 pub struct Context {
-    /// The API server.
-    pub client: Client,
-    /// The operator's own image and version.
-    pub defaults: Defaults,
+    resources: Arc<ResourceContext>,
     /// Server IDs by pod.
     pub ids: KnownIds,
     /// Contents of the clusters' Secrets.
     pub copies: SecretCopies,
-    /// Metrics of the operator.
-    pub metrics: Arc<Metrics>,
     /// The Prometheus operator is installed.
     pub has_monitors: bool,
     /// Objects that were applied.
     pub applied: Applied,
-    /// Locks for stopping servers.
-    pub locks: NamedLocks,
-    pub(crate) trust: Trust,
-    /// The only namespace that the operator watches; all if absent.
-    namespace: Option<String>,
-    clusters: Store<ConsulCluster>,
-    recorder: Recorder,
     times: Mutex<HashMap<String, Instant>>,
     messages: Mutex<HashMap<String, Vec<String>>>,
 }
 
+impl Deref for Context {
+    type Target = ResourceContext;
+
+    fn deref(&self) -> &ResourceContext {
+        &self.resources
+    }
+}
+
 impl Context {
     /// Creates a context with empty caches.
-    pub fn new(
-        client: Client,
-        scope: Scope,
-        clusters: Store<ConsulCluster>,
-        metrics: Arc<Metrics>,
-        has_monitors: bool,
-    ) -> Self {
-        let reporter =
-            Reporter { controller: MANAGER.to_owned(), instance: std::env::var("HOSTNAME").ok() };
-        Self {
-            recorder: Recorder::new(client.clone(), reporter),
-            client,
-            defaults: scope.defaults,
-            trust: scope.trust,
-            namespace: scope.namespace,
-            locks: scope.locks,
-            clusters,
-            ids: KnownIds::default(),
-            copies: SecretCopies::default(),
-            metrics,
-            has_monitors,
-            times: Mutex::default(),
-            messages: Mutex::default(),
-            applied: Applied::default(),
-        }
+    pub fn new(resources: Arc<ResourceContext>, has_monitors: bool) -> Self {
+        let (ids, copies, applied, times, messages) = Default::default();
+        Self { resources, ids, copies, has_monitors, applied, times, messages }
     }
 
     /// Returns the reason why a cluster may not have what its spec requests, if any.
     pub fn refusal(&self, cluster: &ConsulCluster) -> Option<String> {
         if let Err(error) = self.trust.check_cluster(cluster) {
+            return Some(error.to_string());
+        }
+        if let Err(error) = self.trust.installed().check(&cluster.spec) {
             return Some(error.to_string());
         }
         if let Some(only) = &self.namespace
@@ -102,7 +76,7 @@ impl Context {
                 "spec.tls.caNamespaces: the operator only watches the namespace {only}; remove the field"
             ));
         }
-        let clusters = self.clusters.state();
+        let clusters = self.caches.clusters().all();
         let holder = mesh::holder(&self.trust, clusters.iter().map(|other| &**other))?;
         (cluster.spec.mesh.enabled && holder.uid() != cluster.uid()).then(|| {
             let holder = display_name(holder);
@@ -112,7 +86,7 @@ impl Context {
 
     /// Publishes an event.
     pub async fn publish(&self, cluster: &ConsulCluster, reason: Reason, note: &str) {
-        publish(&self.recorder, cluster, reason, note).await;
+        publish(self, cluster, reason, note).await;
     }
 
     /// Returns the reasons why pods of a cluster are missing. The result is cached for

@@ -2,115 +2,102 @@
 //! steps.
 
 use std::sync::Arc;
-use std::time::Instant;
 
-use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::{Api, ApiResource, DynamicObject};
-use kube::runtime::controller::Action as Requeue;
-use kube::runtime::reflector::ObjectRef;
-use kube::runtime::{Controller, watcher};
-use kube::{Client, Resource, ResourceExt};
+use kube::api::{Api, ApiResource, DynamicObject, ObjectMeta};
+use kube::runtime::watcher::Config;
+use kube::{Client, ResourceExt};
+use kubernetes_catalog::cached_pod::CachedPod;
+use kubernetes_catalog::mesh_index::ObjectName;
 use operator_api::ConsulCluster;
 use operator_api::names::MANAGER;
 
 use crate::cluster::context::{Context, FAILURE_GRACE, ReconcileError};
 use crate::cluster::reconcile::{fail, reconcile};
-use crate::cluster::{ca_copies, dns};
-use crate::process::metrics::Metrics;
-use crate::process::scope::Scope;
-use crate::resources::context::run_controller;
+use crate::kubernetes::caches::{SharedCache, reduce};
+use crate::resources::ResourceContext;
+use crate::resources::context::REQUEUE_FAILED;
+use crate::runtime::controller::owner_of;
+use crate::runtime::{Controller, Next};
 
 /// Runs the controller until the program is stopped. Reconciliations in progress are completed
 /// first.
-pub async fn run(client: Client, scope: Scope, metrics: Arc<Metrics>) {
-    let namespace = scope.namespace.as_deref();
-    let ours =
-        watcher::Config::default().labels(&format!("app.kubernetes.io/managed-by={MANAGER}"));
-    let pods = ours.clone().labels(&format!(
-        "app.kubernetes.io/managed-by={MANAGER},app.kubernetes.io/component=server"
-    ));
-    let controller =
-        Controller::new(api::<ConsulCluster>(&client, namespace), watcher::Config::default())
-            .watches(api::<Pod>(&client, namespace), pods, |pod| cluster_of(&pod));
-    // Dynamic types, because the watcher is compiled again for each Rust type.
-    let controller = owned_kinds().into_iter().fold(controller, |controller, kind| {
-        let api: Api<DynamicObject> = match namespace {
-            Some(namespace) => Api::namespaced_with(client.clone(), namespace, &kind),
-            None => Api::all_with(client.clone(), &kind),
-        };
-        controller.owns_with(api, kind, ours.clone())
-    });
-    let clusters = controller.store();
-    let context = Context::new(
-        client.clone(),
-        scope.clone(),
-        clusters.clone(),
-        metrics,
-        has_monitors(&client).await,
-    );
-    let context = Arc::new(context);
-    tokio::select! {
-        () = run_controller(controller, run_once, Arc::clone(&context)) => {}
-        () = Box::pin(ca_copies::maintain(&context, &clusters)), if namespace.is_none() => {}
-        () = dns::clean(&client, &clusters, &scope) => {}
-    }
+pub async fn run(resources: Arc<ResourceContext>) {
+    let has_monitors = tokio::select! {
+        found = has_monitors(&resources.client) => found,
+        () = crate::process::shutdown::requested() => return,
+    };
+    let controller = Controller::<ConsulCluster>::new(&resources)
+        .watches(resources.caches.pods(), cluster_of)
+        .owns(resources.caches.services());
+    let owned = owned_kinds().map(|kind| watch_owned(&resources, &kind));
+    let controller = owned
+        .iter()
+        .fold(controller, |controller, cache| controller.watches(cache, owner_of::<ConsulCluster>));
+    controller.run(run_once, Arc::new(Context::new(resources, has_monitors))).await;
 }
 
-/// Returns the kinds of owned objects whose changes trigger a reconciliation.
-fn owned_kinds() -> [ApiResource; 6] {
+/// Returns the kinds of owned objects that no other controller needs.
+fn owned_kinds() -> [ApiResource; 5] {
     [
         ApiResource::erase::<StatefulSet>(&()),
         ApiResource::erase::<DaemonSet>(&()),
-        ApiResource::erase::<Service>(&()),
         ApiResource::erase::<ConfigMap>(&()),
         ApiResource::erase::<ServiceAccount>(&()),
         ApiResource::erase::<PodDisruptionBudget>(&()),
     ]
 }
 
-/// Returns the API for objects of one namespace, or of all.
-fn api<K>(client: &Client, namespace: Option<&str>) -> Api<K>
-where
-    K: Resource<Scope = NamespaceResourceScope>,
-    K::DynamicType: Default,
-{
-    match namespace {
-        Some(namespace) => Api::namespaced(client.clone(), namespace),
-        None => Api::all(client.clone()),
-    }
+/// Watches the operator's objects of a kind. The type is dynamic, because the watcher is compiled
+/// again for each Rust type.
+fn watch_owned(resources: &ResourceContext, kind: &ApiResource) -> SharedCache<ObjectMeta> {
+    let client = resources.client.clone();
+    let api: Api<DynamicObject> = match &resources.namespace {
+        Some(namespace) => Api::namespaced_with(client, namespace, kind),
+        None => Api::all_with(client, kind),
+    };
+    // The copies of a CA have no owner, and their own watch.
+    let ours = format!("app.kubernetes.io/managed-by={MANAGER},!{}", super::ca_copies::SOURCE);
+    SharedCache::start(
+        api,
+        Config::default().labels(&ours),
+        |it| reduce(it).metadata,
+        ObjectMeta::eq,
+    )
 }
 
 /// Reports whether the Prometheus operator is installed. Checked once at startup; restart the
 /// operator after installing it.
 async fn has_monitors(client: &Client) -> bool {
-    let resources =
-        client.list_api_group_resources(crate::cluster::build::monitors::API_VERSION).await;
-    resources
-        .is_ok_and(|list| list.resources.iter().any(|resource| resource.kind == "ServiceMonitor"))
+    loop {
+        match client.list_api_group_resources(crate::cluster::build::monitors::API_VERSION).await {
+            Ok(list) => return list.resources.iter().any(|it| it.kind == "ServiceMonitor"),
+            Err(kube::Error::Service(error)) => tracing::warn!("cannot list the APIs: {error}"),
+            Err(_) => return false,
+        }
+        tokio::time::sleep(REQUEUE_FAILED).await;
+    }
 }
 
-/// Returns the cluster of a server pod.
-fn cluster_of(pod: &Pod) -> Option<ObjectRef<ConsulCluster>> {
-    let name = pod.labels().get("app.kubernetes.io/instance")?;
-    Some(ObjectRef::new(name).within(&pod.namespace()?))
+/// Returns the cluster whose server a pod may be.
+fn cluster_of(pod: &CachedPod) -> Option<ObjectName> {
+    let (name, _) = pod.name.rsplit_once("-server-")?;
+    Some((pod.namespace.clone(), name.to_owned()))
 }
 
 async fn run_once(
     cluster: Arc<ConsulCluster>,
     context: Arc<Context>,
-) -> Result<Requeue, ReconcileError> {
+) -> Result<Next, ReconcileError> {
     let namespace = cluster.namespace().unwrap_or_default();
     let name = cluster.name_any();
     let _guard = context.locks.lock(&namespace, &name).await;
-    let start = Instant::now();
     let result = match cluster.metadata.deletion_timestamp {
-        Some(_) => Ok(Requeue::await_change()),
-        None => Box::pin(reconcile(&context, &cluster)).await.map(Requeue::requeue),
+        Some(_) => Ok(Next::Change),
+        None => Box::pin(reconcile(&context, &cluster)).await.map(Next::After),
     };
-    context.metrics.record_reconciliation(result.is_ok(), start.elapsed());
     let lasts = context.has_lasted("failure", &cluster, result.is_err(), FAILURE_GRACE);
     if let Err(error) = &result
         && (lasts || error.is_final())

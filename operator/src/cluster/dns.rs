@@ -2,21 +2,22 @@
 //! `spec.dns.coreDNS.mode: Patch`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{ConfigMap, ConfigMapVolumeSource, Pod, PodSpec};
 use kube::api::{Api, ListParams, PostParams};
-use kube::runtime::reflector::Store;
 use kube::{Client, ResourceExt};
 use operator_api::{ConsulCluster, CoreDns, CoreDnsMode};
 use thiserror::Error;
+use tokio::sync::mpsc;
 
-use crate::access::Trust;
 use crate::access::coredns::{self, CorefileError};
 use crate::cluster::build::display_name;
 use crate::kubernetes::api_error::error_message;
 use crate::kubernetes::lookup::Lookup as _;
-use crate::process::scope::Scope;
+use crate::resources::ResourceContext;
+use crate::runtime::{Clusters, Feature, Next, Outcome};
 
 /// Key of CoreDNS's configuration in its ConfigMap.
 const COREFILE: &str = "Corefile";
@@ -27,8 +28,6 @@ const ADDITION: &str = "concord.server";
 pub const PODS: &str = "k8s-app in (kube-dns, coredns)";
 /// Number of retries after concurrent changes.
 const CONFLICTS_MAX: usize = 5;
-/// Interval for detecting deleted clusters.
-const POLL: Duration = Duration::from_secs(1);
 /// Interval for removing blocks of deleted clusters.
 const CLEAN_INTERVAL: Duration = Duration::from_secs(60);
 /// Time after a deletion at which blocks are removed again: a reconciliation in progress can add
@@ -179,44 +178,50 @@ pub async fn insert(
     Ok(is_changed)
 }
 
-/// Removes the blocks of clusters that were deleted, disabled them or may not have them. Runs until
-/// it is dropped. The deletion of a cluster does not wait for it.
-pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, scope: &Scope) {
-    if clusters.wait_until_ready().await.is_err() {
-        // The controller has stopped.
-        return std::future::pending().await;
+/// Removal of the blocks of clusters that were deleted, disabled them or may not have them. The
+/// deletion of a cluster does not wait for it.
+pub struct StaleBlocks {
+    targets: Vec<CoreDns>,
+    /// Clusters that can have a block.
+    known: BTreeSet<String>,
+    due: Instant,
+}
+
+impl Feature<Clusters> for StaleBlocks {
+    const NAME: &'static str = "coredns";
+
+    fn start(_: &Arc<ResourceContext>, _: &mpsc::Sender<()>) -> Self {
+        Self { targets: vec![CoreDns::default()], known: BTreeSet::new(), due: Instant::now() }
     }
-    let mut targets = vec![CoreDns::default()];
-    let mut known = BTreeSet::new();
-    let mut due = Instant::now();
-    loop {
-        let state = clusters.state();
-        let trusted = state
-            .iter()
-            .filter(|cluster| scope.trust.includes(&cluster.namespace().unwrap_or_default()));
-        for target in trusted.map(|cluster| &cluster.spec.dns.core_dns) {
-            if !targets.iter().any(|known| is_same_map(known, target)) {
-                targets.push(target.clone());
+
+    async fn reconcile(
+        &mut self,
+        resources: &Arc<ResourceContext>,
+        clusters: &Clusters,
+    ) -> Outcome {
+        for cluster in clusters {
+            let target = &cluster.spec.dns.core_dns;
+            if resources.trust.includes(&cluster.namespace().unwrap_or_default())
+                && !self.targets.iter().any(|known| is_same_map(known, target))
+            {
+                self.targets.push(target.clone());
             }
         }
-        let desired = desired(clusters, &scope.trust);
-        let is_gone = known.iter().any(|name| !desired.contains(name));
-        if is_gone || Instant::now() >= due {
-            known = desired;
-            due = Instant::now() + if is_gone { REPEAT_INTERVAL } else { CLEAN_INTERVAL };
-            for target in &targets {
-                if let Err(error) = remove_stale(client, target, clusters, scope).await {
-                    let namespace = &target.namespace;
-                    let name = &target.config_map;
+        let desired = desired(resources);
+        let is_gone = !self.known.is_subset(&desired);
+        self.known = desired;
+        if is_gone || Instant::now() >= self.due {
+            self.due = Instant::now() + if is_gone { REPEAT_INTERVAL } else { CLEAN_INTERVAL };
+            for target in &self.targets {
+                if let Err(error) = remove_stale(resources, target).await {
+                    let (namespace, name) = (&target.namespace, &target.config_map);
                     tracing::debug!(
                         "cannot search for old blocks in ConfigMap {namespace}/{name}: {error}"
                     );
                 }
             }
-        } else {
-            known.extend(desired);
         }
-        tokio::time::sleep(POLL).await;
+        Ok(Next::After(self.due.saturating_duration_since(Instant::now())))
     }
 }
 
@@ -225,34 +230,31 @@ fn is_same_map(left: &CoreDns, right: &CoreDns) -> bool {
 }
 
 /// Returns the names of the clusters that have a block.
-fn desired(clusters: &Store<ConsulCluster>, trust: &Trust) -> BTreeSet<String> {
+fn desired(resources: &ResourceContext) -> BTreeSet<String> {
     let has_block = |cluster: &ConsulCluster| {
         let dns = &cluster.spec.dns;
-        trust.includes(&cluster.namespace().unwrap_or_default())
+        resources.trust.includes(&cluster.namespace().unwrap_or_default())
             && dns.service.enabled
             && dns.core_dns.mode == CoreDnsMode::Patch
             && cluster.metadata.deletion_timestamp.is_none()
     };
-    clusters
-        .state()
+    resources
+        .caches
+        .clusters()
+        .all()
         .iter()
         .filter(|cluster| has_block(cluster))
         .map(|cluster| display_name(cluster))
         .collect()
 }
 
-async fn remove_stale(
-    client: &Client,
-    target: &CoreDns,
-    clusters: &Store<ConsulCluster>,
-    scope: &Scope,
-) -> Result<(), DnsError> {
+async fn remove_stale(resources: &ResourceContext, target: &CoreDns) -> Result<(), DnsError> {
     let is_ours = |name: &str| {
-        scope.namespace.as_deref().is_none_or(|own| name.split('/').next() == Some(own))
+        resources.namespace.as_deref().is_none_or(|own| name.split('/').next() == Some(own))
     };
     let change = |corefile: &str| {
         // Computed after the text was read, because a cluster is known before its block is written.
-        let desired = desired(clusters, &scope.trust);
+        let desired = desired(resources);
         let names = coredns::blocks(corefile);
         let stale = names.iter().filter(|name| {
             is_ours(name) && !desired.contains(name.trim_end_matches(coredns::CLUSTER_SET_BLOCK))
@@ -261,7 +263,7 @@ async fn remove_stale(
             .into_iter()
             .try_fold(corefile.to_owned(), |text, name| coredns::without_block(&text, name))
     };
-    match edit(client, target, change).await {
+    match edit(&resources.client, target, change).await {
         Ok(true) => {
             tracing::info!("removed blocks of deleted clusters from CoreDNS's configuration");
         }

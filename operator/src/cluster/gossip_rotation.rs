@@ -51,7 +51,7 @@ pub async fn advance(
         return Ok(());
     }
     let client = match consul.get().await {
-        Ok(client) => client.clone().with_timeout(KEYRING_TIMEOUT),
+        Ok(client) => client.clone().with_stall_timeout(KEYRING_TIMEOUT),
         Err(error) => {
             tracing::debug!("the gossip key rotation is delayed: {error}");
             return Ok(());

@@ -119,7 +119,7 @@ async fn have_dns_token(access: &Access) -> bool {
 /// Returns whether an agent has loaded a token for DNS, or is down and answers no lookups.
 async fn has_dns_token(access: &Access, pod: &AgentPod) -> bool {
     let Ok(client) = client_of(&pod.address, access) else { return !pod.is_ready };
-    let client = client.with_timeout(RESPONSE_MAX);
+    let client = client.with_stall_timeout(RESPONSE_MAX);
     match client.send(Method::Get, "/v1/agent/ready?stale", Bytes::new()).await {
         Ok(reply) => reply.header("x-concord-has-dns-token") == "true",
         Err(_) => !pod.is_ready,

@@ -3,7 +3,7 @@
 pub mod act;
 pub mod apply;
 pub mod build;
-mod ca_copies;
+pub mod ca_copies;
 pub mod consul;
 pub mod context;
 pub mod controller;
@@ -25,7 +25,6 @@ pub mod removed_nodes;
 pub mod request;
 pub mod seeding;
 pub mod status;
-pub(crate) mod status_part;
 mod tokens;
 pub mod validate;
 pub mod volumes;

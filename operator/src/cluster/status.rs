@@ -12,6 +12,7 @@ use super::external;
 use super::fetch::Observed;
 use super::plan::{Plan, PlanState, has_survivors, is_lost, time_seconds, time_text};
 use crate::access::{exposure, mesh, teams};
+use crate::resources::conditions::condition_with_state;
 use crate::secrets::acl::READ_POLICY;
 
 /// Message of a condition that needs the report of a leader.
@@ -767,21 +768,7 @@ fn condition(
     now: &str,
 ) -> Condition {
     let (state, reason, message) = verdict;
-    let status = if state {
-        "True"
-    } else if is_unknown(reason) {
-        "Unknown"
-    } else {
-        "False"
-    };
-    let since = old.iter().find(|condition| condition.type_ == type_ && condition.status == status);
-    Condition {
-        type_: type_.to_owned(),
-        status: status.to_owned(),
-        reason: reason.to_owned(),
-        message,
-        observed_generation: cluster.metadata.generation.unwrap_or_default(),
-        last_transition_time: since
-            .map_or_else(|| now.to_owned(), |condition| condition.last_transition_time.clone()),
-    }
+    let generation = cluster.metadata.generation.unwrap_or_default();
+    let state = (state || !is_unknown(reason)).then_some(state);
+    condition_with_state(type_, (state, reason, message), old, generation, now)
 }

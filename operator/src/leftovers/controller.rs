@@ -19,9 +19,10 @@ use tokio::time::Instant;
 
 use super::comparison::{Cause, Comparison, ComparisonError, Findings};
 use crate::kubernetes::caches::NoList;
-use crate::resources::access::connect;
+use crate::resources::access::connect_with_age;
 use crate::resources::conditions::{ConditionUpdate, condition};
 use crate::resources::context::{NamespacedResource, ResourceContext};
+use crate::runtime::recent::AGE_MAX;
 use crate::runtime::{Controller, Next};
 
 /// Interval for asking whether there was a restore, and for checking the listed objects.
@@ -95,7 +96,8 @@ async fn compare(
     last: Option<LastPass>,
 ) -> Result<LastPass, ComparisonError> {
     let namespace = record.namespace().unwrap_or_default();
-    let consul = connect(&record.spec.cluster, resources, &namespace).await?;
+    let consul =
+        Box::pin(connect_with_age(&record.spec.cluster, resources, &namespace, AGE_MAX)).await?;
     // No result has a lower index than the last restore. This one seldom changes for other reasons,
     // and needs no permission.
     let index = consul.read_text("/v1/query", "", &[], &QueryOptions::default()).await?.index;

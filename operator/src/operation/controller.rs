@@ -9,9 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{Api, DeleteParams, ListParams, Preconditions};
-use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::EventType;
-use kube::runtime::{Controller, watcher};
 use model::MemberStatus;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
@@ -26,9 +24,9 @@ use crate::kubernetes::api_error::error_message;
 use crate::kubernetes::diagnosis::explain;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::conditions::{ConditionUpdate, condition};
-use crate::resources::context::run_controller;
 use crate::resources::once::{self, Origin};
 use crate::resources::{ResourceContext, access};
+use crate::runtime::{Controller, Next as Requeue};
 
 /// Interval for checking a running operation.
 const REQUEUE: Duration = Duration::from_secs(1);
@@ -39,9 +37,7 @@ const STEPS_MAX: usize = 50;
 
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
-    let controller =
-        Controller::new(resources.watched::<ConsulOperation>(), watcher::Config::default());
-    run_controller(controller, reconcile, resources).await;
+    Controller::new(&resources).run(reconcile, resources).await;
 }
 
 async fn reconcile(
@@ -49,14 +45,14 @@ async fn reconcile(
     resources: Arc<ResourceContext>,
 ) -> kube::Result<Requeue> {
     let Some(operation) = resources.fresh(&*operation).await? else {
-        return Ok(Requeue::await_change());
+        return Ok(Requeue::Change);
     };
     if operation.metadata.deletion_timestamp.is_some() {
-        return Ok(Requeue::await_change());
+        return Ok(Requeue::Change);
     }
     let status = operation.status.clone().unwrap_or_default();
     if end_copy(&resources, &operation, &status).await? {
-        return Ok(Requeue::await_change());
+        return Ok(Requeue::Change);
     }
     if !status.finished_at.is_empty() {
         return expire(&resources, &operation, &status).await;
@@ -112,7 +108,7 @@ async fn reconcile(
         }
         _ => {}
     }
-    Ok(Requeue::requeue(REQUEUE))
+    Ok(Requeue::After(REQUEUE))
 }
 
 /// Observes the cluster and returns the next step. Records the first leader in the status.
@@ -348,17 +344,17 @@ async fn expire(
     status: &OperationStatus,
 ) -> kube::Result<Requeue> {
     let Some(seconds) = operation.spec.ttl_seconds_after_finished else {
-        return Ok(Requeue::await_change());
+        return Ok(Requeue::Change);
     };
     let ended = status.finished_at.parse().unwrap_or_else(|_| Timestamp::now());
     let left = i64::from(seconds) - (Timestamp::now().as_second() - ended.as_second());
     if left > 0 {
-        return Ok(Requeue::requeue(Duration::from_secs(left.unsigned_abs())));
+        return Ok(Requeue::After(Duration::from_secs(left.unsigned_abs())));
     }
     let operations: Api<ConsulOperation> = resources.api_in_namespace_of(operation);
     match operations.delete(&operation.name_any(), &DeleteParams::default()).await {
         Err(kube::Error::Api(status)) if status.is_not_found() => {}
         other => drop(other?),
     }
-    Ok(Requeue::await_change())
+    Ok(Requeue::Change)
 }

@@ -6,10 +6,9 @@ use std::time::Duration;
 use client::{Client, Method, QueryOptions};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
-use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::EventType;
-use kube::runtime::{Controller, watcher};
 use model::{PeeringDocument, PeeringLink};
+use operator_api::object_record::{ObjectKind, ObjectName, ObjectVersion};
 use operator_api::peering::{PeeringStatus, READY, TOKEN_READY, token_digest};
 use operator_api::{ConsulPeering, Deletion, PeeringRole, SecretKey};
 use serde_json::{Value, json};
@@ -21,9 +20,11 @@ use super::error::PeeringError;
 use super::secret::TokenSecret;
 use super::status::{self, Observation};
 use crate::connect::secret_text;
+use crate::records::{Objects, RecordWriter};
 use crate::resources::access::{AccessError, connect_to_manage};
 use crate::resources::conditions::{ConditionUpdate, condition};
-use crate::resources::context::{REQUEUE_FAILED, ResourceContext, run_controller};
+use crate::resources::context::{REQUEUE_FAILED, ResourceContext};
+use crate::runtime::{Controller, Next};
 
 /// Finalizer that keeps a resource until its peering is deleted in Consul.
 const FINALIZER: &str = "concord.dev/in-consul";
@@ -32,17 +33,15 @@ const ESTABLISH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
-    let peerings = resources.watched::<ConsulPeering>();
-    run_controller(Controller::new(peerings, watcher::Config::default()), reconcile, resources)
-        .await;
+    Controller::new(&resources).run(reconcile, resources).await;
 }
 
 async fn reconcile(
     resource: Arc<ConsulPeering>,
     resources: Arc<ResourceContext>,
-) -> kube::Result<Requeue> {
+) -> kube::Result<Next> {
     let Some(resource) = resources.fresh(&*resource).await? else {
-        return Ok(Requeue::await_change());
+        return Ok(Next::Change);
     };
     let mut old = resource.status.clone().unwrap_or_default();
     // Other controllers write the remaining conditions.
@@ -58,7 +57,7 @@ async fn reconcile(
     let Report { status: mut new, ready, token } = if resource.metadata.deletion_timestamp.is_some()
     {
         let Err(error) = Box::pin(pass.finalize(&old)).await else {
-            return Ok(Requeue::await_change());
+            return Ok(Next::Change);
         };
         let cause = error.verdict().message;
         let text =
@@ -81,7 +80,7 @@ async fn reconcile(
         let type_ = if ready.state { EventType::Normal } else { EventType::Warning };
         resources.event(&resource, type_, ready.reason, &ready.message).await;
     }
-    Ok(Requeue::requeue(if ready.state { interval } else { interval.min(REQUEUE_FAILED) }))
+    Ok(Next::After(if ready.state { interval } else { interval.min(REQUEUE_FAILED) }))
 }
 
 /// Result of a reconciliation.
@@ -105,6 +104,10 @@ impl Pass<'_> {
         let consul =
             connect_to_manage(&self.resource.spec.cluster, self.resources, &self.namespace).await?;
         let live = self.read(&consul).await?;
+        if let Some(own) = live.as_ref().filter(|it| decision::is_own(self.resource, it)) {
+            let is_retained = self.resource.spec.deletion == Deletion::Retain;
+            Box::pin(self.record().declared(self.resource, &recorded(own), is_retained)).await;
+        }
         let mut issued_addresses = Vec::new();
         let handled = match (
             live.as_ref().map(|it| decision::check(self.resource, it)),
@@ -229,10 +232,25 @@ impl Pass<'_> {
     async fn remove(&self) -> Result<(), PeeringError> {
         let consul =
             connect_to_manage(&self.resource.spec.cluster, self.resources, &self.namespace).await?;
-        if self.read(&consul).await?.is_some_and(|live| decision::is_own(self.resource, &live)) {
+        let live = self.read(&consul).await?;
+        if let Some(own) = live.filter(|live| decision::is_own(self.resource, live)) {
             let name = self.resource.name_any();
             consul.write_document(Method::Delete, &["peering", &name], &[], &Value::Null).await?;
+            Box::pin(self.record().deleted(&recorded(&own))).await?;
         }
         Ok(())
     }
+
+    fn record(&self) -> RecordWriter<'_> {
+        let (home, namespace) = (self.namespace.clone(), self.namespace.clone());
+        let cluster = self.resource.spec.cluster.clone();
+        RecordWriter { resources: self.resources, cluster, home, namespace }
+    }
+}
+
+/// Returns a peering for the record of deleted objects.
+fn recorded(peering: &PeeringDocument) -> Objects {
+    let PeeringDocument { create_index, modify_index, .. } = *peering;
+    let version = ObjectVersion { id: peering.id.clone(), create_index, modify_index };
+    vec![(ObjectName::new(ObjectKind::Peering, &peering.name), version)]
 }

@@ -11,9 +11,7 @@ use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
-use kube::runtime::controller::{Action as Requeue, Config};
 use kube::runtime::events::EventType;
-use kube::runtime::{Controller, watcher};
 use kube::{Resource as _, ResourceExt};
 use kubernetes_catalog::services::{Desired, Warning, desired};
 use kubernetes_catalog::teams::{is_qualified, owns};
@@ -27,17 +25,18 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::cache::{CatalogCache, Scope};
-use super::watches::{Watches, throttle};
+use super::watches::Watches;
 use crate::kubernetes::applied::Applied;
+use crate::kubernetes::caches::NoList;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::kubernetes::pages::list_projected;
-use crate::kubernetes::projection::NoList;
 use crate::resources::ResourceContext;
 use crate::resources::access::{self, AccessError};
 use crate::resources::conditions::{ConditionUpdate, condition};
-use crate::resources::context::{REQUEUE_FAILED, deleted_since, run_controller};
+use crate::resources::context::deleted_since;
 use crate::resources::warnings::Warnings;
-use crate::teams::{ClusterTeams, TeamsError};
+use crate::runtime::{Controller, Next};
+use crate::teams::{ClusterTeams, TeamRegistry, TeamsError};
 
 /// Finalizer that keeps a sync until its instances are removed from Consul's catalog.
 const FINALIZER: &str = "concord.dev/in-catalog";
@@ -45,8 +44,6 @@ const FINALIZER: &str = "concord.dev/in-catalog";
 const CLEAN_UP_MAX: SignedDuration = SignedDuration::from_secs(60);
 /// Interval for comparing both sides when no change is reported.
 const REQUEUE_SETTLED: Duration = Duration::from_secs(60);
-/// Time for which changes are collected before a reconciliation.
-const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Maximum number of concurrent requests to Consul.
 const QUESTIONS_MAX: usize = 16;
 /// Maximum number of skipped services in the status.
@@ -99,20 +96,18 @@ impl Context {
 
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
-    let (watches, woken) = Watches::new(Arc::clone(&resources));
-    resources.caches.namespaces().notify(&watches.waker());
-    let controller =
-        Controller::new(resources.watched::<ConsulCatalogSync>(), watcher::Config::default())
-            .with_config(Config::default().debounce(DEBOUNCE))
-            .reconcile_all_on(resources.teams.changes())
-            .reconcile_all_on(throttle(woken, DEBOUNCE));
+    let mut controller = Controller::new(&resources);
+    let wake = controller.waker();
+    resources.caches.namespaces().notify(&wake);
+    resources.shared::<TeamRegistry>().changed.notify(&wake);
+    let watches = Watches::new(Arc::clone(&resources), wake);
     let context = Context { resources, watches, warnings: Mutex::default() };
-    run_controller(controller, reconcile, Arc::new(context)).await;
+    controller.run(reconcile, Arc::new(context)).await;
 }
 
-async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube::Result<Requeue> {
+async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube::Result<Next> {
     let resources = &context.resources;
-    let Some(sync) = resources.fresh(&*sync).await? else { return Ok(Requeue::await_change()) };
+    let Some(sync) = resources.fresh(&*sync).await? else { return Ok(Next::Change) };
     if let Some(since) = deleted_since(&sync) {
         return finalize(&context, &sync, since).await;
     }
@@ -160,7 +155,7 @@ async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube:
         resources.event(&sync, EventType::Warning, verdict.reason, &verdict.message).await;
     }
     let is_settled = outcome.is_ok() || verdict.reason == "NotPermitted";
-    Ok(Requeue::requeue(if is_settled { REQUEUE_SETTLED } else { REQUEUE_FAILED }))
+    Ok(if is_settled { Next::After(REQUEUE_SETTLED) } else { Next::Retry })
 }
 
 /// Synchronizes both directions once.
@@ -469,9 +464,7 @@ async fn ensure_services(
     for slice in own_slices.iter().filter(|slice| !retained.contains(&slice.name_any())) {
         delete(&slices, &slice.name_any()).await?;
     }
-    for service in
-        own_services.iter().filter(|service| !retained.contains(&service.name_any()))
-    {
+    for service in own_services.iter().filter(|service| !retained.contains(&service.name_any())) {
         delete(&services, &service.name_any()).await?;
     }
     first_refusal.map_or(Ok(()), Err)
@@ -517,7 +510,7 @@ async fn finalize(
     context: &Context,
     sync: &ConsulCatalogSync,
     since: SignedDuration,
-) -> kube::Result<Requeue> {
+) -> kube::Result<Next> {
     let resources = &context.resources;
     if sync.finalizers().iter().any(|it| it == FINALIZER) {
         let (node, owner) = identity(resources, sync).await?;
@@ -534,7 +527,7 @@ async fn finalize(
         };
         if let Err(error) = removed.await {
             if since < CLEAN_UP_MAX && !resources.is_ending(sync, &sync.spec.cluster).await {
-                return Ok(Requeue::requeue(REQUEUE_FAILED));
+                return Ok(Next::Retry);
             }
             let note = format!("could not remove its instances from Consul: {error}");
             resources.event(sync, EventType::Warning, "LeftBehind", &note).await;
@@ -542,5 +535,5 @@ async fn finalize(
         resources.set_finalizer(sync, FINALIZER, false).await?;
     }
     context.forget(sync);
-    Ok(Requeue::await_change())
+    Ok(Next::Change)
 }

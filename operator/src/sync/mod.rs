@@ -6,7 +6,7 @@
 
 pub(crate) mod cache;
 mod controller;
-pub(crate) mod watches;
+mod watches;
 
 pub(crate) use controller::catalog_node;
 pub(crate) use controller::is_denial;

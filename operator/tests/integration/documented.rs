@@ -8,6 +8,7 @@ const SOURCES: &[&str] = &[
     include_str!("../../src/backup/work.rs"),
     include_str!("../../src/cluster/status.rs"),
     include_str!("../../src/cluster/tokens.rs"),
+    include_str!("../../src/leftovers/controller.rs"),
     include_str!("../../src/resources/controller.rs"),
     include_str!("../../src/resources/error.rs"),
     include_str!("../../src/operation/controller.rs"),
