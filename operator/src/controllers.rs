@@ -3,17 +3,15 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use operator_cluster::cluster::ca_copies::CaCopies;
+use operator_cluster::cluster::dns::StaleBlocks;
+use operator_cluster::{backup, cluster, operation};
+use operator_mesh::mesh::webhook::WebhookAuthority;
+use operator_mesh::{effects, gateway_api, gateways, mesh, owners, sync, teams};
+use operator_resources::{consul_k8s, declared, leftovers, multi_cluster, peering};
+use operator_runtime::ResourceContext;
+use operator_runtime::feature::{for_all_clusters, for_each_cluster};
 use tokio::task::JoinSet;
-
-use crate::cluster::ca_copies::CaCopies;
-use crate::cluster::dns::StaleBlocks;
-use crate::mesh::webhook::WebhookAuthority;
-use crate::resources::ResourceContext;
-use crate::runtime::feature::{for_all_clusters, for_each_cluster};
-use crate::{
-    backup, cluster, consul_k8s, effects, gateway_api, gateways, leftovers, mesh, multi_cluster,
-    operation, owners, peering, resources, sync, teams,
-};
 
 /// Runs all controllers until the program is stopped. Those of resources complete their passes first.
 pub async fn run(context: &Arc<ResourceContext>) {
@@ -22,7 +20,7 @@ pub async fn run(context: &Arc<ResourceContext>) {
         cluster::controller::run(shared()).boxed(),
         backup::run(shared()).boxed(),
         operation::run(shared()).boxed(),
-        resources::run(shared()).boxed(),
+        declared::run(shared()).boxed(),
         leftovers::run(shared()).boxed(),
         peering::run(shared()).boxed(),
         sync::run(shared()).boxed(),

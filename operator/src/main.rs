@@ -12,24 +12,25 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::wait::{await_condition, conditions};
 use kube::{Client, ResourceExt};
 use model::printable;
-use operator::access::features::{Installed, Part};
-use operator::access::{Trust, authors, rules, trust};
-use operator::cluster::build::Defaults;
-use operator::cluster::node_data;
 use operator::controllers;
 use operator::install::manifest;
 use operator::install::uninstall::release_all;
-use operator::kubernetes::lease::{self, Election};
-use operator::mesh::webhook;
-use operator::process::health;
-use operator::process::metrics::Metrics;
-use operator::process::scope::Scope;
-use operator::process::shutdown;
-use operator::resources::ResourceContext;
-use operator::runtime::timeouts;
+use operator::install::{authors, rules};
 use operator_api::crds;
 use operator_api::names::MANAGER;
 use operator_api::objects::USER;
+use operator_cluster::cluster::node_data;
+use operator_mesh::mesh::webhook;
+use operator_runtime::Defaults;
+use operator_runtime::ResourceContext;
+use operator_runtime::health;
+use operator_runtime::installed::{Installed, Part};
+use operator_runtime::lease::{self, Election};
+use operator_runtime::metrics::Metrics;
+use operator_runtime::scope::Scope;
+use operator_runtime::shutdown;
+use operator_runtime::timeouts;
+use operator_runtime::{Trust, trust};
 use serde::Serialize;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
@@ -204,7 +205,7 @@ async fn release(namespace: Option<&str>) -> Result<()> {
 async fn drain_gateway() -> Result<()> {
     shutdown::listen().context("cannot listen for signals")?;
     shutdown::requested().await;
-    operator::gateways::drain::run().await.context("cannot drain Envoy")
+    operator_mesh::gateways::drain::run().await.context("cannot drain Envoy")
 }
 
 async fn connect() -> Result<Client> {

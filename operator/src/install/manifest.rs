@@ -21,15 +21,15 @@ use operator_api::objects::{
     non_root_pod, selector, some, strings, to_json, unprivileged,
 };
 use operator_api::{Resources, crds};
+use operator_mesh::mesh::webhook;
+use operator_runtime::installed::{Installed, Part};
 use serde_json::Value;
 
-use crate::access::authors;
-use crate::access::features::{Installed, Part};
-use crate::access::rules::{
+use crate::install::authors;
+use crate::install::rules::{
     cluster_rules, cluster_rules_of, core_dns_rules, import_reader_rules, lease_rules, rules,
     rules_of,
 };
-use crate::mesh::webhook;
 
 /// Namespace of the operator in `operator.yaml`.
 const NAMESPACE: &str = "concord-system";

@@ -4,10 +4,9 @@
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Client, ResourceExt};
+use kube_support::finalizers;
+use kube_support::pages::list_projected;
 use operator_api::crds;
-
-use crate::kubernetes::finalizers;
-use crate::kubernetes::pages::list_projected;
 
 /// Prefix of every finalizer that the operator sets.
 const PREFIX: &str = "concord.dev/";

@@ -1,21 +1,21 @@
 //! Checks that `docs/operations/troubleshooting-kubernetes.md` explains each reason in a status or an event.
 
-use operator::kubernetes::events::REASONS;
+use operator_cluster::events::REASONS;
 
 /// Source files that write conditions.
 const SOURCES: &[&str] = &[
-    include_str!("../../src/backup/schedules.rs"),
-    include_str!("../../src/backup/work.rs"),
-    include_str!("../../src/cluster/status.rs"),
-    include_str!("../../src/cluster/tokens.rs"),
-    include_str!("../../src/leftovers/controller.rs"),
-    include_str!("../../src/resources/controller.rs"),
-    include_str!("../../src/resources/error.rs"),
-    include_str!("../../src/operation/controller.rs"),
-    include_str!("../../src/peering/controller.rs"),
-    include_str!("../../src/peering/error.rs"),
-    include_str!("../../src/peering/status.rs"),
-    include_str!("../../src/sync/controller.rs"),
+    include_str!("../../../crates/kubernetes/operator-cluster/src/backup/schedules.rs"),
+    include_str!("../../../crates/kubernetes/operator-cluster/src/backup/work.rs"),
+    include_str!("../../../crates/kubernetes/operator-cluster/src/cluster/status.rs"),
+    include_str!("../../../crates/kubernetes/operator-cluster/src/cluster/tokens.rs"),
+    include_str!("../../../crates/kubernetes/operator-resources/src/leftovers/controller.rs"),
+    include_str!("../../../crates/kubernetes/operator-resources/src/declared/controller.rs"),
+    include_str!("../../../crates/kubernetes/operator-resources/src/declared/error.rs"),
+    include_str!("../../../crates/kubernetes/operator-cluster/src/operation/controller.rs"),
+    include_str!("../../../crates/kubernetes/operator-resources/src/peering/controller.rs"),
+    include_str!("../../../crates/kubernetes/operator-resources/src/peering/error.rs"),
+    include_str!("../../../crates/kubernetes/operator-resources/src/peering/status.rs"),
+    include_str!("../../../crates/kubernetes/operator-mesh/src/sync/controller.rs"),
 ];
 /// Text before a reason in these files.
 const BEFORE: &[&str] =

@@ -4,13 +4,14 @@
 use std::path::Path;
 
 use model::Token;
-use operator::cluster::build::{Defaults, Input, Objects, Priorities, build};
-use operator::cluster::plan::PlanState;
-use operator::cluster::validate::validate;
-use operator::secrets::SecretValues;
-use operator::secrets::gossip::Keys;
 use operator_api::names::Names;
 use operator_api::{ConsulCluster, TlsMode};
+use operator_cluster::cluster::build::{Input, Objects, Priorities, build};
+use operator_cluster::cluster::plan::PlanState;
+use operator_cluster::cluster::validate::validate;
+use operator_cluster::secrets::SecretValues;
+use operator_cluster::secrets::gossip::Keys;
+use operator_runtime::Defaults;
 use serde_json::Value;
 
 const CASES: &[(&str, &str, Option<&str>)] = &[
@@ -249,8 +250,10 @@ fn the_agent_accepts_its_configuration() {
 fn extra_settings_are_merged_into_their_sections() {
     for extra in ["telemetry: {metrics_prefix: a}", "Telemetry: [{metrics_prefix: a}]"] {
         let cluster = cluster(&format!("{{server: {{extraConfig: {{{extra}}}}}}}"));
-        let settings =
-            operator::cluster::build::config::server_settings(&Names::of(&cluster), &cluster.spec);
+        let settings = operator_cluster::cluster::build::config::server_settings(
+            &Names::of(&cluster),
+            &cluster.spec,
+        );
         assert_eq!(settings["telemetry"]["metrics_prefix"], "a");
         assert_eq!(settings["telemetry"]["prometheus_retention_time"], "1m");
     }

@@ -259,7 +259,7 @@ fn settings_of_the_operator_are_reserved() {
         ("ca_file", "/missing"),
     ] {
         let cluster = cluster(&format!("{{server: {{extraConfig: {{{key}: {value}}}}}}}"));
-        let problems = operator::cluster::validate::validate(&cluster);
+        let problems = operator_cluster::cluster::validate::validate(&cluster);
         assert_eq!(
             problems,
             [format!("spec.server.extraConfig.{key} is set by the operator itself")]

@@ -1,11 +1,11 @@
 //! Tests of the status for each kind of problem.
 
 use k8s_openapi::jiff::Timestamp;
-use operator::cluster::build::Defaults;
-use operator::cluster::fetch::{Observed, Workload};
-use operator::cluster::plan::{Plan, PlanState};
-use operator::cluster::status::{Outcome, failed, status};
 use operator_api::{ConsulCluster, ConsulClusterStatus};
+use operator_cluster::cluster::fetch::{Observed, Workload};
+use operator_cluster::cluster::plan::{Plan, PlanState};
+use operator_cluster::cluster::status::{Outcome, failed, status};
+use operator_runtime::Defaults;
 
 const REFUSAL: &str = "Kubernetes refuses StatefulSet consul-server: .spec.template.spec.priorityClassname: field not declared in schema";
 const PROBLEM: &str = "consul-server-2: ImagePullBackOff: Back-off pulling image \"concord:9.9.9\"";

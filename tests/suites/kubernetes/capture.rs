@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::socket::{setsockopt, sockopt};
-use operator::secrets::acl::Purpose;
+use operator_cluster::secrets::acl::Purpose;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 

@@ -1,7 +1,7 @@
 //! Tests of failures that need a decision of a user. They follow the advice in the status.
 
 use anyhow::{Context as _, Result, ensure};
-use operator::cluster::plan::{SETTLED_SECONDS, time_seconds};
+use operator_cluster::cluster::plan::{SETTLED_SECONDS, time_seconds};
 use serde_json::{Value, json};
 
 use crate::environment::Environment;

@@ -6,10 +6,10 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use operator::cluster::build::monitors::service_monitor;
-use operator::secrets::acl::Purpose;
 use operator_api::ConsulCluster;
 use operator_api::names::{Names, PORT_HTTP, PORT_HTTPS};
+use operator_cluster::cluster::build::monitors::service_monitor;
+use operator_cluster::secrets::acl::Purpose;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

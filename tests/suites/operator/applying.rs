@@ -1,13 +1,14 @@
 //! Tests with many variants of valid specs. The API server normalizes them, and the operator must
 //! neither apply them repeatedly nor miss a change.
 
-use operator::cluster::apply::{Report, apply};
-use operator::cluster::build::{Defaults, Input, build};
-use operator::cluster::plan::PlanState;
-use operator::kubernetes::applied::Applied;
-use operator::secrets::SecretValues;
+use kube_support::applied::Applied;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
+use operator_cluster::cluster::apply::{Report, apply};
+use operator_cluster::cluster::build::{Input, build};
+use operator_cluster::cluster::plan::PlanState;
+use operator_cluster::secrets::SecretValues;
+use operator_runtime::Defaults;
 use serde_json::{Value, json};
 
 use super::world::World;

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use operator::cluster::validate::validate;
+use operator_cluster::cluster::validate::validate;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tests::eventually;

@@ -1,0 +1,155 @@
+//! Restore into a cluster without data, which serves no requests until then. `plan::seeding` forms
+//! the cluster; this module continues once it has a leader.
+//!
+//! The empty state gets a marker, which the restore removes with everything else. The state itself
+//! thus shows whether it may be replaced or served, even if the resource is recreated.
+
+use std::time::Duration;
+
+use kube::api::{Api, DeleteParams, ListParams, PostParams};
+use kube::{Resource, ResourceExt};
+use kube_support::lookup::Lookup as _;
+use operator_api::backup::ConsulRestoreSpec;
+use operator_api::bootstrap::{BackupSource, SeedingStage};
+use operator_api::names::Names;
+use operator_api::{ClusterRef, ConsulCluster, ConsulRestore};
+use operator_objects::objects::{self, Access, DesiredState, ObjectLocation};
+use operator_runtime::connect::LazyClient;
+use serde_json::json;
+
+use super::act::ActError;
+use super::context::{Context, FAILURE_GRACE};
+use super::fetch::Observed;
+use super::plan::{PlanState, is_lost, time_seconds};
+use crate::backup::work::{awaits_cluster, is_over, problem};
+use crate::secrets::acl::EMPTY_STATE_MARKER as MARKER;
+
+/// Time in seconds after which a failed restore is repeated.
+const RETRY_SECONDS: i64 = 30;
+/// Interval for checking that a cluster that serves requests has no marker.
+const MARKER_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Reports whether a `ConsulRestore` waits for a cluster that has lost its majority.
+///
+/// # Errors
+/// Returns the API server's error.
+pub async fn is_restore_pending(
+    context: &Context,
+    cluster: &ConsulCluster,
+    observed: &Observed,
+    state: &PlanState,
+) -> kube::Result<bool> {
+    if !is_lost(observed, &state.voters, state.size) && state.recovery.is_none() {
+        return Ok(false);
+    }
+    let all = restores(context, cluster).list(&ListParams::default()).await?;
+    Ok(all.iter().any(|restore| {
+        restore.spec.cluster.name == cluster.metadata.name
+            && restore.metadata.deletion_timestamp.is_none()
+            && restore.status.as_ref().is_some_and(awaits_cluster)
+    }))
+}
+
+/// Executes the next step for a cluster with a leader. Returns the reason why the restore does not
+/// succeed, if any.
+pub async fn advance(
+    context: &Context,
+    cluster: &ConsulCluster,
+    consul: &LazyClient<'_>,
+    state: &mut PlanState,
+    now: i64,
+) -> Option<String> {
+    if state.seeding.is_none() {
+        let is_pending = !context.stored_messages(MARKER, cluster).is_empty();
+        if context.is_due("marker", cluster, MARKER_INTERVAL) || is_pending {
+            let failure = remove_marker(cluster, consul).await.err().map(|it| it.to_string());
+            context.remember(MARKER, cluster, Vec::from_iter(failure));
+        }
+        return None;
+    }
+    let result = step(context, cluster, consul, state, now).await;
+    let lasts = context.has_lasted("seeding", cluster, result.is_err(), FAILURE_GRACE);
+    result.unwrap_or_else(|error| lasts.then(|| error.to_string()))
+}
+
+async fn step(
+    context: &Context,
+    cluster: &ConsulCluster,
+    consul: &LazyClient<'_>,
+    state: &mut PlanState,
+    now: i64,
+) -> Result<Option<String>, ActError> {
+    let Some(seeding) = &mut state.seeding else { return Ok(None) };
+    let consul = consul.get().await?;
+    let marker = marker(cluster);
+    let is_marked = objects::read(consul, &marker.location).await?.is_some();
+    match (seeding.stage, is_marked) {
+        (SeedingStage::Form, false) => objects::write(consul, &marker, None).await?,
+        (SeedingStage::Inspect | SeedingStage::Form, true) => seeding.stage = SeedingStage::Load,
+        (SeedingStage::Inspect | SeedingStage::Load, false) => state.seeding = None,
+        (SeedingStage::Load, true) => {
+            if let Some(source) = cluster.spec.backup_source().filter(|_| seeding.from_spec) {
+                return Ok(ensure_restore(context, cluster, source, now).await?);
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Removes the marker of an abandoned restore, so that the data that clients write is never replaced.
+async fn remove_marker(cluster: &ConsulCluster, consul: &LazyClient<'_>) -> Result<(), ActError> {
+    let consul = consul.get().await?;
+    let location = marker(cluster).location;
+    if let Some(live) = objects::read(consul, &location).await? {
+        objects::remove(consul, &location, &live).await?;
+    }
+    Ok(())
+}
+
+/// Returns the marker. With ACLs, it is a policy, so that only callers who may restore a snapshot
+/// can forge it. Other datacenters cannot have policies that the primary one lacks.
+fn marker(cluster: &ConsulCluster) -> DesiredState {
+    if cluster.spec.acl.enabled && !cluster.spec.federation.follows() {
+        let location = ObjectLocation::Access(Access::Policy, MARKER.to_owned());
+        DesiredState::document(location, json!({"Name": MARKER}))
+    } else {
+        DesiredState::value(MARKER, Vec::new(), 0)
+    }
+}
+
+/// Keeps a `ConsulRestore` running. Repeating it is safe, because the cluster has no data yet.
+async fn ensure_restore(
+    context: &Context,
+    cluster: &ConsulCluster,
+    source: &BackupSource,
+    now: i64,
+) -> kube::Result<Option<String>> {
+    let api = restores(context, cluster);
+    let name = Names::of(cluster).first_restore();
+    let BackupSource { store, file, resources, pod_template } = source.clone();
+    let spec = ConsulRestoreSpec {
+        cluster: ClusterRef { name: Some(cluster.name_any()), ..ClusterRef::default() },
+        confirm: cluster.name_any(),
+        backup: None,
+        store: Some(store),
+        file: Some(file),
+        save_before: false,
+        resources,
+        pod_template,
+    };
+    let Some(old) = api.find(&name).await? else {
+        let mut restore = ConsulRestore::new(&name, spec);
+        restore.owner_references_mut().extend(cluster.controller_owner_ref(&()));
+        return api.create(&PostParams::default(), &restore).await.map(|_| None);
+    };
+    let status = old.status.unwrap_or_default();
+    let is_due = is_over(&status) && now - time_seconds(&status.finished_at) >= RETRY_SECONDS;
+    if old.spec != spec || is_due {
+        api.delete(&name, &DeleteParams::background()).await?;
+    }
+    Ok(problem(&status).map(|text| format!("cannot restore spec.bootstrap.fromBackup: {text}")))
+}
+
+fn restores(context: &Context, cluster: &ConsulCluster) -> Api<ConsulRestore> {
+    Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default())
+}

@@ -1,0 +1,144 @@
+//! Services of the pods in the mesh: the stored owners of their names, and warnings for single
+//! pods.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::{Client, Resource as _, ResourceExt as _};
+use kube_support::lookup::Lookup as _;
+use kubernetes_catalog::annotations;
+use kubernetes_catalog::identity;
+use kubernetes_catalog::mesh_index::{MeshIndex, PodUpdate};
+use kubernetes_catalog::teams::Roster;
+use operator_api::ConsulCluster;
+use operator_api::names::Names;
+use operator_runtime::ResourceContext;
+use operator_runtime::warnings::EVENTS_MAX;
+use serde_json::json;
+
+use super::error::MeshError;
+use crate::teams::ClusterTeams;
+
+/// Maximum number of remembered warnings about one pod.
+const WARNINGS_MAX: usize = 16;
+
+/// Returns the stored owners of names.
+pub async fn read_owners(kube: &Client, cluster: &ConsulCluster) -> kube::Result<identity::Owners> {
+    let names = Names::of(cluster);
+    let api: Api<ConfigMap> = Api::namespaced(kube.clone(), &names.namespace);
+    Ok(api.find(&names.mesh_owners()).await?.and_then(|map| map.data).unwrap_or_default())
+}
+
+/// Assigns services to new workloads. New owners of names are stored first, so that a name keeps its
+/// owner while it has no pods.
+///
+/// # Errors
+/// Fails when the teams are unknown, or the ConfigMap with the owners cannot be read or written.
+pub(super) async fn assign(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+    index: &mut MeshIndex,
+) -> Result<(), MeshError> {
+    if !index.needs_assignment() {
+        return Ok(());
+    }
+    let teams = ClusterTeams::complete(resources, cluster).await?;
+    // These were just deleted. Their pods must not fall back to ordinary names.
+    for name in index.namespaces().iter().filter(|name| !teams.knows(name)) {
+        index.set_namespace(name, None);
+    }
+    let roster = Roster { listed: cluster.spec.mesh.services.clone(), ..teams.roster };
+    let Some(claims) = index.open_claims() else { return Ok(()) };
+    let namespaces = index.namespaces();
+    let change = |owners: &mut identity::Owners| {
+        identity::assign_claims(&claims, &namespaces, &roster, owners)
+    };
+    let identities = update_owners(resources, cluster, change).await?;
+    index.set_roster(roster);
+    index.assign(&claims, identities);
+    Ok(())
+}
+
+/// Changes the stored owners of names, and returns the result of `change`.
+pub(crate) async fn update_owners<T>(
+    resources: &ResourceContext,
+    cluster: &ConsulCluster,
+    change: impl FnOnce(&mut identity::Owners) -> T,
+) -> kube::Result<T> {
+    let names = Names::of(cluster);
+    let api: Api<ConfigMap> = Api::namespaced(resources.client.clone(), &names.namespace);
+    let mut map = api.find(&names.mesh_owners()).await?.unwrap_or_default();
+    let before = map.data.take().unwrap_or_default();
+    let mut owners = before.clone();
+    let result = change(&mut owners);
+    if owners != before {
+        if let Some(version) = map.resource_version() {
+            // Null removes a name. The version prevents overwriting a concurrent change.
+            let data: BTreeMap<_, _> =
+                before.keys().chain(owners.keys()).map(|name| (name, owners.get(name))).collect();
+            let patch = json!({"metadata": {"resourceVersion": version}, "data": data});
+            api.patch(&names.mesh_owners(), &PatchParams::default(), &Patch::Merge(patch)).await?;
+        } else {
+            map.data = Some(owners);
+            map.metadata.name = Some(names.mesh_owners());
+            map.metadata.owner_references = cluster.owner_ref(&()).map(|owner| vec![owner]);
+            api.create(&PostParams::default(), &map).await?;
+        }
+    }
+    Ok(result)
+}
+
+/// Warnings about pods, each of which becomes one event.
+#[derive(Default)]
+pub(super) struct PodWarnings {
+    /// Messages by the UID of the pod.
+    known: BTreeMap<String, BTreeSet<String>>,
+    /// Reasons and messages that are not published yet.
+    due: BTreeMap<String, Vec<(&'static str, String)>>,
+}
+
+impl PodWarnings {
+    /// Notes the warnings about a changed pod.
+    pub(super) fn update(&mut self, update: &PodUpdate) {
+        let current = update.member.iter().flat_map(|(pod, identity)| {
+            [
+                ("ServiceNameRefused", identity.refusal.clone()),
+                ("AnnotationIgnored", annotations::ignored(pod)),
+            ]
+        });
+        let current = Vec::from_iter(current.filter_map(|(reason, it)| Some((reason, it?))));
+        if current.is_empty() {
+            self.forget(&update.uid);
+        }
+        for (reason, message) in current {
+            self.add(&update.uid, reason, message);
+        }
+    }
+
+    /// Notes a warning, unless it is known.
+    pub(super) fn add(&mut self, uid: &str, reason: &'static str, message: String) {
+        if self.known.get(uid).is_some_and(|all| all.len() >= WARNINGS_MAX) {
+            self.forget(uid);
+        }
+        if self.known.entry(uid.to_owned()).or_default().insert(message.clone()) {
+            self.due.entry(uid.to_owned()).or_default().push((reason, message));
+        }
+    }
+
+    fn forget(&mut self, uid: &str) {
+        self.known.remove(uid);
+        self.due.remove(uid);
+    }
+
+    /// Publishes the new warnings of some pods.
+    pub(super) async fn publish(&mut self, resources: &ResourceContext, pods: &MeshIndex) {
+        for _ in 0..EVENTS_MAX {
+            let Some((uid, warnings)) = self.due.pop_first() else { return };
+            let Some(pod) = pods.pod(&uid).map(Box::new) else { continue };
+            for (reason, message) in warnings {
+                resources.separate_warning(&*pod, reason, &message).await;
+            }
+        }
+    }
+}

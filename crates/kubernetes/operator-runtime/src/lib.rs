@@ -1,0 +1,38 @@
+//! The runtime of the operator. It knows no feature.
+//!
+//! A controller is either a [`Controller`] of a resource or a [`Feature`]. Both read from the shared
+//! [`caches`], and reach Consul through the [`handle`] of a cluster. [`pass`] gives each of their
+//! passes a timeout, metrics and a backoff, and [`timeouts`] ends stuck requests.
+
+pub mod access;
+pub mod caches;
+pub mod conditions;
+pub mod connect;
+pub mod context;
+pub mod controller;
+pub mod feature;
+pub mod handle;
+pub mod health;
+pub mod installed;
+pub mod lease;
+pub mod locks;
+pub mod metrics;
+pub mod once;
+pub mod pass;
+pub mod recent;
+pub mod scope;
+pub mod shared;
+pub mod shutdown;
+pub mod status;
+pub mod timeouts;
+pub mod trust;
+pub mod warnings;
+
+pub use context::ResourceContext;
+pub use controller::Controller;
+pub use feature::{Clusters, Feature};
+pub use pass::{Backoff, Next, Outcome};
+pub use scope::Defaults;
+pub use shared::Signal;
+pub use status::StatusPart;
+pub use trust::Trust;
