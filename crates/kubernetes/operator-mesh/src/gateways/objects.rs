@@ -8,11 +8,13 @@ use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
 use kube_support::hash::hash;
 use kube_support::lookup::Lookup as _;
+use kube_support::pages::list_projected;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use operator_cluster::cluster::apply::{Report, apply};
 use operator_cluster::cluster::build::{Objects, inherit};
 use operator_runtime::ResourceContext;
+use operator_runtime::caches::reduce;
 use serde_json::{Value, json};
 
 use super::error::FleetError;
@@ -132,7 +134,8 @@ impl ObjectWriter<'_> {
     /// Deletes the objects of all gateways that are not wanted, although their owners may exist.
     pub(super) async fn remove_others(&self, wanted: &[Workload]) -> Result<(), FleetError> {
         let params = ListParams::default().labels(&format!("{FLEET_LABEL}={}", self.fleet()));
-        for account in self.resources.watched::<ServiceAccount>().list(&params).await? {
+        let accounts = self.resources.watched::<ServiceAccount>();
+        for account in list_projected(&accounts, &params, |it| Some(reduce(it))).await? {
             let (namespace, name) = (account.namespace().unwrap_or_default(), account.name_any());
             let is_wanted = wanted.iter().any(|it| it.namespace == namespace && it.name == name);
             // Anyone can copy the label, which must not delete other objects than a gateway's.

@@ -12,6 +12,7 @@ use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject, ListParams, PostParams};
 use kube::runtime::wait::{Condition as _, conditions};
 use kube_support::lookup::Lookup as _;
+use kube_support::pages::list_projected;
 use operator_api::ConsulConfigEntry;
 use operator_runtime::ResourceContext;
 use operator_runtime::caches::{Change, SharedCache, Subscription, reduce};
@@ -107,7 +108,8 @@ impl KindWorker {
         let Reconciler { resources, kind } = &self.reconciler;
         let query = ListParams::default().labels(&self.selector());
         let mut result = Ok(());
-        for generated in resources.watched::<ConsulConfigEntry>().list(&query).await? {
+        let entries = resources.watched::<ConsulConfigEntry>();
+        for generated in list_projected(&entries, &query, Some).await? {
             result = result.and(self.reconciler.retire(&generated).await);
         }
         let is_defined = match self.reconciler.definitions().find(&kind.definition_name()).await {
@@ -116,7 +118,7 @@ impl KindWorker {
             other => other?.is_some(),
         };
         if is_defined {
-            for source in self.sources().list(&ListParams::default()).await? {
+            for source in list_projected(&self.sources(), &ListParams::default(), Some).await? {
                 result = result.and(self.reconciler.release(source).await);
             }
         }
