@@ -14,6 +14,7 @@ mod declared;
 mod effects;
 mod gateways;
 mod gitops;
+mod installation;
 mod kubectl_plugin;
 mod kubelet;
 mod leader_election;
@@ -27,6 +28,8 @@ mod peering;
 mod problems;
 mod recreated;
 mod refusals;
+mod restores;
+mod runtime;
 mod scale;
 mod switching;
 mod teams;
@@ -62,6 +65,10 @@ const OWNERS: &str = "owners";
 const PODS: &str = "pods";
 /// Group with the Gateway API.
 const GATEWAYS: &str = "gateways";
+/// Group with the ports of the operator, and with an installation without optional features.
+const INSTALLATION: &str = "installation";
+/// Group with the requests and the token of the operator.
+const RUNTIME: &str = "runtime";
 /// Group with random histories of all resources that declare objects in Consul.
 const GITOPS: &str = "gitops";
 
@@ -84,9 +91,13 @@ const CASES: &[Grouped<Test>] = &[
     ("a_revoked_token_is_never_recreated", recreated::revoked_token, &[BACKUPS]),
     ("a_restore_waits_for_its_cluster", recreated::early_restore, &[BACKUPS]),
     ("a_forgotten_restore_fails", recreated::forgotten_restore, &[BACKUPS]),
+    ("a_restore_brings_back_no_deleted_permission", restores::deleted_resources, &[BACKUPS]),
+    ("a_restore_loses_nothing_that_was_declared_again", restores::changed_resources, &[BACKUPS]),
+    ("only_a_transfer_that_trickles_times_out", restores::slow_transfers, &[BACKUPS]),
     ("a_wrong_certificate_reaches_no_agent", mistakes::certificates, &[CLUSTERS]),
     ("a_wrong_issuer_reaches_no_agent", mistakes::issuer, &[CLUSTERS]),
     ("a_presented_certificate_is_checked", mistakes::presented_certificate, &[CLUSTERS]),
+    ("servers_with_certificates_are_reached_with_tls", mistakes::undeclared_https, &[CLUSTERS]),
     ("a_lost_management_token_can_be_replaced", mistakes::management_token, &[CLUSTERS]),
     ("a_wrong_gossip_key_reaches_no_agent", mistakes::gossip_key, &[CLUSTERS]),
     ("a_wrong_volume_size_can_be_reverted", mistakes::volume_size, &[CLUSTERS]),
@@ -123,6 +134,9 @@ const CASES: &[Grouped<Test>] = &[
     ("a_hostile_team_reaches_nothing_of_another", teams::hostile::attacks, &[TEAMS]),
     ("no_denial_ends_with_a_rename", teams::life_cycle::rename, &[TEAMS]),
     ("tokens_follow_the_grant_and_the_namespace", teams::life_cycle::withdrawal, &[TEAMS]),
+    ("revocation_works_with_thousands_of_tokens", teams::size::many_tokens, &[TEAMS]),
+    ("teams_are_added_beside_many_pods", teams::size::many_pods, &[TEAMS]),
+    ("a_restore_brings_back_no_permission_of_a_team", teams::life_cycle::restore, &[TEAMS]),
     ("names_outlast_the_declaration_of_teams", teams::life_cycle::end, &[TEAMS]),
     ("an_author_needs_the_permissions_that_a_resource_uses", tenants::authors, &[ACCESS]),
     ("an_unreadable_resource_affects_only_itself", tenants::unreadable, &[ACCESS]),
@@ -156,6 +170,12 @@ const CASES: &[Grouped<Test>] = &[
     ("a_worker_is_healthy_but_no_endpoint", mesh_catalog::worker, &[PODS]),
     ("the_pods_of_the_mesh_are_repaired", mesh_catalog::repairs, &[PODS]),
     ("a_catalog_that_lacks_a_pod_is_never_confirmed", mesh_catalog::incomplete, &[PODS]),
+    ("the_webhook_only_listens_while_it_is_needed", installation::idle_webhook, &[INSTALLATION]),
+    ("flooded_ports_stay_small_and_admit_the_largest_pod", installation::flooded_ports, &[INSTALLATION]),
+    ("the_registry_needs_no_optional_feature", installation::registry_only, &[INSTALLATION]),
+    ("the_history_names_the_operator", runtime::own_token, &[RUNTIME]),
+    ("a_stuck_request_is_retried_and_stops_no_other", runtime::stuck_request, &[RUNTIME]),
+    ("idle_resources_cause_no_requests", runtime::idle_resources, &[RUNTIME]),
     ("the_gateway_api_can_be_installed_later", gateways::life_cycle::definitions, &[GATEWAYS]),
     ("a_gateway_reports_its_pods_and_rejections", gateways::life_cycle::status, &[GATEWAYS]),
     ("a_private_gateway_gets_no_public_address", gateways::life_cycle::private, &[GATEWAYS]),

@@ -127,7 +127,16 @@ pub fn issuer(world: &World) {
 
 /// Checks that the condition follows the certificate that a server presents, and not only its Secret.
 pub fn presented_certificate(world: &World) {
-    let (namespace, ca) = (world.namespace("presented"), authority());
+    check_presented(world, "presented", 8501);
+}
+
+/// Checks that the operator also uses TLS if `spec.tls.http` only declares the plain port.
+pub fn undeclared_https(world: &World) {
+    check_presented(world, "undeclared-https", 8500);
+}
+
+fn check_presented(world: &World, namespace: &str, port: u16) {
+    let (namespace, ca) = (world.namespace(namespace), authority());
     let good = certificate(&ca, SERVER_NAME, 2100);
     world.secret(&namespace, "own", &good);
     let tls = json!({"mode": "Secret", "secrets": {"server": "own", "client": "own"}});
@@ -140,7 +149,7 @@ pub fn presented_certificate(world: &World) {
         "spec": {
             "containers": [
                 {"name": "injected", "image": "sidecar:test"},
-                {"name": "consul", "image": "concord:test", "ports": [{"containerPort": 8501}]},
+                {"name": "consul", "image": "concord:test", "ports": [{"containerPort": port}]},
             ],
             "volumes": [{"name": "tls", "secret": {"secretName": "own"}}],
         },

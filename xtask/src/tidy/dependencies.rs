@@ -26,6 +26,11 @@ const FORBIDDEN: &[(&[&str], &[&str], &str)] = &[
     ),
     (&["agent", "cli", "server-runtime"], &["openraft"], "openraft's types stay inside `raft`"),
     (&["agent", "cli"], &["kube", "operator", "operator-api"], "only the operator uses kube-rs"),
+    (
+        &["operator-runtime"],
+        &["cluster-set", "consul-k8s", "gateway-workload", "kubernetes-gateway", "mesh-effects"],
+        "the runtime of the operator knows no feature",
+    ),
 ];
 
 /// Crates without IO.

@@ -8,7 +8,7 @@
 //!
 //! - An export is one record in the catalog with its properties and endpoints, so peerings carry it
 //!   like any service. The operator lists the records in its own `exported-services` entry.
-//! - `operator/src/multi_cluster` follows one stream for each peer, and only examines the services
+//! - `crates/kubernetes/operator-resources/src/multi_cluster` follows one stream for each peer, and only examines the services
 //!   that an event concerns.
 //! - A missing record deletes nothing. The EndpointSlices store the last export of each cluster,
 //!   and only an index of the exporter that is at least as new ends it. The limits of a peer

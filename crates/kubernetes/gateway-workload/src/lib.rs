@@ -1,5 +1,5 @@
 //! Kubernetes objects and catalog instances of the gateways that the operator runs. Pure functions;
-//! `operator/src/gateways` applies their results.
+//! `crates/kubernetes/operator-mesh/src/gateways` applies their results.
 //!
 //! Start at [`Workload`]. The author of a Gateway only chooses its ports and some metadata.
 //! Everything else comes from the `ConsulCluster`, so that creating a Gateway never amounts to

@@ -28,7 +28,7 @@ pub struct ClusterRef {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https?://[^/\s]+$"))]
     pub address: Option<String>,
-    /// ACL token. Defaults to the management token of the `ConsulCluster`.
+    /// ACL token. Defaults to a token of the `ConsulCluster` with all permissions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<SecretKey>,
 }
@@ -56,7 +56,7 @@ pub struct SharedClusterRef {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https?://[^/\s]+$"))]
     pub address: Option<String>,
-    /// ACL token. Defaults to the management token of the `ConsulCluster`.
+    /// ACL token. Defaults to a token of the `ConsulCluster` with all permissions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<SecretKey>,
 }

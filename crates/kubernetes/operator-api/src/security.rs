@@ -109,7 +109,7 @@ pub enum HttpMode {
     /// HTTP on port 8500.
     #[default]
     Plain,
-    /// HTTPS on port 8501 as well. The operator, backups and Prometheus use it.
+    /// HTTPS on port 8501 as well. Backups and Prometheus use it.
     Both,
     /// Only HTTPS on port 8501. Envoy gets its configuration with TLS on port 8503.
     Only,

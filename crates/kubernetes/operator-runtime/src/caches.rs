@@ -282,6 +282,7 @@ impl<T: Clone + Send + Sync + 'static> SharedCache<T> {
                     Err(error) => {
                         tracing::warn!("watching {watched}: {error}");
                         sender.send_modify(|it| it.error = Some(error.to_string()));
+                        shared.lock().changed.raise();
                     }
                     Ok(event @ Event::Init) => shared.lock().apply(event, reduce, is_same),
                     Ok(event) => {
@@ -335,7 +336,7 @@ impl<T: Clone + Send + Sync + 'static> SharedCache<T> {
         self.contents.lock().objects.iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    /// Sends a notification after each later change, unless one is pending.
+    /// Sends a notification after each later change or error, unless one is pending.
     pub fn notify(&self, wake: &mpsc::Sender<()>) {
         self.contents.lock().changed.notify(wake);
     }

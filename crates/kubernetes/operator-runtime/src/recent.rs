@@ -47,7 +47,7 @@ impl<V: Clone> Recent<V> {
     pub fn check(&self, key: &str, is_valid: impl FnOnce(&V) -> bool) {
         let mut all = self.0.lock();
         let slot = all.get(key).and_then(|slot| slot.try_lock().ok());
-        if !{ slot }.is_some_and(|it| it.as_ref().is_some_and(|(_, value)| is_valid(value))) {
+        if !slot.is_some_and(|it| it.as_ref().is_some_and(|(_, value)| is_valid(value))) {
             all.remove(key);
         }
     }

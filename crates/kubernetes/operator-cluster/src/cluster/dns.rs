@@ -59,15 +59,17 @@ pub enum DnsError {
 
 /// Properties of the pods of CoreDNS that mount its ConfigMap.
 pub struct CoreDnsPods {
+    /// Images of their containers.
     pub images: BTreeSet<String>,
     /// Names of their ServiceAccounts.
     pub accounts: BTreeSet<String>,
+    /// Volumes with the ConfigMap.
     pub volumes: Vec<ConfigMapVolumeSource>,
 }
 
 impl CoreDnsPods {
     /// Reads the pods that have not ended.
-    pub(crate) async fn find(kube: &Client, target: &CoreDns) -> kube::Result<Self> {
+    pub async fn find(kube: &Client, target: &CoreDns) -> kube::Result<Self> {
         let pods: Api<Pod> = Api::namespaced(kube.clone(), &target.namespace);
         let mut images = BTreeSet::new();
         let mut accounts = BTreeSet::new();

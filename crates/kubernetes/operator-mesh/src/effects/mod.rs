@@ -21,24 +21,27 @@ use parking_lot::Mutex;
 pub use self::observer::Observer;
 
 /// Namespace and name of a `ConsulCluster`.
-pub(crate) type ClusterName = (String, String);
+pub type ClusterName = (String, String);
 
 /// Value of the condition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Verdict {
     /// `None` if it is unknown.
     pub state: Option<bool>,
+    /// Reason, as one word.
     pub reason: &'static str,
+    /// Message for the user.
     pub message: String,
 }
 
 impl Verdict {
-    pub(crate) fn unknown(reason: &'static str, message: impl Into<String>) -> Self {
+    /// Returns a verdict that is neither true nor false.
+    pub fn unknown(reason: &'static str, message: impl Into<String>) -> Self {
         Self { state: None, reason, message: message.into() }
     }
 
     /// Returns the verdict for an entry whose mesh cannot be observed.
-    pub(crate) fn unobserved(entry: &ConfigEntry, cause: &str) -> Self {
+    pub fn unobserved(entry: &ConfigEntry, cause: &str) -> Self {
         match mesh_effects::unsupported(entry) {
             Some(it) => {
                 Self { state: Some(false), reason: it.reason.as_str(), message: it.message }
@@ -64,11 +67,15 @@ pub trait ConditionHolder: Send + Sync {
 
 /// Object in Consul whose effect is assessed.
 pub struct Subject {
+    /// Cluster that has the object.
     pub cluster: ClusterName,
+    /// The object as a config entry.
     pub entry: ConfigEntry,
+    /// Reader of the condition, which limits what it discloses.
     pub reader: Reader,
     /// Generation of the spec that the entry comes from.
     pub generation: i64,
+    /// Resource with the condition.
     pub holder: Box<dyn ConditionHolder>,
 }
 
@@ -109,20 +116,21 @@ impl Effects {
     }
 
     /// Ends the assessments for a resource.
-    pub(crate) fn forget(&self, uid: &str) {
+    pub fn forget(&self, uid: &str) {
         self.clusters.lock().values_mut().for_each(|all| drop(all.remove(uid)));
     }
 
-    /// Forgets deleted resources. Returns `false` if none is left.
-    fn prune(&self, cluster: &ClusterName) -> bool {
+    /// Forgets deleted resources. Returns `false` if none is left for `cluster`.
+    fn prune(&self, cluster: &ClusterName, exists: impl Fn(&ClusterName) -> bool) -> bool {
         let mut clusters = self.clusters.lock();
-        let Some(all) = clusters.get_mut(cluster) else { return false };
-        all.retain(|_, it| it.subject.holder.exists());
-        let is_needed = !all.is_empty();
-        if !is_needed {
-            clusters.remove(cluster);
-        }
-        is_needed
+        // A deleted cluster has no observer that could do this.
+        clusters.retain(|name, all| {
+            if name == cluster || !exists(name) {
+                all.retain(|_, it| it.subject.holder.exists());
+            }
+            !all.is_empty()
+        });
+        clusters.contains_key(cluster)
     }
 
     /// Returns the subjects that need an assessment: all of them if the mesh has changed.

@@ -63,7 +63,7 @@ impl Feature for Observer {
         cluster: &ConsulCluster,
     ) -> Outcome {
         let (effects, name) = (resources.shared::<Effects>(), name_of(cluster));
-        if !effects.prune(&name) {
+        if !effects.prune(&name, |it| resources.caches.clusters().get(&it.0, &it.1).is_some()) {
             (self.session, self.observed_at) = (None, None);
             return Ok(Next::Change);
         }
