@@ -93,6 +93,7 @@ const CASES: &[Grouped<Test>] = &[
     ("a_forgotten_restore_fails", recreated::forgotten_restore, &[BACKUPS]),
     ("a_restore_brings_back_no_deleted_permission", restores::deleted_resources, &[BACKUPS]),
     ("a_restore_loses_nothing_that_was_declared_again", restores::changed_resources, &[BACKUPS]),
+    ("concurrent_deletions_are_all_recorded", restores::pruned_at_once, &[BACKUPS]),
     ("only_a_transfer_that_trickles_times_out", restores::slow_transfers, &[BACKUPS]),
     ("a_wrong_certificate_reaches_no_agent", mistakes::certificates, &[CLUSTERS]),
     ("a_wrong_issuer_reaches_no_agent", mistakes::issuer, &[CLUSTERS]),

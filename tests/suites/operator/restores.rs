@@ -198,6 +198,27 @@ pub fn changed_resources(world: &World) {
     assert_eq!(id(), restored);
 }
 
+/// Checks that concurrent deletions lose no entry of the record.
+pub fn pruned_at_once(world: &World) {
+    let namespace = world.namespace("pruned-at-once");
+    let paths = Vec::from_iter((0..30).map(|number| {
+        let name = format!("pruned-{number}");
+        let spec = entry("service-resolver", &name, &json!({"ConnectTimeout": "3s"}));
+        world.ours(&namespace, "ConsulConfigEntry", &name, spec)
+    }));
+    for path in &paths {
+        world.wait_for(path, "Ready", "Synced");
+    }
+    for path in &paths {
+        world.call("DELETE", path, None).expect("a resource");
+    }
+    paths.iter().for_each(|path| world.wait_gone(path));
+    let record = world.call("GET", &lists(world, &namespace, &[]), None).expect("a record");
+    let rows = record["spec"]["objects"].as_array().expect("a list");
+    let complete = rows.iter().filter(|it| it["version"]["createIndex"].as_u64() > Some(0));
+    assert_eq!(complete.count(), paths.len(), "{rows:?}");
+}
+
 /// Sends a key, and then pads the response for 15 seconds, in pieces of a size.
 fn serve_slowly(mut stream: TcpStream, bytes: usize) -> std::io::Result<()> {
     const PIECES: usize = 60;

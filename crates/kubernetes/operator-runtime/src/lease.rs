@@ -43,15 +43,19 @@ pub fn fence() -> Fence {
     FENCE.clone()
 }
 
-/// Returns a client whose writes wait at a fence.
+/// Returns a client whose writes wait at a fence for one renewal, and then fail. A later write would
+/// act on an old observation, and could stop a server after another one has failed.
 #[must_use]
 pub fn fenced(inner: Client, fence: Fence) -> Client {
     let namespace = inner.default_namespace().to_owned();
     let send = move |request: Request<Body>| {
         let (inner, fence) = (inner.clone(), fence.clone());
         async move {
-            if request.method() != Method::GET {
-                fence.pass().await;
+            if request.method() != Method::GET && timeout(2 * INTERVAL, fence.pass()).await.is_err()
+            {
+                let text =
+                    format!("the operator changes nothing until it has renewed the Lease {NAME}");
+                return Err(kube::Error::Service(text.into()));
             }
             inner.send(request).await
         }
@@ -316,6 +320,16 @@ mod tests {
         sleep(2 * INTERVAL).await;
         assert_eq!(replica.can().await, (true, true));
         assert!(!replica.task.is_finished());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_does_not_outlast_a_long_wait_for_the_lease() {
+        let fence = Fence::default();
+        fence.open_until(Instant::now());
+        let client = fenced(connect(&Stored::default(), &Fence::default()), fence);
+        let api = Api::<Lease>::default_namespaced(client);
+        let error = api.create(&PostParams::default(), &Lease::default()).await.unwrap_err();
+        assert!(error.to_string().contains("renewed the Lease"), "{error}");
     }
 
     #[tokio::test(start_paused = true)]

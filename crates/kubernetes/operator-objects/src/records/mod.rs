@@ -21,6 +21,9 @@ use operator_runtime::ResourceContext;
 use serde_json::json;
 use tokio::sync::OwnedMutexGuard;
 
+/// Number of times that a change of a record is repeated after a conflict.
+const RETRIES_MAX: u32 = 10;
+
 /// Objects in Consul, as they are or were stored.
 pub type Objects = Vec<(ObjectName, ObjectVersion)>;
 
@@ -153,13 +156,30 @@ impl<'a> RecordWriter<'a> {
         }
     }
 
+    /// Changes a record. It retries a conflict with a status or with a user, because the caller could
+    /// not read a deleted object again.
     async fn edit(
         &self,
         namespace: &str,
         name: &str,
-        change: impl FnOnce(&mut Vec<RecordedObject>) + Send,
+        change: impl Fn(&mut Vec<RecordedObject>) + Send + Sync,
     ) -> kube::Result<()> {
         let _lock = lock(self.resources, namespace, name).await;
+        for _ in 0..RETRIES_MAX {
+            match self.edit_once(namespace, name, &change).await {
+                Err(kube::Error::Api(status)) if status.code == 409 => {}
+                outcome => return outcome,
+            }
+        }
+        self.edit_once(namespace, name, &change).await
+    }
+
+    async fn edit_once(
+        &self,
+        namespace: &str,
+        name: &str,
+        change: &(dyn Fn(&mut Vec<RecordedObject>) + Sync),
+    ) -> kube::Result<()> {
         let api = Api::<ConsulObjectRecord>::namespaced(self.resources.client.clone(), namespace);
         if let Some(mut record) = api.find(name).await? {
             let old = record.spec.objects.clone();

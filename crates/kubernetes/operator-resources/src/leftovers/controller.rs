@@ -106,7 +106,9 @@ async fn compare(
     let last = last.filter(|it| it.index == index && absent.is_subset(&it.absent));
     let (compared_at, mut findings) = if let Some(mut last) = last {
         last.findings.retain(|(row, _)| rows.contains(&row));
-        let (listed, rest) = last.findings.split_at(last.findings.len().min(LISTED_MAX));
+        let refused = last.findings.partition_point(|(_, it)| matches!(it, Cause::Refused(_)));
+        let (listed, rest) =
+            last.findings.split_at(last.findings.len().min(LISTED_MAX).max(refused));
         let listed = Vec::from_iter(listed.iter().map(|(row, _)| row));
         let mut findings = comparison.run(&listed).await?;
         findings.extend_from_slice(rest);
