@@ -12,7 +12,6 @@ use thiserror::Error;
 
 use super::ResourceContext;
 use crate::connect::{ConnectError, response_limit, secret_text};
-use crate::handle::authenticate;
 use crate::recent::Recent;
 use crate::trust::NotPermitted;
 
@@ -79,7 +78,7 @@ pub async fn connect_with_age(
     age_max: Duration,
 ) -> Result<Client, AccessError> {
     resources.trust.check_reference(namespace, cluster)?;
-    let (consul, management) = match &cluster.name {
+    let consul = match &cluster.name {
         Some(name) => {
             let found = find(resources, namespace, name, age_max).await?;
             let found = found.ok_or_else(|| AccessError::NoCluster(name.clone()))?;
@@ -93,18 +92,18 @@ pub async fn connect_with_age(
                 ConnectError::Kube(error) => error.into(),
                 ConnectError::Address(error) => error.into(),
             })?;
-            (handle.client, handle.management)
+            if cluster.token.is_none() {
+                return Ok(handle.authenticated().await?);
+            }
+            handle.client
         }
-        None => {
-            let consul = Client::new(cluster.address.as_deref().unwrap_or_default())?
-                .with_stall_timeout(CALL_MAX)
-                .with_fence(crate::lease::fence())
-                .with_response_limit(response_limit(&resources.trust, namespace));
-            (consul, Token::default())
-        }
+        None => Client::new(cluster.address.as_deref().unwrap_or_default())?
+            .with_stall_timeout(CALL_MAX)
+            .with_fence(crate::lease::fence())
+            .with_response_limit(response_limit(&resources.trust, namespace)),
     };
     let Some(SecretKey { name, key }) = &cluster.token else {
-        return Ok(authenticate(consul, &management).await?);
+        return Ok(consul);
     };
     let read = async { secret_text(&resources.client, namespace, name, key).await.map(Token::new) };
     let tokens = resources.shared::<Recent<Token>>();

@@ -5,26 +5,33 @@ use std::time::Duration;
 use client::{Client, QueryOptions};
 use kube::ResourceExt as _;
 use kube_support::diagnosis::is_ready;
-use model::{AclToken, Token};
+use model::{AclLink, AclToken, Token};
 use operator_api::ConsulCluster;
 
 use super::recent::AGE_MAX;
 use crate::ResourceContext;
 use crate::connect::{Access, ConnectError, management_token, response_limit};
 
-/// Timeout for asking a server whether it knows the operator's token.
-const CHECK_MAX: Duration = Duration::from_secs(2);
-/// Statuses for a token that the servers do not know, or cannot know because ACLs are off.
-const UNKNOWN: [u16; 3] = [401, 403, 404];
-
 /// Ready server of a cluster, with the management token.
 #[derive(Clone)]
 pub(crate) struct Handle {
     /// Client without a token.
     pub client: Client,
-    pub management: Token,
+    management: Token,
+    /// The operator creates no token in a Consul that is still in use.
+    is_migrating: bool,
     pod: String,
     address: String,
+}
+
+impl Handle {
+    /// Returns the client with a token that has all permissions.
+    pub(crate) async fn authenticated(self) -> Result<Client, client::AddressError> {
+        if self.is_migrating {
+            return self.client.with_token(&self.management);
+        }
+        authenticate(self.client, &self.management).await
+    }
 }
 
 impl ResourceContext {
@@ -34,8 +41,7 @@ impl ResourceContext {
     /// # Errors
     /// Fails when no server is ready, or when the API server refuses access.
     pub async fn connect(&self, cluster: &ConsulCluster) -> Result<Client, ConnectError> {
-        let handle = self.handle(cluster, AGE_MAX).await?;
-        Ok(authenticate(handle.client, &handle.management).await?)
+        Ok(self.handle(cluster, AGE_MAX).await?.authenticated().await?)
     }
 
     /// Makes later connections use a changed management token at once. Call it before the old one
@@ -60,6 +66,7 @@ impl ResourceContext {
             Ok::<_, ConnectError>(Some(Handle {
                 client: access.ready_server()?.with_response_limit(limit),
                 management: management_token(&self.client, cluster).await?,
+                is_migrating: cluster.spec.migration.is_some(),
                 pod: pod.name.clone(),
                 address: pod.address.clone(),
             }))
@@ -99,8 +106,8 @@ pub fn derived_token(purpose: &str, from: &Token) -> Token {
     Token::new(uuid::Builder::from_random_bytes(bytes).into_uuid().to_string())
 }
 
-/// Gives a client the operator's token. While the servers lack that token, as after a restore, the
-/// client gets the management token.
+/// Gives a client the operator's token if the servers confirm it, and otherwise the management token,
+/// as after a restore. A read with an unknown token would look as if the object were missing.
 ///
 /// # Errors
 /// Fails when the management token cannot be sent in a header.
@@ -112,11 +119,8 @@ pub async fn authenticate(
         return Ok(client);
     }
     let own = client.clone().with_token(&operator_token(management))?;
-    let (check, options) = (own.clone().with_timeout(CHECK_MAX), QueryOptions::default());
-    let is_usable = match check.acl_read::<AclToken>(&["token", "self"], &[], &options).await {
-        Ok(token) => token.policies.iter().any(|it| it.id == model::MANAGEMENT_POLICY_ID),
-        // Other errors would affect both tokens, and a changed token restarts all streams.
-        Err(error) => error.status().is_none_or(|status| !UNKNOWN.contains(&status)),
-    };
+    let known = own.acl_read::<AclToken>(&["token", "self"], &[], &QueryOptions::default()).await;
+    let is_management = |link: &AclLink| link.id == model::MANAGEMENT_POLICY_ID;
+    let is_usable = known.is_ok_and(|token| token.policies.iter().any(is_management));
     if is_usable { Ok(own) } else { client.with_token(management) }
 }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use kube::ResourceExt;
 use kube_support::api_error::{error_message, is_final};
-use kube_support::applied::Applied;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use operator_runtime::ResourceContext;
@@ -40,8 +39,6 @@ pub struct Context {
     pub copies: SecretCopies,
     /// The Prometheus operator is installed.
     pub has_monitors: bool,
-    /// Objects that were applied.
-    pub applied: Applied,
     times: Mutex<HashMap<String, Instant>>,
     messages: Mutex<HashMap<String, Vec<String>>>,
 }
@@ -57,8 +54,8 @@ impl Deref for Context {
 impl Context {
     /// Creates a context with empty caches.
     pub fn new(resources: Arc<ResourceContext>, has_monitors: bool) -> Self {
-        let (ids, copies, applied, times, messages) = Default::default();
-        Self { resources, ids, copies, has_monitors, applied, times, messages }
+        let (ids, copies, times, messages) = Default::default();
+        Self { resources, ids, copies, has_monitors, times, messages }
     }
 
     /// Returns the reason why a cluster may not have what its spec requests, if any.

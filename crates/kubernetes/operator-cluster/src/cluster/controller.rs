@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
-use k8s_openapi::api::core::v1::{ConfigMap, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Api, ApiResource, DynamicObject, ObjectMeta};
 use kube::runtime::watcher::Config;
@@ -28,9 +28,8 @@ pub async fn run(resources: Arc<ResourceContext>) {
         found = has_monitors(&resources.client) => found,
         () = operator_runtime::shutdown::requested() => return,
     };
-    let controller = Controller::<ConsulCluster>::new(&resources)
-        .watches(resources.caches.pods(), cluster_of)
-        .owns(resources.caches.services());
+    let controller =
+        Controller::<ConsulCluster>::new(&resources).watches(resources.caches.pods(), cluster_of);
     let owned = owned_kinds().map(|kind| watch_owned(&resources, &kind));
     let controller = owned
         .iter()
@@ -38,11 +37,13 @@ pub async fn run(resources: Arc<ResourceContext>) {
     controller.run(run_once, Arc::new(Context::new(resources, has_monitors))).await;
 }
 
-/// Returns the kinds of owned objects that no other controller needs.
-fn owned_kinds() -> [ApiResource; 5] {
+/// Returns the kinds of owned objects. Only the metadata of our own is cached: without the mesh, the
+/// operator has no use for all Services of Kubernetes.
+fn owned_kinds() -> [ApiResource; 6] {
     [
         ApiResource::erase::<StatefulSet>(&()),
         ApiResource::erase::<DaemonSet>(&()),
+        ApiResource::erase::<Service>(&()),
         ApiResource::erase::<ConfigMap>(&()),
         ApiResource::erase::<ServiceAccount>(&()),
         ApiResource::erase::<PodDisruptionBudget>(&()),

@@ -85,7 +85,7 @@ async fn read_issuer(kube: &Client) -> Result<Issuer, AccessError> {
 pub struct NodeAccess<'a> {
     /// Kubernetes client.
     pub kube: &'a Client,
-    /// Client of a server, with the management token.
+    /// Client of a server, with all permissions.
     pub consul: &'a client::Client,
     /// The cluster.
     pub cluster: &'a ConsulCluster,

@@ -307,7 +307,7 @@ impl Registrar {
             self.repair(consul, cluster).await?;
         }
         let confirmed = match &pass {
-            Some(pass) => Box::pin(self.confirm(consul, cluster, pass, is_verified)).await,
+            Some(pass) => Box::pin(self.confirm(consul, pass, is_verified)).await,
             None => Ok(()),
         };
         if is_enabled && self.servers.follower.as_ref().is_none_or(|it| !it.follows(consul)) {
@@ -423,7 +423,6 @@ impl Registrar {
     async fn confirm(
         &mut self,
         consul: &Client,
-        cluster: &ConsulCluster,
         pass: &Pass,
         is_verified: bool,
     ) -> Result<(), MeshError> {

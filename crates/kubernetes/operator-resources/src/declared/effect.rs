@@ -42,7 +42,7 @@ pub(super) fn observe<K: DesiredObject>(
     let name = cluster.name.filter(|_| cluster.token.is_none() && resources.trust.includes(&home));
     let verdict = match (entry_of(location, live), name) {
         (Some(entry), Some(name)) => {
-            let holder = Box::new(Holder {
+            let holder = Box::new(Holder::<K> {
                 api: resources.api_in_namespace_of(object),
                 all: resources.caches.of(),
                 name: name_of(object),

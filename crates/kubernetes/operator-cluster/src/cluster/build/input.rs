@@ -1,6 +1,7 @@
 //! Inputs from which the objects of a cluster are built.
 
 use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
+use k8s_openapi::api::core::v1::PodSpec;
 use operator_api::names::Names;
 use operator_api::{ConsulCluster, ConsulClusterSpec, ExternalChecksDefault};
 use operator_runtime::Defaults;

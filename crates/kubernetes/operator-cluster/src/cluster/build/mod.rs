@@ -23,6 +23,7 @@ use operator_api::names::Names;
 use operator_api::objects::{metadata, to_json};
 use operator_api::status::AclStage;
 use operator_api::{AclPolicy, ConsulCluster, CoreDnsMode, InheritedMetadata, Monitor, TlsMode};
+use operator_runtime::Defaults;
 use serde::Serialize;
 use serde_json::Value;
 
