@@ -75,7 +75,7 @@ spec:
                     pattern: ^[a-z0-9-]+$
                     type: string
                   token:
-                    description: ACL token. Defaults to the management token of the `ConsulCluster`.
+                    description: ACL token. Defaults to a token of the `ConsulCluster` with all permissions.
                     nullable: true
                     properties:
                       key:

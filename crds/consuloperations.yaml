@@ -60,7 +60,7 @@ spec:
                     nullable: true
                     type: string
                   token:
-                    description: ACL token. Defaults to the management token of the `ConsulCluster`.
+                    description: ACL token. Defaults to a token of the `ConsulCluster` with all permissions.
                     nullable: true
                     properties:
                       key:

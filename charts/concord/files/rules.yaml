@@ -35,15 +35,6 @@ rules:
   - patch
   - delete
 - apiGroups:
-  - apps
-  resources:
-  - deployments
-  verbs:
-  - get
-  - create
-  - patch
-  - delete
-- apiGroups:
   - ''
   resources:
   - services
@@ -85,12 +76,6 @@ rules:
   - create
   - patch
   - delete
-- apiGroups:
-  - networking.k8s.io
-  resources:
-  - networkpolicies
-  verbs:
-  - list
 - apiGroups:
   - ''
   resources:
@@ -182,6 +167,7 @@ rules:
   - consulexternalservices
   - consulintentions
   - consulkvs
+  - consulobjectrecords
   - consuloperations
   - consulpeerings
   - consulrestores
@@ -205,6 +191,7 @@ rules:
   - consulexternalservices/status
   - consulintentions/status
   - consulkvs/status
+  - consulobjectrecords/status
   - consuloperations/status
   - consulpeerings/status
   - consulrestores/status
@@ -225,6 +212,7 @@ rules:
   - consulexternalservices/finalizers
   - consulintentions/finalizers
   - consulkvs/finalizers
+  - consulobjectrecords/finalizers
   - consuloperations/finalizers
   - consulpeerings/finalizers
   - consulrestores/finalizers
@@ -250,6 +238,13 @@ rules:
   verbs:
   - create
   - delete
+- apiGroups:
+  - concord.dev
+  resources:
+  - consulobjectrecords
+  verbs:
+  - create
+  - update
 - apiGroups:
   - ''
   resources:
@@ -332,7 +327,6 @@ cluster:
   - get
   - list
   - watch
-  - patch
 - apiGroups:
   - ''
   resources:
@@ -367,6 +361,7 @@ cluster:
   - consulexternalservices.concord.dev
   - consulintentions.concord.dev
   - consulkvs.concord.dev
+  - consulobjectrecords.concord.dev
   - consuloperations.concord.dev
   - consulpeerings.concord.dev
   - consulrestores.concord.dev
@@ -400,77 +395,108 @@ cluster:
   - customresourcedefinitions
   verbs:
   - get
-- apiGroups:
-  - admissionregistration.k8s.io
-  resourceNames:
-  - concord-sidecar-injector
-  resources:
-  - mutatingwebhookconfigurations
-  verbs:
-  - get
-  - patch
-- apiGroups:
-  - gateway.networking.k8s.io
-  resources:
-  - gatewayclasses
-  - gateways
-  - httproutes
-  - grpcroutes
-  - tcproutes
-  - tlsroutes
-  - referencegrants
-  - backendtlspolicies
-  verbs:
-  - list
-  - watch
-- apiGroups:
-  - consul.hashicorp.com
-  resources:
-  - gatewaypolicies
-  verbs:
-  - list
-  - watch
-- apiGroups:
-  - gateway.networking.k8s.io
-  resources:
-  - gatewayclasses/status
-  - gateways/status
-  - httproutes/status
-  - grpcroutes/status
-  - tcproutes/status
-  - tlsroutes/status
-  verbs:
-  - patch
-- apiGroups:
-  - gateway.networking.k8s.io
-  resources:
-  - gatewayclasses
-  verbs:
-  - get
-  - create
-- apiGroups:
-  - apiextensions.k8s.io
-  resourceNames:
-  - gatewayclasses.gateway.networking.k8s.io
-  - gateways.gateway.networking.k8s.io
-  - httproutes.gateway.networking.k8s.io
-  - grpcroutes.gateway.networking.k8s.io
-  - tcproutes.gateway.networking.k8s.io
-  - tlsroutes.gateway.networking.k8s.io
-  - referencegrants.gateway.networking.k8s.io
-  - backendtlspolicies.gateway.networking.k8s.io
-  - gatewaypolicies.consul.hashicorp.com
-  resources:
-  - customresourcedefinitions
-  verbs:
-  - list
-  - watch
-- apiGroups:
-  - ''
-  resources:
-  - pods
-  verbs:
-  - patch
+features:
+  mesh:
+    rules: []
+    cluster:
+    - apiGroups:
+      - ''
+      resources:
+      - nodes
+      verbs:
+      - patch
+    - apiGroups:
+      - admissionregistration.k8s.io
+      resourceNames:
+      - concord-sidecar-injector
+      resources:
+      - mutatingwebhookconfigurations
+      verbs:
+      - get
+      - patch
+  gateways:
+    rules:
+    - apiGroups:
+      - apps
+      resources:
+      - deployments
+      verbs:
+      - get
+      - create
+      - patch
+      - delete
+    - apiGroups:
+      - networking.k8s.io
+      resources:
+      - networkpolicies
+      verbs:
+      - list
+    cluster:
+    - apiGroups:
+      - gateway.networking.k8s.io
+      resources:
+      - gatewayclasses
+      - gateways
+      - httproutes
+      - grpcroutes
+      - tcproutes
+      - tlsroutes
+      - referencegrants
+      - backendtlspolicies
+      verbs:
+      - list
+      - watch
+    - apiGroups:
+      - consul.hashicorp.com
+      resources:
+      - gatewaypolicies
+      verbs:
+      - list
+      - watch
+    - apiGroups:
+      - gateway.networking.k8s.io
+      resources:
+      - gatewayclasses/status
+      - gateways/status
+      - httproutes/status
+      - grpcroutes/status
+      - tcproutes/status
+      - tlsroutes/status
+      verbs:
+      - patch
+    - apiGroups:
+      - gateway.networking.k8s.io
+      resources:
+      - gatewayclasses
+      verbs:
+      - get
+      - create
+    - apiGroups:
+      - apiextensions.k8s.io
+      resourceNames:
+      - gatewayclasses.gateway.networking.k8s.io
+      - gateways.gateway.networking.k8s.io
+      - httproutes.gateway.networking.k8s.io
+      - grpcroutes.gateway.networking.k8s.io
+      - tcproutes.gateway.networking.k8s.io
+      - tlsroutes.gateway.networking.k8s.io
+      - referencegrants.gateway.networking.k8s.io
+      - backendtlspolicies.gateway.networking.k8s.io
+      - gatewaypolicies.consul.hashicorp.com
+      resources:
+      - customresourcedefinitions
+      verbs:
+      - list
+      - watch
+    - apiGroups:
+      - ''
+      resources:
+      - pods
+      verbs:
+      - patch
+  teams:
+    rules: []
+    cluster: []
 lease:
 - apiGroups:
   - coordination.k8s.io
@@ -513,6 +539,7 @@ release:
   - consulexternalservices
   - consulintentions
   - consulkvs
+  - consulobjectrecords
   - consuloperations
   - consulpeerings
   - consulrestores
@@ -568,6 +595,7 @@ authors:
         - consulexternalservices
         - consulintentions
         - consulkvs
+        - consulobjectrecords
         - consuloperations
         - consulpeerings
         - consulrestores
@@ -618,6 +646,7 @@ authors:
     - consulexternalservices
     - consulintentions
     - consulkvs
+    - consulobjectrecords
     - consuloperations
     - consulpeerings
     - consulrestores
@@ -665,6 +694,7 @@ authors:
     - consulexternalservices
     - consulintentions
     - consulkvs
+    - consulobjectrecords
     - consuloperations
     - consulpeerings
     - consulrestores
@@ -722,6 +752,7 @@ authors:
     - consulexternalservices
     - consulintentions
     - consulkvs
+    - consulobjectrecords
     - consuloperations
     - consulpeerings
     - consulrestores

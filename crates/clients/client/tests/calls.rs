@@ -219,7 +219,7 @@ async fn only_a_restore_that_trickles_times_out() {
         match client.snapshot_restore("", archive).await {
             Ok(()) => assert!(is_complete),
             Err(error) => {
-                assert!(!is_complete && matches!(error, Error::TimedOut { .. }), "{error}")
+                assert!(!is_complete && matches!(error, Error::TimedOut { .. }), "{error}");
             }
         }
     }
