@@ -207,9 +207,10 @@ pub fn own_token(world: &World) {
     let secret = format!("/api/v1/namespaces/{namespace}/secrets/own");
     world.patch(&secret, &json!({"stringData": {"token": second["SecretID"]}}));
     // The old tokens stay for the overlap of the rotation, but not the operator's.
-    changes_with_one_token(&before);
+    let last = changes_with_one_token(&before);
     delete(&second);
     world.wait_for(&path, "Stalled", "TokenRejected");
-    assert_eq!(own_tokens(world), [] as [Value; 0]);
+    let secret = last["SecretID"].as_str().expect("a secret");
+    assert_eq!(world.consul_as(secret, "PUT", "/v1/kv/after", "").status, 403);
     world.delete(&path);
 }

@@ -13,6 +13,8 @@ use super::rotation::{Rotation, TokenPair};
 
 /// Beginning of the accessor IDs of the tokens for a [`Purpose`].
 const ACCESSOR_PREFIX: &str = "c0c0a6e7-0000-4000-8000-";
+/// Description of the operator's token, which the history shows.
+const OPERATOR: &str = "Concord operator";
 /// Accessor ID of the anonymous token.
 const ANONYMOUS_TOKEN: &str = "00000000-0000-0000-0000-000000000002";
 /// Policy of the agents: register their node, and read services for anti-entropy.
@@ -185,7 +187,7 @@ pub async fn ensure_operator(client: &Client, management: &Token) -> Result<(), 
     let token = AclToken {
         accessor_id: accessor_id.clone(),
         secret_id: secret,
-        description: "Concord operator".to_owned(),
+        description: OPERATOR.to_owned(),
         policies: vec![AclLink { id: model::MANAGEMENT_POLICY_ID.to_owned(), name: String::new() }],
         ..AclToken::default()
     };
@@ -193,15 +195,18 @@ pub async fn ensure_operator(client: &Client, management: &Token) -> Result<(), 
     Ok(())
 }
 
-/// Deletes the operator's token for a management token that is no longer valid, because anybody
-/// who knows that token can compute it.
+/// Takes all permissions from the operator's token for a management token that is no longer valid,
+/// because anybody who knows that token can compute it. A token cannot delete itself.
 ///
 /// # Errors
 /// Returns the servers' error.
 pub async fn revoke_operator(client: &Client, management: &Token) -> Result<(), AclError> {
     let secret = operator_token(management);
-    if let Some(known) = find(client, &secret).await? {
-        client.clone().with_token(&secret)?.acl_delete(&["token", &known.accessor], "").await?;
+    if let Some(known) = find(client, &secret).await?.filter(|it| !it.policies.is_empty()) {
+        let description = format!("{OPERATOR} (revoked)");
+        let token = AclToken { accessor_id: known.accessor, description, ..AclToken::default() };
+        let client = client.clone().with_token(&secret)?;
+        client.acl_put(&["token", &token.accessor_id], &token, "").await?;
     }
     Ok(())
 }
