@@ -62,7 +62,8 @@ fn lists(world: &World, namespace: &str, expected: &[&str]) -> String {
 /// an order in which they can be deleted.
 fn revocable(world: &World, namespace: &str) -> Vec<(String, String)> {
     let key = tests::jwt::Signer::new().public_key;
-    let rule = json!({"authMethod": "back", "bindType": "service", "bindName": "back"});
+    let rule =
+        json!({"authMethod": "back", "selector": "", "bindType": "service", "bindName": "back"});
     let splits = json!({"Splits": [{"Weight": 100}]});
     let mut all = Vec::new();
     for (kind, spec, stored) in [
