@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
-use operator_api::ConsulClusterSpec;
+use operator_api::ConsulCluster;
 use thiserror::Error;
 
 /// Optional part of an installation.
@@ -38,17 +38,28 @@ impl Part {
 #[error("{0:?} is no optional feature; use mesh, gateways or teams")]
 pub struct UnknownPart(String);
 
-/// Error for fields that need a part that the installation has left out.
+/// Error for a cluster that needs a part that the installation has left out.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error(
-    "the operator is installed without support for {}: remove it, or have an administrator set \
-     {} in the Helm chart (the operator's --without)",
-    .fields.join(", "),
-    Vec::from_iter(.parts.iter().map(|it| format!("features.{}=true", it.name()))).join(" and ")
-)]
-pub struct NotInstalled {
-    fields: Vec<&'static str>,
-    parts: BTreeSet<Part>,
+pub enum NotInstalled {
+    /// These fields of the spec need these parts.
+    #[error(
+        "the operator is installed without support for {}: remove it, or have an administrator {}",
+        .0.join(", "),
+        remedy(.1)
+    )]
+    Fields(Vec<&'static str>, BTreeSet<Part>),
+    /// Gateways are left, with their tokens and keys, and only these parts can remove them.
+    #[error(
+        "the operator cannot manage or remove the gateways of this cluster: have an administrator \
+         {}, at least until the gateways are removed",
+        remedy(.0)
+    )]
+    Gateways(BTreeSet<Part>),
+}
+
+fn remedy(parts: &BTreeSet<Part>) -> String {
+    let values = Vec::from_iter(parts.iter().map(|it| format!("features.{}=true", it.name())));
+    format!("set {} in the Helm chart (the operator's --without)", values.join(" and "))
 }
 
 /// Parts that an installation has; by default all.
@@ -89,11 +100,18 @@ impl Installed {
         self.without.iter().copied().filter(is_needed)
     }
 
-    /// Checks the spec of a cluster.
+    /// Checks a cluster.
     ///
     /// # Errors
     /// Fails when it needs a missing part.
-    pub fn check(&self, spec: &ConsulClusterSpec) -> Result<(), NotInstalled> {
+    pub fn check(&self, cluster: &ConsulCluster) -> Result<(), NotInstalled> {
+        let status = cluster.status.as_ref();
+        if status.is_some_and(|it| it.gateway_api.is_some() || it.terminating_gateway.is_some())
+            && !self.has(Part::Gateways)
+        {
+            return Err(NotInstalled::Gateways(self.missing_for(Part::Gateways).collect()));
+        }
+        let spec = &cluster.spec;
         let uses = [
             ("spec.mesh.enabled", Part::Mesh, spec.mesh.enabled),
             ("spec.gatewayAPI.enabled", Part::Gateways, spec.enabled_gateway_api().is_some()),
@@ -104,14 +122,14 @@ impl Installed {
             ),
             ("spec.teams", Part::Teams, spec.teams.is_some()),
         ];
-        let mut error = NotInstalled { fields: Vec::new(), parts: BTreeSet::new() };
+        let (mut fields, mut parts) = (Vec::new(), BTreeSet::new());
         for (field, part, is_used) in uses {
             if is_used && !self.has(part) {
-                error.fields.push(field);
-                error.parts.extend(self.missing_for(part));
+                fields.push(field);
+                parts.extend(self.missing_for(part));
             }
         }
-        if error.fields.is_empty() { Ok(()) } else { Err(error) }
+        if fields.is_empty() { Ok(()) } else { Err(NotInstalled::Fields(fields, parts)) }
     }
 }
 
@@ -122,9 +140,13 @@ mod tests {
     use super::*;
 
     fn refusal(without: &str, spec: &Value) -> String {
-        let spec = serde_json::from_value(spec.clone()).expect("a spec");
+        refusal_of(without, json!({"metadata": {}, "spec": spec}))
+    }
+
+    fn refusal_of(without: &str, cluster: Value) -> String {
+        let cluster = serde_json::from_value(cluster).expect("a cluster");
         let installed: Installed = without.parse().expect("a list");
-        installed.check(&spec).err().map(|it| it.to_string()).unwrap_or_default()
+        installed.check(&cluster).err().map(|it| it.to_string()).unwrap_or_default()
     }
 
     #[test]
@@ -141,5 +163,13 @@ mod tests {
             assert!(refusal(without, &all).contains(expected), "{}", refusal(without, &all));
         }
         assert!("webhook".parse::<Installed>().is_err());
+    }
+
+    #[test]
+    fn gateways_that_are_left_need_their_feature() {
+        let status = json!({"gatewayAPI": {"phase": "Active"}});
+        let cluster = json!({"metadata": {}, "spec": {}, "status": status});
+        assert!(refusal_of("gateways", cluster.clone()).contains("until the gateways are removed"));
+        assert_eq!(refusal_of("teams", cluster), "");
     }
 }

@@ -63,7 +63,7 @@ impl Context {
         if let Err(error) = self.trust.check_cluster(cluster) {
             return Some(error.to_string());
         }
-        if let Err(error) = self.trust.installed().check(&cluster.spec) {
+        if let Err(error) = self.trust.installed().check(cluster) {
             return Some(error.to_string());
         }
         if let Some(only) = &self.namespace
