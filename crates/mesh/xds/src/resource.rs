@@ -78,10 +78,11 @@ impl Version {
         Self(u64::from_be_bytes(first))
     }
 
-    /// Reads the text of a version.
+    /// Reads the text of a version. A version of another control plane, such as Consul before a
+    /// migration, matches no content, so its resource is replaced or removed.
     #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        u64::from_str_radix(text, 16).ok().map(Self)
+    pub fn parse(text: &str) -> Self {
+        u64::from_str_radix(text, 16).map_or_else(|_| Self::of(text.as_bytes()), Self)
     }
 }
 

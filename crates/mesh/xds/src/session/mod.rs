@@ -149,7 +149,7 @@ impl Session {
                 && request.initial_resource_versions.is_empty();
             let versions = request.initial_resource_versions.into_iter();
             subscription.known =
-                versions.map(|(name, version)| (name, Version::parse(&version))).collect();
+                versions.map(|(name, version)| (name, Some(Version::parse(&version)))).collect();
         }
         for name in request.resource_names_unsubscribe {
             subscription.known.remove(&name);

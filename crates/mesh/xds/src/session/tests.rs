@@ -160,12 +160,13 @@ fn a_proxy_that_reconnects_gets_only_the_difference() {
         ("same", version("same", "")),
         ("changed", version("changed", "1")),
         ("gone", "0".to_owned()),
+        ("of-consul", "a".repeat(64)),
     ];
     let initial_resource_versions: HashMap<_, _> =
         had.into_iter().map(|(name, version)| (name.to_owned(), version)).collect();
     let first = DeltaDiscoveryRequest { initial_resource_versions, ..request(Kind::Cluster) };
     stream.session.handle(first).unwrap();
-    assert_eq!(stream.respond(), ["cluster +changed -gone"]);
+    assert_eq!(stream.respond(), ["cluster +changed -gone -of-consul"]);
 }
 
 #[test]
