@@ -3,7 +3,7 @@
 //! The agent verifies the server's certificate but presents none, so it can only send an
 //! [`AutoConfigRequest`]. With a token that can write its node, it receives a certificate
 //! (`auto_encrypt`). With a valid JWT, it receives a certificate, a token and its configuration
-//! (`auto_config`). This module defines the messages. The client is in `agent/src/auto_config.rs`,
+//! (`auto_config`). This module defines the messages. The client is in `agent/src/auto_config`,
 //! the server in `crates/runtime/server-runtime/src/auto_config_requests.rs`.
 
 use std::net::{AddrParseError, SocketAddr};

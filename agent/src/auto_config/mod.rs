@@ -1,6 +1,8 @@
 //! Client side of `auto_encrypt` and `auto_config`: requests a certificate from the servers and
 //! renews it.
 
+mod stored;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -45,8 +47,6 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 /// Time that each member adds to that interval, because each comparison costs a TLS handshake.
 const COMPARE_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(100);
-/// File with the result of a request with a JWT, because the JWT may only be valid once.
-const FILE: &str = "auto-config.json";
 /// Common DNS name of all agents.
 const LOCALHOST: &str = "localhost";
 
@@ -112,31 +112,25 @@ pub async fn request_auto_config(
     token: Token,
 ) -> Result<Option<AutoConfigResult>> {
     let Some(by) = &config.auto_config.by else { return Ok(None) };
-    let stored = config
-        .data_dir
-        .as_ref()
-        .filter(|_| matches!(by, AutoConfigMethod::Jwt { .. }))
-        .map(|dir| dir.join(FILE));
+    let dir = config.data_dir.as_deref().filter(|_| matches!(by, AutoConfigMethod::Jwt { .. }));
     let client = AutoConfigClient { config, auto_config: &config.auto_config, tls, token };
-    let issued = match stored.as_deref().and_then(read) {
+    let issued = match dir.and_then(stored::read) {
         Some(earlier) => match Box::pin(client.update(&earlier, by)).await {
             Some(updated) => updated,
             None => return Ok(Some(earlier)),
         },
-        None => client.request_until_answered(by).await?,
+        // During a migration, the agent must be back before gossip declares it failed, so it does
+        // not wait for the settings of a server.
+        None => match dir.and_then(stored::read_from_consul) {
+            Some(taken_over) => taken_over,
+            None => client.request_until_answered(by).await?,
+        },
     };
-    if let Some(path) = stored {
+    if let Some(path) = dir.map(stored::path) {
         tokens::write(&path, &issued)
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(Some(issued))
-}
-
-/// Reads the result of an earlier run if its certificate is still valid.
-fn read(path: &Path) -> Option<AutoConfigResult> {
-    let issued: AutoConfigResult = tokens::read(path).ok()??;
-    issued.signed().ok().filter(|signed| signed.ends > SystemTime::now())?;
-    Some(issued)
 }
 
 impl AutoConfigClient<'_> {
@@ -431,13 +425,14 @@ fn take(config: &Config, tls: &AgentTls, issued: &AutoConfigResult) {
         }
     }
     let is_persistent = matches!(config.auto_config.by, Some(AutoConfigMethod::Jwt { .. }));
-    if let Some(dir) = config.data_dir.as_ref().filter(|_| is_persistent)
-        && let Err(error) = tokens::write(&dir.join(FILE), issued)
+    if let Some(path) = config.data_dir.as_deref().filter(|_| is_persistent).map(stored::path)
+        && let Err(error) = tokens::write(&path, issued)
     {
         tracing::warn!(
             target: "agent::introduction",
             %error,
-            "cannot write {FILE}: the next start requires the intro token again"
+            "cannot write {}: the next start requires the intro token again",
+            path.display()
         );
     }
 }
