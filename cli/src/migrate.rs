@@ -107,7 +107,7 @@ const EXPORT_PARTIAL: Flag = Flag::new(
 const TO: Flag = Flag::new(
     "to",
     ValueKind::Text("version"),
-    "Version of the Consul that restores it, such as 1.8.7. Required.",
+    "Version of the Consul that restores it, such as 1.16.4. Required.",
 );
 
 /// The row of `export`.
@@ -284,16 +284,16 @@ fn export(parsed: &Parsed) -> Outcome {
     let [input, output] = parsed.args.as_slice() else {
         return Err(usage_error("Expected two arguments: the snapshot and the new file"));
     };
-    let Some(version) =
-        parsed.text(TO).and_then(migration::parse_version).filter(|it| *it >= (1, 8))
-    else {
+    let version = parsed.text(TO).and_then(migration::parse_version);
+    let Some(version) = version.filter(|it| *it >= state::OLDEST_CONSUL) else {
         return Err(usage_error("-to must be the version of Consul, 1.8 or later"));
     };
     let at = |path: &str, error| failure(format!("{path}: {}", os_error_text(&error)));
     let opened =
         archive::read(BufReader::new(File::open(input).map_err(|error| at(input, error))?))
             .context("Error")?;
-    let losses = opened.state.losses_in_consul(version);
+    let export = opened.state.for_consul(version).map_err(failure)?;
+    let losses = &export.losses;
     if !losses.is_empty() && !parsed.is_set(EXPORT_PARTIAL) {
         bail!("Error: Consul cannot hold {}; use -partial to leave that out", losses.join("; "));
     }
@@ -304,13 +304,16 @@ fn export(parsed: &Parsed) -> Outcome {
         .open(output)
         .map_err(|it| at(output, it))?;
     if let Err(error) =
-        archive::write_for_consul(&file, &opened, version).and_then(|()| file.sync_all())
+        archive::write_for_consul(&file, &opened, &export).and_then(|()| file.sync_all())
     {
         // The error of the write is the one to report.
         let _ = std::fs::remove_file(output);
         return Err(at(output, error));
     }
-    let err = losses.iter().map(|loss| format!("Left out: {loss}\n")).collect();
+    let untested = migration::untested(version).map(|text| {
+        format!("Warning: {text}. A wrong format crashes Consul, so first restore the file on a spare server.\n")
+    });
+    let err = losses.iter().map(|loss| format!("Left out: {loss}\n")).chain(untested).collect();
     Ok(Report {
         err,
         ..Report::line(format!("Wrote the state at index {} to {output}", opened.state.index()))

@@ -29,7 +29,7 @@ pub struct Opened {
     pub inventory: state::Inventory,
 }
 
-/// Reads and verifies an archive of this program or of a Consul 1.8 server. Blocks while the input
+/// Reads and verifies an archive of this program or of a Consul server. Blocks while the input
 /// blocks.
 ///
 /// # Errors

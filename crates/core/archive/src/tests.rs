@@ -144,6 +144,21 @@ fn a_compression_bomb_is_rejected_at_its_first_invalid_byte() {
     assert!(input.1 < 2 * 64 * 1024, "{} bytes of {} were read", input.1, bomb.len());
 }
 
+#[test]
+fn only_the_fields_that_consul_derives_may_be_dropped() {
+    let archive = include_bytes!("../../../../tests/data/consul-1.16/default-protocol.snap");
+    let mut tar = Vec::new();
+    GzDecoder::new(&archive[..]).read_to_end(&mut tar).unwrap();
+    let header = tar.windows(9).position(|it| it == b"state.bin").unwrap();
+    let entry = Entry::read(tar[header..].first_chunk().unwrap()).unwrap().unwrap();
+    let mut state = tar[header + 512..][..entry.size as usize].to_vec();
+    assert!(state::Snapshot::read(&*state, read_entry).is_ok());
+    let field = state.windows(13).position(|it| it == b"Protocol\xa4http").unwrap();
+    state[field..][..8].copy_from_slice(b"Required");
+    let error = state::Snapshot::read(&*state, read_entry).err().unwrap().to_string();
+    assert!(error.contains("unknown fields would be lost: Required"), "{error}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 

@@ -26,22 +26,21 @@ pub fn write(output: impl Write, info: &SnapshotInfo, state: &state::Snapshot) -
     write_with(output, info, state.index(), |mut out| state.write_to(&mut out))
 }
 
-/// Writes an archive that Consul can restore.
+/// Writes an archive that Consul can restore. `export` is the converted state of `opened`.
 ///
 /// # Errors
 /// If writing to the output fails.
 pub fn write_for_consul(
     output: impl Write,
     opened: &Opened,
-    version: state::ConsulVersion,
+    export: &state::ConsulExport,
 ) -> io::Result<()> {
-    let mut bytes = Vec::new();
-    opened.state.write_for_consul(version, &mut bytes)?;
+    let bytes = &export.bytes;
     let Meta { id, term, configuration, configuration_index, .. } = opened.meta.clone();
     let now_ms = id.rsplit('-').next().and_then(|text| text.parse().ok()).unwrap_or_default();
     let info = SnapshotInfo { term, servers: configuration.servers, configuration_index, now_ms };
     write_with(output, &info, opened.state.index(), |out| {
-        out.write_all(&bytes).map(|()| bytes.len() as u64)
+        out.write_all(bytes).map(|()| bytes.len() as u64)
     })
     .map(drop)
 }

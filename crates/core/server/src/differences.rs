@@ -8,8 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{NamedRule, Resource, Rules, Syntax};
 use model::agentless::is_shared_node;
+use model::entry::{ProxyDefaults, ServiceDefaults};
+use model::protection::{denying_field, entry_refusal, is_set, proxy_refusal, setting};
 use model::valid::shown;
-use model::{EntryKind, NodeIdentity, ServiceIdentity, TemplatedPolicy, mesh_pod, reserved};
+use model::{
+    ConfigEntry, EntryKind, Json, NodeIdentity, ProxyMode, ServiceIdentity, TemplatedPolicy,
+    mesh_pod, reserved,
+};
 use state::{Instance, View};
 
 use crate::acl::Method;
@@ -18,15 +23,24 @@ use crate::validity::{InvalidRow, invalid_rows};
 /// Consequence of settings that can run code on the machine of a proxy.
 const HAS_CODE: &str = "it can run code or replace files on the machine of a proxy, so writing it needs mesh:write; check who wrote it";
 
-/// Returns one line for each difference, with the object, the effect and the remedy. ACLs come
-/// first, because they can grant access.
+/// Data that Concord treats differently. Each line has the object, the effect and the remedy.
+#[derive(Debug, Default)]
+pub struct Differences {
+    /// Data that keeps working. ACLs come first, because they can grant access.
+    pub warnings: Vec<String>,
+    /// Data that stops working.
+    pub failures: Vec<String>,
+}
+
+/// Returns the differences in a state.
 #[must_use]
-pub fn report(view: &View) -> Vec<String> {
-    let mut report = Report { spellings: Spellings::of(view), lines: Vec::new() };
+pub fn report(view: &View) -> Differences {
+    let mut report = Report { spellings: Spellings::of(view), found: Differences::default() };
     report.check_acls(view);
     report.check_mesh(view);
+    report.check_transparent_proxies(view);
     report.check_catalog(view);
-    report.lines
+    report.found
 }
 
 /// Spellings of the names in a state, by the resource and the name in lower case.
@@ -70,15 +84,22 @@ impl Spellings {
 
 struct Report {
     spellings: Spellings,
-    lines: Vec<String>,
+    found: Differences,
+}
+
+fn line(object: &str, effect: &str) -> String {
+    // Errors can have several lines, and repeat data that could control a terminal.
+    let words = effect.split(|it: char| it.is_control() || it == ' ');
+    format!("{object}: {}", Vec::from_iter(words.filter(|it| !it.is_empty())).join(" "))
 }
 
 impl Report {
     fn add(&mut self, object: &str, effect: &str) {
-        // Errors can have several lines, and repeat data that could control a terminal.
-        let words = effect.split(|it: char| it.is_control() || it == ' ');
-        let effect = Vec::from_iter(words.filter(|it| !it.is_empty())).join(" ");
-        self.lines.push(format!("{object}: {effect}"));
+        self.found.warnings.push(line(object, effect));
+    }
+
+    fn fail(&mut self, object: &str, effect: &str) {
+        self.found.failures.push(line(object, effect));
     }
 
     fn check_acls(&mut self, view: &View) {
@@ -106,7 +127,7 @@ impl Report {
         for method in view.acl_auth_methods() {
             if let Err(error) = Method::parse(method) {
                 let effect = format!("logins fail: {}", error.message);
-                self.add(&named("auth method", &method.name), &effect);
+                self.fail(&named("auth method", &method.name), &effect);
             }
         }
     }
@@ -115,7 +136,7 @@ impl Report {
         let rules = match Rules::parse_stored(text, syntax) {
             Ok(rules) => rules,
             Err(error) => {
-                return self.add(object, &format!("all requests with these rules fail: {error}"));
+                return self.fail(object, &format!("all requests with these rules fail: {error}"));
             }
         };
         if let Err(error) = Rules::parse(text, syntax) {
@@ -152,11 +173,15 @@ impl Report {
     fn check_mesh(&mut self, view: &View) {
         for entry in view.config_entries() {
             let object = named(entry.kind().as_str(), &entry.name);
-            if let Err(error) = crate::mesh::checked_entry(entry) {
-                self.add(&object, &refused(error.message));
-            }
-            if let Some(warning) = model::protection::entry_warning(entry) {
-                self.add(&object, &warning);
+            if let Some(effect) = entry_failure(entry) {
+                self.fail(&object, &effect);
+            } else {
+                if let Err(error) = crate::mesh::checked_entry(entry) {
+                    self.add(&object, &refused(error.message));
+                }
+                if let Some(warning) = model::protection::entry_warning(entry) {
+                    self.add(&object, &warning);
+                }
             }
             // Consul requires this permission for `proxy-defaults` too.
             if entry.kind() != EntryKind::ProxyDefaults && state::entry_has_code(entry) {
@@ -169,6 +194,28 @@ impl Report {
         }
     }
 
+    /// Reports the destinations that Consul's transparent proxies reach, and ours do not.
+    fn check_transparent_proxies(&mut self, view: &View) {
+        let is_default = |entry: &ConfigEntry| {
+            let global = entry.get::<ProxyDefaults>().and_then(|it| it.mode);
+            let own = entry.get::<ServiceDefaults>().and_then(|it| it.mode);
+            global.or(own) == Some(ProxyMode::Transparent)
+        };
+        if !view.config_entries().any(|entry| is_default(entry))
+            && !view.instances().any(|it| it.service.proxy.mode == ProxyMode::Transparent)
+        {
+            return;
+        }
+        for gateway in view.config_entries_of(EntryKind::TerminatingGateway) {
+            let effect = "transparent proxies do not reach its services; give their callers explicit upstreams";
+            self.add(&named(gateway.kind().as_str(), &gateway.name), effect);
+        }
+        for addresses in view.virtual_ips().filter(|it| !it.manual.is_empty()) {
+            let effect = "transparent proxies ignore the virtual addresses that were assigned to it; call it by its name in virtual.consul";
+            self.add(&named("service", &addresses.service), effect);
+        }
+    }
+
     fn check_catalog(&mut self, view: &View) {
         for node in view.nodes().map(|it| it.node.as_str()) {
             if reserved::is_operator_node(node) {
@@ -178,9 +225,20 @@ impl Report {
             }
         }
         for instance in view.instances() {
-            for effect in instance_effects(instance) {
+            let object = || {
                 let service = named("service", &instance.service.id);
-                self.add(&format!("{service} on {}", named("node", &instance.node.node)), &effect);
+                format!("{service} on {}", named("node", &instance.node.node))
+            };
+            let proxy = &instance.service.proxy;
+            let refusal = proxy_refusal(proxy);
+            if let Some(effect) = refusal.as_deref().map(stops).or(bootstrap_failure(&proxy.config))
+            {
+                self.fail(&object(), &effect);
+            }
+            let problems = instance.service.mesh_problems(false).into_iter();
+            let others = problems.filter(|it| Some(it) != refusal.as_ref()).map(refused);
+            for effect in others.chain(instance_effects(instance)) {
+                self.add(&object(), &effect);
             }
         }
         for InvalidRow { kind, names, cause } in invalid_rows(view) {
@@ -189,10 +247,43 @@ impl Report {
     }
 }
 
+/// Returns why the traffic or the limit that an entry configures stops.
+fn entry_failure(entry: &ConfigEntry) -> Option<String> {
+    let denied = || {
+        let field = denying_field(entry)?;
+        Some(format!("{field} is not supported, so the gateway denies the traffic that needs it"))
+    };
+    let destination = || {
+        entry
+            .get::<ServiceDefaults>()?
+            .destination
+            .as_ref()
+            .filter(|it| !it.addresses.is_empty())?;
+        Some("Destination is not supported, so its addresses are not reached through the mesh; register them in the catalog".to_owned())
+    };
+    let bootstrap = || bootstrap_failure(&entry.get::<ProxyDefaults>()?.config);
+    entry_refusal(entry)
+        .as_deref()
+        .map(stops)
+        .or_else(denied)
+        .or_else(destination)
+        .or_else(bootstrap)
+}
+
+/// Returns why `consul connect envoy` fails for the `Config` of a proxy.
+fn bootstrap_failure(config: &Json) -> Option<String> {
+    const TEMPLATE: &str = "envoy_bootstrap_json_tpl";
+    is_set(&setting(config, TEMPLATE))
+        .then(|| format!("`consul connect envoy` does not support {TEMPLATE}; remove it"))
+}
+
+fn stops(refusal: &str) -> String {
+    format!("it stops working, and proxies may deny the traffic that it concerns: {refusal}")
+}
+
 fn instance_effects(instance: &Instance) -> Vec<String> {
     let service = &*instance.service;
-    let mut effects = Vec::from_iter(service.mesh_problems(false).into_iter().map(refused));
-    effects.extend(state::check_service_limits(service).err().map(refused));
+    let mut effects = Vec::from_iter(state::check_service_limits(service).err().map(refused));
     if reserved::is_operator_service(&service.service) {
         let name = shown(&service.service);
         effects.push(format!("the name {name:?} is reserved for the Kubernetes operator, so writing it needs mesh:write; rename the service"));

@@ -57,7 +57,8 @@ pub use command::{
     ImportServices, PutConfigEntry, PutDataId, PutMeshCa, PutPeering,
 };
 pub use consul::EntryReader;
-pub use consul::export::{ConsulVersion, first_version_with_kind};
+pub use consul::export::ConsulExport;
+pub use consul::format::{ConsulVersion, OLDEST_CONSUL, first_version_with_kind};
 pub use cost::{Cost, Excess, QuotaExceeded, check_check_limits, check_service_limits};
 pub use effect::{Effect, Observer, Step, Versions};
 pub use instance::Instance;

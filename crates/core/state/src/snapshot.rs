@@ -19,7 +19,8 @@ use model::{
 use serde::{Deserialize, Serialize};
 
 use crate::command::decode;
-use crate::consul::export::ConsulVersion;
+use crate::consul::export::ConsulExport;
+use crate::consul::format::ConsulVersion;
 use crate::consul::{self, EntryReader};
 use crate::inventory::{Inventory, SnapshotError};
 use crate::key::key;
@@ -112,7 +113,7 @@ impl Snapshot {
         Self { tables }
     }
 
-    /// Reads and verifies a snapshot of Concord or of a Consul 1.8 server, and returns it with its
+    /// Reads and verifies a snapshot of Concord or of a Consul server, and returns it with its
     /// inventory. `read_entry` converts the config entries of a Consul server.
     ///
     /// # Errors
@@ -204,22 +205,12 @@ impl Snapshot {
         self.write_as(Encoding::Binary, output)
     }
 
-    /// Writes the state in the format of Consul, without the [`Self::losses_in_consul`].
+    /// Converts the state to the format of a version of Consul.
     ///
     /// # Errors
-    /// Returns an error if the writer fails, or if that version would not enforce an intention.
-    pub fn write_for_consul(
-        &self,
-        version: ConsulVersion,
-        mut output: &mut dyn Write,
-    ) -> io::Result<()> {
-        consul::export::write(&self.tables, version, &mut output)
-    }
-
-    /// Returns descriptions of the data that the format of Consul cannot hold.
-    #[must_use]
-    pub fn losses_in_consul(&self, version: ConsulVersion) -> Vec<String> {
-        consul::export::losses(&self.tables, version)
+    /// Returns an error if that version would not enforce an intention.
+    pub fn for_consul(&self, version: ConsulVersion) -> io::Result<ConsulExport> {
+        consul::export::export(&self.tables, version)
     }
 
     /// Writes each record as a line of JSON with its `Type` and `Data`, including secrets.

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, StatusCode};
 use migration::limits::{SWITCH_PAUSE_DEFAULT, SWITCH_PAUSE_MAX};
-use model::{ErrorReason, Json, MemberStatus, format_duration, parse_duration};
-use serf::member_tags::{self, AgentKind};
+use model::{ErrorReason, Json, format_duration, parse_duration};
+use serf::member_tags;
 use server::operation::{self, ConsulResponse};
 use server::request::migration::{Forwarded, MigrationRequest};
 use server::request::{Action, Consistency};
@@ -49,12 +49,7 @@ impl Call<'_> {
     fn is_understood(&self, request: &Forwarded) -> bool {
         let Some(required) = migration::required_version(request) else { return true };
         let members = self.state.agent.lan.members();
-        let oldest = members
-            .iter()
-            .filter(|member| member_tags::kind(member) == Some(AgentKind::ConsulServer))
-            .filter(|member| member_tags::status(member.status) == MemberStatus::Alive)
-            .map(|member| migration::parse_version(member_tags::tag(member, "build")))
-            .min();
+        let oldest = member_tags::consul_builds(&members).map(migration::parse_version).min();
         oldest.flatten().is_some_and(|version| version >= required)
     }
 

@@ -3,6 +3,7 @@
 use config::Config;
 use model::AgentMember;
 use serde::Deserialize;
+use server::differences::Differences;
 use state::Inventory;
 
 /// Types of records that Consul derives or only needs itself.
@@ -28,11 +29,11 @@ pub fn left_out(inventory: &Inventory) -> Vec<String> {
 /// differently; none for a snapshot of Concord. It reads the whole state except the keys.
 #[must_use]
 pub fn differences(opened: &archive::Opened) -> Vec<String> {
-    if opened.inventory.is_from_consul {
-        server::differences::report(&opened.state.view())
-    } else {
-        Vec::new()
+    if !opened.inventory.is_from_consul {
+        return Vec::new();
     }
+    let Differences { failures, warnings } = server::differences::report(&opened.state.view());
+    [failures, warnings].concat()
 }
 
 /// Settings that decide who may use the data.

@@ -33,4 +33,4 @@ mod versions;
 pub use catalog::catalog_body;
 pub use facts::{Protection, differences, left_out};
 pub use source::{ForwardError, LOOP_HEADER, Source, SourceError};
-pub use versions::{parse_version, required_version};
+pub use versions::{parse_version, required_version, untested};

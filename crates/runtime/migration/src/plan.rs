@@ -1,18 +1,29 @@
 //! Checks before a migration. They only read.
 
-use client::{Client, QueryOptions};
-use config::Config;
-use model::{AgentMember, MemberStatus, NodeServices};
+use std::collections::BTreeSet;
 
-use crate::facts::{Protection, differences, left_out};
+use bytes::Bytes;
+use client::{Client, Method, QueryOptions};
+use config::Config;
+use model::valid::shown;
+use model::{AgentMember, CaProvider, Json, MemberStatus, NodeServices, SERF_CHECK_ID};
+use serde::Deserialize;
+use state::View;
+use vault_ca::VaultConnector;
+
+use crate::facts::{Protection, left_out};
 use crate::source::{SourceError, describe, download};
+use crate::versions::{parse_version, untested};
+
+/// Maximum number of names in one finding.
+const NAMES_MAX: usize = 20;
 
 /// Result of the checks.
 #[derive(Debug, Default)]
 pub struct Plan {
     /// Description of the source.
     pub summary: Vec<String>,
-    /// Problems that would stop the migration or lose data.
+    /// Problems that would stop the migration, lose data, or make something stop working.
     pub blockers: Vec<String>,
     /// Things that need attention.
     pub warnings: Vec<String>,
@@ -29,6 +40,7 @@ pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, Sourc
     let version = &source.config.version;
     let datacenter = &source.config.datacenter;
     plan.summary.push(format!("Consul {version}, datacenter {datacenter}"));
+    plan.warnings.extend(parse_version(version).and_then(untested));
     let members = agent.members(false).await?;
     plan.check_members(&members);
     for server in members.iter().filter(|member| is_server(member)) {
@@ -45,7 +57,12 @@ pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, Sourc
         ));
     }
     match download(agent, u64::MAX).await {
-        Ok(opened) => plan.check_state(&opened),
+        Ok(opened) => {
+            plan.check_state(&opened, config);
+            if opened.inventory.rows.contains_key("Peering") {
+                plan.check_peerings(agent).await?;
+            }
+        }
         Err(error) if error.is_about_data() => plan.blockers.push(error.to_string()),
         Err(error) => return Err(error),
     }
@@ -76,6 +93,15 @@ pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, Sourc
 
 fn is_server(member: &AgentMember) -> bool {
     member.tags.get("role").is_some_and(|role| role == "consul")
+}
+
+/// Returns a list of names for a finding.
+fn listed(names: &BTreeSet<&str>) -> String {
+    let first = Vec::from_iter(names.iter().take(NAMES_MAX).map(|it| format!("{:?}", shown(it))));
+    match names.len().saturating_sub(NAMES_MAX) {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
 }
 
 impl Plan {
@@ -113,15 +139,81 @@ impl Plan {
         }
     }
 
-    fn check_state(&mut self, opened: &archive::Opened) {
+    fn check_state(&mut self, opened: &archive::Opened, config: Option<&Config>) {
         let copied = opened.inventory.rows.values().filter(|row| !row.is_left_out);
         let (count, bytes) =
             copied.fold((0, 0), |(count, bytes), row| (count + row.count, bytes + row.bytes));
         self.summary
             .push(format!("{count} records with {bytes} bytes at index {}", opened.state.index()));
-        self.warnings.extend(differences(opened));
+        let view = opened.state.view();
+        let differences = server::differences::report(&view);
+        self.warnings.extend(differences.warnings);
+        self.blockers.extend(differences.failures);
+        self.check_proxies(&view);
+        self.check_vault(&view, config);
         let lost = left_out(&opened.inventory).into_iter();
         self.blockers.extend(lost.map(|kind| format!("this data cannot be copied: {kind}")));
+    }
+
+    /// Checks the proxies and gateways in the catalog.
+    fn check_proxies(&mut self, view: &View) {
+        let proxies = || view.instances().filter(|it| it.service.kind.known().is_some());
+        if proxies().next().is_some() {
+            self.warnings.push(format!(
+                "Concord is tested with Envoy {}; if your proxies run another version, try it first",
+                model::ENVOY_VERSION
+            ));
+        }
+        // The catalog does not say which program runs a proxy. Consul Dataplane needs no agent.
+        let agentless = proxies().filter(|it| view.check(&it.node.node, SERF_CHECK_ID).is_none());
+        let names = BTreeSet::from_iter(agentless.map(|it| it.service.service.as_str()));
+        if !names.is_empty() {
+            self.blockers.push(format!(
+                "these proxies run without a client agent, which usually means Consul Dataplane: {}; \
+                 Concord does not support it, so they would get no updates and no certificates, and \
+                 could not start: run them with `consul connect envoy`, or with Concord's operator",
+                listed(&names)
+            ));
+        }
+    }
+
+    /// Checks that the new servers can use a certificate authority in Vault.
+    fn check_vault(&mut self, view: &View, config: Option<&Config>) {
+        let Some(ca) = view.mesh_ca().filter(|ca| ca.provider() == CaProvider::Vault) else {
+            return;
+        };
+        let own = config.map(|config| Json::Object(config.connect.ca_config.clone()));
+        match VaultConnector::new(own.as_ref().unwrap_or(&ca.config)).open(&ca.config) {
+            Ok(_) => self.warnings.push(
+                "the certificate authority stays in Vault: the new servers must reach it, with the \
+                 same credential and files"
+                    .to_owned(),
+            ),
+            Err(error) => self.blockers.push(format!(
+                "Concord cannot use the certificate authority in Vault, so no proxy would get a \
+                 certificate: {error}"
+            )),
+        }
+    }
+
+    async fn check_peerings(&mut self, agent: &Client) -> Result<(), SourceError> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct Peering {
+            name: String,
+        }
+        let reply = agent.send(Method::Get, "/v1/peerings", Bytes::new()).await?;
+        // Consul refuses the request if peering was turned off. The records are reported anyway.
+        let peerings: Vec<Peering> = serde_json::from_slice(&reply.body).unwrap_or_default();
+        let names = BTreeSet::from_iter(peerings.iter().map(|it| it.name.as_str()));
+        if !names.is_empty() {
+            self.blockers.push(format!(
+                "the peerings with {} end, and with them the traffic in both directions: Concord \
+                 cannot peer with Consul; migrate both sides, and establish them again",
+                listed(&names)
+            ));
+        }
+        Ok(())
     }
 
     /// Compares the keys of the gossip pool with the configured one, which is all that a new server
@@ -146,6 +238,35 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns the findings about a snapshot of Consul 1.16.4, after a change of its state.
+    fn findings(commands: &[state::Command]) -> Plan {
+        let archive = include_bytes!("../../../../tests/data/consul-1.16/rich.snap");
+        let mut opened = archive::read(&archive[..]).unwrap();
+        for command in commands {
+            opened.state = opened.state.view().after(&command.encode()).snapshot();
+        }
+        let mut plan = Plan::default();
+        plan.check_state(&opened, None);
+        plan
+    }
+
+    #[test]
+    fn everything_that_stops_working_is_a_blocker() {
+        let wasm = serde_json::json!({"EnvoyExtensions": [{"Name": "builtin/wasm"}]});
+        let entry = model::ConfigEntry::from_fields(model::EntryKind::ServiceDefaults, "a", &wasm);
+        let put = state::PutConfigEntry { entry: entry.unwrap(), cas: None };
+        let plan = findings(&[state::Command::PutConfigEntry(put)]);
+        let [extension, destination, dataplane] = plan.blockers.as_slice() else {
+            panic!("{:#?}", plan.blockers)
+        };
+        assert!(extension.contains("\"a\": it stops working") && extension.contains("wasm"));
+        assert!(destination.contains("\"saas\": Destination"), "{destination}");
+        assert!(dataplane.contains("Dataplane: \"admin-sidecar-proxy\", \"edge\""), "{dataplane}");
+        assert!(!dataplane.contains("db-sidecar-proxy"), "a client agent runs it: {dataplane}");
+        let warnings = plan.warnings.concat();
+        assert!(warnings.contains("\"egress\": transparent proxies do not reach"), "{warnings}");
+    }
 
     #[test]
     fn a_rotated_gossip_key_is_a_blocker() {

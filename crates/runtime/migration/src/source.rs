@@ -325,10 +325,16 @@ impl Source {
                 Err(_) => Err(ForwardError::TimedOut),
             }
         };
-        self.with_failover(attempt, |error| {
+        let may_repeat = |error: &ForwardError| {
             request.is_read() || matches!(error, ForwardError::Unreachable(_))
-        })
-        .await?
+        };
+        match self.with_failover(&attempt, may_repeat).await {
+            // Consul closes a new connection that stays unused for five seconds.
+            Err(ForwardError::Lost(_)) if request.is_read() => {
+                self.with_failover(&attempt, may_repeat).await?
+            }
+            result => result?,
+        }
     }
 }
 

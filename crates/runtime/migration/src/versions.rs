@@ -29,6 +29,19 @@ const PARAMETERS: &[(&str, &str, ConsulVersion)] = &[
     ("/v1/health/", "peer", (1, 13)),
 ];
 
+/// Versions of Consul with which the tests run.
+const TESTED: [ConsulVersion; 2] = [(1, 8), (1, 16)];
+
+/// Returns a warning for a version of Consul with which the tests do not run.
+#[must_use]
+pub fn untested(version: ConsulVersion) -> Option<String> {
+    let name = |(major, minor): ConsulVersion| format!("{major}.{minor}");
+    (!TESTED.contains(&version)).then(|| {
+        let tested = TESTED.map(name).join(" and ");
+        format!("Consul {} is untested; the tests use {tested}", name(version))
+    })
+}
+
 /// Returns the first two numbers of a version such as `1.8.7`.
 #[must_use]
 pub fn parse_version(text: &str) -> Option<ConsulVersion> {
@@ -52,7 +65,7 @@ pub fn required_version(request: &Forwarded) -> Option<ConsulVersion> {
         .map(|(_, version)| *version)
         .chain(parameters.map(|(_, _, version)| *version))
         .chain(kind.map(state::first_version_with_kind))
-        .filter(|version| *version > (1, 8))
+        .filter(|version| *version > state::OLDEST_CONSUL)
         .max()
 }
 

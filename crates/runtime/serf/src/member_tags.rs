@@ -192,6 +192,13 @@ pub fn peering_address(member: &Member) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, tag(member, PEERS_TAG).parse().ok()?))
 }
 
+/// Returns the tag `build` of each running server of Consul, which starts with its version.
+pub fn consul_builds(members: &[Arc<Member>]) -> impl Iterator<Item = &str> {
+    let servers = members.iter().filter(|member| kind(member) == Some(AgentKind::ConsulServer));
+    let running = servers.filter(|member| status(member.status) == MemberStatus::Alive);
+    running.map(|member| tag(member, "build"))
+}
+
 /// Returns the value of a member's tag, or an empty string if it is missing.
 #[must_use]
 pub fn tag<'a>(member: &'a Member, key: &str) -> &'a str {

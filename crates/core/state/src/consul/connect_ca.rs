@@ -1,21 +1,19 @@
 //! Connect CA, which Consul stores in three types of records: the roots, the private key of each
 //! root of the built-in provider, and the configuration.
 //!
-//! A CA with an external provider is not imported, because its private key is not in the snapshot.
-//! Its records are counted as skipped, and the cluster creates a new CA.
+//! A CA in Vault stays there, and only its certificates and configuration are imported. The records
+//! of other providers are counted as skipped, and the cluster creates a new CA.
 
 use std::io;
 use std::sync::Arc;
 
-use model::{CaRoot, MeshCa};
+use model::{CaProvider, CaRoot, MeshCa};
 
 use super::record::RecordHandling;
 use super::value::Value;
 use crate::key::key;
 use crate::tables::Draft;
 
-/// Name of the built-in provider, whose private key is in the snapshot.
-const OWN_PROVIDER: &str = "consul";
 /// Name of the index that Consul uses for the CA roots.
 const ROOTS_INDEX: &str = "connect-ca-roots";
 pub(super) const SERIAL_INDEX: &str = "connect-ca-builtin-serial";
@@ -28,7 +26,8 @@ pub(super) struct ConnectCaParts {
     keys: Vec<(String, String)>,
     /// Certificates of a secondary datacenter with their private keys.
     intermediate_keys: Vec<(String, String)>,
-    is_foreign: bool,
+    /// `None` if the provider is not supported.
+    provider: Option<CaProvider>,
 }
 
 impl ConnectCaParts {
@@ -59,18 +58,16 @@ impl ConnectCaParts {
                     *record.get("ForceWithoutCrossSigning") == Value::Bool(true);
                 self.ca.create_index = record.get("CreateIndex").number();
                 self.ca.modify_index = record.get("ModifyIndex").number();
-                self.is_foreign = record.get("Provider").bytes() != OWN_PROVIDER.as_bytes();
-                return Ok(if self.is_foreign {
-                    RecordHandling::LeftOut
-                } else {
-                    RecordHandling::Taken
-                });
+                self.provider = CaProvider::named(&record.get("Provider").text());
+                if self.provider.is_none() {
+                    return Ok(RecordHandling::LeftOutAs("ConnectCA of an unsupported provider"));
+                }
             }
         }
         Ok(RecordHandling::Taken)
     }
 
-    /// Writes the Connect CA to its table if it is complete. Returns false if one of the built-in
+    /// Writes the Connect CA to its table if it is complete. Returns false if one of a supported
     /// provider is not.
     pub(super) fn insert_into(mut self, draft: &mut Draft) -> bool {
         let index = |name: &str| draft.tables.indexes.get(&key([name])).copied();
@@ -79,26 +76,31 @@ impl ConnectCaParts {
         self.ca.last_serial = index(SERIAL_INDEX).unwrap_or(0).max(highest);
         // The active root comes first.
         self.ca.roots.sort_by_key(|root| !root.active);
-        let Some(active) = self.ca.roots.first_mut().filter(|root| root.active && !self.is_foreign)
-        else {
+        let Some(active) = self.ca.roots.first_mut().filter(|root| root.active) else {
             return true;
         };
+        let Some(provider) = self.provider else { return !self.ca.cluster_id.is_empty() };
         let key_of = |keys: &[(String, String)], pem: &str| {
             keys.iter()
                 .find(|(certificate, _)| certificate.trim() == pem.trim())
                 .map(|(_, key)| key.clone())
         };
-        // In a secondary datacenter, Consul appends the certificate that signs to the chain of the
-        // root.
+        // With Vault and in a secondary datacenter, Consul appends the certificate that signs to
+        // the chain of the root.
         let last = active.intermediate_certs.iter().flatten().last();
-        if let Some(key) = last.and_then(|pem| key_of(&self.intermediate_keys, pem)) {
-            self.ca.intermediate_cert =
-                active.intermediate_certs.as_mut().and_then(Vec::pop).unwrap_or_default();
+        let intermediate_key = last.and_then(|pem| key_of(&self.intermediate_keys, pem));
+        let mut take_last =
+            || active.intermediate_certs.as_mut().and_then(Vec::pop).unwrap_or_default();
+        if provider == CaProvider::Vault {
+            self.ca.vault_cert = take_last();
+        } else if let Some(key) = intermediate_key {
+            self.ca.intermediate_cert = take_last();
             self.ca.private_key = key;
         } else {
             self.ca.private_key = key_of(&self.keys, &active.root_cert).unwrap_or_default();
         }
-        let is_complete = !self.ca.private_key.is_empty() && !self.ca.cluster_id.is_empty();
+        let can_sign = !self.ca.private_key.is_empty() || !self.ca.vault_cert.is_empty();
+        let is_complete = can_sign && !self.ca.cluster_id.is_empty();
         if is_complete {
             draft.insert_mesh_ca(Arc::new(self.ca));
         }

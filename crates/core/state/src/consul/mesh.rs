@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use model::{Intention, Json, VirtualIps};
 
+use super::convert::to_json;
+use super::format::{self, Type};
 use super::record::{EntryReader, RecordHandling, refuse_tenancy};
 use super::value::{Reader, Value, invalid};
 use crate::tables::Draft;
@@ -39,27 +41,6 @@ pub(super) fn virtual_address(draft: &mut Draft, record: &Value) -> io::Result<R
     Ok(RecordHandling::Taken)
 }
 
-/// Replaces the binary timestamps in a config entry with their text, or removes them if they are
-/// zero.
-fn times_to_text(value: &mut Value) {
-    const TIMES: [&[u8]; 3] = [b"LastTransitionTime", b"LegacyCreateTime", b"LegacyUpdateTime"];
-    match value {
-        Value::List(list) => list.iter_mut().for_each(times_to_text),
-        Value::Map(fields) => {
-            for (name, field) in fields {
-                if TIMES.contains(&name.as_slice()) && matches!(field.bytes().first(), Some(1 | 2))
-                {
-                    *field = field
-                        .time()
-                        .map_or(Value::Nil, |time| Value::Bytes(time.to_rfc3339().into_bytes()));
-                }
-                times_to_text(field);
-            }
-        }
-        _ => {}
-    }
-}
-
 /// Converts a config entry. The record is a byte string with two values: the kind, and a map whose
 /// `Entry` is either a map or, for some kinds, a byte string that contains one. Decoding may use
 /// `memory` bytes.
@@ -76,13 +57,13 @@ pub(super) fn config_entry(
         return Ok(RecordHandling::LeftOutAs("ConfigEntry (bound-api-gateway)"));
     }
     let request = reader.value()?;
-    let mut fields = match request.get("Entry") {
+    let fields = match request.get("Entry") {
         Value::Bytes(bytes) => Reader::new(&**bytes, reader.memory).value()?,
         fields => fields.clone(),
     };
     refuse_tenancy(&fields)?;
-    times_to_text(&mut fields);
-    let Json::Object(mut json) = fields.json() else {
+    let format = kind.parse().ok().and_then(format::of_entry).unwrap_or(Type::Any);
+    let Json::Object(mut json) = to_json(&fields, format) else {
         return Err(invalid("a config entry is not a map"));
     };
     json.retain(|_, value| !value.is_null());

@@ -9,8 +9,10 @@
 mod acl;
 mod catalog;
 mod connect_ca;
+mod convert;
 mod coordinate;
 pub(crate) mod export;
+pub(crate) mod format;
 mod kv;
 mod mesh;
 mod query;

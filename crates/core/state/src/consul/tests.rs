@@ -9,6 +9,8 @@ use super::*;
 /// Stands in for a timestamp in Go's binary format, which JSON cannot hold. It has the same length.
 const TIME: &str = "a-binary-time-1";
 
+const READ_ENTRY: EntryReader = |json| Ok(ConfigEntry::from_document(json)?);
+
 fn encode(value: &Json) -> Vec<u8> {
     let mut bytes = rmp_serde::to_vec_named(value).unwrap();
     if let Some(at) = bytes.windows(TIME.len()).position(|window| window == TIME.as_bytes()) {
@@ -33,12 +35,11 @@ fn entry(kind: &str, fields: &Json) -> Vec<u8> {
 }
 
 fn import(records: &[Vec<u8>]) -> Result<(Draft, Vec<&'static str>), String> {
-    let read_entry: EntryReader = |json| Ok(ConfigEntry::from_document(json)?);
     let (bytes, mut inventory) =
         ([encode(&json!({"LastIndex": 9})), records.concat()].concat(), Inventory::default());
     let limits = ReadLimits { memory_bytes: 64 << 20, ..ReadLimits::NONE };
     let draft =
-        read(&*bytes, &mut inventory, read_entry, limits).map_err(|error| error.to_string())?;
+        read(&*bytes, &mut inventory, READ_ENTRY, limits).map_err(|error| error.to_string())?;
     Ok((
         draft,
         inventory
@@ -128,6 +129,63 @@ fn the_ca_of_a_secondary_datacenter_is_kept_or_reported() {
     let ca = draft.tables.mesh_ca.iter().next().unwrap();
     assert_eq!((&*ca.intermediate_cert, &*ca.private_key, left_out.len()), ("own", "key", 0));
     assert_eq!(import(&[root, config]).unwrap().1, ["ConnectCA without its private key"]);
+}
+
+#[test]
+fn a_ca_in_vault_stays_there() {
+    let chain = json!({"ID": "r", "Active": true, "IntermediateCerts": ["crossed", "signing"]});
+    let with = |provider: &str| {
+        let config = json!({"ClusterID": "c", "Provider": provider, "Config": {"Token": "t"}});
+        import(&[record(13, &chain), record(15, &config)]).unwrap()
+    };
+    assert_eq!(with("aws-pca").1, ["ConnectCA of an unsupported provider"]);
+    let (draft, left_out) = with("vault");
+    let ca = draft.tables.mesh_ca().unwrap();
+    assert_eq!((&*ca.vault_cert, left_out.len()), ("signing", 0));
+    assert_eq!(ca.roots[0].intermediate_certs.as_deref().unwrap(), ["crossed"]);
+    assert_eq!(exported(&draft, 16).0.tables.mesh_ca().unwrap().vault_cert, "signing");
+}
+
+/// Exports a state for a minor version, and reads it again. Also returns the losses.
+fn exported(draft: &Draft, minor: u32) -> (Draft, Vec<String>) {
+    let export = export::export(&draft.tables, (1, minor)).unwrap();
+    let again = read(&*export.bytes, &mut Inventory::default(), READ_ENTRY, ReadLimits::NONE);
+    (again.unwrap(), export.losses)
+}
+
+#[test]
+fn a_field_that_consul_lacks_is_named_and_opens_nothing() {
+    let limited = json!({"Name": "web", "Protocol": "http", "MaxRequestHeadersKB": 9});
+    let rule = json!({"Filters": {"JWT": {"Providers": [{"Name": "p"}]}}});
+    let guarded = json!({"Name": "r", "Parents": [{"Name": "edge"}], "Rules": [rule]});
+    let labeled =
+        json!({"ID": "s", "Service": "s", "Meta": {"a.b/c": "", "consul-a": "", "a": ""}});
+    let (draft, _) = import(&[
+        entry("service-defaults", &limited),
+        entry("api-gateway", &json!({"Name": "edge"})),
+        entry("http-route", &guarded),
+        record(0, &json!({"Node": "n", "Service": labeled})),
+        entry("sameness-group", &json!({"Name": "g"})),
+        record(17, &json!({"AccessorID": "a", "SecretID": "s", "Rules": "key \"\" {}"})),
+    ])
+    .unwrap();
+    let (again, losses) = exported(&draft, 16);
+    assert_eq!(
+        losses,
+        [
+            "legacy tokens (1)",
+            "the config entry api-gateway \"edge\" because one of its routes is left out",
+            "the config entry http-route \"r\" because of the field Rules.Filters.JWT",
+            "the config entry sameness-group \"g\"",
+            "the field MaxRequestHeadersKB of the config entry service-defaults \"web\"",
+            "the metadata of services that Consul refuses (1)",
+        ]
+    );
+    let entries = Vec::from_iter(again.tables.config_entries.iter());
+    assert_eq!((entries.len(), again.tables.acl.tokens.len()), (1, 0));
+    assert_eq!(entries[0].fields()["Protocol"], "http");
+    let service = &again.tables.instance("n", "s").unwrap().service;
+    assert_eq!(Vec::from_iter(service.meta.as_ref().unwrap().keys()), ["a"]);
 }
 
 #[test]

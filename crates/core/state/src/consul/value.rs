@@ -1,5 +1,5 @@
-//! MessagePack values as written by Consul 1.8. It does not distinguish strings from bytes, so both
-//! are bytes here.
+//! MessagePack values as written by Consul. It does not distinguish strings from bytes, so both are
+//! bytes here.
 
 use std::io::{self, Read, Write};
 
@@ -295,22 +295,9 @@ impl Value {
         )
     }
 
-    /// Converts JSON.
-    pub(crate) fn of_json(json: &Json) -> Self {
-        match json {
-            Json::Null => Self::Nil,
-            Json::Bool(it) => Self::Bool(*it),
-            Json::Number(it) => match (it.as_i64(), it.as_u64()) {
-                (Some(signed), _) => Self::Int(signed),
-                (None, Some(unsigned)) => Self::Uint(unsigned),
-                (None, None) => Self::Float(it.as_f64().unwrap_or_default()),
-            },
-            Json::String(it) => Self::Bytes(it.as_bytes().to_vec()),
-            Json::Array(list) => Self::List(list.iter().map(Self::of_json).collect()),
-            Json::Object(map) => Self::Map(
-                map.iter().map(|(name, it)| (name.clone().into(), Self::of_json(it))).collect(),
-            ),
-        }
+    /// Returns a string.
+    pub(crate) fn of_text(text: &str) -> Self {
+        Self::Bytes(text.as_bytes().to_vec())
     }
 
     /// Adds a field to a map.

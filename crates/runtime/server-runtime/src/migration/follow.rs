@@ -244,6 +244,9 @@ impl Server {
             )));
         }
         let mut lost = self.migrator.progress.lock().left_out.clone();
+        if let Some(Err(error)) = view.mesh_ca().map(|ca| self.authority.vault_of(ca)) {
+            lost.push(format!("the certificate authority in Vault ({error})"));
+        }
         // The agents of Consul's servers are not moved.
         for server in
             servers.iter().chain(&self.agents(AgentKind::ConsulServer, MemberStatus::Failed))

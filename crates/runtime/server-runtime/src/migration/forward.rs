@@ -161,7 +161,7 @@ impl Server {
         path: &str,
         body: &impl Serialize,
     ) -> Result<Attempt, ProposeError> {
-        let body = migration::catalog_body(body)
+        let body = migration::catalog_body(body, self.consul_version())
             .map_err(|error| ProposeError::Failed(RequestError::failed(error.to_string())))?;
         let request = Forwarded {
             method: "PUT".to_owned(),

@@ -284,6 +284,13 @@ impl Server {
         names
     }
 
+    /// Returns the version of Consul's oldest running server, or else the oldest supported one.
+    fn consul_version(&self) -> state::ConsulVersion {
+        let members = self.lan.get().map(serf::Pool::members).unwrap_or_default();
+        let oldest = member_tags::consul_builds(&members).map(migration::parse_version).min();
+        oldest.flatten().unwrap_or(state::OLDEST_CONSUL)
+    }
+
     fn migration_status(&self) -> MigrationStatus {
         let stored = self.raft.reader().load().migration().unwrap_or_default();
         let progress = self.migrator.progress.lock().clone();
