@@ -92,8 +92,13 @@ fn complete_proxy(proxy: &mut ProxySettings, service: &NodeService) {
 /// service.
 #[must_use]
 pub fn default_checks(sidecar: &ServiceSpec, service: &ServiceId) -> Vec<CheckSpec> {
-    let address =
-        sidecar.proxy.as_ref().map_or(LOCAL_ADDRESS, |proxy| &proxy.local_service_address);
+    // Envoy only listens on the address of its registration, if that has one.
+    let address = match (sidecar.address.as_str(), &sidecar.proxy) {
+        ("", Some(proxy)) => proxy.local_service_address.as_str(),
+        ("", None) => LOCAL_ADDRESS,
+        (own, _) => own,
+    };
+    let address = address.trim_matches(['[', ']']);
     let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
     let listening = CheckSpec {
         name: "Connect Sidecar Listening".to_owned(),
@@ -185,7 +190,11 @@ mod tests {
         let checks = default_checks(&created, &parent.id);
         assert_eq!(
             (checks[0].tcp.as_str(), checks[1].alias_service.as_str()),
-            ("127.0.0.1:5", "web")
+            ("10.0.0.1:5", "web")
         );
+        for (address, target) in [("", "127.0.0.1:5"), ("::1", "[::1]:5"), ("[::1]", "[::1]:5")] {
+            let sidecar = ServiceSpec { address: address.into(), ..created.clone() };
+            assert_eq!(default_checks(&sidecar, &parent.id)[0].tcp, target);
+        }
     }
 }
