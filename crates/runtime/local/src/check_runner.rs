@@ -301,6 +301,12 @@ impl Runner {
         self.update_aliases();
     }
 
+    /// Returns whether a check of a previous run has no status yet.
+    pub(crate) fn has_undecided(&self) -> bool {
+        let all = self.running.lock();
+        all.values().any(|it| matches!(it, RunningCheck::Task { is_undecided: true, .. }))
+    }
+
     /// Returns the status of a check; `None` while it waits for [`Self::continue_from`].
     fn decided_status(&self, id: &CheckId) -> Option<Status> {
         let local = self.local.upgrade()?;

@@ -130,7 +130,16 @@ async fn sync_full(
 ) -> Result<(), RequestError> {
     // Only this agent writes the records of its node, so the response is still valid when it
     // arrives.
-    let dump = match fetch_dump(local, call).await {
+    let dump = fetch_dump(local, call).await;
+    let denial = dump.as_ref().err().filter(|error| error.kind == ErrorKind::Denied);
+    local.update_sync_failures(|it| it.of_agent_token = denial.map(failure_of));
+    let dump = match dump {
+        // Services can have tokens of their own, and their health must still reach the catalog.
+        // A check without a status would be written as critical, which ends its sessions.
+        Err(error) if error.kind == ErrorKind::Denied && !local.runner.has_undecided() => {
+            local.update_sync_failures(|it| it.of_node = None);
+            return sync_changes(local, call).await.and(Err(error));
+        }
         // Without a comparison, all registrations are written, so that none depends on the size of others.
         Err(error) if error.kind == ErrorKind::BadRequest => {
             local.runner.continue_from(&[]);
@@ -157,7 +166,7 @@ async fn sync_full(
     local.with_registry_mut(|registry| {
         let found = super::compare::compare(registry, &local.node(), &dump);
         tracing::debug!(target: "agent::anti_entropy", node_known = dump.is_some(), ?found, "compared");
-registry.sync_failures.note_comparison(&found);
+        registry.sync_failures.note_comparison(&found);
         registry.absorb(found);
     });
     sync_changes(local, call).await

@@ -16,6 +16,8 @@ use super::registry::Registry;
 pub(crate) struct SyncFailures {
     /// Failure that affects all registrations.
     pub(crate) of_node: Option<SyncFailure>,
+    /// Refusal of the agent's own token, without which it cannot compare anything.
+    pub(crate) of_agent_token: Option<SyncFailure>,
     services: BTreeMap<ServiceId, SyncFailure>,
     checks: BTreeMap<CheckId, SyncFailure>,
 }
@@ -68,7 +70,8 @@ impl SyncFailures {
 impl Registry {
     /// Returns the report for the gossip pool.
     fn sync_report(&self) -> SyncReport {
-        let SyncFailures { of_node, services, checks } = &self.sync_failures;
+        let SyncFailures { of_node, of_agent_token, services, checks } = &self.sync_failures;
+        let of_node = of_node.or(*of_agent_token);
         let services = services.iter().map(|(id, failure)| (&**id, *failure));
         let checks = checks
             .iter()

@@ -219,6 +219,18 @@ async fn a_service_is_removed_after_its_token_was_deleted() {
 }
 
 #[tokio::test]
+async fn a_service_with_its_own_token_is_synchronized_while_that_of_the_agent_is_unknown() {
+    let catalog = Catalog { deleted_token: Some(Token::default()), ..Catalog::default() };
+    let catalog = Arc::new(Mutex::new(catalog));
+    let local = agent(&catalog, None).await;
+    let web = service(r#"{"Name":"web","Token":"own","Check":{"TTL":"1m","Status":"passing"}}"#);
+    local.register_service(&web, &anyone(), false).await.expect("registered");
+    until(&catalog, |c| c.services.contains("web")).await;
+    local.update_ttl(&"service:web".into(), "critical", "", &anyone()).await.expect("updated");
+    until(&catalog, |c| c.checks.get("service:web").is_some_and(|it| it == "critical")).await;
+}
+
+#[tokio::test]
 async fn failures_are_reported_until_the_catalog_has_the_registration() {
     use verdict::sync::{SyncFailure, SyncReport};
     let catalog = Arc::new(Mutex::new(Catalog { unreachable: true, ..Catalog::default() }));
