@@ -263,7 +263,8 @@ async fn use_new_settings(
     settings: &mut MergedValues,
     read_again: ConfigLoader<'_>,
 ) -> Result<(), String> {
-    let Loaded { config, warnings, settings: new } = read_again()?;
+    let loaded = read_again()?;
+    let Loaded { config, warnings, settings: new } = &loaded;
     for warning in warnings {
         tracing::warn!(target: "agent::agent", "{warning}");
     }
@@ -271,18 +272,18 @@ async fn use_new_settings(
     parts.rates.configure(&config.limits);
     parts.http_connections.set_max(config.limits.http_max_conns_per_client as usize);
     parts.tls.reload(&config.tls).map_err(|error| error.to_string())?;
-    parts.dns.store(Arc::new(parts.dns.load().reconfigured(&config)));
+    parts.dns.store(Arc::new(parts.dns.load().reconfigured(config)));
     parts.tokens.configure(config.acl.tokens.clone());
-    metrics::refilter(&config);
+    metrics::refilter(config);
     if let Some(server) = &parts.server {
-        server.reconfigure(&config);
+        server.reconfigure(config);
     }
     parts.local.reconfigure(&config.node_meta, config.discard_check_output);
     let (services, checks) =
-        start::definitions(&config, &parts.tokens).map_err(|error| error.to_string())?;
+        start::definitions(config, &parts.tokens).map_err(|error| error.to_string())?;
     parts.local.reload(&services, &checks).await.map_err(|error| error.to_string())?;
-    parts.watches.replace(&config).map_err(|error| error.to_string())?;
-    for setting in settings.changed(&new) {
+    parts.watches.replace(config).map_err(|error| error.to_string())?;
+    for setting in settings.changed(new) {
         if setting.reloadable {
             tracing::info!(target: "agent::agent", key = setting.key, "Setting changed");
         } else {
@@ -293,7 +294,8 @@ async fn use_new_settings(
             );
         }
     }
-    *settings = new;
+    loaded.refresh_debug_config(&mut parts.debug_config.lock());
+    *settings = loaded.settings;
     tracing::info!(target: "agent::agent", "Configuration reloaded");
     Ok(())
 }

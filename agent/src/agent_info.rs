@@ -126,7 +126,7 @@ pub(crate) fn context(config: &Config, rendered: Json, handles: Handles<'_>) -> 
                 .first()
                 .map_or(-1, |address| address.port().into()),
         },
-        debug_config: debug_config(config, rendered, &local.node().id),
+        debug_config: Arc::new(debug_config(config, rendered, &local.node().id).into()),
         more_stats: Box::new(move || more_stats(&sources)),
     })
 }

@@ -68,6 +68,8 @@ pub struct RunningAgent {
     pub http_connections: Arc<ConnectionLimiter>,
     /// DNS server.
     pub dns: Arc<dns_server::Current>,
+    /// `DebugConfig` of `/v1/agent/self`.
+    pub debug_config: Arc<parking_lot::Mutex<Json>>,
     /// Lock of a client's data directory; on servers, the Raft node holds it.
     _lock: Option<DataDirLock>,
     /// Notified when the agent has joined the LAN pool or has no addresses to join.
@@ -204,6 +206,7 @@ pub(crate) async fn start(
         control,
     };
     let context = agent_info::context(&config, debug_config, handles);
+    let debug_config = context.debug_config.clone();
     start_coordinate_updates(&config, &tasks, &lan, &backend, &tokens);
     let dns = start_interfaces(&config, &tasks, &acl_resolver, &backend, context, sockets)?;
     tasks.spawn(tls.clone().follow_files(rpc::tls::POLL_INTERVAL));
@@ -219,6 +222,7 @@ pub(crate) async fn start(
         rates,
         http_connections,
         dns,
+        debug_config,
         _lock: lock,
         joined,
         notifier: Notifier::from_env(),

@@ -63,6 +63,10 @@ fn a_reload_applies_what_it_can_and_names_the_rest() {
     assert_eq!(agent.get_json("/v1/agent/checks")["t"]["Output"], "");
     let samples = agent.get_json("/v1/agent/metrics")["Samples"].to_string();
     assert!(!samples.contains("consul.api.http"), "{samples}");
+    let shown = agent.get_json("/v1/agent/self")["DebugConfig"].take();
+    assert_eq!(shown["Logging"]["LogLevel"], "debug");
+    assert_eq!(shown["Services"][0]["Name"], "new");
+    assert_eq!(shown["DNSDomain"], "consul.", "it needs a restart");
     let log = agent.log();
     assert!(log.contains("[DEBUG]"), "the level did not change");
     for (key, text) in [

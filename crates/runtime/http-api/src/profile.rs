@@ -47,7 +47,7 @@ fn seconds(call: &Call<'_>) -> Result<Duration, Failure> {
 
 /// `GET /debug/pprof/:name`
 pub async fn handle(call: &Call<'_>) -> HttpResult {
-    let is_debug = call.state.agent.debug_config["EnableDebug"] == true;
+    let is_debug = call.state.agent.debug_config.lock()["EnableDebug"] == true;
     if !is_debug && !call.state.acl_resolver.is_enabled() {
         let text = "Profiles need enable_debug = true, or ACLs and a token with operator:read";
         return Err(Failure::new(StatusCode::UNAUTHORIZED, text));

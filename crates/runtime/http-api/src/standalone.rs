@@ -69,7 +69,7 @@ impl StandaloneAgent {
             wan_resolver: Resolver::new(8302),
             control,
             identity,
-            debug_config: serde_json::json!({}),
+            debug_config: Arc::new(serde_json::json!({}).into()),
             more_stats: Box::new(StatGroups::new),
         };
         let backend = Backend::new(Arc::new(Router::new("dc1", connections, directory)));

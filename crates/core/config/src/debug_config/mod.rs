@@ -14,6 +14,16 @@ use crate::schema::{Kind, setting};
 use secrets::{HIDDEN, is_secret};
 use table::{From, ROWS};
 
+/// Computed fields that a reload changes.
+const RELOADED: [&str; 6] = [
+    "Checks",
+    "ConfigEntryBootstrap",
+    "Services",
+    "Telemetry.AllowedPrefixes",
+    "Telemetry.BlockedPrefixes",
+    "Watches",
+];
+
 impl Loaded {
     /// Returns the configuration for `/v1/agent/self`, without runtime values.
     #[must_use]
@@ -23,6 +33,23 @@ impl Loaded {
             put(&mut rendered, name, value(from, &self.config, &self.settings));
         }
         Value::Object(rendered)
+    }
+
+    /// Replaces the values that a reload applies in the result of [`Self::debug_config`]. The
+    /// others keep showing what the agent runs with.
+    pub fn refresh_debug_config(&self, rendered: &mut Value) {
+        let Value::Object(rendered) = rendered else { return };
+        for (name, from) in ROWS {
+            let is_applied = match from {
+                From::Key(key) | From::UnlessDefault(key) => {
+                    setting(key).is_some_and(|it| it.reloadable)
+                }
+                _ => RELOADED.contains(name),
+            };
+            if is_applied {
+                put(rendered, name, value(from, &self.config, &self.settings));
+            }
+        }
     }
 }
 

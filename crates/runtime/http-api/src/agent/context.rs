@@ -40,8 +40,9 @@ pub struct AgentContext {
     pub leader_reported: Mutex<Option<Instant>>,
     /// `Config` of `/v1/agent/self`.
     pub identity: Identity,
-    /// `DebugConfig` of `/v1/agent/self`: the effective configuration without secrets.
-    pub debug_config: Json,
+    /// `DebugConfig` of `/v1/agent/self`: the effective configuration without secrets. A reload
+    /// updates it.
+    pub debug_config: Arc<Mutex<Json>>,
     /// Additional statistics from the composition root: `consul` and, on servers, `raft`.
     pub more_stats: Box<dyn Fn() -> StatGroups + Send + Sync>,
 }

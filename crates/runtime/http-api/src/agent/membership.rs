@@ -24,8 +24,10 @@ pub async fn self_view(call: &Call<'_>) -> HttpResult {
     let node = call.state.acl_resolver.node().as_str();
     let registers = server::acl::registration::is_granted(&caller)
         && caller.allows(Resource::Node, node, Level::Read);
+    let settings = call.state.agent.debug_config.lock().clone();
+    let primary = settings["PrimaryDatacenter"].clone();
     let debug_config = match caller.require(Resource::Agent, node, Level::Read) {
-        Ok(()) => json!(call.state.agent.debug_config),
+        Ok(()) => settings,
         Err(_) if registers => json!({}),
         Err(error) => return Err(error.into()),
     };
@@ -34,7 +36,7 @@ pub async fn self_view(call: &Call<'_>) -> HttpResult {
     Reply::json_of(&json!({
         "Config": {
             "Datacenter": identity.datacenter,
-            "PrimaryDatacenter": context.debug_config["PrimaryDatacenter"],
+            "PrimaryDatacenter": primary,
             "NodeName": identity.node_name,
             "NodeID": identity.node_id,
             "Revision": "",
