@@ -111,9 +111,7 @@ impl UpstreamDefaults {
     /// local service.
     pub fn of_upstream(&self, name: &str, peer: &str) -> impl Iterator<Item = &UpstreamOverride> {
         let Self { overrides, defaults } = self;
-        let applies = move |it: &&UpstreamOverride| {
-            same_name(&it.name, name) && (it.peer.is_empty() || it.peer == peer)
-        };
+        let applies = move |it: &&UpstreamOverride| same_name(&it.name, name) && it.peer == peer;
         defaults.iter().chain(overrides.iter().filter(applies))
     }
 }
@@ -172,7 +170,8 @@ mod tests {
     fn the_closest_setting_applies() {
         let proxy = json!({
             "Config": {"bind_port": 1},
-            "Upstreams": [{"DestinationName": "db", "Config": {"connect_timeout_ms": 7}}, {"DestinationName": "api"}],
+            "Upstreams": [{"DestinationName": "db", "Config": {"connect_timeout_ms": 7}}, {"DestinationName": "api"},
+                {"DestinationName": "api", "DestinationPeer": "west"}],
         });
         let service = json!({
             "Protocol": "http", "MaxInboundConnections": 9, "MeshGateway": {"Mode": "local"},
@@ -195,6 +194,7 @@ mod tests {
             "Upstreams": [
                 {"DestinationName": "db", "Config": {"connect_timeout_ms": 7, "limits": limits}},
                 {"DestinationName": "api", "Config": {"connect_timeout_ms": 6, "limits": limits}},
+                {"DestinationName": "api", "DestinationPeer": "west", "Config": {"connect_timeout_ms": 5, "limits": limits}},
             ],
             "MeshGateway": {"Mode": "local"},
         });

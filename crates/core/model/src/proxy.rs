@@ -374,14 +374,10 @@ fn upstream_problems(upstreams: &[Upstream], problems: &mut Vec<String>) {
 }
 
 fn path_problems(paths: &[ExposedPath], problems: &mut Vec<String>) {
-    let mut known = BTreeSet::new();
     let mut ports = BTreeSet::new();
     for path in paths {
         if path.path.is_empty() {
             problems.push("expose.paths: empty path exposed".to_owned());
-        }
-        if !known.insert(&path.path) {
-            problems.push("expose.paths: duplicate paths exposed".to_owned());
         }
         if !ports.insert(path.listener_port) {
             problems.push("expose.paths: duplicate listener ports exposed".to_owned());
@@ -514,7 +510,7 @@ mod tests {
             1,
             json!({"DestinationServiceName": "x", "Expose": paths}),
         );
-        assert_eq!(found.len(), 3);
+        assert_eq!(found.len(), 2, "two listeners can expose the same path: {found:?}");
     }
 
     #[test]

@@ -4,9 +4,9 @@ use model::entry::{
     Cookie, HashField, HashPolicy, HeaderChanges, HeaderMatch, HeaderPermission, HttpMatch,
     LoadBalancer, QueryMatch, RouteDestination, TrafficChanges,
 };
-use model::{ChainNode, ChainRoute, ChainSplit, DiscoveryChain, ExposedPath, Json};
+use model::{ChainNode, ChainRoute, ChainSplit, DiscoveryChain, ExposedPath, Json, Nanos};
 
-use crate::envoy::{extension, literal_pattern};
+use crate::envoy::{NO_TIMEOUT, extension, literal_pattern};
 use crate::intentions::{header_matcher, method_matcher};
 use crate::limits::{CONNECT_RETRIES, HOST_SELECTIONS_MAX};
 use crate::paths::{PathRule, dot_segment};
@@ -105,8 +105,8 @@ pub(crate) fn route(http: &HttpMatch, destination: &RouteDestination, mut action
     let rewrite = Some(prefix_rewrite.clone()).filter(|it| !it.is_empty());
     for (name, value) in [
         ("prefix_rewrite", rewrite),
-        ("timeout", request_timeout.given()),
-        ("idle_timeout", idle_timeout.given()),
+        ("timeout", timeout(*request_timeout)),
+        ("idle_timeout", timeout(*idle_timeout)),
     ] {
         if let Some(value) = value {
             action[name] = value.into();
@@ -146,12 +146,18 @@ fn action(chain: &DiscoveryChain, node: &ChainNode) -> Option<Json> {
     let of_splits =
         node.splits.iter().flatten().filter_map(|split| chain.nodes.get(&split.next_node));
     let resolvers = of_splits.chain([node]).filter_map(|node| node.resolver.as_ref());
-    let timeout = resolvers.map(|resolver| resolver.request_timeout.duration()).max();
-    if let Some(timeout) = timeout.filter(|timeout| !timeout.is_zero()) {
-        action["timeout"] = model::format_duration(timeout).into();
+    let longest = resolvers.map(|it| it.request_timeout).max_by_key(|it| (it.0 < 0, it.0));
+    if let Some(longest) = longest.and_then(timeout) {
+        action["timeout"] = longest.into();
     }
     action["hash_policy"] = hash_policies(node.load_balancer.as_ref());
     Some(action)
+}
+
+/// Returns a timeout of a config entry for Envoy. Zero keeps the default, and a negative one
+/// disables it.
+pub(crate) fn timeout(given: Nanos) -> Option<String> {
+    if given.0 < 0 { Some(NO_TIMEOUT.to_owned()) } else { given.given() }
 }
 
 /// Returns the hash policies of a load balancer.
@@ -274,4 +280,25 @@ fn hash_policy(policy: &HashPolicy) -> Json {
     };
     rendered["terminal"] = (*terminal).into();
     rendered
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_negative_timeout_disables_the_default() {
+        let destination = json!({"RequestTimeout": "-1s", "IdleTimeout": "-1s"});
+        let destination = serde_json::from_value(destination).unwrap();
+        let found = route(&HttpMatch::default(), &destination, json!({}));
+        assert_eq!(found["route"], json!({"timeout": "0s", "idle_timeout": "0s"}));
+
+        let chain: DiscoveryChain = serde_json::from_value(json!({"Nodes": {
+            "split": {"Splits": [{"NextNode": "endless"}, {"NextNode": "short"}]},
+            "endless": {"Resolver": {"RequestTimeout": -1}},
+            "short": {"Resolver": {"RequestTimeout": 1_000_000_000}},
+        }}))
+        .unwrap();
+        assert_eq!(action(&chain, &chain.nodes["split"]).unwrap()["timeout"], "0s");
+    }
 }

@@ -297,7 +297,7 @@ impl<'s> Outside<'s> {
             .is_some_and(|it| it.disable_auto_host_rewrite);
         let action = json!({
             "cluster": name,
-            "timeout": resolver.0.request_timeout.given(),
+            "timeout": routes::timeout(resolver.0.request_timeout),
             "hash_policy": routes::hash_policies(resolver.0.load_balancer.as_ref()),
             // It only applies to instances with a host name.
             "auto_host_rewrite": !keeps_host,

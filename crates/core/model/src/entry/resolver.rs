@@ -15,7 +15,7 @@ pub struct ServiceResolver {
     /// Timeout for connecting to an instance.
     #[serde(skip_serializing_if = "is_default", serialize_with = "Nanos::as_text")]
     pub connect_timeout: Nanos,
-    /// Timeout for a request.
+    /// Timeout for a request. A negative value disables it.
     #[serde(skip_serializing_if = "is_default", serialize_with = "Nanos::as_text")]
     pub request_timeout: Nanos,
     /// Subset for callers that name none.

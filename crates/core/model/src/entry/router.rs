@@ -163,10 +163,10 @@ pub struct QueryMatch {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteDestination {
-    /// Timeout for a request, including its retries.
+    /// Timeout for a request, including its retries. A negative value disables it.
     #[serde(skip_serializing_if = "is_default", serialize_with = "Nanos::as_text")]
     pub request_timeout: Nanos,
-    /// Timeout for a request without activity.
+    /// Timeout for a request without activity. A negative value disables it.
     #[serde(skip_serializing_if = "is_default", serialize_with = "Nanos::as_text")]
     pub idle_timeout: Nanos,
     /// Service that gets the requests; defaults to the service that the entry is named after.
