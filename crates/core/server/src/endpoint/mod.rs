@@ -537,9 +537,6 @@ pub fn prepare_write(
                 .map_err(|error| RequestError::new(ErrorKind::BadRequest, error.to_string()))?;
             Command::KvCopy(KvCopy { time: context.time.whole_milliseconds(), ..copy.clone() })
         }
-        Write::Mesh(write) if mesh::is_already_deleted(view, write) => {
-            return Ok(Prepared::Respond(Response::Written(true)));
-        }
         Write::Mesh(write) => mesh::prepare(view, write, context.time)?,
         Write::Txn(operations) => match txn::prepare(view, caller, operations, context) {
             Ok(operations) => Command::Txn(operations),

@@ -356,13 +356,6 @@ pub(crate) fn checked_entry(
     entry_rules::checked(entry)
 }
 
-/// Returns whether a write is the conditional deletion of an entry that does not exist. That
-/// succeeds, so that a client can repeat a deletion whose response it has lost.
-pub(crate) fn is_already_deleted(view: &View, write: &MeshWrite) -> bool {
-    matches!(write, MeshWrite::DeleteEntry { kind, name, cas: Some(_) }
-        if view.config_entry(*kind, name).is_none())
-}
-
 /// Validates a write and returns its command.
 pub(crate) fn prepare(
     view: &View,

@@ -59,8 +59,8 @@ impl Draft {
         self.tables.config_entries.insert(&key, entry, &mut self.changes);
     }
 
-    /// Removes an entry. Returns false if a compare-and-set operation did not match. Unknown
-    /// entries are ignored otherwise.
+    /// Removes an entry. Returns false if a compare-and-set operation did not match. An unknown entry
+    /// counts as removed, so that a client can repeat a deletion whose response it has lost.
     pub(crate) fn delete_config_entry(
         &mut self,
         index: u64,
@@ -69,7 +69,7 @@ impl Draft {
         cas: Option<u64>,
     ) -> bool {
         let current = self.tables.config_entry(kind, name).map(|existing| existing.modify_index);
-        if cas.is_some() && cas != current {
+        if cas.zip(current).is_some_and(|(cas, current)| cas != current) {
             return false;
         }
         if self
