@@ -81,12 +81,7 @@ fn read(parsed: &Parsed) -> Outcome {
 fn update(parsed: &Parsed) -> Outcome {
     let rules = rules(parsed)?;
     with_agent(parsed, async |client| {
-        let id = match parsed.text(ID) {
-            None if parsed.is_set(NO_MERGE) => {
-                bail!("Cannot update a policy without specifying the -id parameter");
-            }
-            _ => id_of(&client, parsed, KIND).await?,
-        };
+        let id = id_of(&client, parsed, KIND).await?;
         let mut body = Document::<AclPolicy>::default();
         body.id.clone_from(&id);
         if !parsed.is_set(NO_MERGE) {

@@ -668,10 +668,12 @@ fn links_to_policies_and_roles_accept_prefixes_and_built_in_names() {
 fn acl_objects_have_the_limits_of_the_current_consul() {
     let agent = server_with_acls();
     let policy = create(&agent, "/v1/acl/policy", &json!({"Name": "team/read"}));
-    for name in ["team/read", "team%2Fread"] {
+    for name in ["team/read", "team%2Fread", "team%252Fread"] {
         assert_eq!(agent.get_json(&format!("/v1/acl/policy/name/{name}"))["ID"], policy["ID"]);
     }
     assert!(agent.output_of(&["acl", "policy", "read", "-name=team/read"]).contains("team/read"));
+    let update = ["acl", "policy", "update", "-name=team/read", "-no-merge", "-description=new"];
+    assert!(agent.output_of(&update).contains(policy["ID"].as_str().unwrap()));
     for name in ["builtin/own", "a/b/c", "/a"] {
         let body = json!({"Name": name}).to_string();
         let response = agent.request("PUT", "/v1/acl/policy", body.as_bytes()).unwrap();
@@ -683,6 +685,23 @@ fn acl_objects_have_the_limits_of_the_current_consul() {
         let own = agent.get_json(&format!("/v1/acl/token/self?token={}", secret.as_str().unwrap()));
         assert!(own["ExpirationTime"].as_str() > own["CreateTime"].as_str(), "{own}");
     }
+}
+
+#[test]
+fn rare_requests_of_clients_are_answered_as_by_consul() {
+    let agent = Agent::server(&Program::ours(), &[]);
+    agent.wait_for_leader();
+    let datacenters = agent.request("GET", "/v1/catalog/datacenters?cached", b"").unwrap();
+    assert_eq!(datacenters.header("X-Cache"), Some("MISS"));
+    let id = agent.get_json("/v1/agent/self")["Config"]["NodeID"].take();
+    let path = format!("/v1/operator/raft/transfer-leader?id={}", id.as_str().unwrap());
+    let refusal = agent.request("POST", &path, b"").unwrap().text();
+    assert!(refusal.contains("cannot transfer leadership to itself"), "{refusal}");
+
+    agent.put_with_retry("/v1/kv/a/b", "");
+    assert_eq!(agent.get_json("/v1/kv/?keys&seperator=/"), json!(["a/"]));
+    let node = json!({"Node": "ext", "Address": "10.0.0.1", "Check": {"Node": "EXT", "Name": "c"}});
+    agent.put("/v1/catalog/register", &node.to_string());
 }
 
 #[test]

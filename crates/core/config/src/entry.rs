@@ -151,7 +151,7 @@ fn read_node(node: &Node<'_>) -> Result<ParsedEntry, EntryError> {
         field("Name").map(|name| name.weak().decode()).transpose()?.unwrap_or_default();
     let unknown_keys = RefCell::new(Vec::new());
     let note = |field: &Decoder<'_>| {
-        unknown_keys.borrow_mut().extend(unknown_key(field)?);
+        unknown_keys.borrow_mut().extend(unknown_key(kind, field)?);
         Ok(())
     };
     let mut body = EntryBody::decode(kind, Decoder::new(node, &note))?;
@@ -164,7 +164,7 @@ fn read_node(node: &Node<'_>) -> Result<ParsedEntry, EntryError> {
 
 /// Returns the path of a field that the type of the entry does not have, unless nothing is lost
 /// with it.
-fn unknown_key(field: &Decoder<'_>) -> Result<Option<String>, lenient::Error> {
+fn unknown_key(kind: EntryKind, field: &Decoder<'_>) -> Result<Option<String>, lenient::Error> {
     let is_one_of = |names: &[&str]| names.iter().any(|name| same_name(name, field.name()));
     // Newer clients send their new fields also when they are not set.
     if !field.node().is_set() || (is_one_of(&COMMON_FIELDS) && field.path() == field.name()) {
@@ -176,7 +176,10 @@ fn unknown_key(field: &Decoder<'_>) -> Result<Option<String>, lenient::Error> {
     if !is_one_of(&["Namespace", "Partition"]) {
         return Ok(Some(field.path()));
     }
-    if field.decode::<String>()? == model::DEFAULT_NAMESPACE {
+    let value: String = field.decode()?;
+    // An export from all namespaces is one from `default`.
+    let is_all = kind == EntryKind::ExportedServices && is_one_of(&["Namespace"]);
+    if value == model::DEFAULT_NAMESPACE || (is_all && value == model::WILDCARD) {
         return Ok(None);
     }
     Err(field.error("namespaces and partitions are a Consul Enterprise feature; leave it out"))
@@ -236,6 +239,19 @@ mod tests {
             normalize(r#"{"Kind":"service-resolver","Name":"a","connect_timeout":3}"#),
             r#"{"ConnectTimeout":"3ns"}"#
         );
+    }
+
+    #[test]
+    fn only_exports_can_name_all_namespaces() {
+        let entry = |kind: &str, namespace: &str| {
+            format!(r#"{{"Kind":"{kind}","Services":[{{"Name":"a","Namespace":"{namespace}"}}]}}"#)
+        };
+        assert_eq!(
+            normalize(&entry("exported-services", "*")),
+            normalize(&entry("exported-services", "default"))
+        );
+        assert!(refused(&entry("exported-services", "team")).contains("Enterprise"));
+        assert!(refused(&entry("terminating-gateway", "*")).contains("Enterprise"));
     }
 
     #[test]

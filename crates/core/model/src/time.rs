@@ -38,7 +38,7 @@ impl Timestamp {
     }
 
     /// Parses an RFC 3339 time. Go's zero time is 0. Returns `None` for invalid text and for other
-    /// times before 1970.
+    /// times before 1970. Times after 2554, which stand for "never", become the maximum time.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text == ZERO_TEXT {
@@ -49,7 +49,7 @@ impl Timestamp {
         let offset = Duration::from_secs(east.unsigned_abs());
         let time = if east < 0 { local.checked_add(offset) } else { local.checked_sub(offset) };
         let since = time?.duration_since(UNIX_EPOCH).ok()?;
-        u64::try_from(since.as_nanos()).ok().map(Self)
+        Some(Self(0).plus(since))
     }
 }
 
@@ -110,6 +110,7 @@ mod tests {
             assert_eq!(Timestamp::parse(text).expect("a time").to_rfc3339(), text);
         }
         assert_eq!(Timestamp::parse("0001-01-01T00:00:00Z"), Some(Timestamp(0)));
+        assert_eq!(Timestamp::parse("9999-12-31T23:59:59Z"), Some(Timestamp(u64::MAX)));
         assert_eq!(
             Timestamp::parse("2027-01-01T01:30:00.5+02:00"),
             Timestamp::parse("2026-12-31T23:30:00.5Z")

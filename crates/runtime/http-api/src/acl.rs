@@ -222,7 +222,8 @@ pub async fn legacy_destroy(call: &Call<'_>) -> HttpResult {
 
 /// Reads an object by name.
 pub async fn read_by_name(call: &Call<'_>, object: AclObject) -> HttpResult {
-    let name = call.name("Missing name")?.into_owned();
+    // Consul's Go client escapes the name twice. No name can contain a percent sign.
+    let name = call.name("Missing name")?.replace("%2F", "/");
     let asked = match object {
         AclObject::Role => AclQuery::RoleByName { name },
         _ => AclQuery::PolicyByName { name },

@@ -56,7 +56,7 @@ pub(super) fn refuse_peer(field: &str, peer: &str) -> Result<(), Failure> {
 /// Returns the names of the known datacenters.
 pub async fn datacenters(call: &mut Call<'_>) -> HttpResult {
     call.consistency()?;
-    Reply::json_of(&call.send_to("", operation::datacenters()).await?)
+    Ok(call.mark_uncached(Reply::json_of(&call.send_to("", operation::datacenters()).await?)?))
 }
 
 /// Returns all nodes.

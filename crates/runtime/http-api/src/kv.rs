@@ -42,7 +42,9 @@ pub async fn get(call: &mut Call<'_>) -> HttpResult {
     } else if call.query.has("history") && !is_root {
         Query::KvHistory { key }
     } else if is_keys {
-        Query::KvKeys { prefix: key, separator: call.query.bytes("separator") }
+        // Consul still accepts the spelling of its first versions.
+        let name = if call.query.has("separator") { "separator" } else { "seperator" };
+        Query::KvKeys { prefix: key, separator: call.query.bytes(name) }
     } else if call.query.has("recurse") {
         Query::KvList { prefix: key, times }
     } else if is_root {

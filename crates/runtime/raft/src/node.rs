@@ -676,6 +676,9 @@ impl RaftNode {
         if metrics.state != ServerState::Leader {
             return Err(ProposeError::NotLeader);
         }
+        if to == Some(self.settings.id) {
+            return Err(ProposeError::failed("the leader cannot transfer leadership to itself"));
+        }
         let replication = metrics.replication.unwrap_or_default();
         // During a change of the configuration, only the voters that remain can take over.
         let remaining =

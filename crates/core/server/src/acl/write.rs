@@ -190,7 +190,7 @@ fn check_identities(
     owner: &str,
 ) -> Result<(), RequestError> {
     const WRONG: &str =
-        "has an invalid name. Only alphanumeric characters, '-' and '_' are allowed";
+        "has an invalid name. Use lowercase letters and digits, with '-' and '_' between them";
     for service in services.iter() {
         let name = &service.service_name;
         if name.is_empty() {

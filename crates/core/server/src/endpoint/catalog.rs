@@ -199,7 +199,7 @@ fn check_mesh(service: &NodeService) -> Result<(), RequestError> {
 
 fn prepare_check(mut check: HealthCheck, node: &NodeName) -> HealthCheck {
     name_check(&mut check);
-    if check.node.is_empty() {
+    if check.node.is_empty() || check.node.eq_ignore_ascii_case(node) {
         check.node = node.clone();
     }
     check
