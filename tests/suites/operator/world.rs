@@ -78,6 +78,8 @@ pub struct World {
     operator: Mutex<Option<Running>>,
     /// Trusted namespaces of the operator.
     trusted: Mutex<String>,
+    /// Further options of the operator.
+    options: Mutex<Vec<String>>,
     _others: Vec<Running>,
 }
 
@@ -131,6 +133,7 @@ impl World {
             client,
             operator: Mutex::default(),
             trusted,
+            options: Mutex::default(),
             _others: [etcd, api].into_iter().chain(consul).collect(),
         };
         eventually("the API server", TIMEOUT, || {
@@ -147,17 +150,28 @@ impl World {
     /// Applies the objects of `operator.yaml` except the Deployment and the definitions; most of
     /// them grant permissions.
     fn install(&self) {
-        let manifest = Command::new(named("CONCORD_OPERATOR"))
-            .args(["manifest", "--image=concord:test"])
-            .output();
-        let text = String::from_utf8(manifest.expect("it runs").stdout).expect("text");
-        for document in serde_yaml::Deserializer::from_str(&text) {
-            let object: Value = serde::Deserialize::deserialize(document).expect("an object");
-            let kind = object["kind"].as_str().unwrap_or_default().to_owned();
-            if kind != "Deployment" && kind != "CustomResourceDefinition" {
+        for object in Self::manifest(&[]) {
+            if object["kind"] != "Deployment" && object["kind"] != "CustomResourceDefinition" {
                 self.create(&object);
             }
         }
+    }
+
+    /// Returns the objects of an installation with these options.
+    pub fn manifest(options: &[&str]) -> Vec<Value> {
+        let mut command = Command::new(named("CONCORD_OPERATOR"));
+        let output = command.args(["manifest", "--image=concord:test"]).args(options).output();
+        let output = output.expect("it runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let documents = serde_yaml::Deserializer::from_slice(&output.stdout);
+        documents.map(|it| serde::Deserialize::deserialize(it).expect("an object")).collect()
+    }
+
+    /// Restarts the operator with further options.
+    pub fn set_options(&self, options: &[&str]) {
+        *self.options.lock().expect("nobody panicked with it") =
+            options.iter().map(|&it| it.to_owned()).collect();
+        self.restart_operator();
     }
 
     /// Kills the operator, if it is running, and starts it.
@@ -166,6 +180,7 @@ impl World {
         drop(operator.take());
         let mut command = self.operator();
         command.arg("--health-addr=127.0.0.1:18080");
+        command.args(self.options.lock().expect("nobody panicked with it").iter());
         *operator = Some(Running::start(&mut command, &self.dir.path().join("operator.log")));
     }
 
