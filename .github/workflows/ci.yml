@@ -77,6 +77,8 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      # It fetches Vault.
+      - uses: mamba-org/setup-micromamba@v2
       - name: Download the official release
         working-directory: ${{ runner.temp }}
         run: |

@@ -123,6 +123,12 @@ impl Agent {
         self.address
     }
 
+    /// Returns the program that it runs.
+    #[must_use]
+    pub fn program(&self) -> &Program {
+        &self.program
+    }
+
     /// Returns its process ID.
     #[must_use]
     pub fn pid(&self) -> u32 {

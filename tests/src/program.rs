@@ -75,6 +75,19 @@ impl Program {
         Self { cgroup: Some(cgroup.processes_file()), ..self }
     }
 
+    /// Returns its major and minor version.
+    ///
+    /// # Panics
+    /// Panics when it prints no version.
+    #[must_use]
+    pub fn version(&self) -> (u32, u32) {
+        let output = std::process::Command::new(&self.path).arg("version").output();
+        let text = String::from_utf8(output.expect("the program runs").stdout).expect("text");
+        let (_, version) = text.split_once(" v").expect(&text);
+        let mut numbers = version.split('.').map(|number| number.parse().expect(&text));
+        numbers.next().zip(numbers.next()).expect(&text)
+    }
+
     /// Returns the path of the program.
     #[must_use]
     pub fn path(&self) -> &Path {

@@ -174,8 +174,10 @@ impl RunningEnvoy {
         let envoy = std::env::var("CONCORD_ENVOY")
             .expect("CONCORD_ENVOY is not set: run `cargo xtask test mesh`");
         let (admin, log) = (agent.address().port(admin), dir.join(format!("envoy-{admin}.log")));
-        let mut command = Command::new(Program::ours().path());
+        let mut command = Command::new(agent.program().path());
         command.args(["connect", "envoy", "-envoy-binary", &envoy]).args(flags);
+        // Envoy is newer than the versions that Consul knows.
+        command.args(agent.program().is_oracle.then_some("-ignore-envoy-compatibility"));
         command.args([
             "-admin-bind",
             &admin.to_string(),

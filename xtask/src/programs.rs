@@ -30,11 +30,13 @@ const PACKAGES: &[(&str, &str)] = &[
 const CONDA_PACKAGES: &[&str] = &[
     "nomad=1.6.3",
     "cni-plugins=1.3.0",
-    "vault=v1.1.3",
+    VAULT,
     "opentofu=1.11.5",
     "terraform-provider-consul=2.23.0",
     "traefik=3.7.1",
 ];
+/// Package of Vault.
+pub const VAULT: &str = "vault=v1.1.3";
 /// Programs and directories in these packages.
 const CONDA_FILES: &[&str] = &["nomad", "lib/cni", "vault", "tofu", "./plugins", "traefik"];
 /// File name of the Spring Boot application.

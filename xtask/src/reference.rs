@@ -3,9 +3,9 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 
-use crate::runner;
+use crate::{conda, mesh, runner, stage};
 
 /// Environment variable with the path of the Consul binary.
 pub const VARIABLE: &str = "CONCORD_ORACLE";
@@ -28,9 +28,11 @@ pub fn run_command() -> Result<()> {
     let consul = chosen()?
         .with_context(|| format!("set {VARIABLE} to the path of a Consul 1.16.4 binary"))?;
     crate::test::SERF.unpack()?;
-    let mut command = runner::tests("conformance", 4)?;
-    command.env(VARIABLE, consul).arg("--include-ignored");
-    let status = runner::select(&mut command, &TESTS).status();
-    ensure!(status.context("cannot start the tests")?.success(), "a test failed");
-    Ok(())
+    stage::run_alone("reference", |log| {
+        let envoy = mesh::envoy(log).context("fetching Envoy")?;
+        let vault = conda::program("vault", crate::programs::VAULT)?;
+        let mut command = runner::tests("conformance", 4)?;
+        command.env(VARIABLE, &consul).env("CONCORD_ENVOY", envoy).env("CONCORD_VAULT", vault);
+        log.run(runner::select(command.arg("--include-ignored"), &TESTS))
+    })
 }

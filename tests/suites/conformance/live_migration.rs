@@ -1,4 +1,4 @@
-//! Migration from a running Consul 1.8.7 with ACLs, TLS, gossip encryption and the service mesh.
+//! Migration from a running Consul with ACLs, TLS, gossip encryption and the service mesh.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -16,18 +16,19 @@ use tests::usage::peak_memory_mb;
 use tests::{Agent, Cluster, Program, eventually, http};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const MANAGEMENT: &str = "6a1f1f5e-7d0c-4c58-9b1c-0f0e5c1d2a3b";
+pub const MANAGEMENT: &str = "6a1f1f5e-7d0c-4c58-9b1c-0f0e5c1d2a3b";
 const GOSSIP_KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
-const ISSUES_CERTIFICATES: &str = "-hcl=auto_encrypt { allow_tls = true }";
 
 /// Datacenter of Consul, and the settings that its agents share with the agents of Concord.
-struct Datacenter {
-    consul: Program,
-    ca: TestCa,
-    old: Cluster,
+pub struct Datacenter {
+    pub consul: Program,
+    pub ca: TestCa,
+    pub old: Cluster,
+    /// Flag with the further settings of all servers.
+    of_servers: String,
 }
 
-fn settings(ca: &TestCa) -> String {
+pub fn settings(ca: &TestCa) -> String {
     format!(
         r#"-hcl={}
         verify_outgoing = true
@@ -51,10 +52,15 @@ fn settings(ca: &TestCa) -> String {
 }
 
 impl Datacenter {
-    fn start(consul: Program, servers: usize) -> Self {
+    pub fn start(consul: Program, servers: usize) -> Self {
+        Self::start_with(consul, servers, "")
+    }
+
+    pub fn start_with(consul: Program, servers: usize, hcl: &str) -> Self {
+        let of_servers = format!("-hcl=auto_encrypt {{ allow_tls = true }} {hcl}");
         let ca = TestCa::new("migration");
         ca.issue("agent", &["server.dc1.consul"], 2100);
-        let old = Cluster::start(&consul, servers, &[&settings(&ca), ISSUES_CERTIFICATES]);
+        let old = Cluster::start(&consul, servers, &[&settings(&ca), &of_servers]);
         wait_for(&old.servers[0], "/v1/connect/ca/roots", |roots| {
             roots["Roots"][0]["Active"] == true
         });
@@ -62,10 +68,10 @@ impl Datacenter {
         for server in &old.servers {
             wait_for(server, "/v1/acl/tokens", Value::is_array);
         }
-        Self { consul, ca, old }
+        Self { consul, ca, old, of_servers }
     }
 
-    fn join(&self) -> String {
+    pub fn join(&self) -> String {
         format!("-retry-join={}", self.old.servers[0].address())
     }
 
@@ -92,7 +98,7 @@ impl Datacenter {
     }
 
     /// Starts servers of Concord. They have no default token.
-    fn new_servers(&self, count: usize, token: &str) -> Cluster {
+    pub fn new_servers(&self, count: usize, token: &str) -> Cluster {
         let settings = settings(&self.ca).replace(&format!("default = \"{MANAGEMENT}\""), "");
         let start = |number| {
             let (name, expect) =
@@ -106,7 +112,7 @@ impl Datacenter {
                     &self.join(),
                     &self.source(token),
                     &settings,
-                    ISSUES_CERTIFICATES,
+                    &self.of_servers,
                 ],
             )
         };
@@ -116,7 +122,7 @@ impl Datacenter {
     }
 }
 
-fn wait_for(agent: &Agent, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+pub fn wait_for(agent: &Agent, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     eventually(path, TIMEOUT, || {
         let response = agent.request("GET", path, b"")?;
         let json = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -150,14 +156,14 @@ fn assert_refused(agent: &Agent, arguments: &[&str], cause: &str) {
 }
 
 /// Repeats a step until it succeeds, as an administrator would after an election.
-fn complete(agent: &Agent, arguments: &[&str]) -> String {
+pub fn complete(agent: &Agent, arguments: &[&str]) -> String {
     eventually(arguments[0], TIMEOUT, || match migrate(agent, arguments) {
         (true, output) => Ok(output),
         (false, output) => Err(output),
     })
 }
 
-fn replace(agent: &mut Agent, program: &Program) {
+pub fn replace(agent: &mut Agent, program: &Program) {
     let started = Instant::now();
     agent.restart_as(program);
     eventually("a write through the new program", TIMEOUT, || {
@@ -267,7 +273,7 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-fn create_session(agent: &Agent, body: &str) -> String {
+pub fn create_session(agent: &Agent, body: &str) -> String {
     let created: Value = serde_json::from_str(&agent.put("/v1/session/create", body)).unwrap();
     created["ID"].as_str().unwrap().to_owned()
 }
@@ -390,14 +396,9 @@ fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
     ours.put("/v1/kv/expiring?ttl=1h", "");
     let [saved, exported] = ["saved", "exported"].map(|name| ca.path(name).display().to_string());
     let _ = ours.output_of(&["snapshot", "save", &saved]);
+    let to = format!("-to=1.{}", consul.version().1);
     let export = |flags: &[&str]| {
-        let mut command = std::process::Command::new(Program::ours().path());
-        command
-            .args(["migrate", "export", "-to=1.8.7"])
-            .args(flags)
-            .args([&saved, &exported])
-            .output()
-            .unwrap()
+        ours.command(&[&["migrate", "export", &to], flags, &[&saved, &exported]].concat())
     };
     assert!(String::from_utf8_lossy(&export(&[]).stderr).contains("the TTLs of keys"));
     assert!(export(&["-partial"]).status.success());
@@ -408,7 +409,8 @@ fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
     let state = std::fs::read(&exported).unwrap();
     std::fs::remove_file(&exported).unwrap();
     let _ = ours.output_of(&["snapshot", "save", &saved]);
-    assert!(String::from_utf8_lossy(&export(&["-partial"]).stderr).contains("need Consul 1.9"));
+    let refusal = export(&["-partial", "-to=1.8.7"]).stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains("would not enforce the field Sources.Perm"));
     ours.request("DELETE", "/v1/connect/intentions/exact?source=b&destination=web", b"").unwrap();
 
     // With the name of the lock's node, it does not remove that node after the restore.
@@ -748,7 +750,7 @@ fn a_copy_needs_few_times_its_size_and_stops_at_the_quota() {
     is_copied(&server, 60);
 }
 
-/// Commands that must work while Consul 1.8.7 owns the data. `$ID` is the last ID that was printed.
+/// Commands that must work while Consul owns the data. `$ID` is the last ID that was printed.
 const COMMANDS: &str = "\
     acl policy create -name=p -rules=operator=\"read\"
     acl policy update -id=$ID -description=d
@@ -867,18 +869,21 @@ fn commands_work_while_following() {
 #[test]
 #[ignore = "needs Consul in CONCORD_ORACLE"]
 fn requests_that_are_too_new_for_consul_do_not_reach_it() {
-    let (_datacenter, server) = following();
+    let (datacenter, server) = following();
     // The built-in proxy accepts no connection until it has this response.
     assert_eq!(server.request("GET", "/v1/config/mesh/mesh", b"").unwrap().status, 404);
     let entry = "/v1/config/service-defaults/web";
     server.put("/v1/config", r#"{"Kind":"service-defaults","Name":"web"}"#);
     let refusal = server.request("DELETE", &format!("{entry}?cas=1"), b"").unwrap().text();
-    assert!(refusal.contains("after `consul migrate switch`"), "{refusal}");
+    let is_old = datacenter.consul.version() < (1, 11);
+    assert_eq!(refusal.contains("after `consul migrate switch`"), is_old, "{refusal}");
     assert_eq!(server.get_json(entry)["Name"], "web");
     assert_eq!(server.get_json("/v1/acl/tokens?servicename=other"), json!([]));
-    for path in ["/v1/catalog/services?filter=ServicePort==1", "/v1/kv/?recurse&limit=1"] {
+    for (path, is_too_new) in
+        [("/v1/catalog/services?filter=ServicePort==1", is_old), ("/v1/kv/?recurse&limit=1", true)]
+    {
         let refusal = server.request("GET", &format!("{path}&consistent"), b"").unwrap().text();
-        assert!(refusal.contains("after `consul migrate switch`"), "{path}: {refusal}");
+        assert_eq!(refusal.contains("after `consul migrate switch`"), is_too_new, "{refusal}");
     }
     assert_eq!(server.get_json(&format!("{entry}?consistent"))["Name"], "web");
     let token = server.get_json("/v1/acl/token/self");

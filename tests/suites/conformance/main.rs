@@ -19,6 +19,7 @@ mod http_api;
 mod live_migration;
 mod login;
 mod metrics;
+mod mesh_migration;
 mod migration;
 mod migration_report;
 mod proxy_interop;

@@ -4,6 +4,7 @@
 
 use std::io::Write as _;
 use std::net::{Shutdown, TcpStream};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -239,9 +240,14 @@ fn send_request(agent: &Agent, method: &str, path: &str, body: &[u8]) -> http::R
         .expect("an answer")
 }
 
+/// Returns whether the real Consul has an endpoint. Version 1.11 has removed the legacy ACLs.
+fn has_endpoint(path: &str) -> bool {
+    !["acl/create", "acl/list"].contains(&path) || !is_newer()
+}
+
 fn fill(agent: &Agent, certificate: &str) -> String {
     let mut session = String::new();
-    for (method, path, body) in FILLING {
+    for (method, path, body) in FILLING.iter().filter(|(_, path, _)| has_endpoint(path)) {
         let path = path.replace("SESSION", &session);
         let body = body
             .replace("SESSION", &session)
@@ -298,7 +304,33 @@ fn compared(agent: &Agent, question: &str) -> Value {
         strip_computed_fields(&mut value);
     }
     hide_newer_fields(&mut value);
+    if is_newer() {
+        hide_omitted_fields(&mut value);
+    }
     value
+}
+
+/// Returns whether the real Consul is newer than 1.8.
+fn is_newer() -> bool {
+    static IS_NEWER: LazyLock<bool> =
+        LazyLock::new(|| Program::required_oracle().version() > (1, 8));
+    *IS_NEWER
+}
+
+/// Removes the empty and the internal fields of newer versions, which Concord omits.
+fn hide_omitted_fields(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(hide_omitted_fields),
+        Value::Object(fields) => {
+            fields.values_mut().for_each(hide_omitted_fields);
+            fields.retain(|name, value| {
+                let is_internal = name == "Hash" && value.is_number()
+                    || ["Index", "ServiceKind"].contains(&name.as_str());
+                model::protection::is_set(value) && !is_internal
+            });
+        }
+        _ => {}
+    }
 }
 
 /// Removes the fields of intentions that newer versions of Consul omit or compute differently.
@@ -426,23 +458,21 @@ fn a_server_answers_as_the_consul_whose_snapshot_it_was_given() {
     refuse_what_is_damaged(&ours, &archive.body);
     let file = file.display().to_string();
     let inspected = ours.output_of(&["snapshot", "inspect", &file]);
+    let is_derived = |line: &str| line.contains("FederationState") || line.contains("SystemMeta");
     assert!(
-        !inspected.contains("leaves out") || inspected.contains("leaves out 1 x FederationState"),
+        inspected.lines().filter(|it| it.contains("leaves out")).all(is_derived),
         "{inspected}"
     );
-    let head = theirs.output_of(&["snapshot", "inspect", &file]);
-    assert_eq!(
-        inspected.split("\n\n").next(),
-        Some(head.trim_end()),
-        "the same as Consul says, and more"
-    );
+    let head = |text: &str| Vec::from_iter(text.split_whitespace().take(10)).join(" ");
+    assert_eq!(head(&inspected), head(&theirs.output_of(&["snapshot", "inspect", &file])));
     let restored = ours.output_of(&["snapshot", "restore", &format!("-token={ROOT}"), &file]);
     assert_eq!(restored, "Restored snapshot\n");
 
-    let wanted: Vec<Value> = QUESTIONS.iter().map(|question| compared(&theirs, question)).collect();
+    let questions = Vec::from_iter(QUESTIONS.iter().filter(|question| has_endpoint(question)));
+    let wanted: Vec<Value> = questions.iter().map(|question| compared(&theirs, question)).collect();
     for lives in 1..=2 {
         let found =
-            QUESTIONS.iter().map(|question| compared(&ours, question)).zip(&wanted).zip(QUESTIONS);
+            questions.iter().map(|question| compared(&ours, question)).zip(&wanted).zip(&questions);
         let differences: Vec<String> = found
             .filter(|((ours, theirs), _)| ours != *theirs)
             .map(|((ours, theirs), question)| {

@@ -3,7 +3,9 @@
 
 mod compare;
 mod reasons;
+mod records;
 mod server;
+mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};
@@ -82,7 +84,8 @@ fn check(program: &Program, mut reasons: Reasons) -> Reasons {
             by_reason.entry(reason.to_owned()).or_default().insert(case);
         }
     }
-    println!("{total} cases; those that differ, by reason:");
+    let differing = BTreeSet::from_iter(by_reason.values().flatten()).len();
+    println!("{differing} of {total} cases differ. By reason, of which a case can have several:");
     for (reason, cases) in by_reason {
         println!("{:6}  {reason}", cases.len());
     }

@@ -14,7 +14,7 @@ use tests::{Agent, Program, eventually, http};
 
 use super::DIR;
 
-const TOKEN: &str = "11111111-0000-4000-8000-000000000001";
+pub const TOKEN: &str = "11111111-0000-4000-8000-000000000001";
 /// Address of the recorded server.
 const ADDRESS: &str = "127.0.0.1";
 /// After a restore, Consul takes up to two minutes to register its own node again.
