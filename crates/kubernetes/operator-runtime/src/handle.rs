@@ -106,7 +106,7 @@ pub fn derived_token(purpose: &str, from: &Token) -> Token {
     Token::new(uuid::Builder::from_random_bytes(bytes).into_uuid().to_string())
 }
 
-/// Gives a client the operator's token if the servers confirm it, and otherwise the management token,
+/// Gives a client the operator's token if the servers confirm it, and else the management token,
 /// as after a restore. A read with an unknown token would look as if the object were missing.
 ///
 /// # Errors

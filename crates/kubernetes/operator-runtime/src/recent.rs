@@ -83,7 +83,7 @@ mod tests {
             };
             recent.get("key".to_owned(), age_max, read).await.unwrap()
         };
-        assert_eq!(join_all([AGE_MAX; 1000].map(&get)).await, [0; 1000]);
+        assert_eq!(join_all((0..1000).map(|_| get(AGE_MAX))).await, [0; 1000]);
         assert_eq!(get(Duration::ZERO).await, 1);
         recent.check("key", |_| true);
         assert_eq!(get(AGE_MAX).await, 1);
