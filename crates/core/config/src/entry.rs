@@ -251,7 +251,7 @@ mod tests {
             normalize(&entry("exported-services", "default"))
         );
         assert!(refused(&entry("exported-services", "team")).contains("Enterprise"));
-        assert!(refused(&entry("terminating-gateway", "*")).contains("Enterprise"));
+        assert!(refused(r#"{"Kind":"service-defaults","Namespace":"*"}"#).contains("Enterprise"));
     }
 
     #[test]

@@ -340,8 +340,8 @@ async fn many_initial_registrations_need_few_writes() {
         let spec = service(&format!(r#"{{"Name":"s{at}","Check":{{"TTL":"1h"}}}}"#));
         local.register_service(&spec, &anyone(), false).await.expect("registered");
     }
+    // The next retry is a full comparison. Asking for one could cause a second.
     catalog.lock().unreachable = false;
-    local.sync_now();
     until(&catalog, |c| c.services.len() == 200 && c.checks.len() == 200).await;
     let writes = catalog.lock().writes;
     assert!(writes <= 5, "200 services took {writes} writes");
