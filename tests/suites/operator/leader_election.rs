@@ -20,18 +20,15 @@ pub fn one_works(world: &World) {
     grant(world);
     let mut first = start(world, "first");
     holder_is(world, "first");
+    renews(world, &mut first);
+    // The pause should begin between two renewals.
+    std::thread::sleep(Duration::from_secs(1));
     kill(first.id(), Signal::SIGSTOP).expect("it runs");
-    std::thread::sleep(Duration::from_secs(12));
+    std::thread::sleep(Duration::from_secs(11));
     kill(first.id(), Signal::SIGCONT).expect("it is there");
-    for _ in 0..2 {
-        let renewal =
-            || world.call("GET", LEASE, None).expect("a Lease")["spec"]["renewTime"].take();
-        let before = renewal();
-        eventually("a renewal", TIMEOUT, || {
-            assert_eq!(first.ended(), None, "nobody has replaced it");
-            if renewal() == before { Err(before.to_string()) } else { Ok(()) }
-        });
-    }
+    // One renewal may have been on its way.
+    renews(world, &mut first);
+    renews(world, &mut first);
     let second = start(world, "second");
     kill(first.id(), Signal::SIGSTOP).expect("it runs");
     holder_is(world, "second");
@@ -45,6 +42,16 @@ pub fn one_works(world: &World) {
     // expire.
     kill(second.id(), Signal::SIGTERM).expect("it runs");
     holder_is(world, "");
+}
+
+/// Waits for the next renewal of the Lease, during which its holder must keep running.
+fn renews(world: &World, holder: &mut Running) {
+    let renewal = || world.call("GET", LEASE, None).expect("a Lease")["spec"]["renewTime"].take();
+    let before = renewal();
+    eventually("a renewal", TIMEOUT, || {
+        assert_eq!(holder.ended(), None, "nobody has replaced it");
+        if renewal() == before { Err(before.to_string()) } else { Ok(()) }
+    });
 }
 
 /// Grants access to the Lease in this namespace, because the regular permissions apply to the
