@@ -79,8 +79,8 @@ pub use mesh::{
 };
 pub use migration::{Migration, MigrationProgress};
 pub use network_policy::NetworkPolicy;
-pub use operation::ConsulOperation;
 pub use object_record::ConsulObjectRecord;
+pub use operation::ConsulOperation;
 pub use peering::{ClusterSet, ConsulPeering, Peering, PeeringRole};
 pub use pod_template::PodTemplate;
 pub use resources::{Amount, Quantity, Resources, Toleration};
