@@ -189,14 +189,6 @@ impl Target {
         }
     }
 
-    /// Returns an image with a shell for the example pods.
-    fn shell_image(&self) -> &'static str {
-        match self {
-            Self::Own { .. } => images::BUSYBOX,
-            Self::Kind { .. } | Self::Given { .. } => images::PUBLIC_BUSYBOX,
-        }
-    }
-
     /// Returns a text that says who can use the cluster, and how to remove it.
     fn notes(&self) -> String {
         let template = "{{.data.token | base64decode}}{{println}}";
@@ -308,7 +300,7 @@ fn start_pod(target: &Target) -> Result<String> {
             "terminationGracePeriodSeconds": 0,
             "containers": [{
                 "name": "shell",
-                "image": target.shell_image(),
+                "image": images::PUBLIC_BUSYBOX,
                 "imagePullPolicy": "IfNotPresent",
                 "command": ["sleep", "86400"],
             }],

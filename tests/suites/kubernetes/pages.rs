@@ -53,11 +53,7 @@ fn run_blocks(environment: &Environment, blocks: &[String], examples_dir: &str) 
     std::fs::create_dir_all(&examples)?;
     for file in std::fs::read_dir(environment.file(examples_dir))? {
         let file = file?;
-        let manifest = std::fs::read_to_string(file.path())?;
-        std::fs::write(
-            examples.join(file.file_name()),
-            manifest.replace("busybox:stable", &environment.shell_image),
-        )?;
+        std::fs::copy(file.path(), examples.join(file.file_name()))?;
     }
     let run = |script: &str| {
         let mut shell = Command::new("sh");

@@ -92,11 +92,7 @@ pub fn ingress_guide(environment: &Environment) -> Result<()> {
     let dir = tempfile::tempdir()?;
     std::fs::create_dir_all(dir.path().join("examples/kubernetes"))?;
     for file in ["examples/mesh-ingress.yaml", "examples/kubernetes/hello.yaml"] {
-        let manifest = std::fs::read_to_string(environment.file(file))?;
-        std::fs::write(
-            dir.path().join(file),
-            manifest.replace("busybox:stable", &environment.shell_image),
-        )?;
+        std::fs::copy(environment.file(file), dir.path().join(file))?;
     }
     run_block(dir.path(), application)?;
     run_block(dir.path(), controller)?;

@@ -30,8 +30,7 @@ pub fn application_and_key(environment: &Environment) -> Result<()> {
     let run = |line: &str| kubectl.run(&line.replace('\'', "").split(' ').collect::<Vec<_>>());
     let examples = environment.file("examples/kubernetes");
     for file in std::fs::read_dir(&examples)? {
-        let manifest = std::fs::read_to_string(file?.path())?;
-        kubectl.apply(&manifest.replace("busybox:stable", &environment.shell_image))?;
+        kubectl.apply(&std::fs::read_to_string(file?.path())?)?;
     }
     let page = std::fs::read_to_string(environment.file("docs/tutorials/kubernetes.md"))?;
     for &(line, expected) in COMMANDS {

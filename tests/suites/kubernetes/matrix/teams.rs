@@ -21,7 +21,6 @@ pub fn same_files(environment: &Environment) -> Result<()> {
     let apply = |team: &str, file: &str| {
         let manifest =
             std::fs::read_to_string(environment.file(&format!("examples/shop/{file}.yaml")))?;
-        let manifest = manifest.replace("busybox:stable", &environment.shell_image);
         kubectl.run_with_input(&["apply", "-n", team, "-f", "-"], &manifest)
     };
     let answers = |team: &str, host: &str, expected: &[&str]| {
