@@ -199,8 +199,8 @@ pub(super) async fn with_floor(
     Ok(metrics)
 }
 
-/// Sends HTTP requests that do not accept gzip, like curl. Compression is a large part of the cost
-/// of a small read in Consul.
+/// Sends HTTP requests that do not accept gzip, like curl. This shows how much of a difference
+/// between two systems comes from compression.
 pub(super) async fn without_gzip(
     cluster: &mut Cluster,
     settings: WorkloadSettings,
