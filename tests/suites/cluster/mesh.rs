@@ -274,7 +274,6 @@ const LINES: &str = "
     intention match
     intention match nothing
     intention delete m n
-    intention delete m n
     intention delete
     intention delete 12345678-1234-1234-1234-123456789012
     connect expose
@@ -385,6 +384,19 @@ fn mesh_commands_have_the_same_output_as_consul() {
         }
     }
     assert!(different.is_empty(), "these commands say something else:\n{different}");
+}
+
+/// Consul 1.16.4 accepts the second deletion. Consul 1.8.7 refuses it, so [`LINES`] omits it.
+#[test]
+fn deleting_an_intention_again_succeeds_with_a_warning() {
+    let program = Program::ours();
+    let agent = Agent::server(&program, &["-node=n1", MESH]);
+    root(&agent);
+    let run = |verb| printed(&program, &agent, &["intention", verb, "web", "db"]);
+    run("create");
+    let (first, second) = (run("delete"), run("delete"));
+    assert!(first.starts_with("Some(0)") && !first.contains("warning"), "{first}");
+    assert!(second.starts_with("Some(0)") && second.contains("found no intention"), "{second}");
 }
 
 #[test]
