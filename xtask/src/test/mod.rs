@@ -105,7 +105,13 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         ensure!(passed + failed > 0, "TEST_FILTER selects no test: {filter:?}");
         println!("TEST_FILTER selected only the tests with {filter:?}");
     }
-    println!("{:.0} s in all\n{passed} passed, {failed} failed", started.elapsed().as_secs_f64());
+    println!("{:.0} s in all", started.elapsed().as_secs_f64());
+    // Stages such as `tidy` count no tests.
+    if passed + failed == 0 {
+        println!("All stages passed.");
+    } else {
+        println!("{passed} passed, {failed} failed");
+    }
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
