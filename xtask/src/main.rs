@@ -65,7 +65,7 @@ use clap::Parser;
 enum Command {
     /// Start a demo cluster, on Kubernetes if possible and otherwise as local processes.
     Up(up::Options),
-    /// Remove the cluster that `up` started, and anything left over from an interrupted `test`.
+    /// Remove the cluster that `up` started, and the clusters of an interrupted `test`.
     Down,
     /// Run the tests that need only Rust, or the named stages.
     #[command(disable_help_flag = true)]
