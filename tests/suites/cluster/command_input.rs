@@ -1,0 +1,1 @@
+//! Commands use or refuse each flag and argument, and their exit code says whether they worked.

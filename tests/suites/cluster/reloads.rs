@@ -1,0 +1,1 @@
+//! A reload reports what is in force, and repeats nothing.

@@ -1,0 +1,1 @@
+//! Routes use or refuse each field and parameter of a request.
