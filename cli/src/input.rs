@@ -24,6 +24,21 @@ pub fn data(argument: &str) -> Result<Vec<u8>> {
     }
 }
 
+/// Returns the text of a data argument that is parsed, such as rules or JSON.
+pub fn text(argument: &str) -> Result<String> {
+    let name = match argument.strip_prefix('@') {
+        Some(path) => path,
+        None if argument == "-" => "stdin",
+        None => "the argument",
+    };
+    text_file::decode(&data(argument)?).map_err(|error| anyhow!("Failed to read {name}: {error}"))
+}
+
+/// Returns the text of the file at a path, or of the standard input for `-`.
+pub fn file_text(path: &str) -> Result<String> {
+    if path == "-" { text(path) } else { text(&format!("@{path}")) }
+}
+
 /// `key=value` pairs; a key alone has an empty value.
 pub fn pairs<'a>(texts: impl Iterator<Item = &'a str>) -> TextMap {
     texts
