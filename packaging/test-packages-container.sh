@@ -253,6 +253,19 @@ a_linked_configuration_stays_in_use() {
     [ "$(readlink /etc/consul.d/consul.hcl)" = /test/linked.hcl ]
 }
 
+a_purge_keeps_the_targets_of_links() {
+    add concord
+    echo '# linked' | tee target.hcl > target.env
+    ln -sf /test/target.hcl /etc/consul.d/consul.hcl
+    remove concord
+    add concord
+    remove concord
+    ln -sf /test/target.env /etc/consul.d/consul.env
+    if [ $format = deb ]; then apt-get purge -y concord &> output; [ ! -L /etc/consul.d/consul.hcl ]; fi
+    [ -z "$(dpkg-divert --list '/etc/consul.d/*')" ]
+    rm target.hcl target.env
+}
+
 removal_leaves_a_stopped_unit_of_another_program_enabled() {
     add concord
     rm /etc/consul.d/consul.hcl
@@ -409,7 +422,7 @@ for format in rpm deb; do
         a_client_that_starts_before_the_servers_keeps_trying a_server_runs_until_its_unit_is_stopped \
         a_directory_for_sockets_keeps_its_permissions a_masked_unit_is_kept_and_stays_masked \
         a_mask_in_place_of_the_unit_stays_in_effect links_of_the_user_consul_are_not_followed \
-        a_linked_configuration_stays_in_use \
+        a_linked_configuration_stays_in_use a_purge_keeps_the_targets_of_links \
         a_new_machine_accepts_the_configuration_of_an_old_one a_new_installation_gets_the_example_and_runs_in_a_sandbox
 done
 try dpkg_gives_no_file_to_the_user_consul
