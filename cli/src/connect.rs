@@ -55,13 +55,20 @@ pub fn query_options(parsed: &Parsed) -> QueryOptions {
     }
 }
 
+/// Returns the value of a variable that is true or false.
+fn switch(name: &str, set: &dyn Fn(&str) -> Option<String>) -> Result<Option<bool>> {
+    let parse = |text: String| {
+        config::parse_bool(&text)
+            .with_context(|| format!("{name} is {text:?}, but must be true or false"))
+    };
+    set(name).map(parse).transpose()
+}
+
 /// Returns the address of the agent, with a scheme if TLS is enabled.
 fn address(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String> {
     let address = parsed.text(HTTP_ADDR).map(str::to_owned).or_else(|| set("CONSUL_HTTP_ADDR"));
     let address = address.unwrap_or_else(|| ADDRESS_DEFAULT.to_owned());
-    let Some(text) = set("CONSUL_HTTP_SSL") else { return Ok(address) };
-    let is_tls = config::parse_bool(&text)
-        .with_context(|| format!("CONSUL_HTTP_SSL is {text:?}, but must be true or false"))?;
+    let is_tls = switch("CONSUL_HTTP_SSL", set)? == Some(true);
     // Enabled TLS overrides the scheme of the address, so that the token is never sent in plain
     // text.
     let bare = address.strip_prefix("http://").unwrap_or(&address);
@@ -69,22 +76,22 @@ fn address(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<Stri
 }
 
 /// Returns the token, from the first of: -token-file, -token, `CONSUL_HTTP_TOKEN_FILE`,
-/// `CONSUL_HTTP_TOKEN`. An empty file counts as none.
+/// `CONSUL_HTTP_TOKEN`. An empty flag or file is an error, because the request would otherwise run
+/// with another token, which can have more permissions.
 pub fn token(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String> {
-    let from_file = |path: &str| match std::fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty())),
-        Err(error) => {
-            Err(anyhow!("Error loading token file: open {path}: {}", client::os_error_text(&error)))
-        }
+    let from_file = |path: &str| {
+        text_file::read_token(path).map_err(|error| {
+            anyhow!("Error loading token file: open {path}: {}", client::os_error_text(&error))
+        })
     };
-    let flag = parsed.text(TOKEN).map(str::to_owned);
-    let token = match (parsed.text(TOKEN_FILE), flag, set("CONSUL_HTTP_TOKEN_FILE")) {
-        (Some(path), flag, _) => from_file(path)?.or(flag),
-        (None, Some(token), _) => Some(token),
-        (None, None, Some(path)) => from_file(&path)?,
-        (None, None, None) => None,
-    };
-    Ok(token.or_else(|| set("CONSUL_HTTP_TOKEN")).unwrap_or_default())
+    match (parsed.value(TOKEN_FILE), parsed.value(TOKEN), set("CONSUL_HTTP_TOKEN_FILE")) {
+        (Some(""), ..) => bail!("-token-file is empty; name a file, or leave the flag out"),
+        (Some(path), ..) => from_file(path),
+        (None, Some(""), _) => bail!("-token is empty; pass a token, or leave the flag out"),
+        (None, Some(token), _) => Ok(token.to_owned()),
+        (None, None, Some(path)) => from_file(&path),
+        (None, None, None) => Ok(set("CONSUL_HTTP_TOKEN").unwrap_or_default()),
+    }
 }
 
 fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Client> {
@@ -96,7 +103,6 @@ fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result
             );
         }
     }
-    let is_on = |name: &str| set(name).as_deref().and_then(config::parse_bool);
     let address = address(parsed, &set)?;
     let given = |flag: Flag, name: &str| parsed.text(flag).map(str::to_owned).or_else(|| set(name));
     let tls = TlsSettings {
@@ -106,7 +112,7 @@ fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result
         cert_file: given(CLIENT_CERT, "CONSUL_CLIENT_CERT").map(PathBuf::from),
         key_file: given(CLIENT_KEY, "CONSUL_CLIENT_KEY").map(PathBuf::from),
         server_name: given(TLS_SERVER_NAME, "CONSUL_TLS_SERVER_NAME").unwrap_or_default(),
-        skip_verify: is_on("CONSUL_HTTP_SSL_VERIFY") == Some(false),
+        skip_verify: switch("CONSUL_HTTP_SSL_VERIFY", &set)? == Some(false),
     };
     let client = Client::with_tls(&address, &tls)?;
     let token = token(parsed, &set)?;
@@ -188,7 +194,6 @@ mod tests {
         };
         let one = file("one", "file\n");
         let two = file("two", "env-file\n");
-        let empty = file("empty", "\n");
         for (flags, set, wanted) in [
             (
                 &[("token", "flag"), ("token-file", &*one)][..],
@@ -201,8 +206,7 @@ mod tests {
                 "flag",
             ),
             (&[], &[("CONSUL_HTTP_TOKEN_FILE", &two), ("CONSUL_HTTP_TOKEN", "env")], "env-file"),
-            (&[], &[("CONSUL_HTTP_TOKEN_FILE", &empty), ("CONSUL_HTTP_TOKEN", "env")], "env"),
-            (&[("token", "flag"), ("token-file", &empty)], &[], "flag"),
+            (&[], &[("CONSUL_HTTP_TOKEN", "env")], "env"),
             (&[], &[], ""),
         ] {
             let variable = |name: &str| {
@@ -227,6 +231,10 @@ mod tests {
             (vec![("http-addr", "nonsense address")], "not of the form"),
             (vec![("namespace", "x")], "there are no namespaces"),
             (vec![("partition", "x")], "there are no partitions"),
+            (vec![("token", "")], "-token is empty"),
+            (vec![("token", "\u{feff}secret")], "the token is blank or contains"),
+            (vec![("token-file", "")], "-token-file is empty"),
+            (vec![("token", "flag"), ("token-file", "/dev/null")], "the file is empty"),
             (vec![("token-file", "/nonexistent")], "open /nonexistent: no such file or directory"),
         ] {
             let message = connect(&parsed(&flags), none).unwrap_err().to_string();

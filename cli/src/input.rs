@@ -3,9 +3,9 @@
 
 use std::io::Read as _;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 use client::os_error_text;
-use model::TextMap;
+use model::{Json, TextMap};
 
 /// Returns the contents of a data argument.
 pub fn data(argument: &str) -> Result<Vec<u8>> {
@@ -26,17 +26,47 @@ pub fn data(argument: &str) -> Result<Vec<u8>> {
 
 /// Returns the text of a data argument that is parsed, such as rules or JSON.
 pub fn text(argument: &str) -> Result<String> {
-    let name = match argument.strip_prefix('@') {
-        Some(path) => path,
-        None if argument == "-" => "stdin",
-        None => "the argument",
-    };
-    text_file::decode(&data(argument)?).map_err(|error| anyhow!("Failed to read {name}: {error}"))
+    let text = text_file::decode(&data(argument)?);
+    text.with_context(|| format!("Failed to read {}", source(argument)))
+}
+
+/// Returns the token in a data argument.
+pub fn token(argument: &str) -> Result<String> {
+    let token = text_file::token(&text(argument)?).map(str::to_owned);
+    token.with_context(|| format!("Failed to read {}", source(argument)))
+}
+
+/// Returns the name of a data argument for messages. The argument itself can be a secret.
+fn source(argument: &str) -> &str {
+    argument.strip_prefix('@').unwrap_or(if argument == "-" { "stdin" } else { "the argument" })
 }
 
 /// Returns the text of the file at a path, or of the standard input for `-`.
 pub fn file_text(path: &str) -> Result<String> {
     if path == "-" { text(path) } else { text(&format!("@{path}")) }
+}
+
+/// Parses JSON. Unlike `serde_json`, it refuses a second value for a key.
+pub fn json(text: &str) -> Result<Json> {
+    let json: Json = serde_json::from_str(text)?;
+    if json.is_object() {
+        hcl::parse_as(text, hcl::Dialect::Json)?;
+    }
+    Ok(json)
+}
+
+/// Returns the values of a flag `-meta`, each of which must be `key=value` with a new key.
+pub fn meta<'a>(texts: impl Iterator<Item = &'a str>) -> Result<TextMap> {
+    let mut meta = TextMap::new();
+    for text in texts {
+        let Some((key, value)) = text.split_once('=') else {
+            bail!("invalid value {text:?} for flag -meta: Missing \"=\" value in argument: {text}");
+        };
+        if meta.insert(key.to_owned(), value.to_owned()).is_some_and(|old| old != value) {
+            bail!("-meta sets {key:?} more than once; keep only one");
+        }
+    }
+    Ok(meta)
 }
 
 /// `key=value` pairs; a key alone has an empty value.

@@ -25,6 +25,7 @@ use tokio::time::timeout;
 use super::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
+use super::input;
 
 /// Path to which the provider redirects the browser.
 const CALLBACK_PATH: &str = "/oidc/callback";
@@ -86,8 +87,15 @@ fn run(parsed: &Parsed) -> Outcome {
     }
     let method = required(parsed, METHOD)?;
     let sink = Path::new(required(parsed, TOKEN_SINK_FILE)?);
-    let meta = meta(parsed)?;
+    let meta = input::meta(parsed.values(META)).map_err(|error| usage_error(error.to_string()))?;
+    let meta = model::to_value(&meta);
     let is_oidc = parsed.text(TYPE) == Some("oidc");
+    if is_oidc && parsed.text(BEARER_TOKEN_FILE).is_some() {
+        bail!("-{BEARER_TOKEN_FILE} has no effect with -type=oidc; leave one of them out");
+    }
+    if !is_oidc && parsed.text(OIDC_CALLBACK_LISTEN_ADDR).is_some() {
+        bail!("-{OIDC_CALLBACK_LISTEN_ADDR} requires -type=oidc");
+    }
     let bearer = if is_oidc { String::new() } else { credential(parsed)? };
     with_agent(parsed, async |client| {
         let token = if is_oidc {
@@ -106,20 +114,6 @@ fn run(parsed: &Parsed) -> Outcome {
 
 fn credential(parsed: &Parsed) -> Result<String> {
     bearer(Path::new(required(parsed, BEARER_TOKEN_FILE)?)).map_err(anyhow::Error::msg)
-}
-
-fn meta(parsed: &Parsed) -> Result<Json> {
-    let mut meta = serde_json::Map::new();
-    for text in parsed.values(META) {
-        let Some((key, value)) = text.split_once('=') else {
-            let reason = format!(
-                "invalid value {text:?} for flag -meta: Missing \"=\" value in argument: {text}"
-            );
-            return Err(usage_error(reason));
-        };
-        meta.insert(key.to_owned(), Json::String(value.to_owned()));
-    }
-    Ok(Json::Object(meta))
 }
 
 /// Writes a secret atomically to a file that only the owner can read.
@@ -162,10 +156,7 @@ async fn by_browser(
         json!({"AuthMethod": method, "RedirectURI": redirect, "ClientNonce": nonce, "Meta": meta});
     let url: AuthUrl =
         client.acl_post(&["oidc", "auth-url"], &body, &datacenter).await.context(failed)?;
-    let rendered = format!("Complete the login in your browser:\n\n    {}\n", url.url);
-    let mut out = std::io::stdout().lock();
-    out.write_all(rendered.as_bytes()).and_then(|()| out.flush())?;
-    drop(out);
+    println!("Complete the login in your browser:\n\n    {}", url.url);
     let back = timeout(LOGIN_TIMEOUT, wait_for_callback(&listener)).await;
     let query = back.map_err(|_| anyhow!("Nobody has logged in for 10 minutes"))?;
     let text = |name: &str| query.get(name).map_or("", String::as_str);

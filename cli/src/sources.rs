@@ -9,9 +9,6 @@ use nix::net::if_::InterfaceFlags;
 
 use crate::user::effective_user;
 
-/// Largest configuration file that is read, bytes.
-const FILE_SIZE_MAX: u64 = 16 << 20;
-
 /// Files of one `-config-file` or `-config-dir`, and those that were skipped.
 #[derive(Debug, Default)]
 pub struct ConfigFiles {
@@ -54,7 +51,9 @@ pub fn read(path: &str, format: Option<Format>) -> Result<ConfigFiles> {
         paths.sort();
     }
     for path in paths {
-        let Some(format) = format.or_else(|| Format::of_name(&path)) else {
+        // In a directory, `.HCL` stays a way to disable a file, as in Consul.
+        let name = if info.is_dir() { path.clone() } else { path.to_ascii_lowercase() };
+        let Some(format) = format.or_else(|| Format::of_name(&name)) else {
             if !info.is_dir() {
                 bail!(
                     "file {path} has unknown extension; must be .hcl or .json, or config format must be set"
@@ -75,12 +74,8 @@ pub fn read(path: &str, format: Option<Format>) -> Result<ConfigFiles> {
 }
 
 fn read_text(path: &str) -> Result<String> {
-    let size = fs::metadata(path).map_err(|error| cannot_open(path, &error))?.len();
-    if size > FILE_SIZE_MAX {
-        bail!("config: {path} has {size} bytes; at most {FILE_SIZE_MAX} are read");
-    }
-    let bytes = fs::read(path).map_err(|error| cannot_open(path, &error))?;
-    String::from_utf8(bytes).map_err(|_| anyhow!("config: {path} is not UTF-8 text"))
+    let bytes = text_file::read_bytes(path).map_err(|error| cannot_open(path, &error))?;
+    text_file::decode(&bytes).map_err(|error| anyhow!("config: {path}: {error}"))
 }
 
 fn cannot_open(path: &str, error: &io::Error) -> anyhow::Error {

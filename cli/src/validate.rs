@@ -1,9 +1,12 @@
 //! `consul validate`.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
-use client::tls::{check_version, read_certificates};
+use client::tls::{check_version, presenter, read_authorities, read_certificates, read_key};
 use config::{Config, Inputs, TlsProtocol};
 use serde_json::json;
 
@@ -72,17 +75,46 @@ fn check_authority(config: &Config) -> Result<(), connect_ca::CaError> {
     Ok(())
 }
 
-/// Returns warnings about certificates that only other programs can verify. Fails if agents must
-/// verify such a certificate. Unreadable files are skipped, because they may be installed later.
+/// Fails on the TLS files with which the agent does not start. Returns warnings about files that
+/// this user cannot check, and about certificates that only other programs can verify.
 fn check_certificates(config: &Config) -> Result<BTreeSet<String>> {
-    let defect = |settings: &TlsProtocol| {
-        let file = settings.cert_file.as_ref()?;
-        let error = check_version(read_certificates(file).ok()?.first()?).err()?;
-        Some(format!("{}: {error}", file.display()))
-    };
-    let rpc = &config.tls.internal_rpc;
-    if let Some(text) = defect(rpc).filter(|_| config.server || rpc.has_authorities()) {
-        bail!(text);
+    let config::Tls { https, grpc, internal_rpc: rpc, .. } = &config.tls;
+    let uses_rpc = config.server || rpc.has_authorities();
+    let mut warnings = BTreeSet::new();
+    // Each protocol, whether the agent reads its CA certificates, and whether agents verify it.
+    for (settings, reads_authorities, is_verified) in
+        [(https, https.verify_incoming, false), (grpc, grpc.verify_incoming, false)]
+            .into_iter()
+            .chain(uses_rpc.then_some((rpc, true, true)))
+    {
+        let TlsProtocol { ca_file, ca_path, cert_file, key_file, .. } = settings;
+        // The user of the agent can have more permissions than the one who validates.
+        let mut is_readable = |file: &PathBuf| {
+            let is_denied =
+                File::open(file).is_err_and(|it| it.kind() == ErrorKind::PermissionDenied);
+            if is_denied {
+                warnings.insert(format!("cannot check {}: permission denied", file.display()));
+            }
+            !is_denied
+        };
+        if reads_authorities
+            && settings.has_authorities()
+            && ca_file.iter().chain(ca_path).all(&mut is_readable)
+        {
+            read_authorities(ca_file.as_deref(), ca_path.as_deref())?;
+        }
+        let Some(cert) = cert_file.as_ref().filter(|file| is_readable(file)) else { continue };
+        let chain = read_certificates(cert)?;
+        let version = check_version(&chain[0]).map_err(|it| format!("{}: {it}", cert.display()));
+        if let Some(key) = key_file.as_ref().filter(|file| is_readable(file)) {
+            presenter(chain, read_key(key)?).with_context(|| {
+                format!("{} cannot be used as the key of {}", key.display(), cert.display())
+            })?;
+        }
+        match version {
+            Err(text) if is_verified => bail!(text),
+            version => warnings.extend(version.err()),
+        }
     }
-    Ok([&config.tls.https, &config.tls.grpc].into_iter().filter_map(defect).collect())
+    Ok(warnings)
 }

@@ -312,9 +312,9 @@ impl AutoConfigClient<'_> {
 fn jwt(token: &Token, file: Option<&Path>) -> Result<Token> {
     match file {
         Some(path) if token.secret().is_empty() => {
-            let text = std::fs::read_to_string(path)
+            let token = text_file::read_token(path)
                 .with_context(|| format!("cannot read {}", path.display()))?;
-            Ok(Token::new(text.trim()))
+            Ok(Token::new(token))
         }
         _ => Ok(token.clone()),
     }

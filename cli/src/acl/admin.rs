@@ -5,10 +5,10 @@ use client::Document;
 use model::{AclExplanation, AclToken};
 
 use super::{FORMAT, META, render, show};
-use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
-use crate::input::{data, too_many};
+use crate::input::{self, too_many};
 
 /// The row of `bootstrap`.
 pub const BOOTSTRAP: Command = Command {
@@ -74,10 +74,7 @@ fn bootstrap(parsed: &Parsed) -> Outcome {
     let mut body = Document::<AclToken>::default();
     match parsed.args.as_slice() {
         [] => {}
-        [secret] => {
-            let bytes = data(secret)?;
-            body.set_extra("BootstrapSecret", String::from_utf8_lossy(&bytes).trim());
-        }
+        [secret] => body.set_extra("BootstrapSecret", input::token(secret)?),
         more => return Err(usage_error(too_many("1", more.len()))),
     }
     with_agent(parsed, async |client| {
@@ -103,6 +100,12 @@ fn set_agent_token(parsed: &Parsed) -> Outcome {
         _ => bail!("Unknown token type"),
     };
     with_agent(parsed, async |client| {
+        if let Some(wanted) = parsed.text(DATACENTER) {
+            let agent = client.agent_self().await.context("Error querying the agent")?;
+            if agent["Config"]["Datacenter"] != wanted {
+                bail!("The agent is not in {wanted:?}; use -http-addr to select another agent");
+            }
+        }
         let set = client.set_agent_token(name, token).await;
         set.with_context(|| format!("Failed to set ACL token {kind:?}"))?;
         Ok(Report::line(format!("ACL token {kind:?} set successfully")))
@@ -118,9 +121,9 @@ fn translate(parsed: &Parsed) -> Outcome {
     let [rules] = parsed.args.as_slice() else {
         return Err(usage_error("Missing required argument: the rules"));
     };
-    let rules = data(rules)?;
+    let rules = input::text(rules)?;
     with_agent(parsed, async |client| {
-        let new = client.acl_translate(&String::from_utf8_lossy(&rules)).await;
+        let new = client.acl_translate(&rules).await;
         Ok(Report::line(new.context("Error translating rules")?))
     })
 }

@@ -11,7 +11,7 @@ use super::{
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
-use crate::input::data;
+use crate::input;
 
 const TYPE: Flag = Flag::new(
     "type",
@@ -67,28 +67,25 @@ commands! { "acl auth-method";
     LIST "list" "Lists ACL auth methods" &[FORMAT, META], list;
 }
 
-/// Returns a value, or the contents of the file that it names.
-fn value_of(parsed: &Parsed, flag: Flag) -> Result<Option<String>> {
-    let read =
-        |argument: &str| data(argument).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    parsed.text(flag).map(read).transpose()
-}
-
 fn fill(body: &mut AclAuthMethod, parsed: &Parsed) -> Result<()> {
     set(&mut body.description, parsed.value(DESCRIPTION));
     set(&mut body.display_name, parsed.value(DISPLAY_NAME));
-    set(&mut body.max_token_ttl, parsed.text(MAX_TTL));
-    set(&mut body.token_locality, parsed.text(LOCALITY));
-    if let Some(config) = value_of(parsed, CONFIG)? {
-        body.config =
-            serde_json::from_str(&config).context("Error parsing JSON for auth method config")?;
-    }
-    if body.kind == "kubernetes" {
-        for (flag, key) in [(HOST, "Host"), (CA, "CACert"), (JWT, "ServiceAccountJWT")] {
-            if let Some(value) = value_of(parsed, flag)? {
-                body.config[key] = value.into();
-            }
+    set(&mut body.max_token_ttl, parsed.value(MAX_TTL));
+    set(&mut body.token_locality, parsed.value(LOCALITY));
+    if let Some(argument) = parsed.text(CONFIG) {
+        let failed = "Error parsing JSON for auth method config";
+        body.config = input::json(&input::text(argument)?).context(failed)?;
+        if !body.config.is_object() {
+            bail!("{failed}: it must be an object");
         }
+    }
+    for (flag, key) in [(HOST, "Host"), (CA, "CACert"), (JWT, "ServiceAccountJWT")] {
+        let Some(argument) = parsed.text(flag) else { continue };
+        if body.kind != "kubernetes" {
+            bail!("-{flag} needs an auth method of the type kubernetes; use -config");
+        }
+        let read = if flag.name == JWT.name { input::token } else { input::text };
+        body.config[key] = read(argument)?.into();
     }
     Ok(())
 }

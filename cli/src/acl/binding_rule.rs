@@ -29,7 +29,7 @@ const BIND_VARS: Flag = Flag::new(
     "bind-vars",
     ValueKind::Text("value"),
     "Variable for the templated policy, as NAME=VALUE. The value can contain ${...}, as in \
-     -bind-name. May be repeated.",
+     -bind-name.",
 );
 const SELECTOR: Flag = Flag::new(
     "selector",
@@ -61,7 +61,7 @@ async fn id_of(client: &Client, parsed: &Parsed, id: &str) -> Result<String> {
 }
 
 fn fill(body: &mut AclBindingRule, parsed: &Parsed) -> Result<()> {
-    for text in parsed.values(BIND_VARS) {
+    if let Some(text) = parsed.value(BIND_VARS) {
         let wrong = || anyhow!("invalid value {text:?} for flag -bind-vars: use name=VALUE");
         let (name, value) = text.split_once('=').ok_or_else(wrong)?;
         if !name.eq_ignore_ascii_case("name") {

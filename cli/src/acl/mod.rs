@@ -223,7 +223,7 @@ fn templated_policies_of(
             Err(anyhow!("Cannot specify variables without specifying -{name_flag}"))
         }
         (None, Some(path)) => {
-            let text = std::fs::read_to_string(path);
+            let text = text_file::read(path);
             let text =
                 text.map_err(|error| anyhow!("open {path}: {}", client::os_error_text(&error)));
             let policies = text.and_then(|text| templated_policies_in(&text));
@@ -236,14 +236,16 @@ fn templated_policies_of(
 /// Parses templated policies in HCL or JSON: blocks such as
 /// `TemplatedPolicy "NAME" { Name = "web" }`.
 fn templated_policies_in(text: &str) -> Result<Vec<TemplatedPolicy>> {
-    let document = config::parse_document(text)?;
+    let document = hcl::parse(text)?;
     let mut policies = Vec::new();
-    for (key, blocks) in document.as_object().into_iter().flatten() {
+    for (key, blocks) in &document.root {
         if !key.eq_ignore_ascii_case("TemplatedPolicy") {
             bail!("unknown key {key:?}: it must be TemplatedPolicy");
         }
         let blocks = blocks.as_array().map_or(std::slice::from_ref(blocks), Vec::as_slice);
-        for (name, bodies) in blocks.iter().filter_map(Json::as_object).flatten() {
+        let blocks: Option<Vec<_>> = blocks.iter().map(Json::as_object).collect();
+        let blocks = blocks.context("TemplatedPolicy must be a block with a name")?;
+        for (name, bodies) in blocks.into_iter().flatten() {
             let bodies = bodies.as_array().map_or(std::slice::from_ref(bodies), Vec::as_slice);
             for body in bodies {
                 let variables = lenient::decode(&body.into(), &lenient::refuse)?;

@@ -11,7 +11,7 @@ use super::{
 use crate::command::{Command, Outcome, Run, SharedFlags, usage_error};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
-use crate::input::data;
+use crate::input;
 
 pub(super) const KIND: ObjectKind = ObjectKind { list: "policies", noun: "policy" };
 const RULES: Flag = Flag::new(
@@ -48,8 +48,12 @@ commands! { "acl policy";
 
 fn rules(parsed: &Parsed) -> Result<Option<String>> {
     let Some(argument) = parsed.value(RULES) else { return Ok(None) };
-    let bytes = data(argument).context("Error loading rules")?;
-    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+    let rules = input::text(argument).context("Error loading rules")?;
+    // A failed export or pipe leaves an empty file, which would remove every denial of the policy.
+    if rules.trim().is_empty() && (argument == "-" || argument.starts_with('@')) {
+        bail!("Error loading rules: the input is empty; pass -rules='' for a policy without rules");
+    }
+    Ok(Some(rules))
 }
 
 fn create(parsed: &Parsed) -> Outcome {

@@ -48,15 +48,21 @@ const APPEND_ROLE_ID: Flag = append("append-role-id");
 const APPEND_ROLE_NAME: Flag = append("append-role-name");
 const APPEND_SERVICE_IDENTITY: Flag = append("append-service-identity");
 const APPEND_NODE_IDENTITY: Flag = append("append-node-identity");
-const APPEND_TEMPLATED_POLICY: Flag = append("append-templated-policy");
-const APPEND_TEMPLATED_POLICY_FILE: Flag = append("append-templated-policy-file");
+const APPEND_TEMPLATED_POLICY: Flag = Flag::new(
+    "append-templated-policy",
+    ValueKind::Text("value"),
+    "Works like the flag without the append- prefix, but adds to the token's existing values \
+     instead of replacing them.",
+);
+const APPEND_TEMPLATED_POLICY_FILE: Flag =
+    Flag { name: "append-templated-policy-file", ..APPEND_TEMPLATED_POLICY };
 
 const fn append(name: &'static str) -> Flag {
     Flag::new(
         name,
         ValueKind::Text("value"),
         "Works like the flag without the append- prefix, but adds to the token's existing values \
-     instead of replacing them.",
+     instead of replacing them. May be repeated.",
     )
 }
 
@@ -183,7 +189,10 @@ fn create(parsed: &Parsed) -> Outcome {
     set(&mut body.accessor_id, parsed.text(ACCESSOR));
     body.secret_id = Token::new(parsed.text(SECRET).unwrap_or_default());
     set(&mut body.description, parsed.value(DESCRIPTION));
-    if let Some(ttl) = parsed.text(TTL) {
+    if let Some(ttl) = parsed.value(TTL) {
+        if ttl.is_empty() {
+            bail!("-{TTL} is empty; leave it out for a token that never expires");
+        }
         body.set_extra("ExpirationTTL", ttl);
     }
     with_agent(parsed, async |client| {

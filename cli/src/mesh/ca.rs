@@ -3,12 +3,13 @@
 use anyhow::{Context as _, anyhow, bail};
 use client::{Method, os_error_text};
 use model::Json;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
 use super::{datacenter, group};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
+use crate::input;
 use crate::output::{FORMAT_OF_JSON, is_json, pretty_json};
 
 /// The row of `connect`.
@@ -74,35 +75,36 @@ fn get_config(parsed: &Parsed) -> Outcome {
     })
 }
 
+/// Contents of the file of `set-config`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Settings {
+    provider: String,
+    config: Json,
+    force_without_cross_signing: bool,
+}
+
+/// Skips the fields that only `get-config` prints, and refuses other unknown fields.
+fn ignore_output(field: &lenient::Decoder<'_>) -> Result<(), lenient::Error> {
+    let is_field = |name| lenient::same_name(name, field.name());
+    if ["State", "CreateIndex", "ModifyIndex"].into_iter().any(is_field) {
+        return Ok(());
+    }
+    lenient::refuse(field)
+}
+
 fn set_config(parsed: &Parsed) -> Outcome {
     let Some(path) = parsed.text(CONFIG_FILE) else {
         bail!("The -config-file flag is required");
     };
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let text = text_file::read(path).map_err(|error| {
         anyhow!("Error reading config file: open {path}: {}", os_error_text(&error))
     })?;
-    let given: Json = serde_json::from_str(&text).map_err(|error| {
-        let reason = if error.is_eof() {
-            "unexpected end of JSON input".to_owned()
-        } else {
-            error.to_string()
-        };
-        anyhow!("Error parsing config file: {reason}")
-    })?;
-    let field = |name: &str| {
-        let pairs = given.as_object().into_iter().flatten();
-        pairs
-            .into_iter()
-            .find(|(key, _)| key.eq_ignore_ascii_case(name))
-            .map(|(_, value)| value.clone())
-    };
-    let force =
-        field("ForceWithoutCrossSigning").and_then(|force| force.as_bool()).unwrap_or_default();
-    let body = json!({
-        "Provider": field("Provider").unwrap_or_else(|| "".into()),
-        "Config": field("Config"),
-        "ForceWithoutCrossSigning": force || parsed.is_set(FORCE_WITHOUT_CROSS_SIGNING),
-    });
+    let given = input::json(&text).context("Error parsing config file")?;
+    let mut settings: Settings =
+        lenient::decode(&(&given).into(), &ignore_output).context("Error parsing config file")?;
+    settings.force_without_cross_signing |= parsed.is_set(FORCE_WITHOUT_CROSS_SIGNING);
+    let body = model::to_value(&settings);
     with_agent(parsed, async |client| {
         let below = ["connect", "ca", "configuration"];
         let done = client.write_document(Method::Put, &below, &datacenter(parsed), &body).await;

@@ -8,7 +8,7 @@ use super::{datacenter, group};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
-use crate::input::data;
+use crate::input;
 use crate::output::{FORMAT, FORMAT_OF_JSON, is_json, pretty_json};
 
 const KIND: Flag =
@@ -84,16 +84,40 @@ pub const DELETE: Command = row(
     delete,
 );
 
+/// Reads the entry in a file, or in the standard input for `-`.
+fn read_entry(path: &str) -> Result<::config::ParsedEntry> {
+    let failed = "Failed to decode config entry input";
+    let text = input::file_text(path).context("Failed to load data")?;
+    refuse_second_entry(&text).context(failed)?;
+    ::config::parse_entry(&text).context(failed)
+}
+
+/// Fails if a text has several entries. HCL has nothing that separates them, so it would join their
+/// lists, even if they have the same kind and name.
+fn refuse_second_entry(text: &str) -> Result<()> {
+    // The parser of the entry reports other errors.
+    let lines = hcl::parse_with_lines(text, hcl::Dialect::Stored).unwrap_or_default().lines;
+    for field in ["Kind", "Name"] {
+        let spellings = lines.iter().filter(|(path, _)| lenient::same_name(path, field));
+        let mut found = Vec::from_iter(spellings.flat_map(|(_, lines)| lines));
+        found.sort_unstable();
+        if let [first, second, ..] = found[..] {
+            bail!(
+                "{field} is set more than once, in lines {first} and {second}; put each config \
+                 entry into its own file"
+            );
+        }
+    }
+    Ok(())
+}
+
 fn write(parsed: &Parsed) -> Outcome {
     let [path] = parsed.args.as_slice() else {
         let text =
             "Must provide exactly one positional argument to specify the config entry to write";
         bail!(text);
     };
-    let argument = if path == "-" { path.clone() } else { format!("@{path}") };
-    let bytes = data(&argument).context("Failed to load data")?;
-    let parsed_entry = ::config::parse_entry(&String::from_utf8_lossy(&bytes))
-        .context("Failed to decode config entry input")?;
+    let parsed_entry = read_entry(path)?;
     if let Some(refusal) = parsed_entry.refusal() {
         bail!("Failed to decode config entry input: {refusal}");
     }
@@ -166,9 +190,7 @@ fn list(parsed: &Parsed) -> Outcome {
 fn delete(parsed: &Parsed) -> Outcome {
     let (kind, name) = match parsed.text(FILENAME) {
         Some(path) => {
-            let bytes = data(&format!("@{path}")).context("Failed to load data")?;
-            let read = ::config::parse_entry(&String::from_utf8_lossy(&bytes));
-            let entry = read.context("Failed to decode config entry input")?.entry;
+            let entry = read_entry(path)?.entry;
             (entry.kind().to_string(), entry.name)
         }
         None => (required_flag(parsed, KIND)?.to_owned(), required_flag(parsed, NAME)?.to_owned()),

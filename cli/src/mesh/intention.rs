@@ -10,9 +10,11 @@ use model::{DEFAULT_NAMESPACE, Intention, IntentionAction, Json, List, to_value}
 use serde::{Deserialize, Serialize};
 
 use super::{datacenter, group};
-use crate::command::{Command, Outcome, Report, Run, SharedFlags};
+use crate::advice::Visibility;
+use crate::command::{Command, Outcome, Report, Run, SharedFlags, error_text};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
+use crate::input;
 use crate::output::FORMAT;
 
 pub(super) const ALL: [&str; 2] = ["connect", "intentions"];
@@ -163,9 +165,12 @@ pub(super) async fn replace(
 
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
-        let all = client.document(&ALL, &[], &query_options(parsed)).await;
+        let found = client.read("/v1/connect/intentions", "", &[], &query_options(parsed)).await;
+        let found = found.context("Failed to retrieve the intentions list")?;
+        let visibility = Visibility::of(&client, parsed).await;
+        let note = visibility.note(found.is_filtered, "intentions", "intentions:read");
         let all: List<Document<Intention>> =
-            all.context("Failed to retrieve the intentions list")?;
+            serde_json::from_value(found.rows.context("This agent has no intentions API")?)?;
         let row = |it: &Document<Intention>| {
             let id = it.id.clone();
             vec![
@@ -178,27 +183,26 @@ fn list(parsed: &Parsed) -> Outcome {
         };
         let rows: Vec<Vec<String>> = all.iter().map(row).collect();
         if rows.is_empty() {
-            let err = "There are no intentions.\n".to_owned();
+            let err = if note.is_empty() { "There are no intentions.\n".to_owned() } else { note };
             return Report { err, code: 2, ..Report::default() }.or_json(parsed, &rows);
         }
         let header = ["ID", "Source", "Action", "Destination", "Precedence"];
-        Report::line(crate::output::table(&header, &rows)).or_json(parsed, &all)
+        Report { err: note, ..Report::line(crate::output::table(&header, &rows)) }
+            .or_json(parsed, &all)
     })
 }
 
 /// Returns the intentions to create, from the arguments.
 fn from_arguments(parsed: &Parsed) -> Result<Vec<Document<Intention>>> {
     if parsed.is_set(FILE) {
+        if parsed.args.is_empty() {
+            bail!("Error: -file requires at least one file");
+        }
         let read = |path: &String| {
-            let text = std::fs::read_to_string(path)
+            let text = text_file::read(path)
                 .map_err(|error| anyhow!("Error: open {path}: {}", os_error_text(&error)))?;
-            serde_json::from_str(&text).map_err(|error| {
-                if error.is_eof() {
-                    anyhow!("Error: unexpected EOF")
-                } else {
-                    anyhow!("Error: {error}")
-                }
-            })
+            let intention = input::json(&text).and_then(|json| Ok(serde_json::from_value(json)?));
+            intention.with_context(|| format!("Error: {path}"))
         };
         return parsed.args.iter().map(read).collect();
     }
@@ -207,13 +211,6 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Document<Intention>>> {
     };
     let source = split(source);
     let destination = split(destination);
-    let meta = parsed.values(META).map(|pair| {
-        let parts = pair.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let reason = format!(
-            "invalid value {pair:?} for flag -meta: Missing \"=\" value in argument: {pair}"
-        );
-        parts.context(reason)
-    });
     let action = if parsed.is_set(DENY) { IntentionAction::Deny } else { IntentionAction::Allow };
     let mut intention = Document::default();
     *intention = Intention {
@@ -223,7 +220,7 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Document<Intention>>> {
         destination_name: destination.1.to_owned(),
         source_type: "consul".to_owned(),
         action: action.into(),
-        meta: meta.collect::<Result<_>>()?,
+        meta: input::meta(parsed.values(META))?,
         dry_run: parsed.is_set(DRY_RUN),
         ..Intention::default()
     };
@@ -317,17 +314,11 @@ fn check(parsed: &Parsed) -> Outcome {
         let err = "Error: command requires exactly two arguments: src and dst\n".to_owned();
         return Ok(Report { err, code: 2, ..Report::default() });
     };
-    with_agent(parsed, async |client| {
+    let outcome = with_agent(parsed, async |client| {
         let pairs = [("source", source.as_str()), ("destination", destination.as_str())];
         let verdict =
             client.document(&[ALL[0], ALL[1], "check"], &pairs, &query_options(parsed)).await;
-        let verdict: Verdict = match verdict {
-            Ok(verdict) => verdict,
-            Err(error) => {
-                let err = format!("Error checking the connection: {error}\n");
-                return Ok(Report { err, code: 2, ..Report::default() });
-            }
-        };
+        let verdict: Verdict = verdict.context("Error checking the connection")?;
         if verdict.allowed {
             return Report::line("Allowed").or_json(parsed, &verdict);
         }
@@ -339,6 +330,9 @@ fn check(parsed: &Parsed) -> Outcome {
             );
         }
         report.or_json(parsed, &verdict)
+    });
+    outcome.or_else(|error| {
+        Ok(Report { err: error_text(&error) + "\n", code: 2, ..Report::default() })
     })
 }
 
@@ -469,7 +463,7 @@ fn delete(parsed: &Parsed) -> Outcome {
         let gone = client
             .write_document(Method::Delete, &[ALL[0], ALL[1], &last], &pairs, &Json::Null)
             .await;
-        gone.context("Error reading the intention")?;
+        gone.context("Error deleting the intention")?;
         Ok(Report::line("Intention deleted."))
     })
 }

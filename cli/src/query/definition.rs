@@ -1,13 +1,11 @@
 //! Definition of a prepared query: from flags and files, and as text.
 
-use std::cell::RefCell;
-
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, bail};
 use lenient::{Decoder, Node};
 use model::{PreparedQuery, QueryTarget, ServiceQuery, TextMap};
 
 use crate::flags::{Flag, Parsed, ValueKind};
-use crate::input::data;
+use crate::input;
 use crate::output::fields;
 
 const DNS_TTL: Flag =
@@ -46,39 +44,38 @@ const TAG: Flag = Flag::new(
 pub(super) const FLAGS: &[Flag] =
     &[DNS_TTL, FAILOVER_DATACENTER, FAILOVER_NEAREST, NAME, NEAR, ONLY_PASSING, SERVICE, TAG];
 
-/// Returns the query that replaces `old`, with its ID, and warnings for stderr.
+/// Returns the query that replaces `old`, with its ID.
 pub(super) fn defined(
     parsed: &Parsed,
     file: Option<&String>,
     old: PreparedQuery,
-) -> Result<(PreparedQuery, String)> {
-    let Some(path) = file else { return Ok((with_flags(parsed, old)?, String::new())) };
-    let argument =
-        if path == "-" { path.clone() } else { format!("@{}", path.trim_start_matches('@')) };
-    let bytes = data(&argument).map_err(|error| {
-        anyhow!(
+) -> Result<PreparedQuery> {
+    let Some(path) = file else { return with_flags(parsed, old) };
+    let path = path.trim_start_matches('@');
+    let text = match input::file_text(path) {
+        Err(error) if path != "-" && !std::path::Path::new(path).exists() => bail!(
             "{error}\nThe argument is a file. Without one, use flags such as -name and -service."
-        )
-    })?;
-    let (new, warnings) =
-        decode(&String::from_utf8_lossy(&bytes)).context("Error in the definition of the query")?;
+        ),
+        text => text?,
+    };
+    let new = decode(&text).context("Error in the definition of the query")?;
     let name = if new.name.is_empty() { old.name } else { new.name };
-    Ok((with_flags(parsed, PreparedQuery { id: old.id, name, ..new })?, warnings))
+    with_flags(parsed, PreparedQuery { id: old.id, name, ..new })
 }
 
-/// Decodes JSON or HCL. Also returns a warning for each unknown field that has a value.
-fn decode(text: &str) -> Result<(PreparedQuery, String)> {
-    let document = config::parse_document(text)?;
-    let warnings = RefCell::new(String::new());
-    let warn = |field: &Decoder<'_>| {
-        if field.node().is_set() {
-            let line = format!("Warning: ignored the unknown field {}\n", field.path());
-            warnings.borrow_mut().push_str(&line);
-        }
-        Ok(())
+/// Decodes JSON or HCL. An unknown or repeated field that has a value is an error.
+fn decode(text: &str) -> Result<PreparedQuery> {
+    let document = model::Json::Object(hcl::parse(text)?.root);
+    let check = |field: &Decoder<'_>| {
+        let is_one_of =
+            |names: &[&str]| names.iter().any(|it| lenient::same_name(it, field.name()));
+        // Consul prints these fields with each query.
+        let is_implied = is_one_of(&["RaftIndex"])
+            || (is_one_of(&["Namespace", "Partition"])
+                && *field.node() == Node::Text(model::DEFAULT_NAMESPACE.into()));
+        if is_implied || !field.node().is_set() { Ok(()) } else { lenient::refuse(field) }
     };
-    let query = Decoder::new(&Node::from(&document), &warn).weak().decode()?;
-    Ok((query, warnings.take()))
+    Ok(Decoder::new(&Node::from(&document), &check).weak().decode()?)
 }
 
 fn with_flags(parsed: &Parsed, mut query: PreparedQuery) -> Result<PreparedQuery> {
@@ -163,16 +160,14 @@ mod tests {
     use crate::flags::parse;
 
     #[test]
-    fn files_are_json_or_hcl_and_unknown_fields_are_named() {
-        let json = r#"{"Name": "q", "Service": {"Service": "${name.suffix}", "Namespace": "", "OnlyPasing": true}}"#;
-        let hcl = "name = \"q\"\nservice { service = \"${name.suffix}\"\nOnlyPasing = true }";
+    fn files_are_json_or_hcl_and_unknown_fields_are_refused() {
+        let json = r#"{"Name": "q", "Service": {"Service": "${name.suffix}", "Namespace": "", "OnlyPassing": true}}"#;
+        let hcl = "name = \"q\"\nservice { service = \"${name.suffix}\"\nOnlyPassing = true }";
         for text in [json, hcl] {
-            let (query, warnings) = decode(text).unwrap();
+            let query = decode(text).unwrap();
             assert_eq!((&*query.name, &*query.service.service), ("q", "${name.suffix}"));
-            assert!(
-                warnings.ends_with(".OnlyPasing\n") && warnings.lines().count() == 1,
-                "{warnings}"
-            );
+            let error = decode(&text.replace("Passing", "Pasing")).unwrap_err().to_string();
+            assert!(error.contains(".OnlyPasing"), "{error}");
         }
     }
 
@@ -180,7 +175,7 @@ mod tests {
     fn flags_change_only_their_fields() {
         let old = r#"{"Name": "q", "Token": "secret", "Service": {"Service": "web", "Tags": ["a"], "OnlyPassing": true}}"#;
         let words = ["-tag=", "-failover-nearest=2", "-failover-datacenter=dc2"].map(str::to_owned);
-        let new = with_flags(&parse(FLAGS, &words).unwrap(), decode(old).unwrap().0).unwrap();
+        let new = with_flags(&parse(FLAGS, &words).unwrap(), decode(old).unwrap()).unwrap();
         assert_eq!(new.token.secret(), "secret");
         let wanted = [
             "Name:          q",

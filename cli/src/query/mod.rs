@@ -257,7 +257,7 @@ fn create(parsed: &Parsed) -> Outcome {
     if parsed.args.len() > 1 {
         return Err(usage_error(too_many("at most 1", parsed.args.len())));
     }
-    let (query, err) = defined(parsed, parsed.args.first(), PreparedQuery::default())?;
+    let query = defined(parsed, parsed.args.first(), PreparedQuery::default())?;
     if query.name.is_empty() && !query.is_template() && query.session.is_empty() {
         return Err(usage_error("The query needs a name: set -name and -service, or pass a file."));
     }
@@ -266,7 +266,7 @@ fn create(parsed: &Parsed) -> Outcome {
         let created = created.context("Error creating the prepared query")?;
         let id = created["ID"].as_str().unwrap_or_default().to_owned();
         let query = PreparedQuery { id, ..query };
-        Ok(Report { err, ..Report::line(format!("Created prepared query: {}", title(&query))) })
+        Ok(Report::line(format!("Created prepared query: {}", title(&query))))
     })
 }
 
@@ -278,10 +278,10 @@ fn update(parsed: &Parsed) -> Outcome {
         _ => return Err(usage_error("Name one query, and give flags or a file with the change.")),
     };
     with_advice(parsed, async |client| {
-        let (query, err) = defined(parsed, file, find(&client, parsed, text).await?)?;
+        let query = defined(parsed, file, find(&client, parsed, text).await?)?;
         let updated = write(&client, parsed, Method::Put, &query).await;
         updated.context("Error updating the prepared query")?;
-        Ok(Report { err, ..Report::line(format!("Updated prepared query: {}", title(&query))) })
+        Ok(Report::line(format!("Updated prepared query: {}", title(&query))))
     })
 }
 

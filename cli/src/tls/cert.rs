@@ -5,9 +5,9 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::os_error_text;
+use client::tls::{parse_certificates, parse_key, presenter};
 use rcgen::{DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use rustls_pki_types::PrivateKeyDer;
-use rustls_pki_types::pem::PemObject as _;
 
 use super::files::{certificate_params, key_pem, new_key, pem, save_certificate, save_key};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
@@ -203,17 +203,21 @@ fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanT
 /// Loads the signing CA. Its key can be in SEC 1 format, as Consul writes it, or in PKCS #8.
 fn issuer(ca_file: &str, key_file: &str) -> Result<Issuer<'static, KeyPair>> {
     let read = |what: &str, path: &str| {
-        let text = std::fs::read_to_string(path);
-        text.map_err(|error| {
+        let bytes = text_file::read_bytes(path);
+        bytes.map_err(|error| {
             anyhow!("Error reading {what}: open {path}: {}", os_error_text(&error))
         })
     };
     let certificate = read("CA", ca_file)?;
     let key = read("CA key", key_file)?;
     let unusable = |path: &str| format!("{path} cannot be used");
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).with_context(|| unusable(key_file))?;
+    let chain = parse_certificates(Path::new(ca_file), &certificate)?;
+    let key = parse_key(Path::new(key_file), &key)?;
+    // Nobody could verify a certificate that was signed with the key of another CA.
+    presenter(chain.clone(), key.clone_key())
+        .with_context(|| format!("{key_file} cannot be used as the key of {ca_file}"))?;
     let key = KeyPair::try_from(&in_pkcs8(key)).with_context(|| unusable(key_file))?;
-    Issuer::from_ca_cert_pem(&certificate, key).with_context(|| unusable(ca_file))
+    Issuer::from_ca_cert_der(&chain[0], key).with_context(|| unusable(ca_file))
 }
 
 /// Converts a P-256 key from SEC 1 to PKCS #8, the only format that the library reads. Other keys

@@ -49,9 +49,11 @@ fn with_lines(text: String, patterns: &[&str]) -> Result<String, String> {
 /// Repeats a command of two words until it has this exit code and these lines. An indented line
 /// continues the previous one.
 pub fn expect(agent: &Agent, token: &str, command: &str, code: i32, patterns: &[&str]) -> String {
-    let token = format!("-token={token}");
+    let flag = format!("-token={token}");
     let mut words = Vec::from_iter(command.split(' '));
-    words.insert(2, &token);
+    if !token.is_empty() {
+        words.insert(2, &flag);
+    }
     eventually(command, TIMEOUT, || {
         let output = agent.command(&words);
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

@@ -120,7 +120,7 @@ impl Role {
     /// Fails when a token cannot be read, or the role is refused.
     pub async fn credentials(&self) -> Result<Credentials, RoleError> {
         let read = |path: &str| {
-            std::fs::read_to_string(path)
+            text_file::read_token(path)
                 .map_err(|error| RoleError::TokenFile(path.to_owned(), error))
         };
         match self {
@@ -130,7 +130,7 @@ impl Role {
                     ("Version", "2011-06-15"),
                     ("RoleArn", role),
                     ("RoleSessionName", session),
-                    ("WebIdentityToken", read(token_file)?.trim()),
+                    ("WebIdentityToken", &read(token_file)?),
                 ]);
                 let url = format!("{}/", endpoint.trim_end_matches('/'));
                 let headers = [(ACCEPT, HeaderValue::from_static("text/xml"))];

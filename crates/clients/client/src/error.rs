@@ -16,7 +16,9 @@ pub enum AddressError {
     )]
     Malformed(String),
     /// The token is blank or contains characters that are not allowed in a header.
-    #[error("the token is blank or contains characters that are not allowed in a header")]
+    #[error(
+        "the token is blank or contains characters that are not allowed in a header, such as a byte order mark or a line end"
+    )]
     Token,
     /// A header's name or value contains invalid characters. The message does not contain the
     /// value.

@@ -263,7 +263,7 @@ impl Client {
         match token.secret() {
             "" => Ok(self),
             // The agent would use its default token.
-            blank if blank.trim().is_empty() => Err(AddressError::Token),
+            text if text.trim().is_empty() || !text.is_ascii() => Err(AddressError::Token),
             secret => self.with_header("x-consul-token", secret).map_err(|_| AddressError::Token),
         }
     }

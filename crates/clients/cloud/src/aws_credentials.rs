@@ -29,10 +29,14 @@ pub(super) async fn credentials(
         return Ok(Credentials { access_key, secret_key, session_token });
     }
     // As in Amazon's programs, the file comes after a web identity and before the container.
-    match (Role::of_environment(|name| cloud.variable(name), region), of_file(cloud)) {
-        (None | Some(Role::Container { .. }), Some(found)) => return Ok(found),
-        (Some(role), _) => return Ok(role.credentials().await?),
-        (None, None) => {}
+    let role = Role::of_environment(|name| cloud.variable(name), region);
+    if matches!(role, None | Some(Role::Container { .. }))
+        && let Some(found) = of_file(cloud)?
+    {
+        return Ok(found);
+    }
+    if let Some(role) = role {
+        return Ok(role.credentials().await?);
     }
     let hint = |cause| {
         ProviderError::NoCredentials(Box::new(cause))
@@ -62,11 +66,18 @@ pub(super) async fn instance_metadata(
 }
 
 /// Returns the credentials of the profile in the shared credentials file.
-fn of_file(cloud: &Cloud<'_>) -> Option<Credentials> {
+fn of_file(cloud: &Cloud<'_>) -> Result<Option<Credentials>, ProviderError> {
     let path = cloud.variable("AWS_SHARED_CREDENTIALS_FILE");
-    let path = path.or_else(|| Some(format!("{}/.aws/credentials", cloud.variable("HOME")?)))?;
+    let path = path.or_else(|| Some(format!("{}/.aws/credentials", cloud.variable("HOME")?)));
+    let Some(path) = path else { return Ok(None) };
     let profile = cloud.variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-    of_profile(&std::fs::read_to_string(path).ok()?, &profile)
+    match text_file::read(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+            Err(ProviderError::CredentialsFile(path, error.into()))
+        }
+        // The file is optional, and services often cannot access their home directory.
+        text => Ok(text.ok().and_then(|text| of_profile(&text, &profile))),
+    }
 }
 
 fn of_profile(text: &str, profile: &str) -> Option<Credentials> {

@@ -168,7 +168,7 @@ async fn token(cloud: &Cloud<'_>) -> Result<String, ProviderError> {
 /// Returns the URL and the form that yield a token for a credentials file.
 fn token_request(path: &str) -> Result<(String, String), CredentialsError> {
     let mut file: CredentialsFile =
-        decode(&std::fs::read(path)?).map_err(|_| CredentialsError::Format)?;
+        decode(text_file::read(path)?.as_bytes()).map_err(|_| CredentialsError::Format)?;
     let url = file.token_uri.take().unwrap_or_else(|| TOKEN_URL.to_owned());
     let fields = grant(file, &url)?;
     Ok((url, fields))

@@ -40,6 +40,11 @@ pub enum RulesError {
     /// A field has several values, of which only one could apply.
     #[error("Failed to parse ACL rules: {0:?} is set more than once; keep only one")]
     Repeated(String),
+    /// A name was decoded from bytes that are not UTF-8, so its rule would match nothing.
+    #[error(
+        "Failed to parse ACL rules: the name {0:?} has bytes that are not UTF-8; send the rules as UTF-8, not as Windows-1252 or another encoding"
+    )]
+    Encoding(String),
     /// Invalid access level.
     #[error("Invalid {kind} policy: {rendered}")]
     Access {
@@ -121,10 +126,17 @@ impl Rules {
     /// Returns an error if the text is too long, is neither HCL nor JSON, or contains an invalid or
     /// unknown rule.
     pub fn parse(text: &str, syntax: Syntax) -> Result<Self, RulesError> {
-        let document = read(text)?;
-        match document.replaced.as_ref().or_else(|| other_spelling(&document.root)) {
-            Some(key) => Err(RulesError::Repeated(key.clone())),
-            None => Self::of(&document, syntax, |_, _| false),
+        let document = read(text, hcl::Dialect::Hcl)?;
+        if let Some(key) = other_spelling(&document.root) {
+            return Err(RulesError::Repeated(key.clone()));
+        }
+        let rules = Self::of(&document, syntax, |_, _| false)?;
+        // Decoders of JSON, also those in clients, replace invalid bytes with this character. A
+        // name that really has it can use the escape `\ufffd`.
+        let is_damaged = |text: &str| text.contains(char::REPLACEMENT_CHARACTER);
+        match rules.named.iter().find(|rule| is_damaged(&rule.name)) {
+            Some(rule) if is_damaged(text) => Err(RulesError::Encoding(rule.name.clone())),
+            _ => Ok(rules),
         }
     }
 
@@ -134,7 +146,7 @@ impl Rules {
     /// # Errors
     /// As [`Rules::parse`].
     pub fn parse_stored(text: &str, syntax: Syntax) -> Result<Self, RulesError> {
-        Self::of(&read(text)?, syntax, |key, value| {
+        Self::of(&read(text, hcl::Dialect::Stored)?, syntax, |key, value| {
             !key.eq_ignore_ascii_case("sentinel") && !restricts(value)
         })
     }
@@ -240,11 +252,11 @@ impl std::fmt::Display for Rules {
     }
 }
 
-fn read(text: &str) -> Result<hcl::Document, RulesError> {
+fn read(text: &str, dialect: hcl::Dialect) -> Result<hcl::Document, RulesError> {
     if text.len() > RULES_BYTES_MAX {
         Err(RulesError::TooLong(text.len()))
     } else {
-        Ok(hcl::parse(text)?)
+        Ok(hcl::parse_as(text, dialect)?)
     }
 }
 
@@ -394,7 +406,8 @@ mod tests {
             r#"key "b" { policy = "read" } key "a" { policy = "write" Policy = "deny" }"#,
             r#"{"key": {"a": {"policy": "deny", "policy": "write"}}}"#,
         ] {
-            assert!(matches!(parse(text), Err(RulesError::Repeated(_))), "{text}");
+            assert!(parse(text).unwrap_err().to_string().contains("set more than once"), "{text}");
+            assert!(Rules::parse_stored(text, Syntax::Current).is_ok(), "{text}");
         }
         assert!(parse(r#"acl = "read" acl = "read" key "a" { policy = "deny" } key "A" { policy = "write" }"#).is_ok());
     }

@@ -147,10 +147,14 @@ fn field_value(
         }
         FieldKind::One(fields) => definition(fields, given, notes)?,
         FieldKind::Many(fields) => definitions(fields, given, notes)?,
-        FieldKind::ByName(fields) => given
-            .entries()?
-            .map(|entry| Ok((entry.name().to_owned(), definition(fields, entry, notes)?)))
-            .collect::<Result<_, Error>>()?,
+        FieldKind::ByName(fields) => {
+            // This refuses a name that several blocks have.
+            given.decode::<BTreeMap<String, Value>>()?;
+            given
+                .entries()?
+                .map(|entry| Ok((entry.name().to_owned(), definition(fields, entry, notes)?)))
+                .collect::<Result<_, Error>>()?
+        }
         FieldKind::Shell => {
             let shell = parent.entries()?.find(|entry| same_name(entry.name(), "shell"));
             let shell = shell.and_then(|shell| shell.decode::<Option<String>>().ok()?);

@@ -42,6 +42,16 @@ pub struct Source {
     pub text: String,
 }
 
+impl Source {
+    /// Returns the `data_dir` that the file sets. It ignores all errors of the file.
+    #[must_use]
+    pub fn data_dir(&self) -> Option<String> {
+        let entry =
+            Layer::of_source(self).entries.into_iter().rfind(|it| it.setting.key == "data_dir");
+        entry?.value.as_str().map(str::to_owned)
+    }
+}
+
 /// A setting's value and where it was written.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
@@ -60,8 +70,29 @@ impl Entry {
 
     /// Returns whether it would replace the value of an earlier entry with another one.
     pub(crate) fn contradicts(&self, earlier: &Self) -> bool {
-        let is_joined = self.value.is_array() || self.value.is_object();
-        !is_joined && self.setting.key == earlier.setting.key && self.value != earlier.value
+        self.setting.key == earlier.setting.key
+            && match (&self.value, &earlier.value) {
+                _ if is_list(self.setting) => false,
+                (Value::Object(new), Value::Object(old)) => {
+                    new.iter().any(|(key, value)| old.get(key).is_some_and(|old| old != value))
+                }
+                (new, old) => new != old,
+            }
+    }
+}
+
+/// Returns whether the values of a setting are appended to each other.
+pub(crate) fn is_list(setting: &Setting) -> bool {
+    match setting.kind {
+        Kind::TextList | Kind::Definitions(_) => true,
+        Kind::Any => setting.default == "[]",
+        Kind::Bool
+        | Kind::Int
+        | Kind::Float
+        | Kind::Text
+        | Kind::Duration
+        | Kind::TextMap
+        | Kind::DurationMap => false,
     }
 }
 
@@ -79,8 +110,8 @@ impl Layer {
     pub(crate) fn of_source(source: &Source) -> Self {
         let mut layer = Self::default();
         let name: Arc<str> = Arc::from(source.name.as_str());
-        match parse(source, &mut layer.warnings) {
-            Ok(hcl::Document { root, lines, .. }) => {
+        match parse(source) {
+            Ok(hcl::Document { root, lines }) => {
                 let mut walk = Walk { layer: &mut layer, lines: &lines, source: name };
                 let root = Value::Object(root);
                 walk.section(&Decoder::new(&Node::from(&root), &lenient::refuse).with_blocks());
@@ -150,9 +181,8 @@ impl Layer {
     }
 }
 
-/// Parses a file. As in Consul, HCL joins the lists and blocks of a repeated key, and JSON keeps
-/// the last one.
-fn parse(source: &Source, warnings: &mut Vec<String>) -> Result<hcl::Document, String> {
+/// Parses a file.
+fn parse(source: &Source) -> Result<hcl::Document, String> {
     // An error about the type would quote a file that is one string, with its secrets.
     let describe = |error: serde_json::Error| {
         if error.is_data() {
@@ -166,22 +196,15 @@ fn parse(source: &Source, warnings: &mut Vec<String>) -> Result<hcl::Document, S
         && !source.text.trim().is_empty())
     .then(|| serde_json::from_str(&source.text).map_err(describe))
     .transpose()?;
-    let mut document = hcl::parse_with_lines(&source.text).map_err(|error| error.to_string())?;
-    if let Some(root) = json {
-        let repeated = root.iter().find(|(key, value)| document.root.get(*key) != Some(value));
-        if let Some(key) = repeated.map(|(key, _)| key).or(document.replaced.as_ref()) {
-            let name = &source.name;
-            warnings
-                .push(format!("{name} repeats {key:?} or a key in it; only the last one counts"));
-        }
-        document.root = root;
-    }
-    Ok(document)
+    let dialect = if json.is_some() { hcl::Dialect::Json } else { hcl::Dialect::Hcl };
+    let document =
+        hcl::parse_with_lines(&source.text, dialect).map_err(|error| error.to_string())?;
+    Ok(hcl::Document { root: json.unwrap_or(document.root), lines: document.lines })
 }
 
 struct Walk<'a> {
     layer: &'a mut Layer,
-    lines: &'a std::collections::BTreeMap<String, usize>,
+    lines: &'a std::collections::BTreeMap<String, Vec<usize>>,
     source: Arc<str>,
 }
 
@@ -216,11 +239,26 @@ impl Walk<'_> {
         self.layer.warnings.extend(notes.warnings);
         if notes.wrong.is_empty() {
             let key = given.path();
-            self.layer.accept(Entry { setting, value, origin: self.origin(&key), key });
+            self.accept(Entry { setting, value, origin: self.origin(&key), key });
         }
         for (key_path, text) in notes.wrong {
             self.refuse(&key_path, text);
         }
+    }
+
+    /// Adds an entry, unless an earlier block of the file has given its key another value.
+    fn accept(&mut self, entry: Entry) {
+        let key = &entry.key;
+        if !self.layer.entries.iter().any(|it| it.key == *key && entry.contradicts(it)) {
+            return self.layer.accept(entry);
+        }
+        let lines = Vec::from_iter(self.lines.get(key).into_iter().flatten().map(usize::to_string));
+        let lines = if lines.len() > 1 {
+            format!(", in lines {}", lines.join(" and "))
+        } else {
+            String::new()
+        };
+        self.refuse(key, format!("{key} is set more than once{lines}; keep only one"));
     }
 
     fn refuse(&mut self, key_path: &str, text: String) {
@@ -229,7 +267,10 @@ impl Walk<'_> {
     }
 
     fn origin(&self, key_path: &str) -> Origin {
-        Origin { source: self.source.clone(), line: self.lines.get(key_path).copied() }
+        Origin {
+            source: self.source.clone(),
+            line: self.lines.get(key_path).and_then(|lines| lines.first().copied()),
+        }
     }
 }
 

@@ -3,8 +3,8 @@
 //!
 //! This crate exists because HCL 2 parsers reject common files (several settings in one line,
 //! quoted keys, `"{{ GetPrivateIP }}"` and `${...}` as plain text) and do not report line numbers
-//! of keys. Templates are not evaluated. Repeated blocks and lists are merged; for other repeated
-//! keys the last value wins.
+//! of keys. Templates are not evaluated. Repeated blocks and lists are joined. Any other key that
+//! is repeated with a different value is an error, because one of the values would be lost.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -20,11 +20,21 @@ const DEPTH_MAX: usize = 64;
 pub struct Document {
     /// Values in the order of the file.
     pub root: Map<String, Value>,
-    /// Line number of the first occurrence of each key, starting at 1. Only
-    /// [`parse_with_lines`] records them.
-    pub lines: BTreeMap<String, usize>,
-    /// First key that was set again to another value, which replaced the earlier one.
-    pub replaced: Option<String>,
+    /// Line numbers of each key, starting at 1. Only [`parse_with_lines`] records them.
+    pub lines: BTreeMap<String, Vec<usize>>,
+}
+
+/// Rules by which a text is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    /// HCL, in which JSON is also valid.
+    Hcl,
+    /// JSON, which has no way to join the values of a repeated key. Callers check the rest of its
+    /// syntax with a strict parser.
+    Json,
+    /// HCL that was accepted earlier and must keep its meaning. As in Consul, the last value of a
+    /// repeated key applies, and only LF ends a comment.
+    Stored,
 }
 
 /// Position and reason of a syntax error.
@@ -36,37 +46,48 @@ pub struct SyntaxError {
     what: String,
 }
 
-/// Parses HCL or JSON. JSON is also checked by a strict JSON parser.
+/// Parses HCL or JSON.
 ///
 /// # Errors
 /// The position of the first unexpected character and the expected syntax.
 pub fn parse(text: &str) -> Result<Document, SyntaxError> {
-    parse_document(text, None)
+    parse_as(text, Dialect::Hcl)
 }
 
-/// Like [`parse`], and records the lines of keys. The text must be trusted, because their paths can
-/// need the square of its size.
+/// Like [`parse`], for any dialect.
 ///
 /// # Errors
 /// See [`parse`].
-pub fn parse_with_lines(text: &str) -> Result<Document, SyntaxError> {
-    parse_document(text, Some(BTreeMap::new()))
+pub fn parse_as(text: &str, dialect: Dialect) -> Result<Document, SyntaxError> {
+    parse_document(text, dialect, None)
+}
+
+/// Like [`parse_as`], and records the lines of keys. The text must be trusted, because their paths
+/// can need the square of its size.
+///
+/// # Errors
+/// See [`parse`].
+pub fn parse_with_lines(text: &str, dialect: Dialect) -> Result<Document, SyntaxError> {
+    parse_document(text, dialect, Some(BTreeMap::new()))
 }
 
 fn parse_document(
     text: &str,
-    lines: Option<BTreeMap<String, usize>>,
+    dialect: Dialect,
+    lines: Option<BTreeMap<String, Vec<usize>>>,
 ) -> Result<Document, SyntaxError> {
-    let mut parser = Parser { lines, ..Parser::new(text.strip_prefix('\u{feff}').unwrap_or(text)) };
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let mut parser = Parser { dialect, lines, ..Parser::new(text) };
     parser.skip_space()?;
     let braced = parser.eat('{');
     parser.is_json = braced;
     let root = parser.items("", braced, 0)?;
+    let end = parser.line();
     parser.skip_space()?;
     if parser.peek().is_some() {
-        return Err(parser.error("something follows the end of the object"));
+        return Err(parser.error(format!("something follows the end of the object in line {end}")));
     }
-    Ok(Document { root, lines: parser.lines.unwrap_or_default(), replaced: parser.replaced })
+    Ok(Document { root, lines: parser.lines.unwrap_or_default() })
 }
 
 /// Returns the length in bytes of the quoted text or heredoc at the start of the text.
@@ -88,8 +109,8 @@ struct Parser<'a> {
     /// True if `${` has no special meaning.
     is_json: bool,
     /// `None` if neither lines nor paths are needed.
-    lines: Option<BTreeMap<String, usize>>,
-    replaced: Option<String>,
+    lines: Option<BTreeMap<String, Vec<usize>>>,
+    dialect: Dialect,
     /// Last position whose line number was computed, so that no line is counted twice.
     counted: Cell<(usize, usize)>,
 }
@@ -101,7 +122,7 @@ impl<'a> Parser<'a> {
             at: 0,
             is_json: false,
             lines: None,
-            replaced: None,
+            dialect: Dialect::Hcl,
             counted: Cell::new((0, 1)),
         }
     }
@@ -154,7 +175,15 @@ impl<'a> Parser<'a> {
         loop {
             let rest = &self.text[self.at..];
             if rest.starts_with('#') || rest.starts_with("//") {
-                self.at += rest.find('\n').unwrap_or(rest.len());
+                let comment = &rest[..rest.find('\n').unwrap_or(rest.len())];
+                // An editor shows the text after a CR as the next line, not as part of the comment.
+                if self.dialect != Dialect::Stored && comment.trim_end().contains('\r') {
+                    return Err(self.error(
+                        "the text has CR line ends, so this comment hides the lines after it; \
+                         save it with LF or CRLF",
+                    ));
+                }
+                self.at += comment.len();
             } else if rest.starts_with("/*") {
                 match rest.find("*/") {
                     Some(end) => self.at += end + 2,
@@ -177,6 +206,8 @@ impl<'a> Parser<'a> {
         depth: usize,
     ) -> Result<Map<String, Value>, SyntaxError> {
         let mut object = Map::new();
+        // Line of each key of the object, in the same order.
+        let mut first_lines = Vec::new();
         loop {
             self.skip_space()?;
             match self.peek() {
@@ -188,12 +219,12 @@ impl<'a> Parser<'a> {
                 None => return Err(self.unexpected("\"}\"")),
                 Some(_) => {}
             }
-            let line = self.line();
+            let (start, line) = (self.at, self.line());
             let key = self.key()?;
             let dot = if path.is_empty() { "" } else { "." };
             let key_path = self.path(format_args!("{path}{dot}{key}"));
             if let Some(lines) = &mut self.lines {
-                lines.entry(key_path.clone()).or_insert(line);
+                lines.entry(key_path.clone()).or_default().push(line);
             }
             self.skip_space()?;
             let value = if self.eat('=') || self.eat(':') {
@@ -202,8 +233,24 @@ impl<'a> Parser<'a> {
             } else {
                 self.block(&key_path, depth + 1)?
             };
-            if insert(&mut object, &key, value) {
-                self.replaced.get_or_insert(key);
+            let is_ambiguous = match self.dialect {
+                Dialect::Hcl => insert(&mut object, &key, value),
+                Dialect::Json => {
+                    object.insert(key.clone(), value).is_some_and(|old| old != object[&key])
+                }
+                Dialect::Stored => {
+                    insert(&mut object, &key, value);
+                    false
+                }
+            };
+            first_lines.resize(object.len(), line);
+            if is_ambiguous {
+                let first = object.keys().zip(first_lines).find(|(other, _)| **other == key);
+                let first = first.map_or(line, |(_, first)| first);
+                self.at = start;
+                return Err(self.error(format!(
+                    "{key:?} is set more than once, in lines {first} and {line}; keep only one"
+                )));
             }
             self.skip_space()?;
             self.eat(',');
@@ -465,7 +512,7 @@ fn number(word: &str) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
-    use super::parse;
+    use super::{Dialect, parse, parse_as};
     use serde_json::{Value, json};
 
     fn root(text: &str) -> Value {
@@ -511,18 +558,45 @@ mod tests {
     #[test]
     fn collects_repeated_blocks() {
         assert_eq!(
-            root("s { a = 1 } s { a = 2 } x = 1 x = 2"),
+            root("s { a = 1 } s { a = 2 } x = 2 x = 2"),
             json!({"s": [{"a": 1}, {"a": 2}], "x": 2})
         );
+    }
+
+    #[test]
+    fn only_stored_text_may_lose_a_value() {
+        for (text, message, stored) in [
+            (
+                "a = 0\nx = 1\na = 0\nx = 2",
+                "At 4:1: \"x\" is set more than once, in lines 2 and 4",
+                json!({"a": 0, "x": 2}),
+            ),
+            ("x {}\n x = []", "At 2:2: \"x\" is set more than once", json!({"x": []})),
+            ("a = 1 # note\rx = 2\r", "At 1:7: the text has CR line ends", json!({"a": 1})),
+            ("// note\rx = 2\r\n", "At 1:1: the text has CR line ends", json!({})),
+        ] {
+            let error = parse(text).unwrap_err().to_string();
+            assert!(error.starts_with(message), "{error}");
+            assert_eq!(Value::Object(parse_as(text, Dialect::Stored).unwrap().root), stored);
+        }
+        assert_eq!(root("# note\r\r\na = 1\rb = 2 # last\r"), json!({"a": 1, "b": 2}));
+    }
+
+    #[test]
+    fn json_joins_nothing() {
+        assert!(parse_as(r#"{"a": [1], "a": [1]}"#, Dialect::Json).is_ok());
+        for text in [r#"{"a": [1], "a": [2]}"#, r#"{"b": [{"a": {"x": 1}, "a": {"y": 1}}]}"#] {
+            assert!(parse(text).is_ok() && parse_as(text, Dialect::Json).is_err(), "{text}");
+        }
     }
 
     #[test]
     fn tells_the_lines_of_keys() {
         let text = "a = 1\nb {\n c = 2\n}\nd = [\n {\n e = 1 }]";
         assert!(parse(text).unwrap().lines.is_empty());
-        let document = super::parse_with_lines(text).unwrap();
-        assert_eq!(document.lines["b.c"], 3);
-        assert_eq!(document.lines["d[0].e"], 7);
+        let document = super::parse_with_lines(text, Dialect::Hcl).unwrap();
+        assert_eq!(document.lines["b.c"], [3]);
+        assert_eq!(document.lines["d[0].e"], [7]);
     }
 
     #[test]

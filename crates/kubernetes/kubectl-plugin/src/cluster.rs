@@ -241,5 +241,5 @@ async fn management_token(kube: &Client, namespace: &str, name: &str) -> Option<
     let (source, _) = cluster.token_source()?;
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), namespace);
     let bytes = secrets.get_opt(&source.name).await.ok()??.data?.remove(&source.key)?;
-    String::from_utf8(bytes.0).ok()
+    Some(text_file::decode(&bytes.0).ok()?.trim().to_owned())
 }

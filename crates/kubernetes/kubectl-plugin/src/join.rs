@@ -234,7 +234,8 @@ async fn secret(cluster: &Cluster, name: &str, key: &str) -> Result<String> {
     let api: Api<Secret> = Api::namespaced(cluster.kube.clone(), &cluster.namespace);
     let secret = api.get(name).await.with_context(|| format!("cannot read the Secret {name}"))?;
     let bytes = secret.data.and_then(|mut data| data.remove(key));
-    Ok(String::from_utf8(bytes.with_context(|| format!("the Secret {name} has no {key}"))?.0)?)
+    let bytes = bytes.with_context(|| format!("the Secret {name} has no {key}"))?;
+    text_file::decode(&bytes.0).with_context(|| format!("{key} of the Secret {name}"))
 }
 
 fn settings(

@@ -89,10 +89,12 @@ pub async fn run(arguments: &Arguments) -> Result<Output> {
 
 /// Returns the name and the text of a file, or of stdin for `-`.
 fn read(name: &str) -> Result<(String, String)> {
-    let text = if name == "-" {
-        std::io::read_to_string(std::io::stdin())
+    let bytes = if name == "-" {
+        let mut bytes = Vec::new();
+        std::io::Read::read_to_end(&mut std::io::stdin(), &mut bytes).map(|_| bytes)
     } else {
-        std::fs::read_to_string(name)
+        std::fs::read(name)
     };
+    let text = bytes.and_then(|bytes| text_file::decode(&bytes));
     Ok((name.to_owned(), text.with_context(|| format!("cannot read {name}"))?))
 }

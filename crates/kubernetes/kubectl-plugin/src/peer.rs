@@ -302,7 +302,7 @@ fn current_status(resource: &ConsulPeering) -> Option<&PeeringStatus> {
 }
 
 fn is_peering_token(bytes: &[u8]) -> bool {
-    model::decode_base64(String::from_utf8_lossy(bytes).trim()).is_ok_and(|json| {
+    model::decode_base64(text_file::decode_lossy(bytes).trim()).is_ok_and(|json| {
         serde_json::from_slice::<Value>(&json).is_ok_and(|token| token["PeerID"].is_string())
     })
 }

@@ -50,13 +50,18 @@ impl Certificate {
     pub fn parse(secret: Option<&Secret>) -> Result<Self, InvalidCertificate> {
         use InvalidCertificate::{Malformed, Missing, UnsupportedKey, WrongKey};
         let data = secret.ok_or(Missing)?.data.as_ref();
-        let file = |name: &'static str| data.and_then(|it| it.get(name)).ok_or(Malformed(name));
-        let encoded: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&file(CHAIN)?.0).collect();
+        let file = |name: &'static str| {
+            let bytes = data.and_then(|it| it.get(name)).ok_or(Malformed(name))?;
+            Ok(text_file::decode_lossy(&bytes.0))
+        };
+        let encoded: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(file(CHAIN)?.as_bytes()).collect();
         let encoded = encoded.map_err(|_| Malformed(CHAIN))?;
         let parsed: Option<Vec<_>> =
             encoded.iter().map(|it| parse_x509_certificate(it).ok()).collect();
         let (_, leaf) = parsed.iter().flatten().next().ok_or(Malformed(CHAIN))?;
-        let key = PrivateKeyDer::from_pem_slice(&file(KEY)?.0).map_err(|_| Malformed(KEY))?;
+        let key =
+            PrivateKeyDer::from_pem_slice(file(KEY)?.as_bytes()).map_err(|_| Malformed(KEY))?;
         let private = any_supported_type(&key).map_err(|_| UnsupportedKey)?;
         if !matches!(private.algorithm(), SignatureAlgorithm::RSA | SignatureAlgorithm::ECDSA) {
             return Err(UnsupportedKey);

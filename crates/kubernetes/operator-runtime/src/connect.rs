@@ -298,7 +298,7 @@ pub async fn secret_text(
 ) -> kube::Result<String> {
     let secret = Api::<Secret>::namespaced(kube.clone(), namespace).find(name).await?;
     let bytes = secret.and_then(|secret| secret.data?.remove(key)).unwrap_or_default();
-    Ok(String::from_utf8_lossy(&bytes.0).trim().to_owned())
+    Ok(text_file::decode_lossy(&bytes.0).trim().to_owned())
 }
 
 #[cfg(test)]

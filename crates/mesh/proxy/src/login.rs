@@ -29,8 +29,7 @@ pub struct Login {
 /// # Errors
 /// Fails when the file cannot be read or is empty.
 pub fn bearer(path: &Path) -> Result<String, LoginError> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| LoginError::Unreadable(path.into(), error))?;
+    let text = text_file::read(path).map_err(|error| LoginError::Unreadable(path.into(), error))?;
     match text.trim() {
         "" => Err(LoginError::Empty(path.into())),
         token => Ok(token.to_owned()),

@@ -49,7 +49,7 @@ pub enum IdentityError {
 /// If the file is damaged and cannot be written.
 pub fn verify_node_id(data_dir: &Path, is_bound: bool) -> Result<Option<Finding>, StoreError> {
     let policy = if is_bound { Policy::Protected } else { Policy::Removable };
-    let is_valid = |content: &[u8]| Uuid::try_parse_ascii(content.trim_ascii()).is_ok();
+    let is_valid = |content: &[u8]| parse(content).is_some();
     stored_file::verify(&data_dir.join("node-id"), policy, is_valid)
 }
 
@@ -117,18 +117,21 @@ fn node_id(uuid: Uuid) -> NodeId {
     NodeId::from(uuid.hyphenated().to_string())
 }
 
+fn parse(content: &[u8]) -> Option<Uuid> {
+    Uuid::try_parse(text_file::decode(content).ok()?.trim()).ok()
+}
+
 fn read_stored(path: &Path) -> Result<Option<Uuid>, IdentityError> {
     let content = match std::fs::read(path) {
         Ok(content) => content,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(cause) => return Err(IdentityError::Unreadable { path: path.to_owned(), cause }),
     };
-    let text = String::from_utf8_lossy(&content);
-    match Uuid::try_parse(text.trim()) {
-        Ok(uuid) => Ok(Some(uuid)),
-        Err(_) => Err(IdentityError::NotUuid {
+    match parse(&content) {
+        Some(uuid) => Ok(Some(uuid)),
+        None => Err(IdentityError::NotUuid {
             path: path.to_owned(),
-            content: text.chars().take(64).collect(),
+            content: String::from_utf8_lossy(&content).chars().take(64).collect(),
         }),
     }
 }

@@ -62,7 +62,8 @@ pub fn read(path: &Path) -> Result<Option<Vec<Vec<u8>>>, KeyringFileError> {
 }
 
 fn parse(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
-    let texts: Vec<String> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    let text = text_file::decode(bytes).map_err(|error| error.to_string())?;
+    let texts: Vec<String> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
     let keys: Vec<_> = texts
         .iter()
         .map(|text| model::decode_base64(text).map_err(|error| error.to_string()))

@@ -198,7 +198,14 @@ impl Server {
         let (AclWrite::Bootstrap { .. }, Some(path)) = (write, &self.bootstrap_reset) else {
             return 0;
         };
-        let Ok(text) = std::fs::read_to_string(path) else { return 0 };
+        let text = match text_file::read(path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return 0,
+            Err(error) => {
+                tracing::warn!(target: "agent::acl", path = %path.display(), %error, "cannot read the reset index");
+                return 0;
+            }
+        };
         text.split_whitespace().next().unwrap_or_default().parse().unwrap_or_else(|_| {
             tracing::warn!(target: "agent::acl", path = %path.display(), "the file must start with the reset index");
             0

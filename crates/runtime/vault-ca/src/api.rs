@@ -164,7 +164,8 @@ impl Vault {
         for (name, file) in &login.files {
             let unreadable =
                 |error| VaultError::Settings(format!("cannot read {}: {error}", file.display()));
-            let value = tokio::fs::read_to_string(file).await.map_err(unreadable)?;
+            let value = tokio::fs::read(file).await.and_then(|bytes| text_file::decode(&bytes));
+            let value = value.map_err(unreadable)?;
             parameters.insert((*name).to_owned(), value.trim().to_owned());
         }
         let body = encode(&login.path, &parameters)?;

@@ -19,7 +19,7 @@ pub const FILE_BYTES_MAX: u64 = 16 << 20;
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] unless the bytes are text in UTF-8, or in UTF-16 with its mark.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let (text, encoding, is_malformed) = decode_lossy(bytes);
+    let (text, encoding, is_malformed) = decode_parts(bytes);
     // No text format allows NUL, but it is valid UTF-8: `a` in UTF-16 without a mark is `a\0`.
     let defect = if is_malformed { char::REPLACEMENT_CHARACTER } else { '\0' };
     let Some((before, _)) = text.split_once(defect) else { return Ok(text) };
@@ -30,15 +30,16 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     )))
 }
 
-/// Like [`decode`], for PEM. That format ignores all bytes outside of its sections, such as the
-/// name of a certificate in Latin-1, and its parser refuses invalid bytes inside of them.
+/// Like [`decode`], but replaces invalid bytes with U+FFFD. It is for formats whose own parser
+/// refuses that character where it matters, such as base64, UUIDs and PEM. For example, PEM ignores
+/// the name of a certificate in Latin-1 before its section.
 #[must_use]
-pub fn decode_pem(bytes: &[u8]) -> String {
-    decode_lossy(bytes).0
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    decode_parts(bytes).0
 }
 
 /// Returns the text, the name of its encoding, and whether invalid bytes were replaced.
-fn decode_lossy(bytes: &[u8]) -> (String, &'static str, bool) {
+fn decode_parts(bytes: &[u8]) -> (String, &'static str, bool) {
     let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
     (text.replace("\r\n", "\n").replace('\r', "\n"), encoding.name(), is_malformed)
 }

@@ -7,7 +7,6 @@ mod trust;
 mod validity;
 mod version;
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,8 +21,6 @@ pub use version::{OldVersion, check_version, presenter};
 
 /// Maximum number of files in a directory of CA certificates; more are an error.
 const CA_FILES_MAX: usize = 1024;
-/// Maximum size of a PEM file, in bytes. The public CA certificates need about 250 KiB.
-const FILE_BYTES_MAX: usize = 8 << 20;
 
 /// CA certificates and the client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,6 +62,21 @@ pub enum TlsError {
         /// Description of the expected data.
         what: &'static str,
     },
+    /// A file has a key or certificate in binary form.
+    #[error(
+        "{path} is in DER or PKCS #12 form, but must be PEM; convert it with `openssl x509 -inform DER`, \
+         `openssl pkey -inform DER` or `openssl pkcs12 -nodes`"
+    )]
+    Binary {
+        /// Path of the file.
+        path: String,
+    },
+    /// A private key needs a passphrase.
+    #[error("the private key in {path} is encrypted; remove its passphrase with `openssl pkey`")]
+    Encrypted {
+        /// Path of the file.
+        path: String,
+    },
     /// A certificate is configured without a key, or a key without a certificate.
     #[error("a certificate and its key are needed together: give both, or none")]
     HalfAnIdentity,
@@ -88,7 +100,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 /// # Errors
 /// If the file cannot be read or contains no certificate.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    read_pem(path, "certificate")
+    parse_certificates(path, &read_file(path)?)
 }
 
 /// Returns the private key of a PEM file.
@@ -96,23 +108,63 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Tl
 /// # Errors
 /// If the file cannot be read or contains no key.
 pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    Ok(read_pem(path, "private key")?.swap_remove(0))
+    parse_key(path, &read_file(path)?)
+}
+
+/// Like [`read_certificates`], for the contents of the file.
+///
+/// # Errors
+/// If there is no certificate.
+pub fn parse_certificates(
+    path: &Path,
+    bytes: &[u8],
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    parse_pem(path, bytes, "certificate")
+}
+
+/// Like [`read_key`], for the contents of the file.
+///
+/// # Errors
+/// If there is no key, or it is encrypted.
+pub fn parse_key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
+    /// Label of PKCS #8, and header of the older formats.
+    const ENCRYPTED: [&str; 2] =
+        ["-----BEGIN ENCRYPTED PRIVATE KEY-----", "Proc-Type: 4,ENCRYPTED"];
+    match parse_pem(path, bytes, "private key") {
+        Ok(mut keys) => Ok(keys.swap_remove(0)),
+        Err(_)
+            if text_file::decode_lossy(bytes).lines().any(|it| ENCRYPTED.contains(&it.trim())) =>
+        {
+            Err(TlsError::Encrypted { path: path.display().to_string() })
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
+    text_file::read_bytes(path).map_err(|error| unreadable(path, &error))
 }
 
 /// Returns the objects of one type in a PEM file, at least one. Errors never quote the file,
 /// because a client of the API can choose the path.
-fn read_pem<T: PemObject>(path: &Path, what: &'static str) -> Result<Vec<T>, TlsError> {
-    let mut bytes = Vec::new();
-    let limited = std::fs::File::open(path).map(|file| file.take(FILE_BYTES_MAX as u64 + 1));
-    limited.and_then(|mut it| it.read_to_end(&mut bytes)).map_err(|it| unreadable(path, &it))?;
-    if bytes.len() > FILE_BYTES_MAX {
-        return Err(unreadable(path, &format!("it has more than {FILE_BYTES_MAX} bytes")));
-    }
-    match T::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>() {
+fn parse_pem<T: PemObject>(
+    path: &Path,
+    bytes: &[u8],
+    what: &'static str,
+) -> Result<Vec<T>, TlsError> {
+    let text = text_file::decode_lossy(bytes);
+    match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(found) if !found.is_empty() => Ok(found),
+        Ok(_) if is_der(bytes) => Err(TlsError::Binary { path: path.display().to_string() }),
         Ok(_) => Err(TlsError::Empty { path: path.display().to_string(), what }),
         Err(_) => Err(unreadable(path, &"it has an incomplete or invalid PEM section")),
     }
+}
+
+/// Returns whether the bytes are one ASN.1 sequence, like every key and certificate in DER.
+fn is_der(bytes: &[u8]) -> bool {
+    use x509_parser::asn1_rs::{FromDer as _, Sequence};
+    Sequence::from_der(bytes).is_ok_and(|(rest, _)| rest.is_empty())
 }
 
 /// Returns the sorted files of a `ca_path`: the path itself if it is not a directory, and otherwise
@@ -172,7 +224,9 @@ pub fn read_authorities(file: Option<&Path>, dir: Option<&Path>) -> Result<Autho
 /// If one is invalid, or there is none.
 pub fn parse_authorities(pem: &str) -> Result<Authorities, TlsError> {
     let mut found = Authorities::default();
-    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+    for certificate in
+        CertificateDer::pem_slice_iter(text_file::decode_lossy(pem.as_bytes()).as_bytes())
+    {
         let certificate = certificate.map_err(|error| TlsError::Refused(error.to_string()))?;
         found.add(certificate).map_err(|error| TlsError::Refused(error.to_string()))?;
     }

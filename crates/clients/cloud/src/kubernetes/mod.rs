@@ -298,8 +298,9 @@ fn named_port(pod: &Pod, wanted: &str, host_network: bool) -> Option<u16> {
     if host_network { port.host_port } else { port.container_port }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, KubernetesError> {
-    std::fs::read(path).map_err(|error| KubernetesError::Read(path.to_owned(), error))
+/// Reads a file with a function of [`text_file`].
+fn read<T>(path: PathBuf, reader: fn(PathBuf) -> std::io::Result<T>) -> Result<T, KubernetesError> {
+    reader(path.clone()).map_err(|error| KubernetesError::Read(path, error))
 }
 
 /// Returns the API access of the service account of this agent's pod.
@@ -309,9 +310,14 @@ fn in_cluster() -> Result<Api, KubernetesError> {
     let port = setting("KUBERNETES_SERVICE_PORT")?;
     let host = if host.contains(':') { format!("[{host}]") } else { host };
     let account = PathBuf::from(ACCOUNT);
-    let token = String::from_utf8_lossy(&read(&account.join("token"))?).trim().to_owned();
+    let token = read(account.join("token"), text_file::read_token)?;
     let server = format!("https://{host}:{port}");
-    Ok(Api { server, authorities: read(&account.join("ca.crt"))?, token, identity: None })
+    Ok(Api {
+        server,
+        authorities: read(account.join("ca.crt"), text_file::read_bytes)?,
+        token,
+        identity: None,
+    })
 }
 
 /// Returns the entry of a kubeconfig with this name.
@@ -324,8 +330,8 @@ fn entry<T>(list: Vec<Entry<T>>, kind: &'static str, name: String) -> Result<T, 
 fn of_file(path: &Path) -> Result<Api, KubernetesError> {
     let wrong = |cause| KubernetesError::Kubeconfig(path.to_owned(), cause);
     // YAML includes JSON. The errors of the parsers can quote credentials.
-    let document: model::Json =
-        serde_yaml::from_slice(&read(path)?).map_err(|_| wrong(KubeconfigError::Format))?;
+    let document: model::Json = serde_yaml::from_str(&read(path.to_owned(), text_file::read)?)
+        .map_err(|_| wrong(KubeconfigError::Format))?;
     let file: Kubeconfig =
         decode(document.to_string().as_bytes()).map_err(|_| wrong(KubeconfigError::Format))?;
     let context = entry(file.contexts, "context", file.current_context).map_err(wrong)?;
@@ -339,11 +345,11 @@ fn of_file(path: &Path) -> Result<Api, KubernetesError> {
                 .map(Some)
                 .map_err(|_| wrong(KubeconfigError::Base64(name)));
         }
-        file.map(|file| read(&dir.join(file))).transpose()
+        file.map(|file| read(dir.join(file), text_file::read_bytes)).transpose()
     };
     let token = match (user.token, user.token_file) {
         (Some(token), _) => token,
-        (None, Some(file)) => String::from_utf8_lossy(&read(&dir.join(file))?).trim().to_owned(),
+        (None, Some(file)) => read(dir.join(file), text_file::read_token)?,
         _ => String::new(),
     };
     let certificate =
@@ -367,15 +373,21 @@ fn of_file(path: &Path) -> Result<Api, KubernetesError> {
 
 fn tls(api: &Api) -> Result<ClientConfig, ApiError> {
     let mut authorities = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(&api.authorities) {
+    for certificate in
+        CertificateDer::pem_slice_iter(text_file::decode_lossy(&api.authorities).as_bytes())
+    {
         authorities.add(certificate?)?;
     }
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(authorities);
     let Some((certificate, key)) = &api.identity else { return Ok(builder.with_no_client_auth()) };
-    let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>()?;
-    Ok(builder.with_client_cert_resolver(presenter(chain, PrivateKeyDer::from_pem_slice(key)?)?))
+    let (certificate, key) = (text_file::decode_lossy(certificate), text_file::decode_lossy(key));
+    let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<_, _>>()?;
+    Ok(builder.with_client_cert_resolver(presenter(
+        chain,
+        PrivateKeyDer::from_pem_slice(key.as_bytes())?,
+    )?))
 }
 
 async fn send_query(api: &Api, path: &str) -> Result<PodList, ApiError> {

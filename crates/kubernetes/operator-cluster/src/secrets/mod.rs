@@ -742,9 +742,8 @@ fn refused(name: &str, source: kube::Error) -> SecretError {
 
 /// Returns the data of a Secret as text.
 pub fn texts(secret: &Secret) -> Data {
-    let text = |(key, value): (&String, &ByteString)| {
-        (key.clone(), String::from_utf8_lossy(&value.0).into_owned())
-    };
+    let text =
+        |(key, value): (&String, &ByteString)| (key.clone(), text_file::decode_lossy(&value.0));
     secret.data.iter().flatten().map(text).collect()
 }
 

@@ -173,7 +173,7 @@ impl DesiredObject for ConsulACLAuthMethod {
         let mut config = spec.config.0.clone();
         if let Input::Value(bytes) = input {
             let field = spec.kind.credential().ok_or(SpecError::UnexpectedCredential)?;
-            let text = str::from_utf8(bytes).map_err(|_| SpecError::BinaryCredential)?;
+            let text = text_file::decode(bytes).map_err(|_| SpecError::BinaryCredential)?;
             if config.keys().any(|key| key.eq_ignore_ascii_case(field)) {
                 return Err(SpecError::RepeatedCredential(field));
             }
