@@ -26,7 +26,7 @@ pub(super) const CONFIG_DIR: Flag = Flag::new(
     ValueKind::Text("value"),
     "Directory with .json and .hcl files, read in alphabetical order. May be repeated.",
 );
-const CONFIG_FILE: Flag = Flag::new(
+pub(super) const CONFIG_FILE: Flag = Flag::new(
     "config-file",
     ValueKind::Text("value"),
     "Configuration file, .json or .hcl. May be repeated.",
@@ -38,7 +38,7 @@ const CONFIG_FORMAT: Flag = Flag::new(
 );
 const DEV: Flag =
     Flag::new("dev", ValueKind::Bool, "Run a development server that stores nothing on disk.");
-const HCL: Flag = Flag::new(
+pub(super) const HCL: Flag = Flag::new(
     "hcl",
     ValueKind::Text("value"),
     "HCL fragment that takes precedence over files and flags. May be repeated.",
@@ -74,7 +74,7 @@ pub fn parse(words: &[String]) -> Result<Loaded> {
 }
 
 /// Like [`parse`], with the settings from `auto_config` as defaults. `file` is treated as part of
-/// its directory.
+/// its directory. If that directory is not read, the file comes before all others.
 pub fn parse_with(
     words: &[String],
     from_servers: &[Source],
@@ -94,13 +94,21 @@ pub fn parse_with(
     })
 }
 
-fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Result<Loaded> {
+/// Reads the files that the flags name. Also returns warnings about skipped files.
+pub(super) fn inputs(
+    parsed: &Parsed,
+    from_servers: &[Source],
+    file: Option<&Source>,
+) -> Result<(Inputs, Vec<String>)> {
     let format = config_format(parsed.text(CONFIG_FORMAT))?;
     let files = intro_token().into_iter().chain(from_servers.iter().cloned()).collect();
     let mut inputs = Inputs { dev: parsed.is_set(DEV), files, ..Inputs::default() };
-    let mut skipped = Vec::new();
+    let (mut skipped, defaults) = (Vec::new(), inputs.files.len());
     for (flag, value) in &parsed.flags {
         match *flag {
+            flag if flag == CONFIG_FILE.name && file.is_some_and(|file| file.name == *value) => {
+                inputs.files.extend(file.cloned());
+            }
             flag if flag == CONFIG_DIR.name || flag == CONFIG_FILE.name => {
                 let found = read(value, format)?.with_file(value, file);
                 inputs.files.extend(found.sources);
@@ -111,6 +119,14 @@ fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Resu
             flag => inputs.flags.push((flag.to_owned(), value.clone())),
         }
     }
+    if let Some(file) = file.filter(|file| inputs.files.iter().all(|it| it.name != file.name)) {
+        inputs.files.insert(defaults, file.clone());
+    }
+    Ok((inputs, skipped))
+}
+
+fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Result<Loaded> {
+    let (inputs, mut skipped) = inputs(parsed, from_servers, file)?;
     let mut loaded = config::load(&inputs, &host()).map_err(anyhow::Error::msg)?;
     if let Some(data_dir) = &loaded.config.data_dir {
         check_data_dir(data_dir)?;
@@ -199,7 +215,7 @@ mod tests {
             parse_with(&words("-dev -bind=127.0.0.1"), &[], Some(&file("local", "local")))
                 .unwrap()
                 .config;
-        assert!(elsewhere.retry_join.is_empty(), "its folder is not read");
+        assert_eq!(elsewhere.retry_join, ["local"], "its folder is not read");
     }
 
     #[test]

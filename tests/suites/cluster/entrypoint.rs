@@ -4,12 +4,12 @@ use std::ffi::OsStr;
 use std::net::TcpStream;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tests::{LoopbackAddress, Program, Running, eventually, http};
+use tests::{LoopbackAddress, Program, Running, eventually, http, text_of};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// User ID of the agent in the image.
@@ -79,6 +79,97 @@ fn check_agent(program: &[&str]) {
     assert_eq!(owner(&dir.path().join("data")), process);
     let name = std::fs::read_to_string(format!("/proc/{}/comm", agent.0.id()));
     assert_eq!(name.expect("the agent runs"), "consul\n");
+}
+
+/// Runs an agent until it responds. Returns its `DebugConfig` and its output.
+fn started(dir: &Path, words: &[&str]) -> (Value, String) {
+    let (address, log) = (LoopbackAddress::free(), dir.join("log"));
+    let mut command = entrypoint(dir);
+    command.args(words).args([format!("-client={address}"), format!("-bind={address}")]);
+    command.env("CONSUL_LOCAL_CONFIG", r#"{"datacenter": "local"}"#);
+    let _agent = Running::start(&mut command, &log);
+    let own = eventually("the agent", TIMEOUT, || {
+        http::request(address.port(8500), "GET", "/v1/agent/self", &[], b"")
+            .map_err(|_| text_of(&log))
+    });
+    (own.json()["DebugConfig"].take(), text_of(&log))
+}
+
+/// Creates a directory that the agent can write to, and a file that names it as `data_dir`.
+fn configure_data_dir(dir: &Path) -> PathBuf {
+    let own = dir.join("own");
+    std::fs::create_dir(&own).expect("a folder");
+    std::fs::set_permissions(&own, std::fs::Permissions::from_mode(0o777)).expect("its owner");
+    let setting = json!({"data_dir": own}).to_string();
+    std::fs::write(dir.join("config/data.json"), setting).expect("written");
+    own
+}
+
+#[test]
+fn data_dir_in_a_file_wins_over_the_directory_of_the_image() {
+    for words in [&["agent"][..], &["consul", "agent"]] {
+        let dir = dir();
+        let own = configure_data_dir(dir.path());
+        assert_eq!(started(dir.path(), words).0["DataDir"], json!(own), "{words:?}");
+        assert!(own.join("node-id").exists() && !dir.path().join("data/node-id").exists());
+    }
+}
+
+#[test]
+fn data_in_the_directory_of_the_image_stays_in_use() {
+    let (dir, words) = (dir(), ["consul", "agent"]);
+    let (before, _) = started(dir.path(), &words);
+    let own = configure_data_dir(dir.path());
+    let (after, log) = started(dir.path(), &words);
+    assert_eq!((&after["NodeID"], &after["DataDir"]), (&before["NodeID"], &before["DataDir"]));
+    assert!(log.contains("instead of the data_dir in"), "{log}");
+    // After a copy, nothing says which of the two directories is current.
+    std::fs::copy(dir.path().join("data/node-id"), own.join("node-id")).expect("copied");
+    let output = entrypoint(dir.path()).args(words).arg("-bind=x").output().expect("it starts");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("select one with -data-dir"), "{error}");
+}
+
+#[test]
+fn a_command_with_its_own_configuration_gets_no_other_files() {
+    let dir = dir();
+    let client = dir.path().join("config/client.json");
+    std::fs::write(&client, r#"{"node_name": "client"}"#).expect("written");
+    std::fs::write(dir.path().join("config/server.json"), r#"{"server": true}"#).expect("written");
+    let flag = format!("-config-file={}", client.display());
+    let (config, log) = started(dir.path(), &["consul", "agent", &flag]);
+    assert_eq!((&config["ServerMode"], &config["Datacenter"]), (&json!(false), &json!("local")));
+    assert!(log.contains("server.json, because the command names its own"), "{log}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn only_a_data_dir_on_a_volume_replaces_the_volume_of_the_image() {
+    for is_mounted in [false, true] {
+        let (dir, address) = (dir(), LoopbackAddress::free());
+        std::fs::create_dir(dir.path().join("volume")).expect("a folder");
+        // The first path is on the root file system, which a container loses.
+        let own = if is_mounted { dir.path().join("volume/data") } else { "/not/mounted".into() };
+        let setting = json!({"data_dir": own}).to_string();
+        std::fs::write(dir.path().join("config/data.json"), setting).expect("written");
+        let script =
+            r#"mount -t tmpfs none data && mount -t tmpfs -o mode=755 none volume && exec "$@""#;
+        let inner = entrypoint(dir.path());
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script, "sh"]).current_dir(dir.path());
+        command.arg(inner.get_program()).args(inner.get_args());
+        command.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        command.args(["agent", &format!("-client={address}"), &format!("-bind={address}")]);
+        let log = dir.path().join("log");
+        let _agent = Running::start(&mut command, &log);
+        let response = eventually("the agent", TIMEOUT, || {
+            http::request(address.port(8500), "GET", "/v1/agent/self", &[], b"")
+                .map_err(|_| text_of(&log))
+        });
+        let wanted = if is_mounted { own } else { dir.path().join("data") };
+        assert_eq!(response.json()["DebugConfig"]["DataDir"], json!(wanted));
+        assert_eq!(text_of(&log).contains("would vanish"), !is_mounted);
+    }
 }
 
 #[test]

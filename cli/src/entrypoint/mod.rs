@@ -1,6 +1,8 @@
 //! `consul docker-entrypoint`: the entry point of the container image, with the conventions of
 //! Consul's official image. It is a shell script there; our minimal image has no shell.
 
+mod data_dir;
+
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -10,12 +12,15 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use config::{Format, Interface, Source};
 use raft::storage::RaftFiles;
 
-use super::agent::{CONFIG_DIR, flags};
+use self::data_dir::DataDir;
+use super::agent::{self, CONFIG_DIR, CONFIG_FILE, flags};
 use super::command::{self, StartAgent};
 use super::flags::parse;
 use super::user::{effective_user, restart_as};
 use super::{COMMANDS, sources};
 
+/// Name of this program in the command of a container.
+const PROGRAM: &str = "consul";
 /// First argument that selects the entry point.
 pub(super) const NAME: &str = "docker-entrypoint";
 /// User and group of the agent in the image.
@@ -25,16 +30,27 @@ const CONSUL_USER: u32 = 100;
 /// Group of the agent in Consul's official image.
 const CONSUL_GROUP: u32 = 1000;
 
+/// Spelling of the command of a container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    /// `agent ...`, to which Consul's image adds its two directories.
+    Short,
+    /// `consul agent ...`, which Consul's image runs unchanged.
+    Full,
+}
+
 /// Runs the arguments that follow the image name in `docker run`.
 pub(super) fn run(words: &[String], start: StartAgent) -> ExitCode {
     let (first, rest) = match words {
-        [first, rest @ ..] if is_this_program(first) => return run_command(rest, start),
+        [first, rest @ ..] if is_this_program(first) => {
+            return run_command(Form::Full, rest, start);
+        }
         [first, rest @ ..] => (first.as_str(), rest),
         [] => return super::run(words, start),
     };
     let is_command = first == command::HELP || COMMANDS.iter().any(|command| command.name == first);
     if first.starts_with('-') || is_command {
-        return run_command(words, start);
+        return run_command(Form::Short, words, start);
     }
     // An image that is built on this one may have other programs.
     let error = Command::new(first).args(rest).exec();
@@ -47,16 +63,16 @@ pub(super) fn run(words: &[String], start: StartAgent) -> ExitCode {
 
 fn is_this_program(word: &str) -> bool {
     let is_same = |own| Path::new(word).canonicalize().is_ok_and(|named| named == own);
-    matches!(word, "consul" | "/bin/consul") || std::env::current_exe().is_ok_and(is_same)
+    matches!(word, PROGRAM | "/bin/consul") || std::env::current_exe().is_ok_and(is_same)
 }
 
 /// Runs a command of this program.
-fn run_command(words: &[String], start: StartAgent) -> ExitCode {
+fn run_command(form: Form, words: &[String], start: StartAgent) -> ExitCode {
     match words {
         [first, rest @ ..]
             if first == "agent" && !rest.iter().any(|word| command::is_help(word)) =>
         {
-            run_agent(rest, start).unwrap_or_else(|error| command::end(Err(error)))
+            run_agent(form, rest, start).unwrap_or_else(|error| command::end(Err(error)))
         }
         // No other spelling may start an agent as root and without its configuration.
         _ => super::run(words, |_, _| {
@@ -67,22 +83,35 @@ fn run_command(words: &[String], start: StartAgent) -> ExitCode {
     }
 }
 
-fn run_agent(words: &[String], start: StartAgent) -> Result<ExitCode> {
+fn run_agent(form: Form, words: &[String], start: StartAgent) -> Result<ExitCode> {
     let environment = Environment::read(|name| std::env::var(name).ok());
+    let configured = environment.with_config_dir(form, words);
+    let data_dir = DataDir::choose(
+        &environment.data_dir,
+        form,
+        &configured,
+        environment.local_config().as_ref(),
+    )?;
     // This comes before any change of an owner, so that Consul can still use the volume. It also
     // applies to a client agent, which is most likely a server whose arguments were left out.
-    RaftFiles::new(&environment.effective_data_dir(words)).refuse_consul().map_err(|error| {
+    RaftFiles::new(&data_dir.path).refuse_consul().map_err(|error| {
         anyhow!("{error}. If this agent is no longer a server, delete the folder raft instead")
     })?;
     let stays_root = environment.user.as_ref().is_some_and(|user| user.parse() == Ok(0_u32));
     if !stays_root && std::env::var_os("CONSUL_DISABLE_PERM_MGMT").is_none() && may_be_root() {
-        return environment.run_as_user(words);
+        return environment.run_as_user(form, words, &data_dir);
     }
     // Linux names a process after the executed path, which is `/proc/self/exe` after the change of
     // user. `pgrep consul` and `pkill -HUP consul` need the usual name; the agent works without it.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::set_name(c"consul");
-    let words = environment.arguments(words, &sources::host().interfaces)?;
+    for notice in data_dir.notice.iter().chain(&environment.unread_files(&configured)) {
+        eprintln!("==> {notice}");
+    }
+    let mut words = environment.addresses(&sources::host().interfaces)?;
+    words.extend(data_dir.flag());
+    // The user's arguments are last and take precedence.
+    words.extend(configured);
     Ok(start(&words, environment.local_config()))
 }
 
@@ -119,16 +148,36 @@ impl Environment {
         }
     }
 
-    /// Returns the arguments for `consul agent`. The user's arguments are last and take precedence.
-    fn arguments(&self, words: &[String], interfaces: &[Interface]) -> Result<Vec<String>> {
-        let mut all = vec![format!("-data-dir={}", self.data_dir.display())];
+    /// Returns the user's arguments with the configuration directory of the image, if it applies.
+    /// A command that names no configuration always gets it, because it may enable ACLs.
+    fn with_config_dir(&self, form: Form, words: &[String]) -> Vec<String> {
+        let parsed = parse(&flags(), words).unwrap_or_default();
+        let has_own = parsed.value(CONFIG_DIR).or(parsed.value(CONFIG_FILE)).is_some();
         // A folder that is read twice would configure each service twice.
-        let is_named = parse(&flags(), words).is_ok_and(|parsed| {
-            parsed.values(CONFIG_DIR).any(|dir| Path::new(dir) == self.config_dir)
-        });
-        if !is_named {
-            all.push(format!("-config-dir={}", self.config_dir.display()));
-        }
+        let is_left_out = (form == Form::Full && has_own)
+            || parsed.values(CONFIG_DIR).any(|dir| Path::new(dir) == self.config_dir);
+        let flag = (!is_left_out).then(|| format!("-config-dir={}", self.config_dir.display()));
+        flag.into_iter().chain(words.iter().cloned()).collect()
+    }
+
+    /// Returns a notice about the files of the configuration directory that `words` leave out.
+    fn unread_files(&self, words: &[String]) -> Option<String> {
+        let parsed = parse(&flags(), words).ok()?;
+        let read = agent::inputs(&parsed, &[], None).ok()?.0.files;
+        let is_read = |name: &String| read.iter().any(|it| Path::new(&it.name) == Path::new(name));
+        let all = sources::read(self.config_dir.to_str()?, None).ok()?.sources;
+        let unread = Vec::from_iter(all.into_iter().map(|it| it.name).filter(|it| !is_read(it)));
+        (!unread.is_empty()).then(|| {
+            format!(
+                "not reading {}, because the command names its own configuration",
+                unread.join(", ")
+            )
+        })
+    }
+
+    /// Returns the flags for the variables that name interfaces.
+    fn addresses(&self, interfaces: &[Interface]) -> Result<Vec<String>> {
+        let mut all = Vec::new();
         for (flag, interface) in
             [("bind", &self.bind_interface), ("client", &self.client_interface)]
         {
@@ -144,7 +193,6 @@ impl Environment {
             })?;
             all.push(format!("-{flag}={}", found.ip));
         }
-        all.extend_from_slice(words);
         Ok(all)
     }
 
@@ -155,21 +203,13 @@ impl Environment {
         self.config.clone().map(|text| Source { name, format: Format::Json, text })
     }
 
-    /// Returns the data directory of an agent with the arguments `words`.
-    fn effective_data_dir(&self, words: &[String]) -> PathBuf {
-        let given = parse(&flags(), words).unwrap_or_default().flags;
-        let last = given.into_iter().rfind(|(name, _)| *name == "data-dir");
-        last.map_or_else(|| self.data_dir.clone(), |(_, dir)| PathBuf::from(dir))
-    }
-
     /// Gives the folders to the user of the agent, and starts this program again as that user.
     /// It only returns with an error.
-    fn run_as_user(&self, words: &[String]) -> Result<ExitCode> {
+    fn run_as_user(&self, form: Form, words: &[String], data_dir: &DataDir) -> Result<ExitCode> {
         // A volume from Consul's image has files that only its user can read. Keeping that user
         // also keeps mounted keys readable, and lets Consul use the volume again.
         let is_from_consul = self.user.is_none()
-            && std::fs::metadata(self.effective_data_dir(words))
-                .is_ok_and(|dir| dir.uid() == CONSUL_USER);
+            && std::fs::metadata(&data_dir.path).is_ok_and(|dir| dir.uid() == CONSUL_USER);
         let id = |set: &Option<String>, variable, consul_id: u32| match set {
             Some(text) => {
                 text.parse().map_err(|_| anyhow!("{variable} is {text:?}, but must be a number"))
@@ -178,7 +218,7 @@ impl Environment {
         };
         let user = id(&self.user, "CONSUL_UID", CONSUL_USER)?;
         let group = id(&self.group, "CONSUL_GID", CONSUL_GROUP)?;
-        for dir in [&self.data_dir, &self.config_dir] {
+        for dir in [&self.data_dir, &self.config_dir].into_iter().chain(data_dir.on_new_volume()) {
             let is_foreign = std::fs::metadata(dir).is_ok_and(|dir| dir.uid() != user);
             // With `-data-dir`, the volume of a Consul server can still be mounted here.
             let is_of_consul = RaftFiles::new(dir).refuse_consul().is_err();
@@ -201,7 +241,11 @@ impl Environment {
                  give the container the capability NET_BIND_SERVICE"
             );
         }
-        let arguments = [NAME, "agent"].into_iter().chain(words.iter().map(String::as_str));
+        let command: &[&str] = match form {
+            Form::Short => &[NAME, "agent"],
+            Form::Full => &[NAME, PROGRAM, "agent"],
+        };
+        let arguments = command.iter().copied().chain(words.iter().map(String::as_str));
         let error = restart_as(user, group, arguments);
         bail!(
             "cannot run the agent as user {user}: {error}; start the container as that user, or set \
@@ -241,45 +285,24 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_gets_the_arguments_of_the_official_image() {
+    fn interfaces_become_addresses() {
         let interfaces = [
             Interface::new("eth0", "fe80::1".parse().unwrap()),
             Interface::new("eth0", "10.0.0.7".parse().unwrap()),
             Interface::new("eth0", "10.0.0.8".parse().unwrap()),
             Interface::new("lo", "127.0.0.1".parse().unwrap()),
         ];
-        let dirs = "-data-dir=/consul/data -config-dir=/consul/config";
-        for (set, given, wanted) in [
-            (&[][..], "-dev -client 0.0.0.0", format!("{dirs} -dev -client 0.0.0.0")),
-            (&[("CONSUL_BIND_INTERFACE", "")], "", dirs.to_owned()),
+        for (set, wanted) in [
+            (&[("CONSUL_BIND_INTERFACE", "")][..], ""),
             (
                 &[("CONSUL_BIND_INTERFACE", "eth0"), ("CONSUL_CLIENT_INTERFACE", "lo")],
-                "-server",
-                format!("{dirs} -bind=10.0.0.7 -client=127.0.0.1 -server"),
+                "-bind=10.0.0.7 -client=127.0.0.1",
             ),
-            (
-                &[("CONSUL_DATA_DIR", "/d"), ("CONSUL_CONFIG_DIR", "/c")],
-                "-ui",
-                "-data-dir=/d -config-dir=/c -ui".to_owned(),
-            ),
-            // As the operator starts it.
-            (
-                &[],
-                "-config-dir=/consul/config -node=a",
-                "-data-dir=/consul/data -config-dir=/consul/config -node=a".to_owned(),
-            ),
-            (
-                &[],
-                "--config-dir /consul/config/",
-                "-data-dir=/consul/data --config-dir /consul/config/".to_owned(),
-            ),
-            (&[], "-config-dir=/other", format!("{dirs} -config-dir=/other")),
         ] {
-            let arguments = environment(set).arguments(&words(given), &interfaces);
-            assert_eq!(arguments.unwrap(), words(&wanted), "{set:?} {given}");
+            assert_eq!(environment(set).addresses(&interfaces).unwrap(), words(wanted), "{set:?}");
         }
         let missing = environment(&[("CONSUL_BIND_INTERFACE", "eth9")])
-            .arguments(&[], &interfaces)
+            .addresses(&interfaces)
             .unwrap_err()
             .to_string();
         assert!(
@@ -288,6 +311,22 @@ mod tests {
             ),
             "{missing}"
         );
+    }
+
+    #[test]
+    fn the_configuration_directory_is_added_as_in_the_official_image() {
+        for (form, given, is_added) in [
+            (Form::Short, "-dev", true),
+            (Form::Short, "-config-dir=/other", true),
+            (Form::Short, "--config-dir /consul/config/", false),
+            (Form::Full, "-server -hcl=ui=true", true),
+            (Form::Full, "-config-dir=/other", false),
+            (Form::Full, "-config-file /consul/config/client.json", false),
+        ] {
+            let added = if is_added { "-config-dir=/consul/config" } else { "" };
+            let all = environment(&[]).with_config_dir(form, &words(given));
+            assert_eq!(all, words(&format!("{added} {given}")), "{form:?}");
+        }
     }
 
     #[test]
