@@ -36,6 +36,7 @@ mod progress;
 mod reference;
 mod release;
 mod runner;
+mod scripts;
 mod shell;
 mod simulate;
 mod site;

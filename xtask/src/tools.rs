@@ -48,9 +48,16 @@ pub fn target_dir() -> PathBuf {
     DIR.clone().unwrap_or_else(|| root().join("target"))
 }
 
-/// Returns the source files with an extension, relative to the root. A source archive has no Git
-/// repository that could list them.
+/// Returns the source files with an extension, relative to the root.
 pub fn source_files(extension: &str) -> Result<Vec<String>> {
+    let mut files = all_source_files()?;
+    files.retain(|file| Path::new(file).extension().is_some_and(|it| it == extension));
+    Ok(files)
+}
+
+/// Returns all source files, relative to the root. A source archive has no Git repository that could
+/// list them.
+pub fn all_source_files() -> Result<Vec<String>> {
     let (root, mut files) = (root(), Vec::new());
     let mut dirs = vec![root.clone()];
     while let Some(dir) = dirs.pop() {
@@ -63,7 +70,7 @@ pub fn source_files(extension: &str) -> Result<Vec<String>> {
             if entry.file_type()?.is_dir() {
                 let is_foreign = ["CACHEDIR.TAG", ".git"].iter().any(|it| path.join(it).exists());
                 dirs.extend((!is_generated && !is_foreign).then_some(path));
-            } else if path.extension().is_some_and(|it| it == extension) {
+            } else {
                 files.push(path.strip_prefix(&root)?.display().to_string());
             }
         }

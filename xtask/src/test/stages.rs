@@ -10,7 +10,7 @@ use crate::fetch::Needs;
 use crate::runner::{self, MAIN_GROUP, select};
 use crate::stage::Log;
 use crate::{
-    api_reference, clients, crds, generated, go_client, kubernetes, local, mesh, operator,
+    api_reference, clients, crds, generated, go_client, kubernetes, local, mesh, operator, scripts,
     standalone, supply_chain, tidy, tools, ui,
 };
 
@@ -139,6 +139,7 @@ const fn stage(
 pub const STAGES: &[Stage] = &[
     stage("format", Phase::First, &[], &[Form::ci("the format of the code", format)]),
     stage("tidy", Phase::First, &[], &[Form::ci("the rules of the project", |_| tidy::run())]),
+    stage("scripts", Phase::Alone, &[], &[Form::ci("the lints of shell and Python", scripts::stage)]),
     stage("generated", Phase::Alone, &[OPERATOR], &[Form::short(generated)]),
     stage("supply-chain", Phase::Alone, &[], &[
         Form::ci("licenses and sources of the dependencies", supply_chain::stage)
