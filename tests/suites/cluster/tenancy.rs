@@ -9,7 +9,7 @@ const OF_PARTITION: &str = "peering catalog/nodes coordinate/node coordinate/upd
     internal/ui/metrics-proxy internal/ui/traffic";
 /// Starts of the other routes that ignore namespaces. They also ignore partitions.
 const OF_CLUSTER: &str = "/debug acl/bootstrap acl/logout acl/replication acl/token/self acl/rules \
-    txn catalog/datacenters coordinate/datacenters query status event operator snapshot connect/ca \
+    catalog/datacenters coordinate/datacenters query status event operator snapshot connect/ca \
     openapi agent/connect/ca/roots agent/ready agent/self agent/version agent/token agent/leave \
     agent/reload agent/maintenance agent/metrics agent/host agent/monitor agent/log-level";
 

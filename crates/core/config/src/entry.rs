@@ -8,32 +8,8 @@ use model::entry::EntryBody;
 use model::{ConfigEntry, EntryKind, UnknownEntryKind};
 use serde_json::Value;
 
-use crate::closest;
-
 /// Fields of all kinds, besides those in their types.
 const COMMON_FIELDS: [&str; 5] = ["Kind", "Name", "CreateIndex", "ModifyIndex", "Hash"];
-
-/// Fields that protect a service, in entries that also have others. An unknown key in one of them,
-/// or with a similar name, is an error.
-const PROTECTIVE_FIELDS: [&str; 17] = [
-    "Match",
-    "HTTP",
-    "PathExact",
-    "PathPrefix",
-    "PathRegex",
-    "Protocol",
-    "Config",
-    "UpstreamConfig",
-    "MaxInboundConnections",
-    "MaxRequestHeadersKB",
-    "MutualTLSMode",
-    "RateLimits",
-    "EnvoyExtensions",
-    "RequestHeaders",
-    "ResponseHeaders",
-    "JWT",
-    "TLS",
-];
 
 /// Why something is no config entry.
 #[derive(Debug, thiserror::Error)]
@@ -65,43 +41,17 @@ pub struct ParsedEntry {
 }
 
 impl ParsedEntry {
-    /// Returns the error for unknown keys that may be meant to protect something; `None` if there
-    /// are none.
+    /// Returns the error for unknown keys; `None` if there are none.
     #[must_use]
     pub fn refusal(&self) -> Option<String> {
-        use EntryKind::{
-            ProxyDefaults, ServiceDefaults, ServiceResolver, ServiceRouter, ServiceSplitter,
-        };
-        let has_harmless_fields = matches!(
-            self.entry.kind(),
-            ProxyDefaults | ServiceDefaults | ServiceResolver | ServiceRouter | ServiceSplitter
-        );
-        let is_protective =
-            |step: &str| closest(&normalize_name(step), PROTECTIVE_FIELDS).is_some();
-        let key = self
-            .unknown_keys
-            .iter()
-            .find(|key| !has_harmless_fields || key.split(['.', '[']).any(is_protective))?;
-        Some(format!(
-            "invalid config key {key:?}: ignoring it could grant access or remove a limit; correct or remove it"
-        ))
+        let key = self.unknown_keys.first()?;
+        Some(format!("invalid config key {key:?}; correct or remove it"))
     }
 
-    /// Returns a warning about the keys that were left out or are not supported; `None` when there
-    /// are none.
+    /// Returns a warning about the fields that are not supported; `None` when there are none.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
-        let keys =
-            self.unknown_keys.iter().map(|key| format!("{key:?}")).collect::<Vec<_>>().join(", ");
-        let kind = self.entry.kind();
-        let name = &self.entry.name;
-        let unknown = (!keys.is_empty()).then(|| {
-            format!("the config entry {kind}/{name} has unknown keys, which are ignored: {keys}")
-        });
-        unknown
-            .into_iter()
-            .chain(model::protection::entry_warning(&self.entry))
-            .reduce(|one, other| format!("{one}; {other}"))
+        model::protection::entry_warning(&self.entry)
     }
 }
 
@@ -166,8 +116,7 @@ fn read_node(node: &Node<'_>) -> Result<ParsedEntry, EntryError> {
 /// with it.
 fn unknown_key(kind: EntryKind, field: &Decoder<'_>) -> Result<Option<String>, lenient::Error> {
     let is_one_of = |names: &[&str]| names.iter().any(|name| same_name(name, field.name()));
-    // Newer clients send their new fields also when they are not set.
-    if !field.node().is_set() || (is_one_of(&COMMON_FIELDS) && field.path() == field.name()) {
+    if field.states_nothing() || (is_one_of(&COMMON_FIELDS) && field.path() == field.name()) {
         return Ok(None);
     }
     if field.is_repeated() {
@@ -179,15 +128,12 @@ fn unknown_key(kind: EntryKind, field: &Decoder<'_>) -> Result<Option<String>, l
     let value: String = field.decode()?;
     // An export from all namespaces is one from `default`.
     let is_all = kind == EntryKind::ExportedServices && is_one_of(&["Namespace"]);
-    if value == model::DEFAULT_NAMESPACE || (is_all && value == model::WILDCARD) {
+    if matches!(value.as_str(), "" | model::DEFAULT_NAMESPACE)
+        || (is_all && value == model::WILDCARD)
+    {
         return Ok(None);
     }
     Err(field.error("namespaces and partitions are a Consul Enterprise feature; leave it out"))
-}
-
-/// Normalizes the spelling of a field name.
-fn normalize_name(name: &str) -> String {
-    name.chars().filter(|letter| *letter != '_').map(|letter| letter.to_ascii_lowercase()).collect()
 }
 
 #[cfg(test)]
@@ -260,7 +206,7 @@ mod tests {
         let parsed = read_entry(&json).expect("only its keys are unknown");
         assert_eq!(parsed.unknown_keys, ["Expose.Baz", "Foo"]);
         assert!(!parsed.entry.fields().contains_key("Foo"));
-        assert!(parsed.warning().is_some_and(|warning| warning.contains("service-defaults/x")));
+        assert!(parsed.refusal().is_some_and(|refusal| refusal.contains("Expose.Baz")));
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! The rules for reading a value as an object, a list, a number or a boolean.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde_json::Number;
 
 use crate::limits::NAME_CHARACTERS_MAX;
-use crate::{Error, Node, parse_bool, same_name};
+use crate::{Error, Node, closest, letters, parse_bool, same_name};
 
 /// Largest whole number that a float holds exactly.
 const EXACT_FLOAT_MAX: f64 = 9_007_199_254_740_991.0;
@@ -23,7 +24,18 @@ pub struct Decoder<'a> {
     aliases: &'a [(&'a str, &'a str)],
     is_weak: bool,
     merges_blocks: bool,
-    is_repeated: bool,
+    ignored: Option<Ignored>,
+}
+
+/// Reason why a field is passed to [`OnIgnored`].
+#[derive(Clone, Copy, PartialEq)]
+enum Ignored {
+    Repeated,
+    /// The struct with this name only has the `known` fields.
+    Unknown {
+        object: &'static str,
+        known: &'static [&'static str],
+    },
 }
 
 #[derive(Clone, Copy)]
@@ -43,7 +55,7 @@ impl<'a> Decoder<'a> {
             aliases: &[],
             is_weak: false,
             merges_blocks: false,
-            is_repeated: false,
+            ignored: None,
         }
     }
 
@@ -83,7 +95,39 @@ impl<'a> Decoder<'a> {
     /// Returns whether the value is ignored because another spelling of its field counts.
     #[must_use]
     pub fn is_repeated(&self) -> bool {
-        self.is_repeated
+        self.ignored == Some(Ignored::Repeated)
+    }
+
+    /// Returns the name of the struct that lacks this field, such as `Registration`.
+    #[must_use]
+    pub fn unknown_in(&self) -> Option<&'static str> {
+        match self.ignored? {
+            Ignored::Unknown { object, .. } => Some(object),
+            Ignored::Repeated => None,
+        }
+    }
+
+    /// Returns the known field that this unknown one misspells or abbreviates, such as `Filter` for
+    /// `Filtr` and `Value` for `Val`.
+    #[must_use]
+    pub fn meant(&self) -> Option<&'static str> {
+        let Some(Ignored::Unknown { known, .. }) = self.ignored else { return None };
+        let name = String::from_iter(letters(self.name()));
+        let continues = |known: &&str| letters(known).take(name.len()).eq(name.chars());
+        closest(&name, known.iter().copied()).or_else(|| known.iter().copied().find(continues))
+    }
+
+    /// Returns whether nothing is lost with this unknown or repeated field.
+    ///
+    /// Clients for newer versions send their new fields also when they are not set. An empty value
+    /// under a misspelled name does count: `"Sidecar": {}` asks for a sidecar.
+    #[must_use]
+    pub fn states_nothing(&self) -> bool {
+        match self.node {
+            Node::Null => true,
+            node if self.is_repeated() && !self.is_weak => node.is_empty_text(),
+            node => !node.is_set() && self.meant().is_none(),
+        }
     }
 
     /// Returns the value as it was written.
@@ -167,10 +211,23 @@ impl<'a> Decoder<'a> {
             .map(|(name, value)| self.child(Step::Name(name), value)))
     }
 
-    /// Returns the fields of an object that are not `null`, each with its name in `known`.
+    /// Reports each key of a map that a later one with another value replaces.
+    pub(crate) fn report_repeated_keys(&self) -> Result<(), Error> {
+        let mut seen = BTreeMap::new();
+        for entry in self.entries()? {
+            if let Some(node) = seen.insert(entry.name(), entry.node).filter(|it| *it != entry.node)
+            {
+                (self.on_ignored)(&Decoder { node, ignored: Some(Ignored::Repeated), ..entry })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the fields of the struct `object` that are not `null`, each with its name in `known`.
     pub(crate) fn fields(
         &self,
-        known: &[&'static str],
+        object: &'static str,
+        known: &'static [&'static str],
     ) -> Result<Vec<(&'static str, Decoder<'_>)>, Error> {
         let mut fields: Vec<(&str, Decoder<'_>)> = Vec::new();
         for field in self.entries()? {
@@ -178,20 +235,22 @@ impl<'a> Decoder<'a> {
             let Some(name) =
                 find_name(known, field.name()).or_else(|| find_name(known, alias()?.1))
             else {
-                (self.on_ignored)(&field)?;
+                let ignored = Some(Ignored::Unknown { object, known });
+                (self.on_ignored)(&Decoder { ignored, ..field })?;
                 continue;
             };
             let ignored = match fields.iter_mut().find(|(other, _)| *other == name) {
                 _ if matches!(field.node, Node::Null) => continue,
-                Some((_, earlier)) if self.is_weak && earlier.node == field.node => continue,
+                Some((_, earlier)) if earlier.node == field.node => continue,
                 Some((_, earlier)) if self.is_weak && earlier.node.is_set() => field,
+                Some(_) if field.node.is_empty_text() => field,
                 Some((_, earlier)) => std::mem::replace(earlier, field),
                 None => {
                     fields.push((name, field));
                     continue;
                 }
             };
-            (self.on_ignored)(&Decoder { is_repeated: true, ..ignored })?;
+            (self.on_ignored)(&Decoder { ignored: Some(Ignored::Repeated), ..ignored })?;
         }
         Ok(fields)
     }
@@ -205,10 +264,7 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn is_absent(&self) -> bool {
-        match self.node {
-            Node::Text(text) => self.is_weak && text.is_empty(),
-            other => matches!(other, Node::Null),
-        }
+        *self.node == Node::Null || (self.is_weak && self.node.is_empty_text())
     }
 
     /// Returns the name of the variant of an enum.
@@ -284,7 +340,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn child<'c>(&'c self, step: Step<'c>, node: &'c Node<'c>) -> Decoder<'c> {
-        Decoder { node, parent: Some((self, step)), is_repeated: false, ..*self }
+        Decoder { node, parent: Some((self, step)), ignored: None, ..*self }
     }
 
     fn mismatch(&self, expected: &str) -> Error {

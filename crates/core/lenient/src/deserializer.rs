@@ -71,6 +71,7 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.report_repeated_keys()?;
         visitor.visit_map(Entries {
             rest: self.entries()?.map(|entry| (entry.name(), entry)),
             value: None,
@@ -79,11 +80,11 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        object: &'static str,
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let fields = self.fields(names)?;
+        let fields = self.fields(object, names)?;
         visitor.visit_map(Entries { rest: fields.into_iter(), value: None })
     }
 

@@ -39,9 +39,17 @@ pub enum Error {
         /// Description of the fault.
         reason: String,
     },
-    /// A field is unknown or repeated, and the caller refuses such fields.
-    #[error("unknown or repeated field {0:?}")]
-    Ignored(String),
+    /// A field is unknown, and the caller refuses such fields.
+    #[error("unknown field {path:?}{}", meant.map(|it| format!("; did you mean {it}?")).unwrap_or_default())]
+    Unknown {
+        /// Path of the field.
+        path: String,
+        /// Field of the same object with a similar name.
+        meant: Option<&'static str>,
+    },
+    /// A field with this path has two values, and the caller refuses such fields.
+    #[error("repeated field {0:?}; keep one of its values")]
+    Repeated(String),
 }
 
 impl serde::de::Error for Error {
@@ -65,9 +73,14 @@ pub fn decode<T: DeserializeOwned>(
 /// access.
 ///
 /// # Errors
-/// Always returns [`Error::Ignored`].
+/// Always returns [`Error::Unknown`] or [`Error::Repeated`].
 pub fn refuse(field: &Decoder<'_>) -> Result<(), Error> {
-    Err(Error::Ignored(field.path()))
+    let path = field.path();
+    Err(if field.is_repeated() {
+        Error::Repeated(path)
+    } else {
+        Error::Unknown { path, meant: field.meant() }
+    })
 }
 
 /// Skips an unknown or repeated field. Use it with [`decode`] for documents that Concord or Consul

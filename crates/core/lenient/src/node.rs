@@ -28,24 +28,23 @@ pub enum Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// Parses the first value of a text and ignores the rest. As in Go, invalid UTF-8 and lone
-    /// surrogates become the replacement character; the output of health checks can contain them.
+    /// Parses a text with one value. As in Go, an escaped lone surrogate becomes the replacement
+    /// character; programs in Java and JavaScript send one when they truncate the output of a check.
     ///
     /// # Errors
-    /// Returns the position of a syntax error.
+    /// Returns the position of a syntax error, of invalid UTF-8, or of text after the value.
     pub fn parse(text: &'a [u8]) -> Result<Self, Error> {
         if text.trim_ascii_start().is_empty() {
             return Err(Error::Syntax("the text is empty".to_owned()));
         }
         check_items(text)?;
         let repaired = |error| {
-            let repaired = without_lone_surrogates(&String::from_utf8_lossy(text));
-            if repaired.as_bytes() == text {
-                return Err(error);
-            }
-            first(repaired.as_bytes()).map(Node::into_owned)
+            let repaired = str::from_utf8(text).ok().map(without_lone_surrogates);
+            let repaired = repaired.filter(|it| it.as_bytes() != text).ok_or(error)?;
+            serde_json::from_str(&repaired).map(Node::into_owned)
         };
-        first(text).or_else(repaired).map_err(|error| Error::Syntax(error.to_string()))
+        let parsed = serde_json::from_slice(text).or_else(repaired);
+        parsed.map_err(|error| Error::Syntax(error.to_string()))
     }
 
     /// Returns whether the value contains anything but `null`, `false`, zero and empty values.
@@ -59,6 +58,10 @@ impl<'a> Node<'a> {
             Self::List(items) => items.iter().any(Self::is_set),
             Self::Map(pairs) => pairs.iter().any(|(_, value)| value.is_set()),
         }
+    }
+
+    pub(crate) fn is_empty_text(&self) -> bool {
+        matches!(self, Self::Text(text) if text.is_empty())
     }
 
     pub(crate) fn pairs(&self) -> &[(Cow<'a, str>, Self)] {
@@ -119,10 +122,6 @@ fn check_items(text: &[u8]) -> Result<(), Error> {
     Err(Error::Syntax(format!(
         "the text exceeds the limit of {max} objects and lists: divide it into smaller requests"
     )))
-}
-
-fn first(text: &[u8]) -> serde_json::Result<Node<'_>> {
-    Node::deserialize(&mut serde_json::Deserializer::from_slice(text))
 }
 
 fn without_lone_surrogates(mut rest: &str) -> String {

@@ -32,7 +32,7 @@ fn spellings_are_equivalent() {
     let expected: Service = serde_json::from_str(plain).unwrap();
     for text in [
         plain,
-        r#"{"serviceid":"a","PORT":80.0,"isNative":true,"tags":["t"],"meta":{"a_B":null},"sidecar":{"port":1}} rest"#,
+        r#"{"serviceid":"a","PORT":80.0,"isNative":true,"tags":["t"],"meta":{"a_B":null},"sidecar":{"port":1},"port":80.0}"#,
         r#"{"service_id":"a","Port":"80","is_native":"true","Tags":"t","Meta":[{"a_B":""}],"Sidecar":[{"Port":"1"}],
             "Peers":null}"#,
     ] {
@@ -94,8 +94,12 @@ fn errors_name_the_path_but_not_the_value() {
         (r#"{"IsNative":"yes"}"#, "IsNative: expected true or false, found a string"),
         (r#"{"Meta":{"a":1}}"#, "Meta.a: expected a string, found a number"),
         (r#"{"Sidecar":[{},{}]}"#, "Sidecar: expected an object, found a list"),
-        (r#"{"Sidecar":{"Prot":1}}"#, r#"unknown or repeated field "Sidecar.Prot""#),
-        (r#"{"Tags":["a"],"tags":[]}"#, r#"unknown or repeated field "Tags""#),
+        (r#"{"Sidecar":{"Prt":1}}"#, r#"unknown field "Sidecar.Prt"; did you mean Port?"#),
+        (r#"{"service":"a"}"#, r#"unknown field "service"; did you mean ServiceID?"#),
+        (r#"{"Color":"a"}"#, r#"unknown field "Color""#),
+        (r#"{"Tags":["a"],"tags":[]}"#, r#"repeated field "Tags"; keep one of its values"#),
+        (r#"{"Meta":{"a":"1","a":"2"}}"#, r#"repeated field "Meta.a"; keep one of its values"#),
+        (r#"{"Port":1}{"Port":2}"#, "invalid JSON: trailing characters at line 1 column 11"),
     ] {
         assert_eq!(strictly(text).unwrap_err().to_string(), expected, "{text}");
     }
@@ -103,9 +107,25 @@ fn errors_name_the_path_but_not_the_value() {
 }
 
 #[test]
-fn invalid_characters_are_replaced() {
-    let node = Node::parse(b"\"a\xff \\ud800 \\ud83d\\ude00 \\\\ud800 \\udc00\\n\"").unwrap();
-    assert_eq!(node, Node::Text("a\u{fffd} \u{fffd} \u{1f600} \\ud800 \u{fffd}\n".into()));
+fn only_empty_fields_without_a_similar_name_state_nothing() {
+    let tolerant =
+        |field: &Decoder<'_>| if field.states_nothing() { Ok(()) } else { refuse(field) };
+    for (text, is_accepted) in [
+        (r#"{"Color":"","Limits":{"Rate":0},"Zones":[],"Ports":null}"#, true),
+        (r#"{"Limits":{"Rate":1}}"#, false),
+        (r#"{"Side":{}}"#, false),
+        (r#"{"IsNativ":false}"#, false),
+    ] {
+        let decoded = decode::<Service>(&Node::parse(text.as_bytes()).unwrap(), &tolerant);
+        assert_eq!(decoded.is_ok(), is_accepted, "{text}");
+    }
+}
+
+#[test]
+fn lone_surrogates_are_replaced_but_invalid_bytes_are_refused() {
+    assert!(matches!(Node::parse(b"\"caf\xe9\""), Err(Error::Syntax(_))));
+    let node = Node::parse(b"\"a \\ud800 \\ud83d\\ude00 \\\\ud800 \\udc00\\n\"").unwrap();
+    assert_eq!(node, Node::Text("a \u{fffd} \u{1f600} \\ud800 \u{fffd}\n".into()));
 }
 
 proptest::proptest! {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use schemars::JsonSchema;
-use serde::de::{self, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Error for an invalid duration. `Display` uses Go's wording.
@@ -181,21 +181,8 @@ impl<'de> Visitor<'de> for NanosVisitor {
         Ok(Nanos(nanos as i64))
     }
 
-    // Consul treats the other types as "not set".
-    fn visit_bool<E>(self, _: bool) -> Result<Nanos, E> {
-        Ok(Nanos(0))
-    }
-
     fn visit_unit<E>(self) -> Result<Nanos, E> {
         Ok(Nanos(0))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Nanos, A::Error> {
-        IgnoredAny.visit_seq(items).map(|_| Nanos(0))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, pairs: A) -> Result<Nanos, A::Error> {
-        IgnoredAny.visit_map(pairs).map(|_| Nanos(0))
     }
 }
 
@@ -211,16 +198,11 @@ pub(crate) fn as_text<S: serde::Serializer>(
 pub(crate) fn from_nanos_or_text<'de, D: serde::Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Duration, D::Error> {
-    #[derive(serde::Deserialize)]
-    #[serde(untagged)]
-    enum Either {
-        Nanos(i64),
-        Text(String),
+    let given = Nanos::deserialize(deserializer)?;
+    if given.0 < 0 {
+        return Err(de::Error::custom("the duration must not be negative"));
     }
-    match serde::Deserialize::deserialize(deserializer)? {
-        Either::Nanos(nanos) => Ok(Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))),
-        Either::Text(text) => parse_duration(&text).map_err(serde::de::Error::custom),
-    }
+    Ok(given.duration())
 }
 
 fn fraction_nanos(digits: &str, factor: u64) -> u64 {

@@ -58,7 +58,7 @@ pub struct ProxySettings {
     /// Port of the proxied instance.
     #[serde(skip_serializing_if = "is_default")]
     pub local_service_port: i64,
-    /// Named ports of the proxied instance.
+    /// Named ports of the proxied instance. They are not supported, and a registration is refused.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub local_service_ports: Vec<ServicePort>,
     /// Unix socket of the proxied instance.
@@ -95,7 +95,7 @@ pub struct ProxySettings {
 pub struct Upstream {
     /// `service` or `prepared_query`.
     pub destination_type: String,
-    /// Namespace of the service.
+    /// Namespace of the service, which can only be `default`.
     #[serde(skip_serializing_if = "is_default")]
     pub destination_namespace: String,
     /// Cluster peer that exports the service.
@@ -103,7 +103,7 @@ pub struct Upstream {
     pub destination_peer: String,
     /// Name of the service or query.
     pub destination_name: String,
-    /// Name of a port of the service.
+    /// Name of a port of the service. It is not supported, and a registration is refused.
     #[serde(skip_serializing_if = "is_default")]
     pub destination_port: String,
     /// Datacenter of the service.

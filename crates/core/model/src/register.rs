@@ -36,7 +36,7 @@ pub struct Registration {
     pub skip_node_update: bool,
 }
 
-/// Object to remove: the check, otherwise the service, otherwise the node.
+/// Object to remove: a service instance, a check, or the node if neither is named.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Deregistration {

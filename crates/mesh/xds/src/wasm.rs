@@ -164,7 +164,7 @@ mod tests {
         for (code, reason) in [
             (json!({}), "either Local.Filename or Remote"),
             (json!({"Remote": {"HttpURI": request}}), "needs SHA256"),
-            (json!({"Local": {"File": "/a"}}), "unknown or repeated field"),
+            (json!({"Local": {"File": "/a"}}), "unknown field"),
         ] {
             let error = Wasm::read(&arguments("http", &code)).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");

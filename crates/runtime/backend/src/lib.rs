@@ -15,6 +15,7 @@ pub mod listen;
 pub mod query_cache;
 pub mod rate_limit;
 pub mod retry;
+pub mod token_header;
 pub mod tokens;
 pub mod transfer;
 

@@ -12,6 +12,8 @@ introduction: |
 parameters:
   '{id}': ID of the instance, or of the check in paths with `/check/`.
   format: '`text` returns only the status.'
+added_parameters:
+- address
 
 endpoints:
 - name: PUT /v1/agent/service/register

@@ -11,6 +11,9 @@ introduction: |
 parameters:
   '{service}': Name of the service.
   '{node}': Name of the node.
+added_parameters:
+- limit
+- after
 
 endpoints:
 - name: PUT /v1/catalog/register
@@ -72,8 +75,6 @@ endpoints:
 - name: GET /v1/catalog/connect/{service}
   permission: '`service:read` and `node:read`; rows that the token cannot read are omitted'
   about: These are the service's sidecar proxies, native instances and terminating gateways.
-  parameters:
-    tag: Accepted, but has no effect here.
   example: |
     $ curl localhost:8500/v1/catalog/connect/db | jq -c '.[] | {Address, ServicePort}'
     {"Address":"10.0.0.9","ServicePort":5432}

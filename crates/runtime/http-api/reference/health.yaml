@@ -15,6 +15,10 @@ introduction: |
   <!-- run: curl localhost:8500/v1/health/node/n1 | grep serfHealth -->
 parameters:
   '{service}': Name of the service.
+added_parameters:
+- limit
+- after
+- stream
 
 endpoints:
 - name: GET /v1/health/service/{service}
@@ -44,8 +48,6 @@ endpoints:
 - name: GET /v1/health/connect/{service}
   permission: '`service:read` for the service and its proxies, and `node:read`'
   about: 'These are the addresses that accept mutual TLS for the service: sidecars, native instances and terminating gateways.'
-  parameters:
-    tag: Accepted, but has no effect here.
   example: |
     $ curl localhost:8500/v1/health/connect/web | jq '.[].Service.Port'
     8080
@@ -54,8 +56,6 @@ endpoints:
   permission: '`service:read` for the service and its gateways, and `node:read`'
   about: Callers outside the mesh use this endpoint to find an entry point. The list is empty if no
     gateway exposes the service.
-  parameters:
-    tag: Accepted, but has no effect here.
   example: |
     $ curl localhost:8500/v1/health/ingress/web
     []

@@ -10,6 +10,8 @@ introduction: |
   <!-- run: curl localhost:8500/v1/health/node/n1 | grep serfHealth -->
 parameters:
   '{service}': Name of the service.
+added_parameters:
+- explain
 
 endpoints:
 - name: GET /v1/connect/ca/roots

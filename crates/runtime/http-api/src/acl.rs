@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use http::StatusCode;
-use lenient::Node;
 use model::{AclToken, ErrorReason};
 use model::{Json, ReplicationProgress, TemplatedPolicy, Timestamp, Token, parse_nanos};
 use serde::Deserialize;
@@ -14,7 +13,7 @@ use server::operation;
 use server::request::Query;
 
 use super::authorize::acls_disabled;
-use super::decode::{self, read_strictly};
+use super::decode;
 use super::extract::Call;
 use super::reply::{Failure, HttpResult, Reply};
 
@@ -123,7 +122,7 @@ pub async fn bootstrap(call: &mut Call<'_>) -> HttpResult {
             let wrong = |error| {
                 Failure::bad_request(format!("Bad request: Bootstrap decoding failed: {error}"))
             };
-            read_strictly::<Bootstrap>(body).map_err(wrong)?.bootstrap_secret
+            decode::read::<Bootstrap>(body).map_err(wrong)?.bootstrap_secret
         }
     };
     write(call, AclWrite::Bootstrap { secret }).await
@@ -165,7 +164,7 @@ pub async fn template(call: &Call<'_>) -> HttpResult {
 pub async fn preview_template(call: &mut Call<'_>) -> HttpResult {
     let variables = match call.take_body().await?.as_ref() {
         [] => None,
-        body => Some(read_strictly(body).map_err(|error| {
+        body => Some(decode::read(body).map_err(|error| {
             Failure::bad_request(format!("Bad request: templated policy decoding failed: {error}"))
         })?),
     };
@@ -178,8 +177,7 @@ pub async fn preview_template(call: &mut Call<'_>) -> HttpResult {
 /// `POST /v1/acl/rules/translate`: converts rules of the legacy ACL system to the current syntax.
 pub async fn translate_rules(call: &mut Call<'_>) -> HttpResult {
     call.caller().await?.require(acl::Resource::Acl, "", acl::Level::Read)?;
-    let body = call.take_body().await?;
-    let rules = acl::translate(&String::from_utf8_lossy(&body));
+    let rules = acl::translate(&decode::text(&call.take_body().await?)?);
     Ok(Reply::text(StatusCode::OK, rules.map_err(|error| Failure::bad_request(error.to_string()))?))
 }
 
@@ -407,8 +405,15 @@ pub async fn delete(call: &Call<'_>, object: AclObject) -> HttpResult {
 
 async fn clone(call: &mut Call<'_>, accessor: &str) -> HttpResult {
     let body = call.take_body().await?;
-    let description =
-        if body.is_empty() { String::new() } else { read_token(&body, false)?.0.description };
+    let (given, ttl) = if body.is_empty() { Default::default() } else { read_token(&body, false)? };
+    let description = given.description.clone();
+    let unchanged = AclToken { description: description.clone(), ..AclToken::default() };
+    if ttl != 0 || given != unchanged {
+        return Err(decoding_failed(
+            AclObject::Token,
+            "a clone has the permissions and the lifetime of its original; set only Description",
+        ));
+    }
     write(call, AclWrite::CloneToken { accessor: accessor.to_owned(), description }).await
 }
 
@@ -417,9 +422,9 @@ const DECIDED: [&str; 4] = ["CreateTime", "Hash", "CreateIndex", "ModifyIndex"];
 
 /// Decodes an object without the fields that the servers set.
 fn read_object<T: DeserializeOwned>(body: &[u8], object: AclObject) -> Result<T, Failure> {
-    let read = Node::parse(body).and_then(|mut given| {
-        decode::discard(&mut given, &DECIDED);
-        decode::rest_strictly(&given)
+    let read = decode::read_with(body, |given| {
+        decode::discard(given, &DECIDED);
+        decode::rest(given)
     });
     read.map_err(|error| decoding_failed(object, &error.to_string()))
 }
@@ -427,12 +432,12 @@ fn read_object<T: DeserializeOwned>(body: &[u8], object: AclObject) -> Result<T,
 /// Decodes a token and its lifetime in nanoseconds.
 fn read_token(body: &[u8], is_new: bool) -> Result<(AclToken, i64), Failure> {
     let wrong = |reason: &str| decoding_failed(AclObject::Token, reason);
-    let read = Node::parse(body).and_then(|mut given| {
-        decode::discard(&mut given, &DECIDED);
-        decode::discard(&mut given, &["ID", "Legacy"]);
+    let read = decode::read_with(body, |given| {
+        decode::discard(given, &DECIDED);
+        decode::discard(given, &["ID", "Legacy"]);
         let [ttl, rules, name] =
-            ["ExpirationTTL", "Rules", "Name"].map(|name| decode::take::<Json>(&mut given, name));
-        Ok((decode::rest_strictly::<AclToken>(&given)?, ttl?, rules?, name?))
+            ["ExpirationTTL", "Rules", "Name"].map(|name| decode::take::<Json>(given, name));
+        Ok((decode::rest::<AclToken>(given)?, ttl?, rules?, name?))
     });
     let (mut token, ttl, rules, name) = read.map_err(|error| wrong(&error.to_string()))?;
     let ttl = match ttl {
@@ -518,13 +523,13 @@ fn decoding_failed(object: AclObject, reason: &str) -> Failure {
 
 /// `PUT /v1/acl/create` of the legacy ACL system.
 pub async fn legacy_create(call: &mut Call<'_>) -> HttpResult {
-    let given = read_strictly(&call.take_body().await?)?;
+    let given = decode::read(&call.take_body().await?)?;
     legacy_set(call, given).await
 }
 
 /// `PUT /v1/acl/update` of the legacy ACL system.
 pub async fn legacy_update(call: &mut Call<'_>) -> HttpResult {
-    let given: LegacyToken = read_strictly(&call.take_body().await?)?;
+    let given: LegacyToken = decode::read(&call.take_body().await?)?;
     if given.id.secret().is_empty() {
         return Err(Failure::bad_request("ACL ID must be set"));
     }

@@ -1,6 +1,6 @@
 //! `/v1/catalog`.
 
-use model::{Deregistration, NodeName, NodeService, Registration, ServiceName};
+use model::{Deregistration, NodeName, NodeService, Registration, ServiceId, ServiceName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use server::operation;
@@ -22,7 +22,7 @@ pub async fn register(call: &mut Call<'_>) -> HttpResult {
         refuse_peer("Check.PeerName", &check.peer_name)?;
         check.accept_from_client();
     }
-    let datacenter = registration.datacenter.clone();
+    let datacenter = call.datacenter_or(&registration.datacenter);
     Ok(Reply::boolean(call.write_in(&datacenter, registration.into()).await?))
 }
 
@@ -30,17 +30,23 @@ pub async fn register(call: &mut Call<'_>) -> HttpResult {
 pub async fn deregister(call: &mut Call<'_>) -> HttpResult {
     let deregistration: Deregistration = local_change(call).await?;
     call.audit(|| [audit_log::of_deregistration(&deregistration)]);
-    let datacenter = deregistration.datacenter.clone();
+    let datacenter = call.datacenter_or(&deregistration.datacenter);
+    // A command removes one object, and the check may belong to the node or to another instance.
+    if !deregistration.service_id.is_empty() && !deregistration.check_id.is_empty() {
+        let check = Deregistration { service_id: ServiceId::default(), ..deregistration.clone() };
+        call.write_in(&datacenter, Write::Deregister(check)).await?;
+    }
     Ok(Reply::boolean(call.write_in(&datacenter, Write::Deregister(deregistration)).await?))
 }
 
 /// Decodes a change of the local catalog.
 async fn local_change<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T, Failure> {
-    refuse_peer("peer", call.query.text("peer"))?;
-    let body = call.take_body().await?;
-    let mut body = lenient::Node::parse(&body)?;
-    refuse_peer("PeerName", &decode::take::<String>(&mut body, "PeerName")?)?;
-    Ok(decode::rest(&body)?)
+    let read = call.json_with_token(|body| {
+        Ok((decode::take::<String>(body, "PeerName")?, decode::rest(body)?))
+    });
+    let (peer, change) = read.await?;
+    refuse_peer("PeerName", &peer)?;
+    Ok(change)
 }
 
 /// Refuses a change for a peer, which would affect the local object with the same name.

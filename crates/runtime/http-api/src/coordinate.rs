@@ -67,14 +67,14 @@ async fn read(call: &Call<'_>, query: Query, needs_rows: bool) -> HttpResult {
 /// Updates the coordinate of a node.
 pub async fn update(call: &mut Call<'_>) -> HttpResult {
     check_enabled(call)?;
-    let Update { datacenter, node, segment, coord } = call.json().await?;
+    let Update { datacenter, node, segment, coord } =
+        call.json_with_token(|body| super::decode::rest(body)).await?;
     let Some(Position { vec, error, adjustment, height }) = coord else {
         return Err(Failure::bad_request("Missing Coord: where the node is"));
     };
     let coordinate =
         NodeCoordinate { node, segment, coord: Coordinate { vec, error, adjustment, height } };
-    let datacenter =
-        if datacenter.is_empty() { call.query.text("dc").to_owned() } else { datacenter };
+    let datacenter = call.datacenter_or(&datacenter);
     call.write_in(&datacenter, Write::Coordinate(coordinate)).await?;
     Ok(Reply::empty(StatusCode::OK))
 }

@@ -2,63 +2,56 @@
 //!
 //! [`read`] decodes a body into a type, and is the way to add a body.
 //!
-//! Newer clients may send fields that this server does not know, so it ignores them and logs them
-//! once. Objects that control access use [`read_strictly`] , because a lost field could grant more
-//! than was meant.
-
-use std::collections::BTreeSet;
-
-use parking_lot::Mutex;
+//! An unknown or repeated field is an error, because the rest of the request can mean something
+//! else without it: `{"Node": "a", "Service": "web"}` would deregister the whole node. Only the
+//! fields in [`UNUSED_FIELDS`] and empty ones are skipped.
 
 pub use lenient::Error as DecodeError;
-use lenient::{Decoder, Node};
+use lenient::{Decoder, Node, same_name};
 
 use serde::de::DeserializeOwned;
 
-use super::limits::{UNKNOWN_FIELD_BYTES_MAX, UNKNOWN_FIELDS_MAX};
-
-/// Fields that every object may have, with the default name as their value.
-const TENANCY_FIELDS: [&str; 2] = ["Namespace", "Partition"];
-
-/// Fields that Consul's clients send in some bodies, and that Consul does not use there either.
-const UNUSED_FIELDS: [&str; 10] = [
-    "Address",
-    "ClusterID",
-    "ContentHash",
-    "CreateIndex",
-    "Datacenter",
-    "ModifyIndex",
-    "ServiceID",
-    "Token",
-    "Interval",
-    "Timeout",
+/// Fields that Consul accepts and does not use, by the name of the struct that lacks them. Most
+/// arrive when a client writes an object back as it has read it.
+const UNUSED_FIELDS: [(&str, &[&str]); 8] = [
+    ("CaBody", &["ClusterID", "CreateIndex", "ModifyIndex"]),
+    ("CheckSpec", &["ServiceID", "ProxyHTTP", "ProxyGRPC", "CreateIndex", "ModifyIndex"]),
+    ("ConnectSpec", &["PeerMeta"]),
+    ("CreateFields", &["ID", "CreateIndex", "ModifyIndex"]),
+    ("Deregistration", &["Address"]),
+    ("NodeService", &["ContentHash", "Datacenter"]),
+    ("Registration", &["CreateIndex", "ModifyIndex"]),
+    ("ServiceSpec", &["ContentHash", "CreateIndex", "ModifyIndex"]),
 ];
 
 /// Other names of the fields of a check.
 const CHECK_ALIASES: [(&str, &str); 2] = [("ID", "CheckID"), ("Args", "ScriptArgs")];
 
-/// Decodes a body into a type.
-pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
-    lenient::decode(&Node::parse(body)?, &warn_once)
+/// Returns the text of a body, which is often a file: `curl --data @policy.json`.
+pub fn text(body: &[u8]) -> Result<String, DecodeError> {
+    text_file::decode(body).map_err(|error| DecodeError::Syntax(error.to_string()))
 }
 
-/// Decodes a body into a type. Unknown fields are errors.
-pub fn read_strictly<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
-    lenient::decode(&Node::parse(body)?, &refuse)
+/// Decodes a body into a type.
+pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
+    read_with(body, |body| rest(body))
+}
+
+/// Parses a body for a function that calls [`take`] or [`discard`] before it decodes the [`rest`].
+pub fn read_with<T>(
+    body: &[u8],
+    decode: impl FnOnce(&mut Node<'_>) -> Result<T, DecodeError>,
+) -> Result<T, DecodeError> {
+    decode(&mut Node::parse(text(body)?.as_bytes())?)
 }
 
 /// Decodes a definition of a service or check.
-pub fn read_definition<T: DeserializeOwned>(body: &Node<'_>) -> Result<T, DecodeError> {
-    Decoder::new(body, &warn_once).with_aliases(&CHECK_ALIASES).decode()
+pub fn definition<T: DeserializeOwned>(body: &Node<'_>) -> Result<T, DecodeError> {
+    Decoder::new(body, &refuse).with_aliases(&CHECK_ALIASES).decode()
 }
 
 /// Decodes what is left of a body after [`take`].
 pub fn rest<T: DeserializeOwned>(body: &Node<'_>) -> Result<T, DecodeError> {
-    lenient::decode(body, &warn_once)
-}
-
-/// Decodes what is left of a body after [`take`]. Unknown fields are errors.
-pub fn rest_strictly<T: DeserializeOwned>(body: &Node<'_>) -> Result<T, DecodeError> {
     lenient::decode(body, &refuse)
 }
 
@@ -69,34 +62,39 @@ pub fn take<T: DeserializeOwned + Default>(
     name: &str,
 ) -> Result<T, DecodeError> {
     let Node::Map(pairs) = body else { return Ok(T::default()) };
-    let taken = pairs.extract_if(.., |(key, _)| lenient::same_name(key, name));
+    let taken = pairs.extract_if(.., |(key, _)| same_name(key, name));
     let taken = Node::Map(taken.filter(|(_, value)| *value != Node::Null).collect());
     let taken = Decoder::new(&taken, &refuse);
     match taken.entries()?.collect::<Vec<_>>()[..] {
         [] => Ok(T::default()),
         [field] => field.decode(),
-        [field, ..] => Err(DecodeError::Ignored(field.path())),
+        [field, ..] => Err(DecodeError::Repeated(field.path())),
     }
 }
 
 /// Removes fields that only the servers set.
 pub fn discard(body: &mut Node<'_>, names: &[&str]) {
     if let Node::Map(pairs) = body {
-        pairs.retain(|(key, _)| !names.iter().any(|name| lenient::same_name(key, name)));
+        pairs.retain(|(key, _)| !names.iter().any(|name| same_name(key, name)));
     }
 }
 
 /// Returns whether a field names the namespace or partition. Others than the default one are
 /// errors, because the request would affect the wrong object.
 fn is_tenancy(field: &Decoder<'_>) -> Result<bool, DecodeError> {
-    let Some(unit) = TENANCY_FIELDS.into_iter().find(|unit| lenient::same_name(unit, field.name()))
-    else {
+    let names = [
+        ("Namespace", "Namespaces"),
+        ("AuthMethodNamespace", "Namespaces"),
+        ("Partition", "Partitions"),
+        ("DestinationPartition", "Partitions"),
+    ];
+    let Some((_, units)) = names.into_iter().find(|(name, _)| same_name(name, field.name())) else {
         return Ok(false);
     };
     match field.node() {
         Node::Null => Ok(true),
         Node::Text(text) if is_default_tenancy(text) => Ok(true),
-        _ => Err(field.error(format!("{unit}s are a Consul Enterprise feature"))),
+        _ => Err(field.error(format!("{units} are a Consul Enterprise feature"))),
     }
 }
 
@@ -106,30 +104,17 @@ pub fn is_default_tenancy(name: &str) -> bool {
     name.is_empty() || name.eq_ignore_ascii_case("default")
 }
 
-fn refuse(field: &Decoder<'_>) -> Result<(), DecodeError> {
+fn is_unused(field: &Decoder<'_>) -> bool {
+    let unused = UNUSED_FIELDS.iter().find(|(object, _)| field.unknown_in() == Some(object));
     // The name of a template identifies it.
-    if is_tenancy(field)? || lenient::same_name(field.name(), "TemplateID") {
+    let names = unused.into_iter().flat_map(|(_, names)| *names).chain(&["TemplateID"]);
+    names.into_iter().any(|name| same_name(name, field.name()))
+}
+
+fn refuse(field: &Decoder<'_>) -> Result<(), DecodeError> {
+    if is_tenancy(field)? || is_unused(field) || field.states_nothing() {
         Ok(())
     } else {
         lenient::refuse(field)
     }
-}
-
-/// Logs an ignored field when it is first seen. Stops at [`UNKNOWN_FIELDS_MAX`] names, which limits
-/// the memory use.
-fn warn_once(field: &Decoder<'_>) -> Result<(), DecodeError> {
-    static SEEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if is_tenancy(field)?
-        || UNUSED_FIELDS.contains(&field.name())
-        || field.name().len() > UNKNOWN_FIELD_BYTES_MAX
-    {
-        return Ok(());
-    }
-    let mut seen = SEEN.lock();
-    if seen.len() < UNKNOWN_FIELDS_MAX && !seen.contains(field.name()) {
-        seen.insert(field.name().to_owned());
-        drop(seen);
-        tracing::warn!(field = ?field.path(), "ignored an unknown or repeated field in a request");
-    }
-    Ok(())
 }

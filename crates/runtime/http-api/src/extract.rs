@@ -9,11 +9,11 @@ use axum::body::{Body, HttpBody};
 use budget::limits::REQUEST_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt as _, TryFutureExt as _};
-use http::header::{AUTHORIZATION, CONTENT_LENGTH};
+use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use http_body_util::BodyExt;
 pub use lenient::parse_bool;
-use model::{NodeName, TextMap, Token, parse_duration};
+use model::{ErrorReason, NodeName, TextMap, Token, parse_duration};
 use parking_lot::Mutex;
 use server::acl::Caller;
 use server::operation::{self, JsonBody, Operation, TypedQuery};
@@ -25,14 +25,12 @@ use super::HttpState;
 use super::accept::preferred;
 use super::admission::{ConnectionMemory, RequestMemory};
 use super::budgets::{Allowance, require_authentication};
-use super::decode::DecodeError;
+use super::decode::{self, DecodeError};
 use super::forwarding::Forwarding;
 use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX};
 use super::properties::Pattern;
 use super::query::Query;
 use super::reply::{Failure, HttpResult, Reply};
-
-const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
 
 /// Sender of a request. A client of a Unix socket has neither field.
 #[derive(Clone, Default)]
@@ -76,15 +74,9 @@ pub struct Call<'a> {
 
 /// Returns the token of a request; see [`Call::token`].
 pub(crate) fn token_of(state: &HttpState, query: &Query<'_>, headers: &HeaderMap) -> Token {
-    let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-    let bearer = || {
-        let value = header(AUTHORIZATION)?;
-        let (scheme, secret) = value.split_once(' ')?;
-        scheme.eq_ignore_ascii_case("bearer").then(|| secret.trim())
-    };
-    let given = query.get("token").filter(|token| !token.is_empty());
-    let secret = given.or_else(|| header(TOKEN).filter(|token| !token.is_empty())).or_else(bearer);
-    secret.map_or_else(|| state.acl_resolver.tokens().default_token(), Token::new)
+    let given = query.get("token").filter(|token| !token.is_empty()).map(Token::new);
+    let given = given.or_else(|| backend::token_header::read(headers));
+    given.unwrap_or_else(|| state.acl_resolver.tokens().default_token())
 }
 
 impl Call<'_> {
@@ -111,6 +103,48 @@ impl Call<'_> {
     #[must_use]
     pub fn token(&self) -> Token {
         token_of(self.state, &self.query, self.headers)
+    }
+
+    /// Refuses a token that a shell has read from a file in another encoding. The servers would only
+    /// say that they do not know it.
+    pub(crate) fn check_token_encoding(&self) -> Result<(), Failure> {
+        let is_garbled = self.state.acl_resolver.is_enabled()
+            && self.token().secret().starts_with(['\u{feff}', char::REPLACEMENT_CHARACTER]);
+        if !is_garbled {
+            return Ok(());
+        }
+        let text = "ACL not found: the token starts with a byte order mark; save its file as UTF-8 \
+                    without one";
+        Err(Failure::new(StatusCode::FORBIDDEN, text).with_reason(ErrorReason::UnknownToken))
+    }
+
+    /// Returns the datacenter of a write whose body can also name one; empty for the agent's own.
+    /// The body wins, because clients add the datacenter of their configuration to every request.
+    #[must_use]
+    pub fn datacenter_or(&self, in_body: &str) -> String {
+        if in_body.is_empty() { self.query.text("dc") } else { in_body }.to_owned()
+    }
+
+    /// Decodes the JSON body of a write in which Consul accepts a token, but does not use it.
+    pub async fn json_with_token<T>(
+        &mut self,
+        rest: impl FnOnce(&mut lenient::Node<'_>) -> Result<T, DecodeError>,
+    ) -> Result<T, Failure> {
+        #[derive(Default, serde::Deserialize)]
+        #[serde(rename_all = "PascalCase", default)]
+        struct WriteRequest {
+            token: Token,
+        }
+        let (tokens, decoded) = decode::read_with(&self.take_body().await?, |body| {
+            let nested: WriteRequest = decode::take(body, "WriteRequest")?;
+            Ok(([decode::take(body, "Token")?, nested.token], rest(body)?))
+        })?;
+        let is_dropped = |token: &Token| !token.secret().is_empty() && *token != self.token();
+        if self.state.acl_resolver.is_enabled() && tokens.iter().any(is_dropped) {
+            let text = "Token in the body has no effect; send it in the header X-Consul-Token";
+            return Err(Failure::bad_request(text));
+        }
+        Ok(decoded)
     }
 
     /// Returns the permissions of the caller, for requests that this agent answers itself.
@@ -334,7 +368,7 @@ impl Call<'_> {
 
     /// Decodes the JSON body into a type.
     pub async fn json<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, Failure> {
-        Ok(super::decode::read(&self.take_body().await?)?)
+        Ok(decode::read(&self.take_body().await?)?)
     }
 
     /// Sends a write to the servers of a datacenter.

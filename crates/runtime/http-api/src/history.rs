@@ -22,9 +22,6 @@ pub async fn list(call: &mut Call<'_>) -> HttpResult {
 fn parse(call: &Call<'_>) -> Result<HistoryQuery, String> {
     let query = &call.query;
     let given = |name: &str| query.get(name).filter(|text| !text.is_empty());
-    if given("filter").is_some() {
-        return Err("the history has no filter: use kind, name, service, node or search".to_owned());
-    }
     if query.text("search").len() > SEARCH_BYTES_MAX {
         return Err(format!("search is longer than {SEARCH_BYTES_MAX} bytes: use fewer words"));
     }

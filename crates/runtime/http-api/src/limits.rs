@@ -112,10 +112,6 @@ pub const TRAFFIC_CACHE_TIME: Duration = Duration::from_secs(5);
 pub const GZIP_BYTES_MIN: usize = 1024;
 /// Maximum size of a body that is compressed on the connection's thread, in bytes.
 pub const GZIP_INLINE_BYTES_MAX: usize = 64 * 1024;
-/// Maximum number of logged unknown JSON fields; each is logged once.
-pub const UNKNOWN_FIELDS_MAX: usize = 256;
-/// Maximum length of a logged unknown JSON field in bytes.
-pub const UNKNOWN_FIELD_BYTES_MAX: usize = 64;
 /// Maximum number of pairs in a query string.
 pub const QUERY_PAIRS_MAX: usize = 1000;
 

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use super::escape;
 use super::limits::QUERY_PAIRS_MAX;
+use super::{escape, parameters};
 
 /// Error for an invalid query string.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,41 +19,51 @@ pub enum BadQuery {
 /// Decoded pairs of a query string.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Query<'a> {
-    raw: &'a str,
-    pairs: Vec<(Cow<'a, str>, Cow<'a, str>)>,
+    pairs: Vec<Pair<'a>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Pair<'a> {
+    name: Cow<'a, str>,
+    value: Cow<'a, str>,
+    /// Value as it was sent.
+    encoded: &'a str,
 }
 
 impl<'a> Query<'a> {
     /// Returns all names with their values.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.pairs.iter().map(|(name, value)| (&**name, &**value))
+        self.pairs.iter().map(|pair| (&*pair.name, &*pair.value))
     }
 
-    /// Parses the text after the `?`.
+    /// Parses the text after the `?`. Parameters get their usual names, and a flag that is turned
+    /// off, as in `?recurse=false`, counts as absent.
     pub fn parse(raw: &'a str) -> Result<Self, BadQuery> {
         let mut pairs = Vec::new();
-        if raw.is_empty() {
-            return Ok(Self { raw, pairs });
-        }
-        for (name, value) in split(raw) {
-            if pairs.len() == QUERY_PAIRS_MAX {
+        for (at, pair) in raw.split('&').filter(|pair| !pair.is_empty()).enumerate() {
+            if at == QUERY_PAIRS_MAX {
                 return Err(BadQuery::TooMany);
             }
-            pairs.push((decode(name)?, decode(value)?));
+            let (name, encoded) = pair.split_once('=').unwrap_or((pair, ""));
+            let (name, value) = (decode(name)?, decode(encoded)?);
+            let name = parameters::usual_name(&name).map_or(name, Cow::Borrowed);
+            if !parameters::is_flag_turned_off(&name, &value) {
+                pairs.push(Pair { name, value, encoded });
+            }
         }
-        Ok(Self { raw, pairs })
+        Ok(Self { pairs })
     }
 
     /// Returns whether the parameter is present, with any value.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
-        self.pairs.iter().any(|(key, _)| key == name)
+        self.get(name).is_some()
     }
 
     /// Returns the first value, or `None` if the parameter is missing.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.pairs.iter().find(|(key, _)| key == name).map(|(_, value)| &**value)
+        self.all(name).next()
     }
 
     /// Returns the first value, or an empty string if the parameter is missing.
@@ -66,33 +76,31 @@ impl<'a> Query<'a> {
     /// parameter is missing.
     #[must_use]
     pub fn bytes(&self, name: &str) -> Vec<u8> {
-        let value = split(self.raw)
-            .find(|(key, _)| decode(key).is_ok_and(|key| key == name))
-            .map(|(_, value)| value);
-        value.and_then(|value| decode_bytes(value).ok()).unwrap_or_default()
+        let pair = self.pairs.iter().find(|pair| pair.name == name);
+        pair.and_then(|pair| decode_bytes(pair.encoded).ok()).unwrap_or_default()
     }
 
     /// Returns all values of a parameter in their original order.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| &**value)
+        self.pairs().filter(move |(key, _)| *key == name).map(|(_, value)| value)
     }
 
     /// Returns the encoded pairs sorted by name, as shown in error messages.
     #[must_use]
     pub fn to_sorted_text(&self) -> String {
-        let mut sorted: Vec<_> = self.pairs.iter().collect();
-        sorted.sort_by(|a, b| a.0.cmp(&b.0));
+        let mut sorted: Vec<_> = self.pairs().collect();
+        sorted.sort_by_key(|(name, _)| *name);
         encode(sorted.into_iter())
     }
 
     /// Returns the encoded pairs without the parameters with these names.
     #[must_use]
     pub fn to_text_without(&self, names: &[&str]) -> String {
-        encode(self.pairs.iter().filter(|(name, _)| !names.contains(&&**name)))
+        encode(self.pairs().filter(|(name, _)| !names.contains(name)))
     }
 }
 
-fn encode<'p>(pairs: impl Iterator<Item = &'p (Cow<'p, str>, Cow<'p, str>)>) -> String {
+fn encode<'p>(pairs: impl Iterator<Item = (&'p str, &'p str)>) -> String {
     let mut text = String::new();
     for (name, value) in pairs {
         if !text.is_empty() {
@@ -103,11 +111,6 @@ fn encode<'p>(pairs: impl Iterator<Item = &'p (Cow<'p, str>, Cow<'p, str>)>) -> 
         escape::push_form(&mut text, value);
     }
     text
-}
-
-fn split(raw: &str) -> impl Iterator<Item = (&str, &str)> {
-    let pairs = raw.split(['&', ';']).filter(|pair| !pair.is_empty());
-    pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }
 
 fn decode_bytes(text: &str) -> Result<Vec<u8>, BadQuery> {
@@ -130,10 +133,18 @@ mod tests {
 
     #[test]
     fn pairs_are_decoded_and_found() {
-        let query = Query::parse("tag=a%20b&tag=c+d&raw&near=&x;y=%C3%A9").expect("valid");
+        let query = Query::parse("tag=a%20b&tag=c+d&raw&near=&x&y=%C3%A9").expect("valid");
         assert_eq!(query.all("tag").collect::<Vec<_>>(), ["a b", "c d"]);
         assert!(query.has("raw") && query.has("near") && query.has("x") && !query.has("z"));
         assert_eq!((query.get("near"), query.get("z"), query.text("y")), (Some(""), None, "é"));
+    }
+
+    #[test]
+    fn flags_can_be_turned_off_and_semicolons_are_text() {
+        let query = "recurse=false&stale=0&raw=No&keys=yes&enable=false&note=a;b&datacenter=x";
+        let query = Query::parse(query).expect("valid");
+        let expected = [("keys", "yes"), ("enable", "false"), ("note", "a;b"), ("dc", "x")];
+        assert_eq!(query.pairs().collect::<Vec<_>>(), expected);
     }
 
     #[test]

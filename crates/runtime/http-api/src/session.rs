@@ -1,5 +1,7 @@
 //! `/v1/session`.
 
+use std::borrow::Cow;
+
 use http::{HeaderName, HeaderValue, StatusCode};
 use lenient::Node;
 use model::{
@@ -10,7 +12,7 @@ use server::operation;
 use server::request::{Query, Write};
 use uuid::Uuid;
 
-use super::decode::read as read_body;
+use super::decode::{read as read_body, read_with};
 use super::extract::Call;
 use super::reply::{Failure, HttpResult, Reply};
 
@@ -27,6 +29,7 @@ const LOCK_DELAY_SECONDS_BELOW: i64 = 1000;
 #[serde(rename_all = "PascalCase", default)]
 struct CreateFields {
     name: String,
+    datacenter: String,
     node: Option<NodeName>,
     lock_delay: Json,
     behavior: String,
@@ -59,6 +62,11 @@ pub async fn create(call: &mut Call<'_>) -> HttpResult {
     let body = call.take_body().await?;
     let given: CreateFields =
         if body.is_empty() { CreateFields::default() } else { read_body(&body)? };
+    let datacenter =
+        if call.is_elsewhere() { call.query.text("dc") } else { &call.state.datacenter };
+    if !["", datacenter].contains(&given.datacenter.as_str()) {
+        return Err(Failure::bad_request("Datacenter in the body has no effect; use ?dc"));
+    }
     let may_be_shared = !given.names_its_node();
     let session = session_of(given, &body, &call.state.node_name)?;
     let id = session.id.clone();
@@ -92,33 +100,29 @@ fn session_of(given: CreateFields, body: &[u8], own_node: &NodeName) -> Result<S
     })
 }
 
-/// Returns the checks on which a session depends, from both fields that can contain them. If either
-/// field is explicitly empty, there are none. `serfHealth` in the old field adds nothing.
+/// Returns the checks on which a session depends, from both fields that can contain them. An
+/// explicitly empty field removes the default of the other one, but not the checks that it names.
 fn bindings(
     body: &[u8],
     node_checks: Option<Vec<CheckId>>,
     checks: Option<Vec<CheckId>>,
 ) -> (Option<Vec<CheckId>>, Vec<CheckId>) {
     let serf = || vec![CheckId::from(SERF_CHECK_ID)];
-    let checks = if is_null(body, "Checks") { Vec::new() } else { checks.unwrap_or_else(serf) };
-    if checks.is_empty() {
-        return (Some(Vec::new()), checks);
+    if is_null(body, "Checks") || checks.as_ref().is_some_and(Vec::is_empty) {
+        return (Some(node_checks.unwrap_or_default()), Vec::new());
     }
-    if is_null(body, "NodeChecks") {
-        return (None, Vec::new());
-    }
-    let node_checks = node_checks.unwrap_or_else(serf);
-    let adds_nothing = node_checks.is_empty() || checks == serf();
-    (Some(node_checks), if adds_nothing { Vec::new() } else { checks })
+    let node_checks =
+        if is_null(body, "NodeChecks") { None } else { Some(node_checks.unwrap_or_else(serf)) };
+    let adds_nothing = checks == Some(serf()) && checks == node_checks;
+    (node_checks, checks.filter(|_| !adds_nothing).unwrap_or_default())
 }
 
 fn is_null(body: &[u8], name: &str) -> bool {
-    match Node::parse(body) {
-        Ok(Node::Map(pairs)) => {
-            pairs.iter().any(|(key, value)| lenient::same_name(key, name) && *value == Node::Null)
-        }
-        _ => false,
-    }
+    let is_null = |(key, value): &(Cow<'_, str>, Node<'_>)| {
+        lenient::same_name(key, name) && *value == Node::Null
+    };
+    read_with(body, |body| Ok(matches!(body, Node::Map(pairs) if pairs.iter().any(is_null))))
+        == Ok(true)
 }
 
 fn lock_delay(given: &Json) -> Result<i64, lenient::Error> {

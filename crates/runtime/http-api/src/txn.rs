@@ -74,6 +74,10 @@ fn convert(operation: Operation, value_max: usize) -> Result<Option<TxnOp>, Fail
         operation.service.as_ref().map(|it| (&it.verb, &*it.service.peer_name)),
         operation.check.as_ref().map(|it| (&it.verb, &*it.check.peer_name)),
     ];
+    if objects.iter().flatten().count() + usize::from(operation.kv.is_some()) > 1 {
+        let text = "an operation can only have one of KV, Node, Service and Check; list each alone";
+        return Err(bad_body(&text));
+    }
     for (verb, peer) in objects.into_iter().flatten() {
         if object_verb(verb).is_some() {
             super::catalog::refuse_peer("PeerName", peer)?;
@@ -117,6 +121,14 @@ fn convert_kv(operation: KvOperation, value_max: usize) -> Result<TxnOp, Failure
         "check-not-exists" => return Ok(TxnOp::Read(TxnRead::KvAbsent { key })),
         verb => return Ok(refused("KV", verb)),
     };
+    // The caller would take the write for a conditional one.
+    let compares = matches!(verb, KvVerb::Cas | KvVerb::DeleteCas);
+    if index != 0 && !compares {
+        return Err(bad_body(&"Index has no effect with this verb; use cas or delete-cas"));
+    }
+    if !session.is_empty() && !matches!(verb, KvVerb::Lock | KvVerb::Unlock) {
+        return Err(bad_body(&"Session has no effect with this verb; add a check-session"));
+    }
     let value = Blob::new(value);
     let ttl = if ttl.is_empty() { 0 } else { super::kv::parse_ttl(&ttl)? };
     Ok(TxnOp::Kv(KvChange { verb, key, value, flags, index, session, ttl, ..KvChange::default() }))

@@ -4,7 +4,7 @@ use model::{HealthCheck, Key, Node, NodeName, NodeService, SessionId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Operation of a transaction. Only the first of these fields that is set is used.
+/// Operation of a transaction. It has one of these fields.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Operation {

@@ -82,7 +82,7 @@ pub fn build_service_checks(
     check_copies(service, given.len())?;
     let mut built = Vec::with_capacity(given.len());
     for (at, check) in given.iter().enumerate() {
-        check.probe()?;
+        check.validate()?;
         if !check.has_valid_status() {
             return Err(LocalError::InvalidServiceCheckStatus);
         }
@@ -119,7 +119,7 @@ pub fn build_standalone_check(
     if !check.has_valid_status() {
         return Err(LocalError::InvalidCheckStatus);
     }
-    check.probe()?;
+    check.validate()?;
     let id = if check.check_id.is_empty() {
         CheckId::from(check.name.as_str())
     } else {

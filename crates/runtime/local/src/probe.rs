@@ -181,6 +181,9 @@ pub enum InvalidCheck {
     /// A warning needs more failures than the critical state.
     #[error("FailuresBeforeWarning can't be higher than FailuresBeforeCritical")]
     WarningAfterCritical,
+    /// Two actions are defined, of which only one would run.
+    #[error("a check cannot have both {0} and {1}; define one check for each")]
+    TwoActions(&'static str, &'static str),
 }
 
 impl CheckSpec {
@@ -268,7 +271,25 @@ impl CheckSpec {
         })
     }
 
-    /// Returns the action. If several are defined, Consul's order of precedence applies.
+    /// Checks a new definition. Unlike a stored one, it may only have one action.
+    pub(crate) fn validate(&self) -> Result<(), InvalidCheck> {
+        let targets = [
+            ("GRPC", &self.grpc),
+            ("HTTP", &self.http),
+            ("H2PING", &self.h2ping),
+            ("TCP", &self.tcp),
+            ("UDP", &self.udp),
+            ("OSService", &self.os_service),
+        ];
+        let given = targets.into_iter().filter(|(_, it)| !it.is_empty()).map(|(name, _)| name);
+        let mut given = given.chain(self.is_script().then_some("Args"));
+        match (given.next(), given.next()) {
+            (Some(one), Some(other)) => Err(InvalidCheck::TwoActions(one, other)),
+            _ => self.probe().map(drop),
+        }
+    }
+
+    /// Returns the action. If a stored check has several, Consul's order of precedence applies.
     fn action(&self) -> Option<Action> {
         let tls = || TlsChoice {
             server_name: self.tls_server_name.clone(),

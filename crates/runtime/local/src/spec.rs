@@ -327,7 +327,7 @@ mod tests {
         assert_eq!(check(r#"{"TTL":"10s"}"#).ttl, Nanos(10_000_000_000));
         assert_eq!(check(r#"{"TTL":1500}"#).ttl, Nanos(1500));
         assert_eq!(check(r#"{"TTL":1.5}"#).ttl, Nanos(1));
-        assert_eq!(check(r#"{"TTL":true}"#).ttl, Nanos(0));
+        assert!(serde_json::from_str::<CheckSpec>(r#"{"TTL":{"Seconds":10}}"#).is_err());
         let error = serde_json::from_str::<CheckSpec>(r#"{"TTL":"60"}"#).unwrap_err().to_string();
         assert!(error.starts_with("time: missing unit in duration \"60\""), "{error}");
     }

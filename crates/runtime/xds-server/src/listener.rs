@@ -11,7 +11,7 @@ use backend::listen::{Callers, SocketFile};
 use budget::{Class, Flow, PendingConnection, PendingConnections, Reservation, SizeLimits, Source};
 use bytes::Bytes;
 use h2::server::SendResponse;
-use http::{HeaderMap, Request};
+use http::Request;
 use model::Token;
 use rpc::tls::AgentTls;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -316,8 +316,8 @@ fn serve_stream(
 ) -> impl Future<Output = Option<Reservation>> {
     let (head, body) = request.into_parts();
     let shared = Arc::clone(&port.shared);
-    let token =
-        token(&head.headers).unwrap_or_else(|| shared.acl_resolver.tokens().default_token());
+    let token = backend::token_header::read(&head.headers)
+        .unwrap_or_else(|| shared.acl_resolver.tokens().default_token());
     let source = Source::direct(Some(pending.address()));
     let inbox = {
         let shared = Arc::clone(&shared);
@@ -354,11 +354,4 @@ fn serve_stream(
         }
         Some(memory)
     }
-}
-
-/// Returns the token of a call; `None` if it has none.
-fn token(headers: &HeaderMap) -> Option<Token> {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let bearer = || text("authorization")?.strip_prefix("Bearer ");
-    text("x-consul-token").filter(|token| !token.is_empty()).or_else(bearer).map(Token::new)
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Extension, ExtensionKind, invalid_resource, is_resource, is_set, refusal, unsupported,
+    Extension, ExtensionKind, invalid_resource, is_resource, is_set, misrouted, refusal,
+    unsupported,
 };
 use crate::entry::precedence::{BYPASS_STEPS_MAX, Bypass, bypass};
 use crate::entry::{
@@ -67,9 +68,21 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
             let rate = find(&fields, &["ReadRate", "WriteRate"], is_limit);
             return rate.map(|field| format!("{field} is not supported{request_limits}"));
         }
-        // The gateway would expose the service of that name in the default namespace.
-        EntryBody::IngressGateway(_) | EntryBody::TerminatingGateway(_) => {
-            find(&fields, &["Namespace"], |name| is_set(name) && name != DEFAULT_NAMESPACE)
+        EntryBody::ServiceResolver(_) if is_set(&fields["Redirect"]["SamenessGroup"]) => {
+            return Some(misrouted("Redirect.SamenessGroup"));
+        }
+        // The calls would reach the service of that name in the default namespace.
+        EntryBody::IngressGateway(_)
+        | EntryBody::TerminatingGateway(_)
+        | EntryBody::ServiceResolver(_)
+        | EntryBody::ServiceRouter(_)
+        | EntryBody::ServiceSplitter(_) => {
+            let is_other =
+                |name: &Json| name.is_string() && is_set(name) && name != DEFAULT_NAMESPACE;
+            if let Some(field) = find(&fields, &["Namespace"], is_other) {
+                return Some(misrouted(&field));
+            }
+            None
         }
         // Gateways deny the traffic that needs an unsupported setting of these; see
         // `entry_warning`.
@@ -81,10 +94,7 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
         EntryBody::ExportedServices(_)
         | EntryBody::FileSystemCertificate(_)
         | EntryBody::InlineCertificate(_)
-        | EntryBody::SamenessGroup(_)
-        | EntryBody::ServiceResolver(_)
-        | EntryBody::ServiceRouter(_)
-        | EntryBody::ServiceSplitter(_) => None,
+        | EntryBody::SamenessGroup(_) => None,
     };
     let refused = field.map(|field| refusal(&field)).or_else(|| super::headers::refusal(&fields));
     refused.or_else(|| cipher_refusal(&fields))

@@ -21,7 +21,10 @@ pub use headers::{has_lone_percent, header_format};
 
 use crate::entry::{Mesh, RequestNormalization};
 use crate::opaque::{number, pairs, spellings};
-use crate::{EnvoyExtension, Json, MergedProxy, NodeService, ProxySettings, ServiceKind};
+use crate::{
+    DEFAULT_NAMESPACE, EnvoyExtension, Json, MergedProxy, NodeService, ProxySettings, ServiceKind,
+    Upstream,
+};
 use wasm::WasmProtocol;
 
 /// Keys of a proxy's `Config` that replace the listener for callers or the cluster of the service.
@@ -42,6 +45,10 @@ fn refusal(field: &str) -> String {
     format!(
         "{field} is not supported, and ignoring it could grant access or remove a limit; remove it"
     )
+}
+
+fn misrouted(field: &str) -> String {
+    format!("{field} is not supported, so calls would reach another service or port; remove it")
 }
 
 impl NodeService {
@@ -65,8 +72,21 @@ pub fn proxy_refusal(settings: &ProxySettings) -> Option<String> {
         })?;
         Some(format!("Upstreams.Config.{error}"))
     };
-    let error = unsupported(&settings.config, &settings.envoy_extensions).or_else(of_upstreams)?;
-    Some(format!("Proxy.{error}"))
+    let error = unsupported(&settings.config, &settings.envoy_extensions).or_else(of_upstreams);
+    Some(format!("Proxy.{}", error.or_else(|| lost_destination(settings).map(misrouted))?))
+}
+
+/// Returns the first field that names a port or a namespace, which no proxy can select.
+fn lost_destination(settings: &ProxySettings) -> Option<&'static str> {
+    let upstreams = || settings.upstreams.iter();
+    let has_namespace =
+        |it: &Upstream| !matches!(it.destination_namespace.as_str(), "" | DEFAULT_NAMESPACE);
+    let fields = [
+        ("Upstreams.DestinationNamespace", upstreams().any(has_namespace)),
+        ("Upstreams.DestinationPort", upstreams().any(|it| !it.destination_port.is_empty())),
+        ("LocalServicePorts", !settings.local_service_ports.is_empty()),
+    ];
+    fields.into_iter().find_map(|(field, is_given)| is_given.then_some(field))
 }
 
 /// Returns the error for a listener or cluster in Envoy's JSON that is not one.

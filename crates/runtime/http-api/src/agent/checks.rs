@@ -79,12 +79,11 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
 
 /// `PUT /v1/agent/check/register`
 pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
-    let body = call.take_body().await?;
-    let mut body = lenient::Node::parse(&body)?;
-    let service_id = decode::take(&mut body, "ServiceID")?;
-    let token = decode::take(&mut body, "Token")?;
-    let mut spec =
-        StandaloneCheckSpec { service_id, token, check: decode::read_definition(&body)? };
+    let mut spec = decode::read_with(&call.take_body().await?, |body| {
+        let service_id = decode::take(body, "ServiceID")?;
+        let token = decode::take(body, "Token")?;
+        Ok(StandaloneCheckSpec { service_id, token, check: decode::definition(body)? })
+    })?;
     if spec.token.secret().is_empty() {
         spec.token = call.token();
     }
@@ -115,7 +114,9 @@ pub async fn set_check(call: &Call<'_>, status: &'static str) -> HttpResult {
 
 /// `PUT /v1/agent/check/update/:id`
 pub async fn update_check(call: &mut Call<'_>) -> HttpResult {
-    let update: CheckUpdate = call.json().await?;
+    // Scripts paste the output of any program here, and a refusal would let the check expire.
+    let body = call.take_body().await?;
+    let update: CheckUpdate = decode::read(String::from_utf8_lossy(&body).as_bytes())?;
     heartbeat(call, &update.status, &update.output).await
 }
 

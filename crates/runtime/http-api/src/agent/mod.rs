@@ -29,7 +29,7 @@ pub(crate) use checks::CheckUpdate;
 use http::StatusCode;
 use local::{LocalError, ServiceSpec};
 
-use super::decode::{read, read_definition};
+use super::decode::{definition, read};
 use super::extract::{Call, parse_bool};
 use super::reply::{Failure, HttpResult, Reply};
 
@@ -50,8 +50,8 @@ impl From<LocalError> for Failure {
 /// Decodes a body as a service definition and as a check definition, for fuzzing.
 pub fn read_definitions(body: &[u8]) {
     if let Ok(body) = lenient::Node::parse(body) {
-        let _ = read_definition::<ServiceSpec>(&body);
-        let _ = read_definition::<local::CheckSpec>(&body);
+        let _ = definition::<ServiceSpec>(&body);
+        let _ = definition::<local::CheckSpec>(&body);
     }
     let _ = read::<CheckUpdate>(body);
 }

@@ -18,6 +18,7 @@ use super::keys::{self, Key};
 use super::shared::{self, Named, Wanted};
 use super::views::{HealthView, aggregate, check_of_health, with_hash};
 use super::{authorize, central, done, enable_of, registered, tail_text};
+use crate::decode;
 use crate::extract::Call;
 use crate::reply::{Failure, HttpResult, Reply};
 
@@ -138,7 +139,7 @@ async fn read_service(call: &Call<'_>, id: &str, known: Option<&str>) -> Result<
 /// `PUT /v1/agent/service/register`
 pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
     let mut spec: ServiceSpec =
-        crate::decode::read_definition(&lenient::Node::parse(&call.take_body().await?)?)?;
+        decode::read_with(&call.take_body().await?, |body| decode::definition(body))?;
     if spec.token == Token::default() {
         spec.token = call.token();
     }

@@ -37,7 +37,7 @@ use super::reply::{
 };
 use super::routes::{Endpoint, ROUTES, Route};
 use super::ui::Ui;
-use super::{HttpState, admission, authorize, budgets, gzip, request_log};
+use super::{HttpState, admission, authorize, budgets, gzip, parameters, request_log};
 
 /// Handler of all requests of the HTTP API.
 pub struct Api(Router);
@@ -327,8 +327,10 @@ async fn handle_or_forward(endpoint: &Endpoint, call: &mut Call<'_>, head: &Part
 /// Handles the request if it meets the conditions of its endpoint.
 async fn permitted(state: &HttpState, endpoint: &Endpoint, call: &mut Call<'_>) -> HttpResult {
     state.policy.check_writer(&endpoint.method, call.client)?;
+    call.check_token_encoding()?;
     authorize::check(call, endpoint.access).await?;
     endpoint.scope.check(call)?;
+    parameters::check(endpoint, &call.query)?;
     // The servers limit the filters that they evaluate.
     if endpoint.access == Access::Objects && filter::is_expensive(call.query.text("filter")) {
         Box::pin(state.acl_resolver.identify(&call.token())).await;

@@ -6,6 +6,7 @@ use model::EntryKind;
 use server::request::{EntryScope, MeshQuery, MeshWrite, Query};
 
 use super::send_request;
+use crate::decode;
 use crate::extract::{Call, parse_u64};
 use crate::reply::{Failure, HttpResult, Reply};
 
@@ -14,8 +15,9 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
     let wrong = |error: String| {
         Failure::bad_request(format!("Bad request: Request decoding failed: {error}"))
     };
-    let body = call.take_body().await?;
-    let parsed = ::config::read_entry_text(&body).map_err(|error| wrong(error.to_string()))?;
+    let text = decode::text(&call.take_body().await?).map_err(|error| wrong(error.to_string()))?;
+    let parsed =
+        ::config::read_entry_text(text.as_bytes()).map_err(|error| wrong(error.to_string()))?;
     if let Some(refusal) = parsed.refusal() {
         return Err(wrong(refusal));
     }
@@ -32,10 +34,7 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the index of a compare-and-set operation.
 fn cas_of(call: &Call<'_>) -> Result<Option<u64>, Failure> {
-    match call.query.text("cas") {
-        "" => Ok(None),
-        text => Ok(Some(parse_u64(text)?)),
-    }
+    Ok(call.query.get("cas").map(parse_u64).transpose()?)
 }
 
 /// Returns one config entry, all of a kind, or all.

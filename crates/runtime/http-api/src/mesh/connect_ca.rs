@@ -31,7 +31,7 @@ async fn require(call: &Call<'_>) -> Result<(), Failure> {
 /// Returns the roots of the mesh.
 pub async fn roots(call: &mut Call<'_>) -> HttpResult {
     require(call).await.map_err(Failure::with_read_headers)?;
-    if call.query.text("pem") == "true" {
+    if call.query.has("pem") {
         return certificates(call).await;
     }
     let (meta, reply) = send_request(call, MeshQuery::CaRoots).await?;

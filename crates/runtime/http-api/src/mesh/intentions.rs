@@ -25,7 +25,8 @@ async fn take(call: &mut Call<'_>) -> Result<Intention, Failure> {
     let wrong = |error: lenient::Error| {
         Failure::internal(format!("Failed to decode request body: {error}"))
     };
-    let mut given = Node::parse(&body).map_err(wrong)?;
+    let text = decode::text(&body).map_err(wrong)?;
+    let mut given = Node::parse(text.as_bytes()).map_err(wrong)?;
     decode::discard(
         &mut given,
         &["Hash", "CreatedAt", "UpdatedAt", "Precedence", "CreateIndex", "ModifyIndex"],
@@ -38,7 +39,7 @@ async fn take(call: &mut Call<'_>) -> Result<Intention, Failure> {
         }
     }
     let permissions = decode::take(&mut given, "Permissions").map_err(wrong)?;
-    let mut intention: Intention = decode::rest_strictly(&given).map_err(wrong)?;
+    let mut intention: Intention = decode::rest(&given).map_err(wrong)?;
     intention.permissions = read_permissions(permissions)?;
     intention.updated_at = humantime::format_rfc3339_nanos(SystemTime::now()).to_string();
     Ok(intention)
@@ -263,7 +264,7 @@ pub async fn authorize(call: &mut Call<'_>) -> HttpResult {
         Some(intention) => format!("Matched intention: {intention}"),
         None => "Default behavior configured by ACLs".to_owned(),
     };
-    let is_default = (call.query.text("explain") == "true").then_some(decisive.is_none());
+    let is_default = call.query.has("explain").then_some(decisive.is_none());
     let authorized = verdict.allowed;
     let reply = Reply::json_of(&model::ConnectVerdict { authorized, reason, is_default })?;
     // This agent does not cache intentions, so the result is always a cache miss.

@@ -6,7 +6,8 @@ use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, json};
 
-use super::operations::{Content, OPERATIONS, Operation, PARAMETERS};
+use super::operations::{Content, OPERATIONS, Operation};
+use crate::parameters::{Kind, PARAMETERS};
 use crate::routes::ROUTES;
 
 const INTRODUCTION: &str = "The HTTP API of Concord, which is the API of Consul with some additions. Requests may also spell \
@@ -32,18 +33,15 @@ fn content(content: &Content, generator: &mut SchemaGenerator) -> Option<Json> {
 }
 
 fn describe(operation: &Operation, family: &str, generator: &mut SchemaGenerator) -> Json {
-    let Operation { method, path, summary, parameters, request, response } = operation;
+    let Operation { method, path, summary, only_parameters, request, response } = operation;
     let in_path = path.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     let in_path = in_path.map(
         |name| json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}}),
     );
-    let in_query = parameters.iter().flat_map(|names| names.split_whitespace()).map(|name| {
-        assert!(
-            PARAMETERS.iter().any(|(known, ..)| *known == name),
-            "{path}: describe the parameter {name}"
-        );
-        json!({"$ref": format!("#/components/parameters/{name}")})
-    });
+    let mut names = crate::parameters_of(method, route_of(operation).expect("a route"));
+    names.retain(|name| only_parameters.is_none_or(|only| only.split(' ').any(|it| it == *name)));
+    let in_query =
+        names.iter().map(|name| json!({"$ref": format!("#/components/parameters/{name}")}));
     let words = path
         .split(|letter: char| !letter.is_ascii_alphanumeric())
         .filter(|word| !["", "v1"].contains(word));
@@ -104,7 +102,12 @@ fn generate() -> String {
         paths[operation.path][operation.method.as_str().to_lowercase()] =
             describe(operation, family, &mut generator);
     }
-    let parameter = |(name, kind, description): &(&str, &str, &str)| {
+    let parameter = |(name, kind, description): &(&str, Kind, &str)| {
+        let kind = match kind {
+            Kind::Flag | Kind::Text => "string",
+            Kind::Boolean => "boolean",
+            Kind::Integer => "integer",
+        };
         let described = json!({"name": name, "in": "query", "description": description, "schema": {"type": kind}});
         ((*name).to_owned(), described)
     };
