@@ -25,6 +25,7 @@ mod liveness;
 mod probes;
 mod run;
 mod servers;
+mod slow_disks;
 mod streams;
 mod truth;
 mod views;

@@ -15,7 +15,7 @@ use rand::Rng as _;
 
 use super::{
     bootstrapping, clients, disk, faults, forgetting, host, leaving, links, liveness, servers,
-    views, world,
+    slow_disks, views, world,
 };
 
 /// Minimum and maximum time with faults, and the time without faults after it.
@@ -54,14 +54,17 @@ pub enum Mode {
     Leaving,
     /// Only some servers have `-bootstrap-expect`, and must form one cluster.
     Bootstrapping,
+    /// All disks are slow, and the servers must elect a leader and keep it.
+    SlowDisks,
 }
 
 /// Values of `SIMULATION_MODE`.
-const MODES: [(&str, Mode); 4] = [
+const MODES: [(&str, Mode); 5] = [
     ("safety", Mode::Safety),
     ("liveness", Mode::Liveness),
     ("leaving", Mode::Leaving),
     ("bootstrapping", Mode::Bootstrapping),
+    ("slow-disks", Mode::SlowDisks),
 ];
 
 thread_local! {
@@ -108,6 +111,7 @@ fn simulate(mode: Mode, seed: u64, root: &Path) -> Verdict {
         Mode::Safety => run(seed, root),
         Mode::Liveness => simulate_liveness(seed, root),
         Mode::Bootstrapping => finish(bootstrapping::form_and_grow(seed, root), ""),
+        Mode::SlowDisks => finish(Vec::from_iter(slow_disks::elect(seed, root).err()), ""),
         Mode::Leaving => finish(leaving::leave_together(seed, root), ""),
     }
 }

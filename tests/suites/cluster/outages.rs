@@ -243,19 +243,36 @@ int fsync(int file) {
 int fdatasync(int file) { return fsync(file); }
 "#;
 
+/// Compiles [`SLOW_DISK`]. Returns the paths of the library and of the file that enables it.
+fn slow_disk(dir: &std::path::Path) -> [String; 2] {
+    let [source, library, switch] =
+        ["slow.c", "slow.so", "on"].map(|name| dir.join(name).display().to_string());
+    std::fs::write(&source, SLOW_DISK).unwrap();
+    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o", &library, &source]).status();
+    assert!(compiled.unwrap().success());
+    [library, switch]
+}
+
+#[test]
+fn a_single_server_with_a_slow_disk_leads_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let [library, switch] = slow_disk(dir.path());
+    let mut server = Agent::start_with(
+        &Program::ours(),
+        tests::LoopbackAddress::free(),
+        &[("LD_PRELOAD", &library), ("SLOW_DISK", &switch)],
+        &["-server", "-bootstrap-expect=1"],
+    );
+    write(&server, "key");
+    std::fs::write(&switch, "").unwrap();
+    server.restart();
+    write(&server, "key");
+}
+
 #[test]
 fn servers_with_slow_disks_elect_a_leader() {
     let dir = tempfile::tempdir().unwrap();
-    let [source, library, switch] =
-        ["slow.c", "slow.so", "on"].map(|name| dir.path().join(name).display().to_string());
-    std::fs::write(&source, SLOW_DISK).unwrap();
-    assert!(
-        Command::new("cc")
-            .args(["-shared", "-fPIC", "-o", &library, &source])
-            .status()
-            .unwrap()
-            .success()
-    );
+    let [library, switch] = slow_disk(dir.path());
     let (_authority, secure) = secure();
     let addresses = [(); 3].map(|()| tests::LoopbackAddress::free());
     let start = |number: usize| {

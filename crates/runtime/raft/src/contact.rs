@@ -38,6 +38,8 @@ struct Evidence {
     leader: Option<Confirmation>,
     /// Time of the last accepted request of a leader or a candidate.
     message: Option<Instant>,
+    /// True if this server has granted a pre-vote since the last check of its timer.
+    has_granted_pre_vote: bool,
     /// Time at which the state had all acknowledged writes.
     complete: Option<Instant>,
     /// Next value of `complete`, once this entry is applied.
@@ -138,6 +140,16 @@ impl Contact {
     /// Returns the time of the last such request.
     pub fn last_message(&self) -> Option<Instant> {
         self.evidence.lock().message
+    }
+
+    /// Records that this server has granted a pre-vote.
+    pub fn note_pre_vote(&self) {
+        self.evidence.lock().has_granted_pre_vote = true;
+    }
+
+    /// Returns whether this server has granted a pre-vote since the last call.
+    pub fn take_pre_vote(&self) -> bool {
+        std::mem::take(&mut self.evidence.lock().has_granted_pre_vote)
     }
 
     /// Records that no entry after `committed` was acknowledged at the time `at`.

@@ -24,7 +24,7 @@ const EXTRA_MAX: Duration = Duration::from_secs(3);
 /// Time in which the added time halves without new delays.
 pub(crate) const HALF_LIFE: Duration = Duration::from_secs(15);
 
-/// Number of times that stalls of this server can postpone one election.
+/// Number of times that stalls of this server, or other candidates, can postpone one election.
 const POSTPONEMENTS_MAX: u32 = 3;
 
 /// State of the server at one check of the timer.
@@ -38,6 +38,8 @@ pub(crate) struct Observation {
     pub vote: Vote,
     /// Time of the last accepted request of a leader or a candidate.
     pub contact: Option<Instant>,
+    /// Time for storing a vote, if another server has got a pre-vote since the last check.
+    pub rival: Option<Duration>,
     pub is_leader: bool,
     pub is_candidate: bool,
     /// True if the election of `vote` has led to a working leader.
@@ -144,6 +146,15 @@ impl ElectionTimer {
             self.postponements += 1;
             self.deadline = self.deadline.max(now + election + election.mul_f64(random));
         }
+        if let Some(vote_time) = seen.rival
+            && now + vote_time > self.deadline
+            && self.postponements < POSTPONEMENTS_MAX
+        {
+            // The other server stores its vote before it asks for this one. A second candidate in
+            // that time would split the votes.
+            self.postponements += 1;
+            self.deadline = now + vote_time + election.mul_f64(random);
+        }
         if now < self.deadline {
             return false;
         }
@@ -172,6 +183,7 @@ mod tests {
                 late: Duration::ZERO,
                 vote,
                 contact: None,
+                rival: None,
                 is_leader: false,
                 is_candidate: false,
                 disk: Duration::ZERO,
@@ -239,6 +251,20 @@ mod tests {
         (follower.seen.vote.committed, follower.seen.is_established) = (true, true);
         follower.hear_leader(1);
         assert_eq!(follower.failover_ms(), 900);
+    }
+
+    #[test]
+    fn a_candidate_gets_the_time_to_store_its_vote_but_cannot_prevent_an_election() {
+        let failover_ms = |vote_ms, pre_votes| {
+            let mut follower = Follower::new();
+            follower.seen.rival = Some(Duration::from_millis(vote_ms));
+            assert!((0..pre_votes).all(|_| !follower.check(0, false)));
+            follower.seen.rival = None;
+            pre_votes * 100 + follower.failover_ms()
+        };
+        assert_eq!(failover_ms(3, 1), 900);
+        assert_eq!(failover_ms(2000, 1), 2100);
+        assert_eq!(failover_ms(2000, 20), 2300);
     }
 
     #[test]

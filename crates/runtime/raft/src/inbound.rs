@@ -79,6 +79,9 @@ const REJOINING: &str =
 /// Response of a server that may have forgotten the lease of its leader.
 const JUST_STARTED: &str = "this server has just started, and does not vote yet";
 
+/// Response of a server whose candidate may have won.
+const JUST_VOTED: &str = "this server has just voted, and waits for the result";
+
 /// Response of a server whose disk does not respond.
 const DISK_STUCK: &str = "the disk of this server does not respond";
 
@@ -94,6 +97,8 @@ pub struct Inbound {
     contact: Arc<Contact>,
     leadership: Leadership,
     started: Instant,
+    /// Time at which this server last gave its vote to another one.
+    voted: Arc<Mutex<Option<Instant>>>,
     rejoin: Rejoin,
     log: LogStore,
     status_poll: Arc<PeerStatusPoll>,
@@ -123,6 +128,7 @@ impl Inbound {
             contact,
             leadership,
             started: Instant::now(),
+            voted: Arc::default(),
             rejoin,
             log,
             status_poll,
@@ -136,6 +142,13 @@ impl Inbound {
     /// it restarted. openraft only knows of that promise if the log was kept.
     pub(super) fn may_have_granted_lease(&self) -> bool {
         self.started.elapsed() < READ_LEASE && !fault_injection::has(InjectedBug::ForgottenLease)
+    }
+
+    /// Returns whether the candidate of this server may be storing its victory. It sends nothing in
+    /// that time, and a new election would replace it before its first heartbeat.
+    fn awaits_result(&self) -> bool {
+        let voted = *self.voted.lock();
+        voted.is_some_and(|at| at.elapsed() < self.log.vote_time())
     }
 
     /// Handles a request. The argument and the response are encoded.
@@ -162,14 +175,22 @@ impl Inbound {
                     let response = self.raft.vote(request).await;
                     metrics::VOTED.since(started);
                     if response.as_ref().is_ok_and(|response| response.vote_granted) {
+                        *self.voted.lock() = Some(Instant::now());
                         self.contact.note_message();
                     }
                     reply(response)
                 }
                 Err(refusal) => refusal,
             },
+            Method::PreVote if self.awaits_result() => refuse(&JUST_VOTED),
             Method::PreVote => match self.read_vote(&payload, sender) {
-                Ok(request) => reply(self.raft.pre_vote(request).await),
+                Ok(request) => {
+                    let response = self.raft.pre_vote(request).await;
+                    if response.as_ref().is_ok_and(|response| response.vote_granted) {
+                        self.contact.note_pre_vote();
+                    }
+                    reply(response)
+                }
                 Err(refusal) => refusal,
             },
             Method::TransferLeader if self.rejoin.is_active() => refuse(&REJOINING),

@@ -47,6 +47,9 @@ const _: () = assert!(ENCODED.max < ENTRY.max);
 /// Maximum number of queued jobs for the writer thread. openraft waits while the queue is full.
 const QUEUE_JOBS: usize = 256;
 
+/// Maximum of [`LogStore::vote_time`], so that one stall of a disk does not delay elections for long.
+const VOTE_TIME_MAX: Duration = Duration::from_secs(5);
+
 pub(crate) fn tail_bytes_max() -> usize {
     if fault_injection::is_simulated() { fault_injection::TAIL_BYTES } else { TAIL_BYTES_MAX }
 }
@@ -208,7 +211,11 @@ impl LogStore {
         let dir = log.dir.clone();
         let space = Arc::new(Space::default());
         space.set_may_wait(true);
+        let started = Instant::now();
         let writer = space.unless_full(Writer::open(&mut log))?;
+        // Opening syncs too, so the first election already knows of a slow disk.
+        let mut recent_writes = <[Duration; 5]>::default();
+        recent_writes[0] = started.elapsed();
         let found = &mut log.found;
         let memory = LogIndex {
             marks: found.marks.clone(),
@@ -217,6 +224,7 @@ impl LogStore {
             tail: std::mem::take(&mut found.tail),
             positions: std::mem::take(&mut found.positions),
             positions_first: found.marks.first(),
+            recent_writes,
             ..LogIndex::default()
         };
         let memory = Arc::new(Mutex::new(memory));
@@ -302,6 +310,15 @@ impl LogStore {
         let mut recent = self.memory.lock().recent_writes;
         recent.sort_unstable();
         recent[recent.len() / 2]
+    }
+
+    /// Returns an estimate of the time for storing a vote: two syncs, and one as a margin.
+    pub(crate) fn vote_time(&self) -> Duration {
+        if fault_injection::has(fault_injection::InjectedBug::FixedTimeouts) {
+            return Duration::ZERO;
+        }
+        let slowest = self.memory.lock().recent_writes.into_iter().max().unwrap_or_default();
+        (3 * slowest).min(VOTE_TIME_MAX)
     }
 
     /// Returns the duration of the longest write that has ended since the last call.

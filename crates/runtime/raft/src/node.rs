@@ -1,6 +1,7 @@
 //! Raft node: startup, proposals, reads, membership changes and shutdown.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat_n;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +50,10 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for a requested leadership transfer, in multiples of the time for an election. It is
 /// below the time for which writes wait for a leader.
 const TRANSFER_ELECTIONS: u32 = 4;
+
+/// Number of votes that an election stores one after the other: the candidate and the voters each
+/// store one before the result, and one after it.
+const VOTES_PER_ELECTION: u32 = 4;
 
 /// Interval at which a pending write checks the disk and the contact with a majority.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -697,9 +702,14 @@ impl RaftNode {
                 });
             (is_fit, replication.get(id).copied().flatten(), heard)
         });
-        let give_up = Instant::now() + limit;
+        // The target stores the last entries and its vote before this server hears of it. A second
+        // target in that time would split the votes, whereas a repetition does no harm.
+        let vote_time = self.log.vote_time();
+        let attempt = self.settings.election_time() / 2;
+        let attempts = 1 + (vote_time.as_millis() / attempt.as_millis()) as usize;
+        let give_up = Instant::now() + limit + VOTES_PER_ELECTION * vote_time;
         let mut leadership = self.leadership();
-        for target in targets.iter().rev().cycle() {
+        for target in targets.iter().rev().flat_map(|it| repeat_n(it, attempts)).cycle() {
             let metrics = self.metrics();
             if metrics.state == ServerState::Leader {
                 self.lease.give_up(metrics.current_term);
@@ -710,9 +720,7 @@ impl RaftNode {
                     .map_err(|it| ProposeError::failed(it.to_string()))?;
             }
             let taken = leadership.wait_for(|state| !state.is_local && state.leader.is_some());
-            match timeout_at(give_up.min(Instant::now() + self.settings.election_time() / 2), taken)
-                .await
-            {
+            match timeout_at(give_up.min(Instant::now() + attempt), taken).await {
                 Ok(Ok(())) => {
                     let leader = leadership.current().leader.map(|(id, _)| id);
                     return match leader

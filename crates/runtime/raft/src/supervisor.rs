@@ -199,6 +199,7 @@ impl Supervisor<'_> {
             disk: node.log.take_longest_write(),
             vote: sample.vote,
             contact: node.contact.last_message(),
+            rival: node.contact.take_pre_vote().then(|| node.log.vote_time()),
             is_leader: sample.is_leader,
             is_candidate,
             is_established: leader.is_some_and(|leader| leader.is_established),
@@ -209,7 +210,7 @@ impl Supervisor<'_> {
         // The only voter needs no timer.
         let may_lead = !node.is_rejoining() && !node.log.is_full();
         if sample.is_alone && may_lead && sample.state == ServerState::Follower {
-            return self.start_election(&sample.members);
+            return self.start_election(sample);
         }
         if is_due && node.is_rejoining() && now.duration_since(self.reminded) >= REMINDER_INTERVAL {
             self.reminded = now;
@@ -229,16 +230,24 @@ impl Supervisor<'_> {
             && now >= self.passive_until
             && !node.inbound().may_have_granted_lease()
         {
-            self.start_election(&sample.members);
+            self.start_election(sample);
         }
     }
 
-    /// Starts an election with a pre-vote.
-    fn start_election(&mut self, members: &StoredMembership) {
-        let is_voter = members.voter_ids().any(|id| id.0 == self.node.settings.id);
+    /// Starts an election with a pre-vote, unless Raft has begun a newer term than the sample has.
+    ///
+    /// openraft updates its metrics only when it has no request left, and stores a vote for each
+    /// election. Requests that follow the metrics alone would never end on a slow disk.
+    fn start_election(&mut self, sample: &Sample) {
+        let is_voter = sample.members.voter_ids().any(|id| id.0 == self.node.settings.id);
+        let term = sample.vote.leader_id.term;
         let raft = self.node.raft.clone();
         let candidate = self.node.settings.name.clone();
         start_once(&mut self.campaign, async move {
+            let current = raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
+            if !current.is_ok_and(|current| current <= term) {
+                return;
+            }
             // Only voters campaign. A server that waits for a cluster logs its own reason.
             if is_voter {
                 tracing::warn!(target: "agent::server::raft", %candidate, "no contact with a leader, starting an election");
