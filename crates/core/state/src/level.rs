@@ -11,6 +11,7 @@
 //! | 10 | the baseline, which every supported program has |
 //! | 11 and 12 | unused |
 //! | 13 | API gateways and their routes have settings that Consul does not have |
+//! | 14 | a session can be bound to its own critical check; a restore records the lineage of the state |
 //!
 //! A few commands have another effect at level 1: for example, revoked management tokens are not
 //! recorded yet. These rules must stay, because each log begins at level 1, and a replay must
@@ -43,8 +44,12 @@ impl Level {
     pub const BASELINE: Self = Self(10);
     /// Level from which routes of API gateways can have redirects, mirrors and other backends.
     pub const ROUTE_EXTENSIONS: Self = Self(13);
+    /// Level from which a session can be bound to the critical check that follows it.
+    pub const OWN_SESSION_CHECKS: Self = Self(14);
+    /// Level from which a restore records the states that the cluster has known.
+    pub const LINEAGE: Self = Self(14);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::ROUTE_EXTENSIONS;
+    pub const SUPPORTED: Self = Self::LINEAGE;
 
     /// Returns the level of an encoded command.
     #[must_use]

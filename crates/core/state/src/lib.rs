@@ -26,6 +26,7 @@ mod inventory;
 mod key;
 mod level;
 pub mod limits;
+mod lineage;
 mod maintenance;
 mod migration;
 mod migration_step;

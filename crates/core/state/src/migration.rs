@@ -259,6 +259,7 @@ fn update(
         tables.restored.index = source_index;
     }
     tables.data_ids = Arc::clone(&old.data_ids);
+    tables.lineage = Arc::clone(&old.lineage);
     tables.acl.server_secret.clone_from(&old.acl.server_secret);
     carry_lock_delays(old, &mut new, next);
     draft.replace(new);

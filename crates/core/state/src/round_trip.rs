@@ -86,6 +86,7 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         autopilot,
         data_ids,
         restored,
+        lineage,
         migration: _, // No command of these tests begins one; `migration` has its own.
         staged,
         nodes,
@@ -128,7 +129,7 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         ("index", format!("{index} at level {level}")),
         ("autopilot", some(autopilot, autopilot.is_some())),
         ("data_ids", some(data_ids, !data_ids.is_empty())),
-        ("restored", some(restored, restored.index > 0)),
+        ("restored", some(&(restored, lineage), restored.index > 0)),
         ("staged", some(staged, staged.is_some())),
         ("nodes", tree(nodes)),
         ("node_ids", tree(node_ids)),

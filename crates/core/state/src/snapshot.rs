@@ -26,6 +26,7 @@ use crate::inventory::{Inventory, SnapshotError};
 use crate::key::key;
 use crate::level::Level;
 use crate::limits::SNAPSHOT_RECORD_BYTES_MAX;
+use crate::lineage::Lineage;
 use crate::read_limits::{ReadLimits, ReadUsage};
 use crate::restore::{Chunk, Restored, Staged};
 use crate::tables::{AclTables, BOOTSTRAP, Draft, HistoryState, KeyHistory, Tables};
@@ -68,6 +69,7 @@ const MIGRATION: u8 = 82;
 // Programs that know no levels can skip these, because level 2 adds no data of users.
 const LEVEL: u8 = IGNORABLE | 80;
 const DATA_IDS: u8 = IGNORABLE | 81;
+const LINEAGE: u8 = IGNORABLE | 83;
 
 /// State at one index. Creating it takes constant time, because it shares memory with the store.
 #[derive(Clone)]
@@ -232,6 +234,9 @@ impl Snapshot {
         }
         if !self.tables.data_ids.is_empty() {
             out.record(DATA_IDS, &self.tables.data_ids)?;
+        }
+        if *self.tables.lineage != Lineage::default() {
+            out.record(LINEAGE, &self.tables.lineage)?;
         }
         if let Some(migration) = &self.tables.migration {
             out.record(MIGRATION, migration)?;
@@ -587,6 +592,7 @@ pub(crate) fn read_record(
             draft.insert_imported(decode::<ImportedService>(body).map_err(malformed)?);
         }
         DATA_IDS => draft.tables.data_ids = decode(body).map_err(malformed)?,
+        LINEAGE => draft.tables.lineage = decode(body).map_err(malformed)?,
         LEVEL => {
             draft.tables.level = decode(body).map_err(malformed)?;
             Level::SUPPORTED.admit(draft.tables.level)?;

@@ -42,6 +42,11 @@ pub(crate) fn apply_restore(
             let mut restored = snapshot::read(chunks)
                 .map_err(|error| Rejection::Invalid(format!("failed to restore: {error}")))?;
             let outdated = restored.tables.shared_nodes_before(&draft.tables);
+            restored.tables.lineage = if draft.tables.level >= Level::LINEAGE {
+                Arc::new(draft.tables.lineage_after(&restored.tables, id))
+            } else {
+                Arc::default()
+            };
             // Later indexes must be higher than all indexes in the snapshot and in the previous
             // state.
             let next = index.max(restored.tables.index + 1);

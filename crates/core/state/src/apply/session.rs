@@ -1,9 +1,10 @@
 //! Creation of sessions. Their destruction is implemented in the tables.
 
 use crate::outcome::Rejection;
-use model::Session;
+use model::{HealthCheck, Session};
 
-use crate::tables::Draft;
+use crate::level::Level;
+use crate::tables::{Draft, follows_session};
 
 /// Applies the creation of a session. Returns the error message for the client if it fails.
 pub(crate) fn apply_create(
@@ -22,10 +23,16 @@ pub(crate) fn apply_create(
     if tables.node(&session.node).is_none() {
         return Err(Rejection::Unregistered("node"));
     }
+    // Such a check is critical until this session exists, and then passes.
+    let awaits_session = |check: &HealthCheck| {
+        tables.level >= Level::OWN_SESSION_CHECKS
+            && follows_session(check)
+            && check.definition.session_name == session.name
+    };
     for id in session.bound_checks() {
         match tables.check(&session.node, id) {
             None => return Err(Rejection::Conflict(format!("Missing check '{id}' registration"))),
-            Some(check) if check.is_critical() => {
+            Some(check) if check.is_critical() && !awaits_session(check) => {
                 return Err(Rejection::Conflict(format!(
                     "Check '{id}' is in {} state",
                     check.status

@@ -34,6 +34,7 @@ use model::{
 
 use crate::instance::Instance;
 use crate::level::Level;
+use crate::lineage::Lineage;
 use crate::migration_step::Migration;
 use crate::radix::{Stamp, Tree};
 use crate::restore::{Restored, Staged};
@@ -62,6 +63,8 @@ pub(crate) struct Tables {
     pub(crate) data_ids: Arc<BTreeMap<String, DataId>>,
     /// Effect of restores on indexes.
     pub(crate) restored: Restored,
+    /// Earlier states that this cluster has known.
+    pub(crate) lineage: Arc<Lineage>,
     /// Migration from Consul, if this cluster began with one.
     pub(crate) migration: Option<Migration>,
     /// Chunks of a restore in progress.

@@ -25,6 +25,9 @@ impl Tables {
     /// cluster does not.
     pub(crate) fn shared_nodes_before(&self, live: &Self) -> Vec<NodeName> {
         let is_earlier = |node: &&Arc<Node>| {
+            if live.level >= Level::LINEAGE {
+                return live.descends_from(self, &node.datacenter);
+            }
             let id = self.data_ids.get(&node.datacenter);
             id.is_some() && id == live.data_ids.get(&node.datacenter) && self.index <= live.index
         };

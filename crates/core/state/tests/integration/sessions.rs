@@ -276,3 +276,33 @@ fn checks_of_type_session_follow_the_session_that_they_name() {
     fixture.apply(&Command::SessionDestroy { id: SESSION.into() });
     assert_eq!(status(&fixture), model::Status::Critical);
 }
+
+#[test]
+fn a_session_can_be_bound_to_its_own_critical_check_from_its_level_on() {
+    let mut fixture = Fixture::new();
+    let check = HealthCheck {
+        node: "n1".into(),
+        check_id: "own".into(),
+        kind: "session".to_owned(),
+        definition: serde_json::from_value(serde_json::json!({"SessionName": "lead"})).unwrap(),
+        ..HealthCheck::default()
+    };
+    fixture.apply(&Command::Register(Registration {
+        node: "n1".into(),
+        address: "10.0.0.1".to_owned(),
+        checks: vec![check],
+        ..Registration::default()
+    }));
+    let creates = |fixture: &mut Fixture, name: &str| {
+        let session = serde_json::json!({
+            "ID": SESSION, "Name": name, "Node": "n1", "NodeChecks": ["own"],
+        });
+        fixture.create(serde_json::from_value(session).unwrap()) == Outcome::Bool(true)
+    };
+    fixture.apply(&Command::Checkpoint(state::Level::ROUTE_EXTENSIONS));
+    assert!(!creates(&mut fixture, "lead"), "older servers refuse it");
+    fixture.apply(&Command::Checkpoint(state::Level::OWN_SESSION_CHECKS));
+    assert!(!creates(&mut fixture, "other"), "the check would stay critical");
+    assert!(creates(&mut fixture, "lead"));
+    assert!(fixture.view().checks_on("n1").all(|check| !check.is_critical()));
+}

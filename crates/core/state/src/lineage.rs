@@ -1,0 +1,70 @@
+//! Earlier states that a cluster has known, as its own or through a restore.
+//!
+//! An index alone does not identify a state. A new cluster restores a snapshot with index 100 and
+//! counts on to 300, while the old cluster has saved another snapshot at 200. That snapshot has the
+//! same data ID and a lower index, but the new cluster has never seen its registrations. Each
+//! restore therefore starts a branch, and an index only counts within its branch.
+
+use model::DataId;
+use serde::{Deserialize, Serialize};
+
+use crate::tables::Tables;
+
+/// Maximum number of earlier branches. A restore from a forgotten branch removes nothing.
+const BRANCHES_MAX: usize = 256;
+
+/// Branch of a state, and the earlier branches. Archives contain it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lineage {
+    /// ID of the restore that has started the current branch; 0 for the first branch.
+    branch: u64,
+    /// Last known states of earlier branches, the most recent first.
+    known: Vec<Position>,
+}
+
+/// State at one index of a branch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Position {
+    data: DataId,
+    branch: u64,
+    index: u64,
+}
+
+impl Position {
+    fn is_on_branch_of(&self, other: &Self) -> bool {
+        (self.data, self.branch) == (other.data, other.branch)
+    }
+}
+
+impl Tables {
+    fn position(&self, data: DataId) -> Position {
+        Position { data, branch: self.lineage.branch, index: self.index }
+    }
+
+    /// Returns the position of this state for each data ID, and then the earlier ones.
+    fn positions(&self) -> impl Iterator<Item = Position> {
+        let current = self.data_ids.values().map(|data| self.position(*data));
+        current.chain(self.lineage.known.iter().copied())
+    }
+
+    /// Returns whether this state has followed from the state that `earlier` has of a datacenter.
+    pub(crate) fn descends_from(&self, earlier: &Self, datacenter: &str) -> bool {
+        earlier.data_ids.get(datacenter).is_some_and(|data| {
+            let wanted = earlier.position(*data);
+            self.positions().any(|it| it.is_on_branch_of(&wanted) && it.index >= wanted.index)
+        })
+    }
+
+    /// Returns the lineage after this state is replaced by `snapshot` in the restore `id`.
+    pub(crate) fn lineage_after(&self, snapshot: &Self, id: u64) -> Lineage {
+        let mut known: Vec<Position> = Vec::new();
+        for position in self.positions().take(BRANCHES_MAX / 2).chain(snapshot.positions()) {
+            match known.iter().position(|it| it.is_on_branch_of(&position)) {
+                Some(at) => known[at].index = known[at].index.max(position.index),
+                None if known.len() < BRANCHES_MAX => known.push(position),
+                None => break,
+            }
+        }
+        Lineage { branch: id, known }
+    }
+}
