@@ -373,7 +373,8 @@ fn replicas_with_the_same_id_stay_apart() {
     };
     two.put("/v1/agent/check/pass/service:shop-8080", &Value::Null);
     assert_eq!((addresses("?passing"), addresses("").len()), (vec!["pod-2".to_owned()], 2));
-    assert_eq!(proxy.get("/v1/agent/services").as_object().unwrap().len(), 2);
+    assert_eq!(proxy.get("/v1/agent/services"), json!({}));
+    assert_eq!(proxy.get("/v1/agent/services?address=pod-1").as_object().unwrap().len(), 1);
     assert_eq!(two.get("/v1/agent/service/shop-8080")["Address"], "pod-2");
     // A session can depend on the check of the replica that creates it.
     let session =
@@ -726,4 +727,73 @@ fn a_supervisor_only_removes_the_registration_that_it_has_seen() {
     let entries = history["Entries"].as_array().unwrap();
     let shared_removal = entries.iter().rfind(|it| it["Change"] == "deleted").unwrap();
     assert!(shared_removal["Caller"]["AccessorID"].is_string(), "{shared_removal}");
+}
+
+/// Nomad and Registrator deregister the entries in these lists that they do not know.
+#[test]
+fn the_lists_of_a_host_lack_the_shared_entries_of_other_hosts() {
+    let cluster = Cluster::start(&Program::ours(), 2, &[SHARING]);
+    let hosts = [(); 2].map(|()| Caller::new(&cluster.servers, ""));
+    let task = |id: &str, address: &str| json!({"ID": id, "Name": "task", "Address": address, "Check": {"TTL": "1h"}});
+    for (host, [own, container]) in hosts.iter().zip([["a", "a-container"], ["b", "b-container"]]) {
+        host.put(REGISTER, &task(own, &host.ip.to_string()));
+        host.put(REGISTER, &task(container, "172.17.0.2"));
+    }
+    // Programs on the machines of the servers have the same loopback address.
+    for (server, id) in cluster.servers.iter().zip(["c", "d"]) {
+        server.put_with_retry(REGISTER, &task(id, "172.17.0.2").to_string());
+    }
+    let keys = |list: Value| Vec::from_iter(list.as_object().unwrap().keys().cloned()).join(" ");
+    assert_eq!(keys(hosts[0].get("/v1/agent/services")), "a a-container");
+    assert_eq!(keys(hosts[1].get("/v1/agent/checks")), "service:b service:b-container");
+    assert_eq!(keys(cluster.servers[0].get_json("/v1/agent/services")), "c");
+    assert_eq!(keys(cluster.servers[1].get_json("/v1/agent/checks")), "service:d");
+    assert_eq!(rows(&hosts[0].get("/v1/health/service/task")).len(), 6);
+}
+
+#[test]
+fn a_new_cluster_only_drops_the_instances_of_a_snapshot_that_it_has_known() {
+    let [old, new] = [(); 2].map(|()| Agent::server(&Program::ours(), &[SHARING]));
+    let save_with = |server: &Agent, name: &str| {
+        server.put_with_retry(REGISTER, &json!({"Name": name, "Address": "10.0.0.1"}).to_string());
+        server.request_with_retry("GET", "/v1/snapshot", b"").body
+    };
+    let restore = |snapshot: &[u8]| {
+        assert_eq!(new.request_with_retry("PUT", "/v1/snapshot", snapshot).status, 200);
+        let mut names = new.get_json("/v1/catalog/services").as_object().unwrap().clone();
+        names.retain(|name, _| name != "consul");
+        Vec::from_iter(names.keys().cloned()).join(" ")
+    };
+    let [first, second] = ["a", "b"].map(|name| save_with(&old, name));
+    assert_eq!(restore(&first), "a");
+    // The index of the new cluster passes that of the second snapshot.
+    (0..20).for_each(|number| drop(new.put_with_retry("/v1/kv/count", &number.to_string())));
+    let own = save_with(&new, "c");
+    assert_eq!(restore(&second), "a b c");
+    for name in ["b", "c"] {
+        new.put_with_retry(&format!("/v1/agent/service/deregister/{name}"), "");
+    }
+    assert_eq!([restore(&second), restore(&own)], ["a", "a"]);
+}
+
+/// consul-esm sends these requests if it runs without an agent.
+#[test]
+fn a_session_makes_the_critical_check_pass_that_it_is_bound_to() {
+    let server = Agent::server(&Program::ours(), &[]);
+    let check = json!({
+        "CheckID": "esm:check", "Name": "alive", "Status": "critical", "Type": "session",
+        "Definition": {"SessionName": "esm:session", "DeregisterCriticalServiceAfter": "30m"},
+    });
+    let node = json!({"Node": "esm", "Address": "esm-1", "Checks": [check]});
+    server.put_with_retry("/v1/catalog/register", &node.to_string());
+    let session = json!({
+        "Node": "esm", "Name": "esm:session", "TTL": "15s",
+        "NodeChecks": ["esm:check"], "Checks": ["esm:check"],
+    });
+    let created = server.put_with_retry("/v1/session/create", &session.to_string());
+    let status = || server.get_json("/v1/health/node/esm")[0]["Status"].clone();
+    assert_eq!(status(), "passing");
+    let id = created.parse::<Value>().unwrap()["ID"].take();
+    server.put(&format!("/v1/session/destroy/{}", id.as_str().unwrap()), "");
+    assert_eq!(status(), "critical");
 }

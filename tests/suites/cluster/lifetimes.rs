@@ -127,7 +127,14 @@ fn each_listed_entry_is_reached_by_its_key() {
         assert_eq!(replica.get("/v1/agent/services")["db-0"]["Address"], replica.ip.to_string());
     }
     for kind in ["check", "service"] {
-        let list = || root.get(&format!("/v1/agent/{kind}s")).as_object().unwrap().clone();
+        let list = || {
+            let selections = replicas.iter().map(|replica| format!("?address={}", replica.ip));
+            let lists = selections.map(|query| root.get(&format!("/v1/agent/{kind}s{query}")));
+            let shared = lists.flat_map(|list| list.as_object().unwrap().clone());
+            let mut all = root.get(&format!("/v1/agent/{kind}s")).as_object().unwrap().clone();
+            all.extend(shared.filter(|(key, _)| key.contains("@shared-services--")));
+            all
+        };
         let mut left = list();
         assert_eq!(left.len(), 3, "{left:?}");
         for (key, entry) in list() {
@@ -158,11 +165,11 @@ fn a_removed_replica_sees_the_last_replica_with_a_key_that_reaches_it() {
     root.refused("/v1/agent/service/deregister/db", &Value::Null, (404, "Unknown service"));
     assert!(other.get("/v1/agent/services")["db"].is_object());
     for kind in ["check", "service"] {
-        let list = root.get(&format!("/v1/agent/{kind}s"));
+        let list = root.get(&format!("/v1/agent/{kind}s?address={}", other.ip));
         let key = list.as_object().unwrap().keys().next().unwrap();
         root.put(&format!("/v1/agent/{kind}/deregister/{key}"), &Value::Null);
     }
-    assert_eq!(root.get("/v1/agent/services"), json!({}));
+    assert_eq!(other.get("/v1/agent/services"), json!({}));
 }
 
 #[test]

@@ -65,6 +65,13 @@ impl Sharing {
         }
     }
 
+    /// Returns the address that identifies a sender. Applications on the machines of
+    /// different servers all connect from a loopback address, so they get that of their server.
+    #[must_use]
+    pub fn address_of(&self, sender: Sender) -> Option<IpAddr> {
+        if sender.is_own { Some(self.own_address) } else { sender.address }
+    }
+
     /// Returns the shared form of a service; `None` if it stays local.
     ///
     /// # Errors

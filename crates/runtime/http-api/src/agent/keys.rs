@@ -60,6 +60,8 @@ pub enum Relation {
     Forwarded,
     /// Any other entry.
     Other,
+    /// Another entry whose ID alone can reach an entry that is not in the list.
+    Distant,
 }
 
 /// Returns the key of each entry, given its relation, its ID and its node. `unusable` has the
@@ -81,13 +83,14 @@ pub fn assign<'a>(
     for (relation, id, _) in entries.clone() {
         let count = counts.entry(id.to_lowercase()).or_default();
         count.all += 1;
-        count.related += usize::from(relation != Relation::Other);
+        count.related += usize::from(!matches!(relation, Relation::Other | Relation::Distant));
     }
     let key = |(relation, id, node): (Relation, &str, &str)| {
         let lower = id.to_lowercase();
         let count = &counts[&lower];
         let is_reached = match relation {
             Relation::Local => true,
+            Relation::Distant => false,
             _ if unusable.contains(&lower) => false,
             Relation::Own => count.related == 1,
             Relation::Forwarded | Relation::Other => count.all == 1,

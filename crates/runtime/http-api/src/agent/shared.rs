@@ -94,19 +94,47 @@ impl Claimant {
     }
 }
 
+/// Row in the list of services or checks.
+pub trait Listed {
+    /// Returns the ID of the service or check.
+    fn id(&self) -> &str;
+}
+
+impl Listed for (NodeName, Arc<NodeService>) {
+    fn id(&self) -> &str {
+        &self.1.id
+    }
+}
+
+impl Listed for Arc<HealthCheck> {
+    fn id(&self) -> &str {
+        &self.check_id
+    }
+}
+
 /// Returns shared and local rows, each with its relation to the caller. `local` returns the local
 /// rows, each with its source and its service.
-pub fn with_local<T>(
+///
+/// Nomad and Registrator deregister the rows that they do not know, so the shared rows of other
+/// hosts are left out, unless `?address=` selects them.
+pub fn with_local<T: Listed>(
     call: &Call<'_>,
     shared: impl IntoIterator<Item = (Relation, T)>,
     local: impl FnOnce(&Registry) -> Vec<(Source, &ServiceId, T)>,
 ) -> Vec<(Relation, T)> {
     let claimant = Claimant::of(call);
-    let mut all = Vec::from_iter(shared);
+    let is_selected = !origin(call).selected.is_empty();
+    let (foreign, mut all): (Vec<_>, Vec<_>) =
+        shared.into_iter().partition(|(relation, _)| *relation == Relation::Other);
+    let foreign_ids = BTreeSet::from_iter(foreign.iter().map(|(_, it)| it.id().to_lowercase()));
+    if is_selected {
+        all.extend(foreign.into_iter().map(|(_, row)| (Relation::Distant, row)));
+    }
     call.state.agent.local.with_registry(|registry| {
         for (source, service, row) in local(registry) {
             let relation = match claimant.claim(registry, source, service) {
                 Claim::Sole | Claim::ByAddress => Relation::Local,
+                _ if foreign_ids.contains(&row.id().to_lowercase()) => Relation::Distant,
                 Claim::Last | Claim::Excluded => Relation::Other,
             };
             all.push((relation, row));
@@ -155,7 +183,10 @@ pub fn sender(call: &Call<'_>) -> Sender {
 
 /// Returns the address of the caller, and the instance that the request selects.
 pub fn origin(call: &Call<'_>) -> Origin {
-    let caller = sender(call).address.map(|ip| ip.to_string()).unwrap_or_default();
+    let sender = sender(call);
+    let sharing = call.state.agent.sharing.as_ref();
+    let address = sharing.map_or(sender.address, |it| it.address_of(sender));
+    let caller = address.map(|ip| ip.to_string()).unwrap_or_default();
     let selected = match Key::of(call).place {
         Place::Shared(node) => node,
         Place::Any | Place::Local => call.query.text("address").to_owned(),
@@ -406,8 +437,18 @@ pub async fn checks(call: &Call<'_>) -> Result<Vec<(Relation, Arc<HealthCheck>)>
     rows.retain(|it| {
         is_shared_node(&it.node) && chosen.as_ref().is_none_or(|node| it.node == *node)
     });
-    let relation =
-        |check: &HealthCheck| if check.node == own { Relation::Own } else { Relation::Other };
+    let instances = instances(call, Wanted::All).await?;
+    let related = instances.iter().filter(|it| relation(&caller, &it.service) != Relation::Other);
+    let related = BTreeSet::from_iter(related.map(|it| (&it.node.node, &it.service.id)));
+    let relation = |check: &HealthCheck| {
+        if check.node == own {
+            Relation::Own
+        } else if related.contains(&(&check.node, &check.service_id)) {
+            Relation::Forwarded
+        } else {
+            Relation::Other
+        }
+    };
     Ok(rows.into_iter().map(|check| (relation(&check), check)).collect())
 }
 
