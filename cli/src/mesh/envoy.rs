@@ -398,6 +398,8 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap> {
         prometheus: prometheus(parsed)?,
         omits_deprecated_tags: parsed.is_set(OMIT_DEPRECATED_TAGS),
         memory_limit: memory_limit(parsed, is_gateway)?,
+        // A pod has its own addresses, and shared ports spread connections better over the workers.
+        has_exclusive_ports: variable("KUBERNETES_SERVICE_HOST").is_none(),
     })
 }
 

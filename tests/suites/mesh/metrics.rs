@@ -1,7 +1,7 @@
 //! Metrics that dashboards for Consul expect of Envoy.
 
 use serde_json::json;
-use tests::proxies::register;
+use tests::proxies::{RunningEnvoy, register};
 use tests::{Agent, Program, eventually, http};
 
 use crate::{GRPC, TIMEOUT, both, entry, grpc, set_entry};
@@ -71,4 +71,33 @@ fn grpc_calls_are_counted_with_the_labels_of_consul() {
     }
     let requests = line("envoy_http_downstream_rq_total{", r#"consul_upstream_service="api""#);
     assert!(requests.contains(r#"consul_upstream_datacenter="dc1""#), "{requests}");
+}
+
+#[test]
+fn a_second_envoy_names_the_ports_that_the_first_one_has() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
+    let [metrics, upstream] = [9102, 9001].map(|port| agent.address().port(port));
+    let set_config = |config| {
+        set_entry(&agent, &entry("proxy-defaults", "global", json!({"Config": config})));
+    };
+    set_config(json!({"envoy_prometheus_bind_addr": metrics}));
+    register(&agent, "web", 81, 21000, &[("api", 9001)]);
+    register(&agent, "shop", 82, 21001, &[("api", 9001)]);
+    let web = RunningEnvoy::start(&agent, "web", 19000, dir.path());
+    eventually("the upstream of web", TIMEOUT, || {
+        std::net::TcpStream::connect(upstream).map_err(|error| format!("{error}: {}", web.log()))
+    });
+    let names = |address, text: &dyn Fn() -> String| {
+        eventually(&format!("the conflict at {address}"), TIMEOUT, || match text() {
+            text if text.contains(&format!("cannot bind '{address}'")) => Ok(()),
+            text => Err(text),
+        });
+    };
+    let shop = RunningEnvoy::start(&agent, "shop", 19001, dir.path());
+    names(metrics, &|| shop.log());
+
+    set_config(json!({}));
+    let _shop = RunningEnvoy::start(&agent, "shop", 19002, dir.path());
+    names(upstream, &|| agent.get_json("/v1/agent/connect/proxies").to_string());
 }

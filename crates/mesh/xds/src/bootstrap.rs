@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::envoy::{HTTP_MANAGER, address, extension, fixed_cluster, pipe, with_protocol};
 pub use crate::fallback::{Fallback, FallbackTls};
 use crate::limits::PATTERN_SIZE_MAX;
-use crate::stats_tags;
+use crate::{exclusive_ports, stats_tags};
 
 /// Cluster of the agent.
 const AGENT: &str = "local_agent";
@@ -66,6 +66,8 @@ pub struct Bootstrap {
     pub omits_deprecated_tags: bool,
     /// Memory that Envoy may use, in bytes. With it, Envoy sheds load before it exceeds that.
     pub memory_limit: Option<u64>,
+    /// True if other proxies can run on the same addresses. See [`exclusive_ports`].
+    pub has_exclusive_ports: bool,
 }
 
 /// gRPC address of an agent.
@@ -205,6 +207,9 @@ impl Bootstrap {
         if self.fallback.is_some() {
             document["node"]["metadata"][Fallback::METADATA] = "true".into();
         }
+        if self.has_exclusive_ports {
+            document["node"]["metadata"][exclusive_ports::METADATA] = "true".into();
+        }
         if let Some(memory) = self.memory_limit {
             document["overload_manager"] = crate::overload::manager(memory);
             document["admin"]["ignore_global_conn_limit"] = true.into();
@@ -270,6 +275,9 @@ impl Bootstrap {
             "envoy_extra_static_listeners_json",
             &settings.envoy_extra_static_listeners_json,
         )?);
+        if self.has_exclusive_ports {
+            listeners = listeners.into_iter().map(exclusive_ports::exclusive).collect();
+        }
         Ok(json!({"clusters": clusters, "listeners": listeners}))
     }
 
@@ -470,6 +478,7 @@ mod tests {
             prometheus: Prometheus::default(),
             omits_deprecated_tags: false,
             memory_limit: None,
+            has_exclusive_ports: false,
             agent_ca: None,
             agent_trust_domain: None,
             agent_node: None,

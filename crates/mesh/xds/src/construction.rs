@@ -71,6 +71,7 @@ impl<'a> Snapshot<'a> {
             ports,
             lacks_addresses: false,
             searches: std::collections::BTreeMap::new(),
+            has_exclusive_ports: false,
         };
         if is_transparent {
             snapshot.lacks_addresses = transparent::lacks_addresses(inputs);

@@ -74,6 +74,7 @@ mod document;
 mod edge;
 mod encode;
 mod envoy;
+pub mod exclusive_ports;
 mod exported;
 mod extensions;
 mod external;

@@ -48,7 +48,11 @@ impl Snapshot<'_> {
             Kind::Listener => listeners::listeners(self),
             Kind::Routes => route_tables::routes(self),
         };
-        crate::patches::apply(self, kind, plan)
+        let plan = crate::patches::apply(self, kind, plan);
+        if kind == Kind::Listener && self.has_exclusive_ports {
+            return plan.map(crate::exclusive_ports::exclusive);
+        }
+        plan
     }
 
     /// Returns all resources of a kind as JSON, with their names.

@@ -181,6 +181,8 @@ pub struct Snapshot<'a> {
     pub(crate) lacks_addresses: bool,
     /// Parts of a gateway's route tables that Envoy has accepted or rejected, by table.
     pub searches: std::collections::BTreeMap<String, crate::Search>,
+    /// True if the proxy has asked for [exclusive ports](crate::exclusive_ports).
+    pub has_exclusive_ports: bool,
 }
 
 impl Snapshot<'_> {

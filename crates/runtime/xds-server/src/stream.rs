@@ -15,6 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::{Code, Status};
 use xds::bootstrap::Fallback;
 use xds::discovery::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
+use xds::exclusive_ports;
 use xds::limits::{
     AUTHORIZE_INTERVAL, CUT_OFF_TIMEOUT, HANDSHAKE_TIMEOUT, NAME_BYTES_MAX, REPORTS_MAX,
     REQUESTS_TIME_MAX, RESEND_INTERVAL,
@@ -74,6 +75,8 @@ struct Stream {
     lacks_targets: bool,
     /// Hash of the destinations that were too expensive in the last computation.
     too_expensive: u64,
+    /// The proxy has asked for listeners that do not share their ports.
+    has_exclusive_ports: bool,
     backlog: Backlog,
     /// Time that the requests of the proxy have taken since its token was last checked.
     requests_time: Duration,
@@ -169,8 +172,8 @@ async fn run(
         return Err(Status::new(Code::Unavailable, "a new proxy first tries its own agent"));
     }
     let mut node = essentials(first.node.take())?;
-    let has_fallback =
-        node.metadata.as_mut().is_some_and(|it| it.fields.remove(Fallback::METADATA).is_some());
+    let [has_fallback, has_exclusive_ports] = [Fallback::METADATA, exclusive_ports::METADATA]
+        .map(|key| node.metadata.as_mut().is_some_and(|it| it.fields.remove(key).is_some()));
     let mut session =
         CountedSession { state: Session::default(), memory: account.open(Class::Stream) };
     session.handle(first, &node.id)?;
@@ -178,6 +181,7 @@ async fn run(
     let proxy = registration.first().await?;
     session.state.may_lack_listeners = proxy.service.is_gateway();
     let mut stream = Stream::new(Arc::clone(shared), token, account, proxy, session)?;
+    stream.has_exclusive_ports = has_exclusive_ports;
     stream.authorize().await?;
     let (connected, mut views) =
         Connected::new(&shared.proxies, &node.id, &stream.proxy.identity(), version(&node));
@@ -246,7 +250,8 @@ fn essentials(node: Option<Node>) -> Result<Node, Status> {
         Status::new(Code::InvalidArgument, "the first request does not name the proxy")
     })?;
     if let Some(metadata) = &mut node.metadata {
-        let kept = [NODE_NAME, Fallback::METADATA].map(|key| metadata.fields.remove_entry(key));
+        let kept = [NODE_NAME, Fallback::METADATA, exclusive_ports::METADATA]
+            .map(|key| metadata.fields.remove_entry(key));
         metadata.fields = kept.into_iter().flatten().collect();
     }
     let node_name = node.metadata.as_ref().and_then(|it| it.text(NODE_NAME)).unwrap_or_default();
@@ -318,6 +323,7 @@ impl Stream {
             inputs: Inputs::default(),
             session,
             followers,
+            has_exclusive_ports: false,
             must_follow: true,
             is_complete: false,
             is_too_large: false,
@@ -511,6 +517,7 @@ impl Stream {
         let read = || {
             let mut snapshot =
                 (!self.is_too_large).then(|| Snapshot::new(&self.proxy, &self.inputs))?;
+            snapshot.has_exclusive_ports = self.has_exclusive_ports;
             snapshot.searches = self.session.state.searches();
             Some((snapshot.blocked(), snapshot.ignored(), snapshot.too_expensive(), snapshot))
         };
@@ -571,7 +578,11 @@ impl Stream {
     /// proxy.
     async fn show(&mut self, view: ConfigRequest) {
         let show = |stream: &mut Self| {
-            let compute = || configuration(&Snapshot::new(&stream.proxy, &stream.inputs));
+            let compute = || {
+                let mut snapshot = Snapshot::new(&stream.proxy, &stream.inputs);
+                snapshot.has_exclusive_ports = stream.has_exclusive_ports;
+                configuration(&snapshot)
+            };
             let shown = Limit::Full(SizeLimits::get().proxy_bytes_max).run(compute);
             // The requester may have disconnected.
             let _ = view.send(shown.map(|(mut shown, omitted)| {
