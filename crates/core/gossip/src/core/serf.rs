@@ -178,8 +178,9 @@ impl GossipCore {
                 self.note_leave(&intent);
             }
         }
-        if joined {
-            // Ignore events from before this node joined.
+        // Ignore events from before this node joined. The others also reconnect to a restarted node
+        // before it joins, and it would receive the events of its earlier process again.
+        if joined || self.events.not_before == 0 {
             self.events.not_before = self.events.not_before.max(state.event_ltime);
         }
         for event in state.events {
@@ -203,6 +204,19 @@ mod tests {
             admission: Admission::Any,
         };
         GossipCore::new(&config, None, Time::ZERO).unwrap()
+    }
+
+    #[test]
+    fn a_restarted_member_only_gets_later_events_from_a_peer_that_reconnects() {
+        let (mut peer, mut restarted) = (node("peer", 1), node("restarted", 2));
+        for name in ["earlier", "later"] {
+            let ltime = peer.clocks.event.tick();
+            let (name, payload) = (name.to_owned(), Vec::new());
+            peer.on_user_event(UserEvent { ltime, name, payload, coalesce: false });
+            restarted.merge_serf(&peer.state_snapshot().serf_state(), false);
+        }
+        let names = Vec::from_iter(restarted.events.all().into_iter().map(|event| event.name));
+        assert_eq!(names, ["later"]);
     }
 
     #[test]
